@@ -388,7 +388,7 @@ spark-versions: .venv/pip.stamp
 go-clients: .cache/go-clients
 s3-server: .cache/minio.stamp
 programs:
-	@tools/scripts/need-packages kcat curl openssl chromium prometheus promtool initdb mosquitto
+	@tools/scripts/need-packages kcat curl openssl nft chromium prometheus promtool initdb mosquitto
 crates: | $(PY)
 	@$(STEP) "rust crates" tools/scripts/quietly cargo fetch --locked --target host-tuple
 licenses: | $(PY)

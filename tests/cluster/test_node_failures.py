@@ -7,6 +7,7 @@ import re
 import shutil
 import socket
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,7 +16,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 from support.cluster import SECONDS_MAX, Cluster, Machine, until
 from support.java import java
-from support.load import PARTITIONS, Loads, under_load
+from support.load import PARTITIONS, Loads, headwater_producer, under_load
 from support.server import HEADWATER, Server, free_port, headwater
 
 SESSION_TIMEOUT = "broker.session.timeout.ms=3000"
@@ -99,6 +100,22 @@ def test_a_node_is_paused_for_longer_than_its_session(cluster: Cluster, loads: L
         node.resume()
     loads.until_progress()
     cluster.until_in_sync()
+
+
+@pytest.mark.slow
+@pytest.mark.unix("SIGSTOP")
+def test_a_pause_of_all_nodes_fences_none(tmp_path: Path) -> None:
+    with Cluster(tmp_path) as cluster:
+        cluster.create_topic("numbers", PARTITIONS)
+        with under_load(cluster.bootstrap, "numbers", [headwater_producer]) as loads:
+            for node in cluster.nodes:
+                node.pause()
+            # Longer than a session.
+            time.sleep(12)
+            for node in cluster.nodes:
+                node.resume()
+            loads.until_progress()
+        assert "broker fenced" not in cluster.log_text()
 
 
 @pytest.mark.slow

@@ -83,6 +83,36 @@ def delayed(machines: Sequence[Machine], milliseconds: float) -> Iterator[None]:
         yield
 
 
+@contextmanager
+def jumbo_frames(machines: Sequence[Machine]) -> Iterator[None]:
+    """Raises the MTU of the links between the machines to 9000 during the block."""
+
+    def set_mtu(size: int) -> None:
+        for machine in machines:
+            run(f"ip link set port-{machine.address.rpartition('.')[2]} mtu {size}")
+            run(f"ip link set {INTERFACE} mtu {size}", on=machine.run_with)
+        run(f"ip link set {INTERFACE} mtu {size}")
+
+    set_mtu(9000)
+    try:
+        yield
+    finally:
+        set_mtu(1500)
+
+
+@contextmanager
+def large_packets_dropped(machine: Machine, bytes_max: int) -> Iterator[None]:
+    """Makes the firewall of a machine drop the larger packets that it sends or receives during the block."""
+    run("nft add table ip narrow", on=machine.run_with)
+    try:
+        for hook in ["input", "output"]:
+            run(f"nft add chain ip narrow {hook} {{ type filter hook {hook} priority 0 ; }}", on=machine.run_with)
+            run(f"nft add rule ip narrow {hook} meta length > {bytes_max} drop", on=machine.run_with)
+        yield
+    finally:
+        run("nft delete table ip narrow", on=machine.run_with)
+
+
 def bytes_received(machine: Machine) -> int:
     """Returns how many bytes have reached a machine from others."""
     shown = subprocess.check_output([*machine.run_with, "ip", "-json", "-statistics", "link", "show", INTERFACE])

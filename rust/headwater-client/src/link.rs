@@ -66,6 +66,11 @@ impl Link {
         self.connection.submit(request, version, timeout)
     }
 
+    /// Returns a number that changes when a part of a response arrives from the network.
+    pub fn arrivals(&self) -> u64 {
+        self.connection.arrivals.count()
+    }
+
     /// Returns whether requests can still be sent. First closes the connection if an abandoned request has timed out.
     pub fn is_open(&self) -> bool {
         self.connection.close_if_overdue();

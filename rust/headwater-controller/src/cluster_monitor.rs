@@ -8,9 +8,13 @@
 //! * **Its session expires:** it is silent (paused, cut off, without power), or it no longer applies new metadata, for
 //!   example because its disk is full.
 //!
-//! The leader also demotes brokers, and gives up its own role if it is slow or cut off; see [`demotions`].
+//! The leader also demotes brokers, and gives up its own role if it is slow or cut off; see [`unfit_nodes`].
+//!
+//! All times here are those of [`Env::awake_now`], so a pause of the leader is not taken for the silence of the others.
 //!
 //! In a cluster of one there is nothing to monitor, so the task sleeps.
+
+mod unfit_nodes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,6 +29,7 @@ use headwater_record::Uuid;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+pub use unfit_nodes::lease_of_leaders;
 
 use crate::command::{Command, Reply, Submission};
 use crate::decide::demotions::{self, Reports};
@@ -36,7 +41,7 @@ use crate::error::ProposeError;
 use crate::image::{BrokerImage, MetadataImage};
 use crate::peer::{PROBE_MESSAGE, REGISTERED};
 use crate::quorum::{MemberStatus, Quorum, QuorumLeader};
-use crate::records::{BrokerState, Demotion};
+use crate::records::BrokerState;
 use crate::transport::{Lane, Peer, Transport, TransportError, probe_until_certain};
 
 /// How long a process may take to answer a probe.
@@ -45,19 +50,14 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 const PROBE_PAUSE: Duration = Duration::from_millis(60);
 /// The pause before the next attempt to fence a broker.
 const FENCE_RETRY: Duration = Duration::from_secs(1);
+/// How long brokers have for their first heartbeat after a majority of the voters has returned.
+const RETURN_TIME: Duration = Duration::from_secs(2);
 /// The maximum number of missing entries with which a learner can become a voter.
 const LAG_MAX: u64 = 100;
 /// The interval at which the progress of new members is checked.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a voter must be fenced before a learner replaces it.
 const REPLACE_AFTER: Duration = Duration::from_secs(5 * 60);
-/// How long a broker stays demoted after its links work again, so that it does not come and go.
-const LINK_RECOVERY: Duration = Duration::from_secs(10);
-/// How long a broken link with the leader must last before the other node is demoted. Meanwhile, the other voters may
-/// report the same, and the leader hands over instead.
-const LEADER_LINK_DELAY: Duration = Duration::from_secs(3);
-/// The pause between two attempts of an unfit leader to hand over.
-const HAND_OVER_INTERVAL: Duration = Duration::from_secs(3);
 /// The interval at which leadership moves back to preferred leaders.
 const BALANCE_INTERVAL: Duration = Duration::from_secs(30);
 /// The number of replicas that the topics of the coordinators get when the cluster grows.
@@ -72,6 +72,8 @@ pub(crate) struct BrokerLiveness {
     is_registered: AtomicBool,
     state: Mutex<Observations>,
     changed: Notify,
+    /// Notified when there are new reports.
+    reported: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -79,6 +81,8 @@ struct Observations {
     /// Incarnations whose connections have closed, by node id.
     lost: BTreeMap<i32, Uuid>,
     sessions: BTreeMap<i32, Session>,
+    /// When the last heartbeat of each broker arrived, even if it did not extend the session.
+    heard_at: BTreeMap<i32, Instant>,
     /// Brokers that had failed, or were only starting, when they were last probed.
     silent: BTreeSet<i32>,
     /// The last report of each node.
@@ -104,6 +108,7 @@ impl BrokerLiveness {
             is_registered: AtomicBool::new(false),
             state: Mutex::default(),
             changed: Notify::new(),
+            reported: Notify::new(),
         }
     }
 
@@ -138,6 +143,12 @@ impl BrokerLiveness {
     pub(crate) fn start_session(&self, node_id: i32, now: Instant) {
         let session = Session { extended_at: now, metadata_index: 0, is_outdated: false };
         self.state().sessions.insert(node_id, session);
+        self.heard_from(node_id, now);
+    }
+
+    /// Records that a broker runs.
+    pub(crate) fn heard_from(&self, node_id: i32, now: Instant) {
+        self.state().heard_at.insert(node_id, now);
     }
 
     /// Extends the session of a broker whose metadata has reached `reached`. Returns false if the broker has not
@@ -168,7 +179,8 @@ impl BrokerLiveness {
         });
         for (node_id, answer) in futures_util::future::join_all(probes).await {
             let mut state = self.state();
-            let was_heard = |session: &Session| env.now() - session.extended_at < self.session_timeout / 2;
+            let was_heard =
+                |session: &Session| env.awake_now() - session.extended_at < self.session_timeout / 2;
             let is_silent = match answer {
                 Ok(is_registered) => !is_registered,
                 Err(TransportError::ConnectionRefused { .. }) => true,
@@ -184,6 +196,7 @@ impl BrokerLiveness {
 
     pub(crate) fn set_reports(&self, reports: Reports) {
         self.state().reports = reports;
+        self.reported.notify_one();
         self.changed.notify_one();
     }
 
@@ -236,10 +249,11 @@ pub(crate) struct ClusterMonitor {
 /// The monitor's state while this node leads.
 struct MonitorState {
     began: Instant,
+    /// Since when a majority of the voters has answered without interruption.
+    majority_since: Instant,
     balance_at: Instant,
     /// When each fenced voter was fenced.
     fenced_since: BTreeMap<i32, Instant>,
-    hand_over_at: Instant,
     /// When the demotion of each broker was last confirmed.
     demoted_at: BTreeMap<i32, Instant>,
     /// Since when this node has had a broken link with a node that answers it.
@@ -265,6 +279,8 @@ impl ClusterMonitor {
                 tokio::select! {
                     biased;
                     () = self.quorum.leader_changed(&leader) => {}
+                    // Apart from the rest, which waits for commits. An unfit leader may be unable to commit.
+                    () = self.hand_over_when_unfit() => {}
                     () = self.monitor_cluster() => {}
                 }
             }
@@ -274,12 +290,12 @@ impl ClusterMonitor {
 
     /// Runs while this node leads.
     async fn monitor_cluster(&self) {
-        let now = self.env.now();
+        let now = self.env.awake_now();
         let mut watch = MonitorState {
             began: now,
+            majority_since: now,
             balance_at: now + BALANCE_INTERVAL / 6,
             fenced_since: BTreeMap::new(),
-            hand_over_at: now,
             demoted_at: BTreeMap::new(),
             broken_since: None,
         };
@@ -287,31 +303,42 @@ impl ClusterMonitor {
         loop {
             let image = images.borrow_and_update().clone();
             self.fence_dead_processes(&image).await;
+            if !self.hears_majority() {
+                watch.majority_since = self.env.awake_now();
+            }
             // Without heartbeats, it would fence the healthy brokers.
-            let next_session = match self.hand_over_if_unfit(&image, &mut watch).await {
-                true => Some(watch.hand_over_at),
+            let next_session = match self.liveness.is_cut_off(&self.quorum) {
+                true => Some(self.env.awake_now() + FENCE_RETRY),
                 false => self.fence_silent_brokers(&image, &watch).await,
             };
-            self.demote(&image, &mut watch).await;
+            let next_silence = self.demote(&image, &mut watch).await;
             let is_growing = self.adjust_quorum(&image, &mut watch).await;
             let has_others = image.brokers.len() > 1;
-            if has_others && self.env.now() >= watch.balance_at {
+            if has_others && self.env.awake_now() >= watch.balance_at {
                 self.balance(&image).await;
-                watch.balance_at = self.env.now() + BALANCE_INTERVAL;
+                watch.balance_at = self.env.awake_now() + BALANCE_INTERVAL;
             }
             let wake_at = [
                 next_session,
-                is_growing.then(|| self.env.now() + MEMBERS_INTERVAL),
+                next_silence,
+                is_growing.then(|| self.env.awake_now() + MEMBERS_INTERVAL),
                 has_others.then_some(watch.balance_at),
             ];
-            let wake_at = wake_at.into_iter().flatten().min();
+            let wait = wake_at.into_iter().flatten().min().map(|at| at - self.env.awake_now());
             tokio::select! {
                 biased;
                 () = self.liveness.changed.notified() => {}
                 changed = images.changed() => if changed.is_err() { return },
-                () = sleep_until_some(wake_at) => {}
+                () = sleep_until_some(wait.map(|wait| self.env.now() + wait)) => {}
             }
         }
+    }
+
+    /// Returns whether a majority of the voters has answered lately.
+    fn hears_majority(&self) -> bool {
+        let members = self.quorum.members();
+        let voters = || members.values().filter(|member| member.is_voter);
+        voters().filter(|member| member.answers).count() > voters().count() / 2
     }
 
     /// Submits a command to the decider and waits for the reply.
@@ -343,55 +370,6 @@ impl ClusterMonitor {
         }
     }
 
-    /// Hands over the leadership of the quorum if this node is cut off or has a slow disk. Returns whether it is cut off.
-    async fn hand_over_if_unfit(&self, image: &MetadataImage, watch: &mut MonitorState) -> bool {
-        let (own_id, is_cut_off) = (self.liveness.own_id, self.liveness.is_cut_off(&self.quorum));
-        let reports = self.liveness.state().reports.clone();
-        let is_slow = |id: i32| reports.get(&id).map(|report| report.has_slow_disk);
-        let is_faster = |member: &MemberStatus| member.is_voter && is_slow(member.node_id) == Some(false);
-        let is_unfit =
-            is_cut_off || (is_slow(own_id) == Some(true) && self.quorum.members().values().any(is_faster));
-        if is_unfit && self.env.now() >= watch.hand_over_at {
-            // Its successor could only wait for the session to expire.
-            if let Some(own) = image.brokers.get(own_id).filter(|own| is_cut_off && !own.is_fenced()) {
-                self.fence(own_id, own.epoch, "the other nodes cannot connect to it").await;
-            }
-            tracing::info!(is_cut_off, "handing over the leadership of the metadata quorum");
-            self.quorum.hand_over_leadership().await;
-            watch.hand_over_at = self.env.now() + HAND_OVER_INTERVAL;
-        }
-        is_cut_off
-    }
-
-    /// Brings the list of demoted brokers up to date.
-    async fn demote(&self, image: &MetadataImage, watch: &mut MonitorState) {
-        let (mut reports, earlier, now) =
-            (self.liveness.state().reports.clone(), image.brokers.demoted(), self.env.now());
-        let own_id = self.liveness.own_id;
-        let is_broken = demotions::broken_links(&reports).iter().any(|link| link.contains(&own_id));
-        watch.broken_since = is_broken.then(|| watch.broken_since.unwrap_or(now));
-        let is_lasting = watch.broken_since.is_some_and(|since| now >= since + LEADER_LINK_DELAY)
-            && !self.liveness.is_cut_off(&self.quorum);
-        reports.retain(|id, _| image.brokers.is_unfenced(*id));
-        let mut demoted = demotions::choose((own_id, is_lasting), &reports, earlier);
-        watch.demoted_at.extend(demoted.iter().map(|(id, _)| (*id, now)));
-        let stays = |(id, reason): &&(i32, Demotion)| {
-            let confirmed_at = *watch.demoted_at.get(id).unwrap_or(&watch.began);
-            let is_recovering = *reason == Demotion::BrokenLink && now < confirmed_at + LINK_RECOVERY;
-            // A late answer does not end a demotion.
-            image.brokers.is_unfenced(*id) && (is_recovering || !reports.contains_key(id))
-        };
-        let staying = Vec::from_iter(
-            earlier.iter().filter(stays).filter(|(id, _)| demoted.iter().all(|(other, _)| other != id)),
-        );
-        demoted.extend(staying);
-        demoted.sort_unstable_by_key(|(id, _)| *id);
-        if demoted != earlier {
-            tracing::info!(?demoted, "changing the demoted brokers");
-            log_failure(self.submit(Command::Demote(demoted)).await.map(drop));
-        }
-    }
-
     /// Fences brokers whose connections have closed and whose addresses refuse new ones.
     async fn fence_dead_processes(&self, image: &MetadataImage) {
         let mut probes = Vec::new();
@@ -402,7 +380,7 @@ impl ClusterMonitor {
             }
             probes.push(async move { (broker, probe(&*self.transport, broker).await) });
         }
-        let began = self.env.now();
+        let began = self.env.awake_now();
         for (broker, answer) in futures_util::future::join_all(probes).await {
             let node_id = broker.node_id;
             let was_heard = self
@@ -425,20 +403,20 @@ impl ClusterMonitor {
     /// Fences brokers whose session has expired; returns when the next session expires.
     async fn fence_silent_brokers(&self, image: &MetadataImage, watch: &MonitorState) -> Option<Instant> {
         let own_id = self.quorum.identity().node_id;
-        let sessions = self.liveness.state().sessions.clone();
         let mut next: Option<Instant> = None;
         for broker in image.brokers.unfenced().filter(|broker| broker.node_id != own_id) {
             // A new leader has not seen earlier heartbeats, so it restarts every session.
-            let session = sessions.get(&broker.node_id);
+            let session = self.liveness.state().sessions.get(&broker.node_id).copied();
             let last = session.map_or(watch.began, |session| watch.began.max(session.extended_at));
-            let mut expires_at = last + self.session_timeout;
-            if expires_at <= self.env.now() {
+            // Without a majority, the change would wait in the log, and fence the broker just when it has returned.
+            let mut expires_at = (last + self.session_timeout).max(watch.majority_since + RETURN_TIME);
+            if expires_at <= self.env.awake_now() {
                 let reason = match session.is_some_and(|session| session.is_outdated) {
                     true => "it does not apply new metadata",
                     false => "its session has expired",
                 };
                 self.fence(broker.node_id, broker.epoch, reason).await;
-                expires_at = self.env.now() + FENCE_RETRY;
+                expires_at = self.env.awake_now() + FENCE_RETRY;
             }
             next = Some(next.map_or(expires_at, |next| next.min(expires_at)));
         }
@@ -461,7 +439,7 @@ impl ClusterMonitor {
                 return true;
             }
         }
-        let now = self.env.now();
+        let now = self.env.awake_now();
         let is_fenced = |id: &i32| !image.brokers.is_unfenced(*id);
         watch.fenced_since.retain(|id, _| is_fenced(id));
         for member in members.values().filter(|member| is_fenced(&member.node_id)) {

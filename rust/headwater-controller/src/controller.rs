@@ -395,6 +395,10 @@ impl Controller {
         }
         let (image, Inner { quorum, liveness, .. }) = (self.image(), &*self.inner);
         let own_id = quorum.identity().node_id;
+        let now = self.inner.env.awake_now();
+        if image.brokers.get(session.node_id).is_some() {
+            liveness.heard_from(session.node_id, now);
+        }
         let reply = match image.brokers.get(session.node_id) {
             // The node has not noticed yet that its quorum was recovered.
             Some(broker) if Generation::of(broker.raft_id) != Generation::current(&image) => {
@@ -411,7 +415,7 @@ impl Controller {
             _ => {
                 // Extend the session even without a majority. Otherwise all sessions would have expired by the time the
                 // majority is back.
-                let leader = (self.inner.env.now(), image.index);
+                let leader = (now, image.index);
                 match self.inner.liveness.extend_session(session.node_id, session.metadata_index, leader) {
                     true => SessionReply::Alive,
                     false => SessionReply::Outdated,

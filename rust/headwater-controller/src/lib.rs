@@ -39,6 +39,7 @@ mod quorum;
 mod records;
 mod transport;
 
+pub use cluster_monitor::lease_of_leaders;
 pub use controller::{Controller, ControllerOptions, METADATA_DIRECTORY, MemberView, Owner};
 pub use decide::brokers::BrokerRegistration;
 pub use decide::configs::{

@@ -70,6 +70,15 @@ impl<K: Clone + Ord + Hash> TimerQueue<K> {
         self.by_key.values_mut().for_each(|deadline| *deadline = moved(*deadline));
     }
 
+    /// Like [`shift`](Self::shift), but never postpones `check`. It looks for what has aged by the wall clock.
+    pub fn shift_except(&mut self, by_ms: i64, check: K) {
+        let deadline = self.deadline(&check);
+        self.shift(by_ms);
+        if let Some(deadline) = deadline.filter(|_| by_ms > 0) {
+            self.schedule(check, deadline);
+        }
+    }
+
     /// Returns the number of timers.
     pub fn len(&self) -> usize {
         self.by_key.len()

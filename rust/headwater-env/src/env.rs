@@ -3,6 +3,7 @@
 //! It is a concrete type, so the code that uses it is compiled once, for the product and for all tests. There are no
 //! timers, because `tokio::time` already follows the paused clock of a simulation.
 
+mod awake;
 mod clock;
 
 use std::any::Any;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{io, panic, process, thread};
 
+use awake::SharedPauses;
 use clock::SharedEstimate;
 pub use clock::{CLOCK_TOLERANCE_MS, ClockEstimate, TimeRange};
 use futures_util::future::BoxFuture;
@@ -29,7 +31,7 @@ pub(crate) type Outcome = thread::Result<Box<dyn Any + Send>>;
 
 /// The environment: clock, disk, network, tasks and randomness. Cheap to clone; clones refer to the same environment.
 #[derive(Debug, Clone)]
-pub struct Env(pub(crate) EnvKind, pub(crate) SharedEstimate);
+pub struct Env(pub(crate) EnvKind, pub(crate) SharedEstimate, pub(crate) SharedPauses);
 
 #[derive(Debug, Clone)]
 pub(crate) enum EnvKind {
@@ -42,12 +44,12 @@ impl Env {
     /// Returns the real environment on the current tokio runtime. If there is none, it uses the runtime of the first
     /// `spawn` or `blocking` call. The disk works without a runtime.
     pub fn real() -> Self {
-        Self(EnvKind::Real(Arc::new(RealEnv::new(Handle::try_current().ok()))), None)
+        Self(EnvKind::Real(Arc::new(RealEnv::new(Handle::try_current().ok()))), None, None)
     }
 
     /// Returns the real environment on the given runtime.
     pub fn real_on(runtime: Handle) -> Self {
-        Self(EnvKind::Real(Arc::new(RealEnv::new(Some(runtime)))), None)
+        Self(EnvKind::Real(Arc::new(RealEnv::new(Some(runtime)))), None, None)
     }
 
     /// Returns an environment whose connections to the host and port `from` go to the address `to`. Clients inside a
@@ -58,7 +60,7 @@ impl Env {
     pub fn with_redirect(&self, from: (String, u16), to: SocketAddr) -> Self {
         match &self.0 {
             EnvKind::Real(real) => {
-                Self(EnvKind::Real(Arc::new(real.with_redirect(from, to))), self.1.clone())
+                Self(EnvKind::Real(Arc::new(real.with_redirect(from, to))), self.1.clone(), self.2.clone())
             }
             #[cfg(feature = "sim")]
             EnvKind::Simulated(_) => panic!("a simulated machine cannot redirect connections"),

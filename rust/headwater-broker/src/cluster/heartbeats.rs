@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use headwater_controller::{BrokerError, BrokerState};
+use headwater_controller::{BrokerError, BrokerState, lease_of_leaders};
 use headwater_env::Env;
 use headwater_log::LogDir;
 
@@ -32,7 +32,8 @@ impl Heartbeats {
     pub(crate) async fn run(self) {
         let cluster = &self.cluster;
         let session_timeout = self.config.duration("broker.session.timeout.ms");
-        let interval = self.config.duration("broker.heartbeat.interval.ms").min(session_timeout / 4);
+        let lease = lease_of_leaders(session_timeout);
+        let interval = self.config.duration("broker.heartbeat.interval.ms").min(lease / 4);
         let mut failed = self.log_dir.watch_failure();
         let mut images = cluster.controller.watch();
         loop {
@@ -59,12 +60,11 @@ impl Heartbeats {
                 // partition. The controller fences it once its connections close.
                 return self.tasks.fail(BrokerFailure::Metadata(defect));
             }
-            let epoch = cluster.broker_epoch();
+            let (epoch, sent_at) = (cluster.broker_epoch(), self.env.now());
             if *failed.borrow_and_update() {
                 self.set_state(BrokerState::Fenced).await;
             } else {
-                let sent_at = self.env.now();
-                let answer = cluster.controller.keep_session(cluster.node_id, epoch, interval).await;
+                let answer = cluster.controller.keep_session(cluster.node_id, epoch, lease).await;
                 if answer.is_ok() {
                     self.session_expiry.renew(sent_at).await;
                 }
@@ -81,7 +81,7 @@ impl Heartbeats {
             }
             tokio::select! { biased;
                 _ = failed.changed() => {}
-                () = tokio::time::sleep(interval) => {}
+                () = tokio::time::sleep_until(sent_at + interval) => {}
             }
         }
     }

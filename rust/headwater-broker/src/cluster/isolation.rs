@@ -10,11 +10,16 @@
 //! * Its logs may be outdated. If it said that an offset does not exist, or that a partition ends earlier than it does,
 //!   consumers would repeat or skip records. So each such answer is checked with [`SessionExpiry::still_leads`]. A
 //!   timer cannot do that: after a pause, requests that have waited in a socket can be handled before it fires.
+//!
+//! A silent broker is demoted, and loses most of its partitions, before its session expires. So the last check uses a
+//! lease, which the same heartbeats renew for a shorter time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_controller::lease_of_leaders;
 use headwater_env::Env;
+use headwater_env::sync::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -30,12 +35,20 @@ pub(crate) struct SessionExpiry {
     timeout: Duration,
     /// `None` in a cluster of one, which needs no sessions.
     expires_at: watch::Sender<Option<Instant>>,
+    /// Never later than `expires_at`, and `None` at the same times.
+    lease_ends_at: Mutex<Option<Instant>>,
 }
 
 impl SessionExpiry {
     /// Starts without a session. Each heartbeat keeps the session for `timeout`.
     pub(crate) fn new(env: Env, cluster: Arc<Cluster>, timeout: Duration) -> Self {
-        SessionExpiry { env, cluster, timeout, expires_at: watch::Sender::default() }
+        SessionExpiry {
+            env,
+            cluster,
+            timeout,
+            expires_at: watch::Sender::default(),
+            lease_ends_at: Mutex::default(),
+        }
     }
 
     /// Returns whether other brokers may have taken over the partitions of this broker.
@@ -58,15 +71,28 @@ impl SessionExpiry {
         tokio::time::timeout(CONFIRM_TIMEOUT, confirmed).await.unwrap_or(false)
     }
 
-    /// Returns whether this broker leads a partition, and cannot have been fenced without learning it.
+    /// Returns whether this broker leads a partition, and cannot have lost it for its silence without learning it.
     pub(crate) fn still_leads(&self, topic: &str, index: i32) -> bool {
-        // Check the session before reading the image: a session is renewed only after the metadata was updated. Use the
-        // image instead of the replica's role, which is updated later.
-        let is_isolated = self.is_isolated();
+        self.leads(topic, index, self.has_lease_ended())
+    }
+
+    /// Returns whether this broker leads a partition, and cannot have been fenced without learning it. That is enough
+    /// for work that fails by itself on a former leader.
+    pub(crate) fn leads_in_session(&self, topic: &str, index: i32) -> bool {
+        self.leads(topic, index, self.is_isolated())
+    }
+
+    /// Find out `is_in_doubt` before this reads the image: sessions and leases are renewed after the metadata.
+    fn leads(&self, topic: &str, index: i32, is_in_doubt: bool) -> bool {
+        // Use the image instead of the replica's role, which is updated later.
         let (image, node_id) = (self.cluster.controller.image(), self.cluster.node_id);
         let partition = image.topics.partition(topic, index);
         partition
-            .is_some_and(|found| found.leader == node_id && (!is_isolated || found.replicas == [node_id]))
+            .is_some_and(|found| found.leader == node_id && (!is_in_doubt || found.replicas == [node_id]))
+    }
+
+    fn has_lease_ended(&self) -> bool {
+        self.lease_ends_at.lock().is_some_and(|ends_at| ends_at <= self.env.now())
     }
 
     /// Waits until [`is_isolated`](Self::is_isolated) no longer returns `known`.
@@ -90,21 +116,31 @@ impl SessionExpiry {
     pub(crate) async fn renew(&self, sent_at: Instant) {
         // After being cut off, update the metadata before renewing the session. Otherwise this broker could reload a
         // coordinator that another broker has taken over.
-        if self.is_isolated() && self.cluster.controller.catch_up().await.is_err() {
+        let (controller, was_isolated) = (&self.cluster.controller, self.is_isolated());
+        if was_isolated && controller.catch_up().await.is_err() {
             return;
         }
         self.expires_at.send_replace(Some(sent_at + self.timeout));
+        // The same goes for the lease, but a slow disk must not hold up the heartbeats that keep the session.
+        let is_current = was_isolated
+            || !self.has_lease_ended()
+            || matches!(tokio::time::timeout(self.timeout / 4, controller.catch_up()).await, Ok(Ok(())));
+        if is_current {
+            *self.lease_ends_at.lock() = Some(sent_at + lease_of_leaders(self.timeout));
+        }
     }
 
     /// Starts the first session, unless there is one, so that it also expires if no heartbeat is ever answered.
     pub(crate) fn enable(&self) {
         if self.expires_at.borrow().is_none() {
             self.expires_at.send_replace(Some(self.env.now() + self.timeout));
+            *self.lease_ends_at.lock() = Some(self.env.now() + lease_of_leaders(self.timeout));
         }
     }
 
     /// Records that this is the only broker of the cluster.
     pub(crate) fn disable(&self) {
         self.expires_at.send_replace(None);
+        *self.lease_ends_at.lock() = None;
     }
 }

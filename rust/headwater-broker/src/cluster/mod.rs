@@ -5,6 +5,7 @@ pub(crate) mod departures;
 pub(crate) mod failed_brokers;
 pub(crate) mod heartbeats;
 pub(crate) mod isolation;
+pub(crate) mod pauses;
 pub(crate) mod problems;
 pub(crate) mod producer_ids;
 

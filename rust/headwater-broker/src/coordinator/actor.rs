@@ -275,7 +275,10 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
         self.now_ms = reading.now_ms;
         self.shard.set_clock_error(reading.error_ms);
         if reading.jump_ms != 0 {
-            tracing::info!(jump_ms = reading.jump_ms, "wall clock jumped, shifting deadlines");
+            tracing::info!(
+                jump_ms = reading.jump_ms,
+                "the clock jumped or the process was paused, shifting deadlines"
+            );
             self.shard.clock_moved(reading.jump_ms);
         }
     }

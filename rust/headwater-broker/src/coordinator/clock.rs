@@ -1,8 +1,8 @@
 //! A wall clock for coordinators that detects jumps.
 //!
 //! Commit timestamps and expiry use wall-clock time, because they outlive the process. Session timeouts must not:
-//! setting the clock, or waking a laptop from sleep, would expire every session. So each reading is compared with
-//! monotonic time, and a jump shifts the deadlines.
+//! setting the clock, waking a laptop from sleep, or resuming a stopped process would expire every session. So each
+//! reading is compared with the time for which this process has run, and a jump shifts the deadlines.
 
 use headwater_env::{Env, TimeRange};
 use tokio::time::Instant;
@@ -29,12 +29,13 @@ pub(super) struct Reading {
 
 impl Clock {
     pub(super) fn new(env: Env) -> Self {
-        let (seen_ms, seen_at) = (env.time_range().latest_ms, env.now());
+        let (seen_ms, seen_at) = (env.time_range().latest_ms, env.awake_now());
         Clock { env, seen_ms, seen_at }
     }
 
     pub(super) fn read(&mut self) -> Reading {
-        let (TimeRange { earliest_ms, latest_ms: now_ms }, now) = (self.env.time_range(), self.env.now());
+        let (TimeRange { earliest_ms, latest_ms: now_ms }, now) =
+            (self.env.time_range(), self.env.awake_now());
         let passed = now.saturating_duration_since(self.seen_at).as_millis();
         let expected_ms = self.seen_ms.saturating_add(i64::try_from(passed).unwrap_or(i64::MAX));
         let jump_ms = now_ms.saturating_sub(expected_ms);

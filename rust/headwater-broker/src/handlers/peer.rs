@@ -107,6 +107,7 @@ pub(crate) async fn handle(call: Call, request: PeerRequest, parts: &Parts<'_>) 
                     .map_or(Ok(()), |tls| tls.current().check_trusts(&chain).map_err(String::from)),
             )
         }
+        Kind::Echo => request.body,
         Kind::Vitals => encode(&health.vitals()),
         Kind::Standing => encode(&cluster.controller.standing()),
         Kind::Rejoin => {

@@ -128,6 +128,13 @@ pub(super) fn links(unreached: &[i32], unheard: &[i32]) -> Option<Problem> {
     Some(Condition::LinkBroken.because(format!("{problem}; check the firewall and the network between them")))
 }
 
+pub(super) fn stalled_link(other: i32) -> Problem {
+    Condition::LinkBroken.because(format!(
+        "replication between this node and node {other} makes no progress, although small messages pass; check the \
+         MTU and the firewall between them"
+    ))
+}
+
 pub(super) fn catching_up(replicas: usize) -> Option<Problem> {
     (replicas > 0).then(|| {
         Condition::CatchingUp

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   flush times of all nodes ──▶ disk_speed ──┬▶ controller ──▶ demoted nodes ──▶ placement, elections and ISRs
-//!   nodes that do not answer ─────────────────┘
+//!   nodes that do not answer ─────────────────┤
+//!   progress of replication ───▶ stalls ──────┘
 //!   clocks of all nodes ───────▶ clock ───────▶ `Env::time_range` ──▶ what may expire
 //!   all, space, budgets, replicas ──▶ conditions ──▶ status, doctor, console, metrics, readiness, the log
 //! ```
@@ -15,6 +16,7 @@ mod conditions;
 mod disk_speed;
 mod monitor;
 mod seen_time;
+mod stalls;
 mod timekeeper;
 
 use std::sync::Arc;
@@ -23,14 +25,14 @@ use std::time::Duration;
 use clock::ClockFault;
 pub(crate) use conditions::{Condition, Problem};
 use disk_speed::DiskSpeed;
-use headwater_controller::NO_LEADER;
+use headwater_controller::{Demotion, NO_LEADER};
 use headwater_env::sync::Mutex;
 use headwater_env::{Env, TimeRange};
 
 use crate::budgets::Budget;
 use crate::cluster::Cluster;
 use crate::partition::{LocalPartitions, Slot};
-use crate::peers::Vitals;
+use crate::peers::{Stall, Vitals};
 
 /// How long [`Health::measure_space`] waits for the disk.
 const DISK_TIMEOUT: Duration = Duration::from_millis(400);
@@ -56,6 +58,8 @@ struct Measured {
     unreached: Vec<i32>,
     /// The nodes that answer, but say that this one does not answer them.
     unheard: Vec<i32>,
+    /// The nodes that answer, but with which replication makes no progress.
+    stalled: Vec<(i32, Stall)>,
     /// Whether all replicas have been in sync since the node was last started, fenced or demoted.
     has_caught_up: bool,
 }
@@ -72,13 +76,14 @@ impl Health {
 
     /// Returns what the other nodes compare themselves with.
     pub(crate) fn vitals(&self) -> Vitals {
-        let Measured { speed, seen, unreached, .. } = &*self.measured.lock();
+        let Measured { speed, seen, unreached, stalled, .. } = &*self.measured.lock();
         Vitals {
             seen_ms: seen.map(|offset| offset.saturating_add(self.env.uptime_ms())),
             wall_ms: self.env.machine_wall_ms(),
             flush_time: speed.worst(),
             has_slow_disk: speed.is_demoted,
             unreached: unreached.clone(),
+            stalled: stalled.clone(),
         }
     }
 
@@ -151,11 +156,12 @@ impl Health {
         let (speed, clock) = (conditions::disk_speed(&measured.speed), measured.clock.map(conditions::clock));
         let image = self.cluster.controller.image();
         // Otherwise, the other node is more likely down, which the status shows anyway.
+        let is_demoted = |id: i32| image.brokers.demoted().contains(&(id, Demotion::BrokenLink));
+        let unreached = measured.unreached.iter().copied();
         let unreached =
-            Vec::from_iter(measured.unreached.iter().copied().filter(|id| {
-                image.brokers.is_demoted(*id) || image.brokers.is_demoted(self.cluster.node_id)
-            }));
-        let links = conditions::links(&unreached, &measured.unheard);
+            Vec::from_iter(unreached.filter(|id| is_demoted(*id) || is_demoted(self.cluster.node_id)));
+        let stalled = measured.stalled.first().map(|(id, _)| conditions::stalled_link(*id));
+        let links = stalled.or_else(|| conditions::links(&unreached, &measured.unheard));
         [storage, speed, clock, memory, links].into_iter().flatten().collect()
     }
 

@@ -12,15 +12,13 @@ use headwater_controller::NodeReport;
 use headwater_env::{Disk, OpenMode};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use super::stalls::Stalls;
 use super::timekeeper::{Timekeeper, is_ordinary};
 use super::{Condition, Health};
-use crate::peers::{Kind, Purpose, Vitals, decode};
+use crate::peers::{Kind, Progress, Purpose, Stall, Vitals, decode};
 
 /// How often a node of a cluster checks itself, and how long it waits for the others.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Makes a question larger than an Ethernet packet, so that it fails on a link which drops only large packets. Each node
-/// is also asked without it, so that it can still say which of its links are broken.
-static PADDING: [u8; 2048] = [0; 2048];
 /// How often a single node checks itself while its disk is fast.
 const SINGLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Older answers are discarded. This process was paused while it waited for them, so their clocks are outdated.
@@ -29,6 +27,10 @@ const ANSWER_AGE_MS_MAX: i64 = 5_000;
 const MISSES_MIN: u32 = 3;
 /// After this many answers in a row from a node, the others have had time to connect to it again, and to report that.
 const ANSWERS_MIN: u32 = 5;
+/// After this many answers in a row, a node has answered for the whole time in which a call to it has stalled.
+const ANSWERS_DURING_STALL: u32 = 7;
+/// If a node needs this long for a flush, its disk explains a stalled call.
+const STALLING_FLUSH: Duration = Duration::from_secs(1);
 /// The file in the data directory that is flushed to time the disk.
 const PROBE_FILE: &str = ".headwater-probe";
 
@@ -44,7 +46,7 @@ struct Probe {
 struct Streaks {
     /// It has answered.
     answered: BTreeMap<i32, u32>,
-    /// It has not answered, or only to small packets.
+    /// It has sent nothing.
     unreached: BTreeMap<i32, u32>,
     /// It has said that this node does not answer.
     unheard: BTreeMap<i32, u32>,
@@ -62,10 +64,10 @@ impl Health {
         let (mut clock, mut logged) = (Timekeeper::start(&self).await, BTreeSet::new());
         let (mut probe, mut images) = (None, self.cluster.controller.watch());
         let flush_rounds = || self.partitions.log_dir.flush_counters().rounds;
-        let (mut rounds, mut streaks) = (flush_rounds(), Streaks::default());
+        let (mut rounds, mut streaks, mut stalls) = (flush_rounds(), Streaks::default(), Stalls::default());
         loop {
             let started = self.env.now();
-            let mut others = self.ask_others(&mut streaks).await;
+            let mut others = self.ask_others(&mut streaks, &mut stalls).await;
             let answers = others.clone();
             others.retain(|(node_id, _)| images.borrow().brokers.is_unfenced(*node_id));
             clock.compare(&self, &others);
@@ -88,42 +90,51 @@ impl Health {
         }
     }
 
-    /// Returns the vitals of the nodes that answer promptly.
-    async fn ask_others(&self, streaks: &mut Streaks) -> Vec<(i32, Vitals)> {
+    /// Returns the vitals of the nodes that answer promptly, and judges the links with all of them.
+    async fn ask_others(&self, streaks: &mut Streaks, stalls: &mut Stalls) -> Vec<(i32, Vitals)> {
         let (cluster, asked_ms) = (&self.cluster, self.env.uptime_ms());
         let ask = |node_id: i32| async move {
             let peer = cluster.peer(node_id)?;
-            let send = async |purpose, padding| {
-                let message = (Kind::Vitals, Bytes::from_static(padding));
-                timeout(INTERVAL, cluster.peers.send_to_peer(&peer, purpose, message, INTERVAL))
-                    .await
-                    .ok()?
-                    .ok()
-            };
-            let (small, large) =
-                tokio::join!(send(Purpose::Health, &[]), send(Purpose::LargePackets, &PADDING));
-            Some((node_id, decode::<Vitals>(&small?)?, large.is_some()))
+            let question = (Kind::Vitals, Bytes::new());
+            let answer =
+                timeout(INTERVAL, cluster.peers.send_to_peer(&peer, Purpose::Health, question, INTERVAL));
+            Some((node_id, decode::<Vitals>(&answer.await.ok()?.ok()?)?))
         };
-        // The leader of the quorum must know whether it reaches a fenced node, and whether it is reached itself.
+        // The leader of the quorum must know whether it reaches a fenced node, and whether it is reached itself. A node
+        // that answers is asked again, or it would look as if it had just returned when it is unfenced.
         let (image, leader) = (cluster.controller.image(), cluster.controller.leader());
-        let is_asked =
-            |id: &i32| image.brokers.is_unfenced(*id) || [*id, cluster.node_id].map(Some).contains(&leader);
+        let is_asked = |id: &i32| {
+            image.brokers.is_unfenced(*id)
+                || streaks.answered.contains_key(id)
+                || [*id, cluster.node_id].map(Some).contains(&leader)
+        };
         let others = image.brokers.iter().map(|one| one.node_id).filter(|id| *id != cluster.node_id);
         let others = Vec::from_iter(others.filter(is_asked));
         let answers = Vec::from_iter(join_all(others.iter().copied().map(ask)).await.into_iter().flatten());
         if self.env.uptime_ms() - asked_ms > ANSWER_AGE_MS_MAX {
             return Vec::new();
         }
-        let missed = others
-            .into_iter()
-            .filter(|id| !answers.iter().any(|(other, _, is_whole)| other == id && *is_whole));
+        let vitals_of = |id: i32| answers.iter().find(|(other, _)| *other == id).map(|(_, vitals)| vitals);
+        let Progress { sending, stalled } = cluster.peers.take_progress();
+        for (id, stall) in stalled {
+            let flush_time = vitals_of(id).and_then(|vitals| vitals.flush_time);
+            if streaks.answered.get(&id).is_some_and(|count| *count >= ANSWERS_DURING_STALL)
+                && flush_time.is_some_and(|time| time < STALLING_FLUSH)
+            {
+                stalls.add(id, stall, self.env.now());
+            }
+        }
+        stalls.check(&self.env, cluster);
+        // On a busy link, an answer can wait behind the records.
+        let missed = others.into_iter().filter(|id| vitals_of(*id).is_none() && !sending.contains(id));
         let unheard =
-            answers.iter().filter(|(_, one, _)| one.unreached.contains(&cluster.node_id)).map(|(id, ..)| *id);
+            answers.iter().filter(|(_, one)| one.unreached.contains(&cluster.node_id)).map(|(id, _)| *id);
         let mut measured = self.measured.lock();
         measured.unreached = count_in_a_row(&mut streaks.unreached, missed, MISSES_MIN);
         // A node that has just started was unreached a moment ago.
         measured.unheard = count_in_a_row(&mut streaks.unheard, unheard, MISSES_MIN);
-        Vec::from_iter(answers.into_iter().map(|(id, vitals, _)| (id, vitals)))
+        measured.stalled = stalls.iter().filter(|(id, _)| !measured.unreached.contains(id)).collect();
+        answers
     }
 
     fn compare_disks(&self, others: &[(i32, Vitals)]) {
@@ -136,8 +147,11 @@ impl Health {
     fn report(&self, mut answers: Vec<(i32, Vitals)>, streaks: &mut Streaks) {
         answers.push((self.cluster.node_id, self.vitals()));
         let steady = count_in_a_row(&mut streaks.answered, answers.iter().map(|(id, _)| *id), ANSWERS_MIN);
-        let report = |(node_id, Vitals { has_slow_disk, unreached, .. })| {
-            (node_id, NodeReport { has_slow_disk, unreached, has_just_returned: !steady.contains(&node_id) })
+        let report = |(node_id, Vitals { has_slow_disk, mut unreached, stalled, .. })| {
+            unreached.extend(stalled.iter().map(|(id, _)| id));
+            let cannot_fetch = stalled.iter().any(|(_, stall)| *stall == Stall::Fetch);
+            let has_just_returned = !steady.contains(&node_id);
+            (node_id, NodeReport { has_slow_disk, unreached, cannot_fetch, has_just_returned })
         };
         self.cluster.controller.set_reports(answers.into_iter().map(report).collect());
     }

@@ -52,6 +52,7 @@ use headwater_security::Certificates;
 use headwater_security::memory::Part;
 
 use crate::cluster::addresses::{self, Bound};
+use crate::cluster::pauses::watch_for_pauses;
 use crate::config::{
     BrokerConfig, Listener, PLAINTEXT, broker_keys, warn_of_rejected_settings, without_effect,
 };
@@ -99,8 +100,8 @@ impl Broker {
     ) -> Result<BrokerHandle, StartError> {
         let mut held_since = None;
         loop {
-            match Box::pin(Broker::start_once(env.with_checked_clock(), config.clone(), memory.clone())).await
-            {
+            let node_env = env.with_checked_clock().with_awake_clock();
+            match Box::pin(Broker::start_once(node_env, config.clone(), memory.clone())).await {
                 Err(StartError::Recovered(membership)) => {
                     recovery::replace_metadata(&env, config.data_dir(), membership).await?;
                 }
@@ -218,6 +219,7 @@ async fn open_log_dir(env: &Env, identity: &NodeIdentity) -> Result<LogDir, Open
     let millis = |name| config.duration(name).max(Duration::from_millis(1));
     let options = LogDirOptions {
         cluster_id: identity.cluster_id,
+        unlimited_retention_if_new: config.flag("headwater.initial.retention.unlimited"),
         retention_check_interval: millis("log.retention.check.interval.ms"),
         compaction_check_interval: config
             .flag("log.cleaner.enable")
@@ -240,7 +242,10 @@ async fn start_in(
     addresses: Vec<(Listener, SocketAddr)>,
     local_name: Option<Arc<str>>,
 ) -> Result<BrokerHandle, StartError> {
-    let NodeIdentity { config, incarnation, is_new, .. } = identity;
+    let NodeIdentity { mut config, incarnation, is_new, .. } = identity;
+    if log_dir.has_unlimited_retention() {
+        config.remove_default_retention();
+    }
     let node_id = config.node_id();
     let node = Arc::new(Node::open(gate, config, incarnation, log_dir).await?);
     let registry = node.config.has_authorizer().then(|| open_registry(gate, node_id));
@@ -428,6 +433,7 @@ fn start_tasks(
     );
     replication::start(node.replication_context(), &node.replication);
     tasks.spawn_until_stop("monitor-health", node.health.clone().monitor());
+    tasks.spawn_until_stop("watch-for-pauses", watch_for_pauses(env.clone(), cluster.controller.clone()));
     tasks.spawn_until_stop("keep-session", node.heartbeats().run());
     tasks.spawn_until_stop(
         "watch-recovery",

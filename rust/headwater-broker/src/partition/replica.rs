@@ -61,7 +61,7 @@ pub(crate) struct FollowerReport {
     pub(crate) node_id: i32,
     /// The epoch of its registration.
     pub(crate) broker_epoch: i64,
-    /// When the report arrived.
+    /// When the report arrived. All times in this module leave out the pauses of this process.
     pub(crate) at: Instant,
 }
 
@@ -135,7 +135,7 @@ pub(crate) struct ReplicaState {
     /// The start offset of the leader's epoch.
     epoch_start: i64,
     members: Members,
-    /// The nodes whose disks are much slower than those of the others.
+    /// The nodes that are only in the ISR while it needs them.
     demoted: Vec<(i32, Demotion)>,
     /// The proposed ISR that the controller has not answered yet.
     pending_isr: Option<IsrProposal>,
@@ -332,8 +332,8 @@ impl ReplicaState {
     }
 
     fn is_demoted(&self, id: i32) -> bool {
-        self.demoted.contains(&(id, Demotion::BrokenLink))
-            || (self.durability == Durability::Fsync && self.demoted.contains(&(id, Demotion::SlowDisk)))
+        let matters = |reason| reason != Demotion::SlowDisk || self.durability == Durability::Fsync;
+        self.demoted.iter().any(|(other, reason)| *other == id && matters(*reason))
     }
 
     /// Returns whether a follower is wanted in the ISR, and the controller would accept it.

@@ -222,7 +222,7 @@ impl Partition {
                 let durability = durability(&self.settings.load());
                 let mut replicas = ReplicaState::new(self.node_id, durability, self.lag_max, offsets);
                 let members = Event::MembersChanged(assignment.members.clone());
-                if let Some(offset) = replicas.apply(members, self.env.now()) {
+                if let Some(offset) = replicas.apply(members, self.env.awake_now()) {
                     self.log.set_high_watermark(offset);
                 }
                 self.leader_durable.store(replicas.leader_durable(), Ordering::Release);
@@ -252,7 +252,7 @@ impl Partition {
     }
 
     fn apply_to(&self, lead: &LeaderState, event: impl FnOnce(&Log) -> Event) {
-        let now = self.env.now();
+        let now = self.env.awake_now();
         let (high_watermark, leader_durable, is_isr_outdated) = {
             // Set the high watermark under the lock. Otherwise a concurrent event could set it back.
             let mut term = lead.term();
@@ -341,7 +341,7 @@ impl Partition {
         self.advance();
         let role = self.role.load();
         let RoleKind::Leader(lead) = &role.kind else { return None };
-        let proposal = lead.term().replicas.propose(self.env.now())?;
+        let proposal = lead.term().replicas.propose(self.env.awake_now())?;
         Some((role.epoch, proposal))
     }
 

@@ -40,10 +40,12 @@ pub(crate) enum Kind {
     Vitals,
     /// The `Step`s of a recovery point, answered with a `Result<Vec<Found>, String>`.
     RecoveryPoint,
+    /// Any bytes, answered with the same.
+    Echo,
 }
 
 impl Kind {
-    const ALL: [Kind; 13] = [
+    const ALL: [Kind; 14] = [
         Kind::Controller,
         Kind::Hello,
         Kind::Join,
@@ -57,6 +59,7 @@ impl Kind {
         Kind::Share,
         Kind::Vitals,
         Kind::RecoveryPoint,
+        Kind::Echo,
     ];
 
     pub(crate) fn code(self) -> i8 {
@@ -74,6 +77,7 @@ impl Kind {
             Kind::Share => 19,
             Kind::Vitals => 20,
             Kind::RecoveryPoint => 21,
+            Kind::Echo => 22,
         }
     }
 
@@ -108,6 +112,17 @@ pub(crate) struct Vitals {
     pub(crate) has_slow_disk: bool,
     /// The nodes that have not answered it for a few seconds.
     pub(crate) unreached: Vec<i32>,
+    /// The nodes that answer it, but with which replication makes no progress.
+    pub(crate) stalled: Vec<(i32, Stall)>,
+}
+
+/// What has made no progress between two nodes, as seen by the one that has waited.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Stall {
+    /// The metadata that it sends.
+    Metadata,
+    /// The records that it fetches.
+    Fetch,
 }
 
 /// Sent by the leader of partitions to a transaction coordinator, to check that a producer may write to them.

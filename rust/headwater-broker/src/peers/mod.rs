@@ -13,6 +13,7 @@
 //! so overloaded nodes that started again after each late answer would do nothing but handshakes.
 
 mod messages;
+mod progress;
 #[cfg(test)]
 mod tests;
 
@@ -34,8 +35,9 @@ use headwater_protocol::{ErrorCode, Request};
 use headwater_record::{Recycler, Uuid};
 use headwater_security::Chain;
 pub(crate) use messages::{
-    Hello, Kind, RecordsRequest, RecordsResponse, TransactionCheck, Vitals, decode, encode,
+    Hello, Kind, RecordsRequest, RecordsResponse, Stall, TransactionCheck, Vitals, decode, encode,
 };
+pub(crate) use progress::Progress;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -78,8 +80,8 @@ pub(crate) enum Purpose {
     DeadLetters,
     /// The comparison of disks and clocks.
     Health,
-    /// The check that large packets arrive. If they do not, its connection stalls.
-    LargePackets,
+    /// The check whether a link on which replication has stalled works again.
+    Echo,
     /// The steps of a recovery point, for which commits wait.
     RecoveryPoint,
 }
@@ -107,6 +109,7 @@ struct Shared {
     slots: Mutex<Slots>,
     /// The nodes that were logged as unreachable, with the latest error.
     down: Mutex<BTreeMap<i32, TransportError>>,
+    progress: Mutex<Progress>,
     recycler: Recycler,
     stop: CancellationToken,
 }
@@ -139,8 +142,8 @@ impl Peers {
         let config =
             ClientConfig { client_id: format!("headwater-node-{}", sender.node_id), ..Default::default() };
         let recycler = Recycler::new(FREE_BYTES_MAX);
-        let (slots, down) = (Mutex::default(), Mutex::default());
-        Peers(Arc::new(Shared { env, config, sender, security, slots, down, recycler, stop }))
+        let (slots, down, progress) = Default::default();
+        Peers(Arc::new(Shared { env, config, sender, security, slots, down, progress, recycler, stop }))
     }
 
     /// Returns the listener and the credentials that the connections use.
@@ -158,8 +161,7 @@ impl Peers {
     ) -> Result<R::Response, TransportError> {
         let node_id = peer.node_id;
         let unreachable = |reason: String| TransportError::Unreachable { node_id, reason };
-        let link = tokio::time::timeout(CONNECT_WAIT_MAX, self.link(peer, purpose)).await;
-        let link = link.map_err(|_| unreachable(format!("no connection within {CONNECT_WAIT_MAX:?}")))??;
+        let link = self.link_soon(peer, purpose).await?;
         let answer = link
             .call(request, version, timeout.max(SILENCE_MAX))
             .map_err(|error| unreachable(error.to_string()))?;
@@ -264,6 +266,15 @@ impl Peers {
     /// Closes the connection for a purpose. The next call opens a new one.
     pub(crate) fn disconnect(&self, node_id: i32, purpose: Purpose) {
         self.0.slots.lock().remove(&(node_id, purpose));
+    }
+
+    /// Like [`link`](Self::link), but waits at most for [`CONNECT_WAIT_MAX`].
+    async fn link_soon(&self, peer: &Peer, purpose: Purpose) -> Result<Arc<Link>, TransportError> {
+        let link = tokio::time::timeout(CONNECT_WAIT_MAX, self.link(peer, purpose)).await;
+        link.map_err(|_| TransportError::Unreachable {
+            node_id: peer.node_id,
+            reason: format!("no connection within {CONNECT_WAIT_MAX:?}"),
+        })?
     }
 
     /// Returns the open connection, or opens one.
@@ -374,7 +385,12 @@ impl Transport for Peers {
     fn call(&self, peer: &Peer, lane: Lane, message: Bytes, timeout: Duration) -> Answer {
         let (peers, peer) = (self.clone(), peer.clone());
         Box::pin(async move {
-            peers.send_to_peer(&peer, Purpose::Controller(lane), (Kind::Controller, message), timeout).await
+            let (started, message) = (peers.0.env.awake_now(), (Kind::Controller, message));
+            let answer = peers.send_to_peer(&peer, Purpose::Controller(lane), message, timeout).await;
+            if answer.is_err() && matches!(lane, Lane::Log | Lane::Snapshot) {
+                peers.note_failure(peer.node_id, Stall::Metadata, started);
+            }
+            answer
         })
     }
 }

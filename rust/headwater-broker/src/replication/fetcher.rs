@@ -27,8 +27,10 @@ use crate::partition::{FollowError, Partition, Position};
 use crate::peers::Purpose;
 
 const FETCH_VERSION: i16 = 18;
-/// How long a response may take in addition to the maximum wait of the fetch.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the leader may send nothing, in addition to the maximum wait of the fetch.
+const SILENCE_MAX: Duration = Duration::from_millis(4500);
+/// More time for each partition in the request, which the leader must receive and read first.
+const SILENCE_PER_PARTITION: Duration = Duration::from_millis(1);
 /// The pause after an error of a partition, and after the leader was unreachable.
 const PAUSE: Duration = Duration::from_millis(50);
 /// The longest pause of a partition after an attempt that was slow and has failed.
@@ -167,12 +169,9 @@ impl Fetcher {
         let Some(peer) = self.context.cluster.peer(self.leader) else { return Outcome::Unreachable };
         let request = self.request();
         let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-        let call = self.context.cluster.peers.call(
-            &peer,
-            Purpose::Fetch,
-            (&request, FETCH_VERSION),
-            wait + ANSWER_TIMEOUT,
-        );
+        let partitions: usize = request.topics.iter().map(|topic| topic.partitions.len()).sum();
+        let silence_max = wait + SILENCE_MAX + SILENCE_PER_PARTITION * partitions as u32;
+        let call = self.context.cluster.peers.fetch(&peer, (&request, FETCH_VERSION), silence_max);
         tokio::pin!(call);
         loop {
             tokio::select! { biased;

@@ -77,6 +77,8 @@ faults! {
     HeldFiles,
     /// A virus scanner holds random files for longer than a call waits.
     SlowScanner,
+    /// Packets above some size are dropped between the node and the other nodes.
+    WrongMtu,
 }
 
 use Fault::*;
@@ -183,7 +185,7 @@ impl Faults {
         let mut peers: Vec<IpAddr> =
             nodes.all.iter().map(|node| node.env.ip()).filter(|peer| *peer != ip).collect();
         match fault {
-            Isolation => {}
+            Isolation | WrongMtu => {}
             BlockedLink if !peers.is_empty() => peers = vec![pick(env, &peers)],
             CutOneWay | CutBothWays | BrokenConnections => {
                 peers.push(self.clients);
@@ -209,6 +211,13 @@ impl Faults {
             CutBothWays | Isolation => peers.iter().for_each(|peer| env.network().cut_both(ip, *peer)),
             BlockedInbound | BlockedLink => {
                 peers.iter().for_each(|peer| env.network().block_connections(*peer, ip))
+            }
+            WrongMtu => {
+                let bytes_max = 300 + env.random_below(pick(env, &[1200, 9000])) as usize;
+                for peer in &peers {
+                    env.network().drop_large_packets(ip, *peer, bytes_max);
+                    env.network().drop_large_packets(*peer, ip, bytes_max);
+                }
             }
             BrokenConnections => env.network().break_connections(ip, peers[0]),
             ClockJump => node.env.set_wall_skew_ms(env.random_below(1_200_000).cast_signed() - 600_000),

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use headwater_env::Env;
-use headwater_env::net::Frame;
+use headwater_env::net::{Arrivals, Frame};
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse, NodeStatus};
 use headwater_protocol::{ApiKey, DecodeError, EncodeError, ErrorCode, Request, Str, Writer, frame};
@@ -37,6 +37,7 @@ pub(crate) const LATE_AFTER: Duration = Duration::from_secs(1);
 pub(crate) struct Connection {
     shared: Arc<Shared>,
     outgoing: mpsc::Sender<Outgoing>,
+    pub(crate) arrivals: Arrivals,
     versions: HashMap<i16, RangeInclusive<i16>>,
     /// The cluster's level of the feature `transaction.version`.
     transaction_version: i16,
@@ -277,11 +278,13 @@ impl Connection {
         let (outgoing, queue) = mpsc::channel(config.headwater_connection_queue_requests_max);
         let idle = Duration::from_millis(config.connections_max_idle_ms);
         let (session, logged_in) = oneshot::channel();
+        let arrivals = reader.arrivals();
         env.spawn("client-connection-writer", write(Arc::clone(&shared), writer, queue, logged_in, idle));
         env.spawn("client-connection-reader", read(Arc::clone(&shared), reader));
         Self {
             shared,
             outgoing,
+            arrivals,
             versions: HashMap::new(),
             transaction_version: 0,
             local_name: None,

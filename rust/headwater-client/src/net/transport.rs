@@ -8,7 +8,7 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use headwater_env::net::{Frame, LocalStream, MemoryReceiver, MemorySender, TcpStream};
+use headwater_env::net::{Arrivals, Frame, LocalStream, MemoryReceiver, MemorySender, TcpStream};
 use headwater_error::{Explain, Explanation};
 use headwater_protocol::frame::length_prefix;
 use headwater_record::Recycler;
@@ -179,6 +179,15 @@ async fn write_encrypted(stream: &mut WriteHalf<TlsStream>, chunks: &[Bytes]) ->
 }
 
 impl FrameReader {
+    /// Returns the count of arrivals from the network. It stays 0 for a local socket.
+    pub(crate) fn arrivals(&self) -> Arrivals {
+        match self {
+            Self::Tcp(reader) => reader.arrivals.clone(),
+            Self::Local(_) => Arrivals::default(),
+            Self::Memory(receiver, ..) => receiver.arrivals(),
+        }
+    }
+
     /// Returns the next frame in one piece, or `None` if the peer closed the connection between frames.
     pub(crate) async fn recv(&mut self) -> io::Result<Option<Bytes>> {
         match self {
@@ -219,13 +228,15 @@ pub(crate) struct TcpReader {
     is_first_frame: bool,
     /// Received bytes that are not returned yet: small frames, and the beginnings of large ones.
     ahead: BytesMut,
+    arrivals: Arrivals,
     bytes_max: usize,
     recycler: Recycler,
 }
 
 impl TcpReader {
     fn new(source: Source, bytes_max: usize, recycler: Recycler) -> Self {
-        Self { source, is_first_frame: true, ahead: BytesMut::new(), bytes_max, recycler }
+        let (ahead, arrivals) = Default::default();
+        Self { source, is_first_frame: true, ahead, arrivals, bytes_max, recycler }
     }
 
     async fn frame(&mut self) -> io::Result<Option<Bytes>> {
@@ -262,6 +273,7 @@ impl TcpReader {
                     Err(io::ErrorKind::UnexpectedEof.into())
                 };
             }
+            self.arrivals.note();
         }
     }
 
@@ -278,6 +290,7 @@ impl TcpReader {
             if self.source.read_some(&mut frame, missing).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
+            self.arrivals.note();
         }
         Ok(self.recycler.share(frame))
     }

@@ -32,7 +32,7 @@ use super::transaction::Transactions;
 use crate::client::Client;
 use crate::config::Acks;
 use crate::error::ClientError;
-use crate::net::{Connection, Lane};
+use crate::net::{Connection, LATE_AFTER, Lane};
 
 /// The newest Produce version with topic names; later ones use topic ids.
 const PRODUCE_VERSION_MAX: i16 = 12;
@@ -42,6 +42,8 @@ const FIRST_TRANSACTIONS_PRODUCE_VERSION_MAX: i16 = 11;
 const PARTITION_OVERHEAD: usize = 300;
 /// How often batches are checked for `delivery.timeout.ms`.
 const EXPIRY_CHECK: Duration = Duration::from_secs(1);
+/// How often metadata is refreshed while a response is late, because its partitions may get other leaders.
+const LATE_REFRESH: Duration = Duration::from_millis(250);
 
 type Pending = Pin<Box<dyn Future<Output = Event> + Send>>;
 
@@ -98,9 +100,9 @@ pub(crate) struct Sender {
     indexes: BTreeMap<(Arc<str>, i32), usize>,
     active: Vec<usize>,
     nodes: BTreeMap<i32, NodeState>,
-    /// The batches on the wire, by request. Not part of `pending`, because they must be reported even if the producer
+    /// The node and the batches of each request on the wire. Not part of `pending`, because they must be reported even if the producer
     /// is closed before the response.
-    requests: BTreeMap<u64, Vec<(usize, Sealed)>>,
+    requests: BTreeMap<u64, (i32, Vec<(usize, Sealed)>)>,
     next_request: u64,
     pending: FuturesUnordered<Pending>,
     /// `None` until the broker has assigned one; without idempotence always [`Identity::NONE`].
@@ -111,6 +113,8 @@ pub(crate) struct Sender {
     joining: bool,
     metadata_not_before: Option<Instant>,
     next_expiry: Option<Instant>,
+    /// When to look for late responses; `None` while no request is on the wire.
+    next_late_check: Option<Instant>,
 }
 
 impl Sender {
@@ -143,6 +147,7 @@ impl Sender {
             joining: false,
             metadata_not_before: None,
             next_expiry: None,
+            next_late_check: None,
         }
     }
 
@@ -158,7 +163,9 @@ impl Sender {
             accumulator.sender_idle.store(true, Ordering::Release);
             self.register_partitions();
             let now = self.client.env().now();
-            let next = self.dispatch(now);
+            let mut next = Earliest(self.dispatch(now));
+            next.add(self.refresh_if_late(now));
+            let next = next.0;
             let linger = Duration::from_millis(accumulator.config.linger_ms);
             if next.is_some_and(|next| next <= now + linger) {
                 accumulator.sender_idle.store(false, Ordering::Release);
@@ -174,7 +181,10 @@ impl Sender {
                     }
                 }
                 () = accumulator.wake_sender.notified() => {}
-                changed = metadata.changed() => if changed.is_ok() { self.update_topics() },
+                changed = metadata.changed() => if changed.is_ok() {
+                    self.update_topics();
+                    self.leave_former_leaders();
+                },
                 () = timer => {}
             }
         }
@@ -230,6 +240,35 @@ impl Sender {
         let pause = Duration::from_millis(self.client.config().retry_backoff_ms);
         let at = self.client.env().now() + pause;
         self.metadata_not_before.get_or_insert(at);
+    }
+
+    /// Returns whether a node has not answered for so long that it may be paused or cut off.
+    fn is_late(&self, node: i32) -> bool {
+        self.client.existing_connection(node, Lane::General).is_some_and(|connection| connection.is_late())
+    }
+
+    /// Keeps the metadata current while a response is late. Returns when to check again.
+    fn refresh_if_late(&mut self, now: Instant) -> Option<Instant> {
+        if self.requests.is_empty() {
+            self.next_late_check = None;
+        } else if *self.next_late_check.get_or_insert(now + LATE_AFTER) <= now {
+            self.next_late_check = Some(now + LATE_REFRESH);
+            if self.requests.values().any(|(node, _)| self.is_late(*node)) {
+                self.client.request_refresh();
+            }
+        }
+        self.next_late_check
+    }
+
+    /// Fails the late requests to nodes that no longer lead their partitions, so that they are sent to the new leaders.
+    fn leave_former_leaders(&self) {
+        for (node, batches) in self.requests.values() {
+            let has_moved =
+                |(index, _): &(usize, Sealed)| self.leader(*index).is_some_and(|now| now != *node);
+            if self.is_late(*node) && batches.iter().any(has_moved) {
+                self.client.disconnect(*node, Lane::General);
+            }
+        }
     }
 
     /// Sends all batches that are due. Returns when to check again if nothing else happens.
@@ -387,12 +426,9 @@ impl Sender {
                 self.nodes.entry(node).or_default().in_flight += 1;
                 let request = self.next_request;
                 self.next_request += 1;
-                self.requests.insert(request, batches);
-                let client = self.client.clone();
-                self.pending.push(Box::pin(async move {
-                    let outcome = client.refresh_while_late(timeout / 10, answer).await;
-                    Event::Answered { node, request, outcome }
-                }));
+                self.requests.insert(request, (node, batches));
+                self.pending
+                    .push(Box::pin(async move { Event::Answered { node, request, outcome: answer.await } }));
                 true
             }
             Err(error) => {

@@ -65,7 +65,7 @@ impl Controller {
     ) -> Result<Decided, ProposeError> {
         if let Command::SetBrokerState { node_id, .. } | Command::Activate { node_id, .. } = *command {
             // Start the session now, because the broker's first heartbeat may come much later.
-            self.inner.liveness.start_session(node_id, self.inner.env.now());
+            self.inner.liveness.start_session(node_id, self.inner.env.awake_now());
         }
         if let Command::RegisterBroker(request) = &*command
             && let Err(error) = self.check_not_running(request).await

@@ -2,12 +2,13 @@
 //!
 //! Replication needs connections in both directions between all replicas of a partition. A node that lacks them with
 //! the leader of the quorum loses its session. If two other nodes lack them, one of the two is demoted, so that it
-//! leaves their common ISRs. So is a node that keeps its session because only large packets are lost.
+//! leaves their common ISRs. So is a node that keeps its session although replication with it makes no progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::configs::ConfigPolicy;
 use super::election::{Event, decide_change};
+use super::topics::COORDINATOR_TOPICS;
 use crate::image::MetadataImage;
 use crate::records::{Demotion, MetadataRecord};
 
@@ -19,8 +20,10 @@ const FLUSH_SETTING: &str = "headwater.flush";
 pub struct NodeReport {
     /// Whether its disk has been much slower than those of the others.
     pub has_slow_disk: bool,
-    /// The nodes that have not answered it for a few seconds.
+    /// The nodes that have not answered it for a few seconds, or with which replication makes no progress.
     pub unreached: Vec<i32>,
+    /// Whether its own fetches from one of these nodes make no progress.
+    pub cannot_fetch: bool,
     /// Whether it has only answered for the last few seconds. The receiver of the report sets this.
     pub has_just_returned: bool,
 }
@@ -50,10 +53,12 @@ pub(crate) fn choose(
     let slow = reports.iter().filter(|(_, report)| report.has_slow_disk);
     let mut demoted: BTreeMap<_, _> = slow.map(|(id, _)| (*id, Demotion::SlowDisk)).collect();
     let mut broken = broken_links(reports);
-    // The node with the most broken links goes first, so that few are needed.
+    // The node with the most broken links goes first, so that few are needed. Of the two ends of a link, the one that
+    // cannot fetch is the better choice: it is of no use as a leader or as a follower.
     let rank = |id: &i32, broken: &BTreeSet<[i32; 2]>| {
         let links = broken.iter().filter(|link| link.contains(id)).count();
-        (links, reports[id].has_slow_disk, earlier.iter().any(|(other, _)| other == id), *id)
+        let was_demoted = earlier.iter().any(|(other, _)| other == id);
+        (links, reports[id].has_slow_disk, was_demoted, reports[id].cannot_fetch, *id)
     };
     let worst = |broken: &BTreeSet<[i32; 2]>| {
         let links = broken.iter().filter(|link| is_lasting || !link.contains(&leader));
@@ -76,25 +81,34 @@ pub(crate) fn apply(
     demoted: &[(i32, Demotion)],
 ) -> Vec<MetadataRecord> {
     let mut records = vec![MetadataRecord::Demotions(demoted.to_vec())];
-    let can_lead = |id| image.brokers.is_active(id);
+    let is_active = |id| image.brokers.is_active(id);
+    let is_linked = |id| is_active(id) && !demoted.contains(&(id, Demotion::BrokenLink));
     for topic in image.topics.iter().filter(|_| !demoted.is_empty()) {
         let waits_for_disk =
             policy.configured(image, &topic.name, FLUSH_SETTING).is_none_or(|flush| flush != "none");
         for (index, partition) in (0..).zip(&topic.partitions) {
             let mut isr = partition.isr.clone();
-            for (id, _) in
-                demoted.iter().filter(|(_, reason)| waits_for_disk || *reason != Demotion::SlowDisk)
-            {
-                let others = isr.iter().filter(|other| *other != id && can_lead(**other)).count();
+            let leaves = |(id, reason): &&(i32, Demotion)| match reason {
+                Demotion::SlowDisk => waits_for_disk,
+                Demotion::BrokenLink => true,
+                // A coordinator may answer its members until its session expires.
+                Demotion::Silent => *id != partition.leader || !COORDINATOR_TOPICS.contains(&&*topic.name),
+            };
+            for (id, _) in demoted.iter().filter(leaves) {
+                let others = isr.iter().filter(|other| *other != id && is_active(**other)).count();
                 if others >= partition.needed_in_sync(topic.min_insync_replicas) {
                     isr.retain(|other| other != id);
                 }
             }
-            if isr != partition.isr {
+            // A leader with a broken link steps down even if the ISR needs it, because no other replica may be able to
+            // catch up from it.
+            let steps_down = demoted.contains(&(partition.leader, Demotion::BrokenLink))
+                && isr.iter().chain(&partition.elr).any(|id| is_linked(*id));
+            if isr != partition.isr || steps_down {
                 let event = Event {
                     isr,
                     lost: None,
-                    can_lead: &can_lead,
+                    can_lead: if steps_down { &is_linked } else { &is_active },
                     demoted,
                     can_stay: &|_| true,
                     unclean: false,
@@ -116,6 +130,15 @@ pub(crate) fn is_cut_off(leader: i32, reports: &Reports, voters: &BTreeSet<i32>)
     let (blocked, linked): (Vec<i32>, Vec<i32>) =
         others.partition(|id| broken.contains(&[leader.min(**id), leader.max(**id)]));
     !blocked.is_empty() && linked.len() < voters.len() / 2
+}
+
+/// Returns whether the leader is the likely cause of its broken links: only its own fetches make no progress, and the
+/// nodes at the other ends have no further broken link. It cannot demote itself, so its successor must.
+pub(crate) fn is_to_blame(leader: i32, reports: &Reports) -> bool {
+    let broken = broken_links(reports);
+    let links = |id: i32| broken.iter().filter(move |link| link.contains(&id));
+    let is_sound = |id: &i32| *id == leader || (!reports[id].cannot_fetch && links(*id).count() == 1);
+    links(leader).count() > 0 && reports[&leader].cannot_fetch && links(leader).flatten().all(is_sound)
 }
 
 #[cfg(test)]
@@ -140,6 +163,20 @@ mod tests {
         assert_eq!(demoted(&[&[], &[1], &[9]], &[]), [0; 0], "the sessions decide");
         assert_eq!(demoted(&[&[], &[1, 3], &[]], &[]), [2], "its link with the leader counts");
         assert_eq!(choose((1, true), &reports(&[&[2], &[], &[]]), &[]), [(2, Demotion::BrokenLink)]);
+    }
+
+    #[test]
+    fn the_node_that_cannot_fetch_is_suspected_first() {
+        let stalled = |unreached| {
+            let mut reports = reports(unreached);
+            reports.values_mut().for_each(|report| report.cannot_fetch = !report.unreached.is_empty());
+            reports
+        };
+        assert_eq!(choose((1, false), &stalled(&[&[], &[3], &[]]), &[]), [(2, Demotion::BrokenLink)]);
+        assert!(is_to_blame(1, &stalled(&[&[2], &[], &[]])));
+        assert!(!is_to_blame(1, &stalled(&[&[2], &[], &[2]])), "no node can fetch from 2");
+        assert!(!is_to_blame(1, &stalled(&[&[2], &[1], &[]])), "2 would hand over, too");
+        assert!(!is_to_blame(1, &reports(&[&[2], &[], &[]])), "2 gets no metadata");
     }
 
     #[test]

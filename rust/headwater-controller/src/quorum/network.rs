@@ -26,6 +26,8 @@ use crate::transport::{Lane, Peer, Transport, TransportError};
 
 /// Size of a snapshot chunk in one message.
 const PIECE_SIZE: usize = 1 << 20;
+/// The bytes per second that the slowest link is expected to carry. Large messages get more time by this rate.
+const RATE_MIN: u32 = 128 << 10;
 /// The pause before a member whose disk is full gets another request.
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(2);
 
@@ -75,6 +77,7 @@ impl Member {
 
     async fn call(&self, request: &Request, timeout: Duration) -> Result<Bytes, Unreachable<TypeConfig>> {
         let message = encode_request(self.raft_id, request);
+        let timeout = timeout + Duration::from_secs(message.len() as u64) / RATE_MIN;
         let called = self.network.transport.call(&self.peer(), self.lane, message, timeout).await;
         let answer = called.map_err(|error: TransportError| Unreachable::new(&error))?;
         if answer == NO_SPACE {

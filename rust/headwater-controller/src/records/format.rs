@@ -121,7 +121,11 @@ impl MetadataRecord {
             }
             MetadataRecord::Demotions(demoted) => encoder.list(demoted, |encoder, (node_id, reason)| {
                 encoder.i32(*node_id);
-                encoder.bool(*reason == Demotion::BrokenLink);
+                encoder.u8(match reason {
+                    Demotion::SlowDisk => 0,
+                    Demotion::BrokenLink => 1,
+                    Demotion::Silent => 2,
+                });
             }),
             MetadataRecord::ProducerIds(record) => {
                 encoder.i32(record.node_id);
@@ -184,7 +188,13 @@ impl MetadataRecord {
             DELETED_TOPIC => MetadataRecord::DeletedTopic { id: body.uuid()? },
             CONFIG => MetadataRecord::Config(decode_config(&mut body, record_type)?),
             DEMOTIONS => MetadataRecord::Demotions(body.list(5, |body| {
-                Ok((body.i32()?, if body.bool()? { Demotion::BrokenLink } else { Demotion::SlowDisk }))
+                let node_id = body.i32()?;
+                match body.u8()? {
+                    0 => Ok((node_id, Demotion::SlowDisk)),
+                    1 => Ok((node_id, Demotion::BrokenLink)),
+                    2 => Ok((node_id, Demotion::Silent)),
+                    other => Err(RecordError::Malformed(format!("{other} is not a reason for a demotion"))),
+                }
             })?),
             PRODUCER_IDS => MetadataRecord::ProducerIds(ProducerIdsRecord {
                 node_id: body.i32()?,

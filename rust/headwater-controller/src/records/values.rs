@@ -18,8 +18,10 @@ pub struct Endpoint {
 pub enum Demotion {
     /// Its disk is much slower than those of the others.
     SlowDisk,
-    /// It cannot connect to another broker, or that broker cannot connect to it.
+    /// Connections or replication between it and another broker fail.
     BrokenLink,
+    /// It has not answered for a few seconds, but its session has not expired yet.
+    Silent,
 }
 
 /// The state of a registered broker.

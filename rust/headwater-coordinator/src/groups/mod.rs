@@ -373,7 +373,7 @@ impl Shard for GroupShard {
     }
 
     fn clock_moved(&mut self, by_ms: i64) {
-        self.timers.shift(by_ms);
+        self.timers.shift_except(by_ms, Timer::Expiry);
         self.consumer.timers.shift(by_ms);
         self.share.timers.shift(by_ms);
     }

@@ -402,7 +402,7 @@ impl Shard for TransactionShard {
     }
 
     fn clock_moved(&mut self, by_ms: i64) {
-        self.timers.shift(by_ms);
+        self.timers.shift_except(by_ms, Timer::Expiry);
         if let Some(pause) = &mut self.pause {
             pause.until_ms = pause.until_ms.saturating_add(by_ms);
         }

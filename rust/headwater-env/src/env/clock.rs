@@ -45,7 +45,7 @@ pub(crate) type SharedEstimate = Option<Arc<RwLock<ClockEstimate>>>;
 impl Env {
     /// Returns an environment whose time follows [`Env::set_clock_estimate`], and is unknown until then.
     pub fn with_checked_clock(&self) -> Self {
-        Self(self.0.clone(), Some(Arc::new(RwLock::new(ClockEstimate::Unknown))))
+        Self(self.0.clone(), Some(Arc::new(RwLock::new(ClockEstimate::Unknown))), self.2.clone())
     }
 
     /// Sets the estimate of an environment from [`Env::with_checked_clock`], and of its clones.

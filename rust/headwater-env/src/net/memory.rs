@@ -14,6 +14,7 @@ use bytes::Bytes;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::coop::consume_budget;
 
+use super::Arrivals;
 use crate::sync::{Mutex, MutexGuard};
 
 /// One frame without its length prefix, in chunks.
@@ -94,6 +95,8 @@ struct Direction {
     // Each has at most one waiter, since both halves are used through `&mut`. An early notification is stored.
     filled: Notify,
     drained: Notify,
+    /// The parts of frames that a slow simulated link has delivered.
+    arrivals: Arrivals,
 }
 
 /// `bytes` is the total size of `frames`, including their overhead.
@@ -238,6 +241,12 @@ impl Hangup {
 }
 
 impl MemorySender {
+    /// Tells the receiver that a part of the next frame has arrived.
+    #[cfg(feature = "sim")]
+    pub(crate) fn note_arrival(&self) {
+        self.0.arrivals.note();
+    }
+
     /// Has the same effect as dropping it.
     pub(crate) fn close(&mut self) {
         self.0.close_sender();
@@ -277,6 +286,11 @@ impl Drop for MemorySender {
 }
 
 impl MemoryReceiver {
+    /// Returns the count of the parts of frames that have arrived. Only a slow simulated link splits frames.
+    pub fn arrivals(&self) -> Arrivals {
+        self.0.arrivals.clone()
+    }
+
     /// Has the same effect as dropping it.
     pub(crate) fn close(&mut self) {
         self.0.close_receiver();
@@ -322,7 +336,8 @@ pub(crate) fn frame_size(frame: &Frame) -> usize {
 
 impl Direction {
     fn new(bytes_max: usize) -> Arc<Self> {
-        Arc::new(Self { state: Mutex::default(), bytes_max, filled: Notify::new(), drained: Notify::new() })
+        let (state, arrivals) = Default::default();
+        Arc::new(Self { state, bytes_max, filled: Notify::new(), drained: Notify::new(), arrivals })
     }
 
     // Both functions wake both ends, because the owner of the closed end may still be waiting.

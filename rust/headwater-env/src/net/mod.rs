@@ -4,6 +4,7 @@
 //! a forked child process, [`close_inherited_in_child`] closes all inherited sockets. Otherwise the child would keep
 //! ports and connections open. Deliberately absent: TLS, framing, and timeouts (use `tokio::time::timeout`).
 
+mod arrivals;
 mod connection;
 #[cfg_attr(windows, path = "no_fork.rs")]
 mod fork;
@@ -23,7 +24,9 @@ mod wakeup;
 #[cfg(not(target_os = "linux"))]
 mod without_linux;
 
+pub use arrivals::Arrivals;
 pub use connection::{Connection, Listener};
+pub(crate) use fork::ProcessOwned;
 pub use fork::close_inherited_in_child;
 #[cfg(target_os = "linux")]
 pub use local::{LocalListener, LocalStream, ReadOnlyFile, connect_local, listen_local};

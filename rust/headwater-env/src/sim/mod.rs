@@ -289,7 +289,7 @@ impl SimEnv {
     }
 
     fn of(machine: Arc<Machine>) -> Self {
-        Self { env: Env(EnvKind::Simulated(machine.clone()), None), machine }
+        Self { env: Env(EnvKind::Simulated(machine.clone()), None, None), machine }
     }
 
     /// Returns this machine with a new process.

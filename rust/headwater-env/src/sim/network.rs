@@ -5,7 +5,7 @@
 //! ```
 //!
 //! As with TCP, a connection never loses, duplicates or reorders data. It can be slow, stall or end, depending on the
-//! seed. Deliberately absent: host names, bandwidth limits, and connections that time out while a link is cut.
+//! seed. Deliberately absent: host names, lost packets, and connections that time out while a link is cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,7 +17,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::relay::{End, Observers, Relay, Route, Traffic};
 use crate::net::{Addresses, Hangup, MemoryConnection, PENDING_CONNECTIONS_MAX};
@@ -28,6 +28,9 @@ pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(127);
 
 /// Unread bytes that the network buffers at each end of a connection, per direction, before the sender waits.
 const SOCKET_BYTES_MAX: usize = 256 * 1024;
+
+/// The largest packet of IP.
+const PACKET_BYTES_MAX: usize = 65_535;
 
 /// The range from which the system chooses ports.
 const DYNAMIC_PORTS: std::ops::Range<u16> = 49_152..65_535;
@@ -58,8 +61,10 @@ pub(super) struct State {
     cut: BTreeSet<(IpAddr, IpAddr)>,
     /// Pairs (client, server) whose connections transfer nothing.
     blocked: BTreeSet<(IpAddr, IpAddr)>,
-    /// Directions (from, to) in which a connection stalls at its first frame that is larger than a packet.
-    narrow: BTreeSet<(IpAddr, IpAddr)>,
+    /// Directions (from, to) in which a connection stalls at its first frame above this size.
+    narrow: BTreeMap<(IpAddr, IpAddr), usize>,
+    /// The bytes per second that a machine with a slow link sends, and until when that link is busy.
+    uplinks: BTreeMap<IpAddr, (u32, Option<Instant>)>,
     /// The additional latency of the machines with a slow link.
     delays: BTreeMap<IpAddr, Duration>,
     connections: BTreeMap<u64, Wire>,
@@ -105,7 +110,8 @@ impl SimNetwork {
             hosts: BTreeMap::new(),
             cut: BTreeSet::new(),
             blocked: BTreeSet::new(),
-            narrow: BTreeSet::new(),
+            narrow: BTreeMap::new(),
+            uplinks: BTreeMap::new(),
             delays: BTreeMap::new(),
             connections: BTreeMap::new(),
             next_connection: 0,
@@ -143,6 +149,20 @@ impl SimNetwork {
         self.state().delays.insert(machine, delay);
     }
 
+    /// Limits the bytes per second that a machine sends. Its connections take turns.
+    pub fn set_bandwidth(&self, machine: IpAddr, bytes_per_second: u32) {
+        self.state().uplinks.insert(machine, (bytes_per_second.max(1), None));
+    }
+
+    /// Queues a packet on the link of a machine, and returns when it has been sent; `None` without a limit.
+    pub(super) fn transmit(&self, machine: IpAddr, bytes: usize, now: Instant) -> Option<Instant> {
+        let mut state = self.state();
+        let (rate, busy_until) = state.uplinks.get_mut(&machine)?;
+        let start = busy_until.map_or(now, |until| until.max(now));
+        *busy_until = Some(start + Duration::from_secs(bytes as u64) / *rate);
+        *busy_until
+    }
+
     /// Returns the additional latency between two machines.
     pub(super) fn delay(&self, one: IpAddr, other: IpAddr) -> Duration {
         let state = self.state();
@@ -155,16 +175,17 @@ impl SimNetwork {
         self.cut(other, one);
     }
 
-    /// Drops the packets from `from` to `to` that have the usual maximum size, as a link with a wrong MTU does.
-    pub fn drop_large_packets(&self, from: IpAddr, to: IpAddr) {
-        self.state().narrow.insert((from, to));
+    /// Drops the packets from `from` to `to` that are larger than `bytes_max`, as a link with a wrong MTU does. A packet
+    /// holds a whole frame, or 64 KiB of it.
+    pub fn drop_large_packets(&self, from: IpAddr, to: IpAddr, bytes_max: usize) {
+        self.state().narrow.insert((from, to), bytes_max);
     }
 
     /// Restores the link in both directions. Waiting data is delivered.
     pub fn heal(&self, one: IpAddr, other: IpAddr) {
         self.state().cut.retain(|link| *link != (one, other) && *link != (other, one));
         self.state().blocked.retain(|link| *link != (one, other) && *link != (other, one));
-        self.state().narrow.retain(|link| *link != (one, other) && *link != (other, one));
+        self.state().narrow.retain(|link, _| *link != (one, other) && *link != (other, one));
         self.0.opened.notify_waiters();
     }
 
@@ -365,8 +386,7 @@ impl State {
 
     /// Returns whether the packets of a frame with this many bytes are small enough for the link.
     pub(super) fn fits(&self, from: IpAddr, to: IpAddr, bytes: usize) -> bool {
-        const SMALL_PACKET_BYTES_MAX: usize = 1400;
-        bytes <= SMALL_PACKET_BYTES_MAX || !self.narrow.contains(&(from, to))
+        self.narrow.get(&(from, to)).is_none_or(|bytes_max| bytes.min(PACKET_BYTES_MAX) <= *bytes_max)
     }
 
     /// Returns whether the firewall admits the connections from `client` to `server`.

@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::network::SimNetwork;
 use crate::net::{Frame, Hangup, KEEPALIVE_IDLE, MemoryConnection, MemoryReceiver, MemorySender, frame_size};
@@ -21,6 +21,9 @@ const BYTES_IN_FLIGHT_MAX: usize = 64 * 1024;
 /// Maximum number of frames that are delivered without an acknowledgement, while the link in the other direction is
 /// cut.
 const UNACKNOWLEDGED_FRAMES_MAX: usize = 10;
+
+/// How many bytes a connection sends in one turn on a link with limited bandwidth.
+const TURN_BYTES: usize = 16 * 1024;
 
 /// Identifies a connection to an observer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -160,6 +163,7 @@ async fn carry(
                         && unacknowledged < UNACKNOWLEDGED_FRAMES_MAX
                 }).await;
                 unacknowledged += 1;
+                transmit(network, from, bytes, target).await;
                 let Some((_, Some(frame))) = in_flight.pop_front() else { return target.close() };
                 bytes_in_flight -= frame_size(&frame);
                 let request = (direction == Direction::ToServer).then(|| frame.clone());
@@ -183,6 +187,15 @@ async fn carry(
                 in_flight.push_back((arrival, frame));
             }
         }
+    }
+}
+
+/// Waits until a frame of this size has passed the link of its sender.
+async fn transmit(network: &SimNetwork, from: IpAddr, bytes: usize, target: &MemorySender) {
+    for start in (0..bytes).step_by(TURN_BYTES) {
+        let Some(sent_at) = network.transmit(from, TURN_BYTES.min(bytes - start), now()) else { return };
+        sleep_until(sent_at).await;
+        target.note_arrival();
     }
 }
 

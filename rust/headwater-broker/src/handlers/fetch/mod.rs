@@ -137,7 +137,7 @@ pub(crate) struct Parts<'a> {
 /// Handles a Fetch request.
 pub(crate) async fn handle(mut call: Call, request: FetchRequest, parts: &Parts<'_>) -> HandlerResult {
     let uses_ids = call.version() >= TOPIC_IDS_SINCE;
-    let report = follower::follower_report(&request, parts.env.now());
+    let report = follower::follower_report(&request, parts.env.awake_now());
     let follower_id = report.map(|report| report.node_id);
     if report.is_some() && call.context.connection.authorize_node(&call.context.access).is_err() {
         return call.reply(&follower::denial(&request));

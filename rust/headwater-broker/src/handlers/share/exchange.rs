@@ -90,7 +90,7 @@ pub(super) fn find(
     let partition = partition.map_err(|error| (error_codes::unavailable(error), None))?;
     parts
         .session_expiry
-        .still_leads(&topic.name, index)
+        .leads_in_session(&topic.name, index)
         .then_some(partition)
         .ok_or((ErrorCode::NotLeaderOrFollower, None))
 }

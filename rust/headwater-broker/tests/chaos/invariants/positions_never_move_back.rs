@@ -1,13 +1,13 @@
 //! No answer moves a consumer back, or tells it that a committed offset does not exist. A leader that was replaced
 //! during a pause would do both if it answered from its old log.
 //!
-//! End offsets are only promised to be current if the leader was replaced because it was fenced. A leader whose session
-//! is valid learns of a reassignment or a preferred election only with the next metadata.
+//! End offsets are only promised to be current if the leader was replaced because it was fenced or silent. Any other
+//! leader learns of a reassignment or a preferred election only with the next metadata.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use headwater_controller::MetadataImage;
+use headwater_controller::{Demotion, MetadataImage};
 
 use super::{Event, Invariant, NodeState};
 use crate::clients::EVENTS;
@@ -15,7 +15,7 @@ use crate::clients::EVENTS;
 #[derive(Default)]
 pub(super) struct PositionsNeverMoveBack {
     newest: Option<Arc<MetadataImage>>,
-    /// The partitions of [`EVENTS`] and their former leaders, if those were not fenced when they last lost the lead.
+    /// The partitions of [`EVENTS`] and their former leaders, if those were neither fenced nor silent when they last lost the lead.
     handed_over: BTreeSet<(i32, i32)>,
 }
 
@@ -42,7 +42,8 @@ impl Invariant for PositionsNeverMoveBack {
         let Some(topic) = before.topics.by_name(EVENTS) else { return };
         for (index, former) in (0..).zip(&topic.partitions) {
             if image.topics.partition(EVENTS, index).is_some_and(|now| now.leader != former.leader) {
-                match image.brokers.is_unfenced(former.leader) {
+                let is_silent = image.brokers.demoted().contains(&(former.leader, Demotion::Silent));
+                match image.brokers.is_unfenced(former.leader) && !is_silent {
                     true => self.handed_over.insert((index, former.leader)),
                     false => self.handed_over.remove(&(index, former.leader)),
                 };

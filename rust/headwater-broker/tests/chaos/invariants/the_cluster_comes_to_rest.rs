@@ -11,8 +11,6 @@ use super::{Invariant, NodeState, Nodes, Violation};
 const WINDOW_SECONDS: u64 = 3;
 /// Packets per node and second, including those of the waiting consumers.
 const RATE_MAX: u64 = 50;
-/// More of them for each other node, which is asked for its vitals every second.
-const RATE_PER_PEER: u64 = 5;
 
 pub(super) struct TheClusterComesToRest {
     env: SimEnv,
@@ -35,7 +33,7 @@ impl Invariant for TheClusterComesToRest {
         let before = self.packets.values().nth_back(WINDOW_SECONDS as usize).unwrap_or(&0);
         let rate = (self.packets.values().last().unwrap() - before) / WINDOW_SECONDS / nodes.all.len() as u64;
         tracing::info!(rate, "packets per node and second");
-        if rate <= RATE_MAX + RATE_PER_PEER * (nodes.all.len() as u64 - 1) {
+        if rate <= RATE_MAX {
             Ok(())
         } else {
             Err(format!("each node still sends {rate} packets per second"))

@@ -55,6 +55,7 @@ fn a_throttle_slows_down_a_new_replica_but_not_the_isr() {
             wait_for_isr(&cluster, 0, 3).await;
             let seconds = (env.now() - began).as_secs();
             assert!(expected_seconds.contains(&seconds), "{setting}={replicas}: {seconds} s for 2 MB");
+            assert_eq!(cluster.broker(0).metadata().brokers.demoted(), [], "a throttle is no broken link");
         });
     }
 }

@@ -4,6 +4,7 @@ use headwater_client::{Consumer, ConsumerConfig, PollLimits, RebalanceKind};
 use headwater_protocol::Str;
 use headwater_protocol::messages::find_coordinator::FindCoordinatorRequest;
 
+use super::unfit_nodes::{changes, loaded, quorum_leader, seconds, write_all};
 use super::*;
 
 /// Enough for an election in the metadata quorum and the end of the broker's session, but less than
@@ -153,5 +154,109 @@ fn a_dead_broker_is_fenced_early_although_the_first_probe_gets_no_answer() {
         // Less than the rest of the session.
         sleep(Duration::from_secs(4)).await;
         assert!(!cluster.broker(leader).metadata().brokers.is_unfenced(node_id));
+    });
+}
+
+#[test]
+fn writes_return_within_five_seconds_after_a_node_hangs() {
+    for seed in sim::seeds(4) {
+        for hits_follower in [false, true] {
+            sim::run(seed, |env| async move {
+                let (cluster, producer) = loaded(&env, &[]).await;
+                let hung = (quorum_leader(&env, &cluster).await + usize::from(hits_follower)) % 3;
+                sleep(Duration::from_millis(env.random_below(1000))).await;
+                cluster.machines[hung].env.pause();
+                let taken = write_all(&env, &producer).await;
+                assert!(taken < Duration::from_secs(5), "{taken:?}, follower: {hits_follower}");
+                let image = cluster.broker((hung + 1) % 3).metadata();
+                assert_eq!(image.brokers.unfenced().count(), 3);
+                cluster.machines[hung].env.resume();
+                wait_for_full_isrs(&cluster).await;
+            });
+        }
+    }
+}
+
+/// A machine that is overloaded runs each node only now and then.
+#[test]
+fn short_pauses_on_slow_links_change_nothing() {
+    for seed in sim::seeds(2) {
+        sim::run(seed, |env| async move {
+            let (cluster, _producer) = loaded(&env, &[]).await;
+            let before = changes(cluster.broker(0));
+            let stutter = async |machine: &Machine| {
+                env.network().set_delay(machine.env.ip(), Duration::from_millis(75));
+                for _ in 0..50 {
+                    machine.env.pause();
+                    sleep(Duration::from_millis(env.random_below(1500))).await;
+                    machine.env.resume();
+                    sleep(Duration::from_millis(100 + env.random_below(1000))).await;
+                }
+            };
+            join_all(cluster.machines.iter().map(stutter)).await;
+            assert_eq!(changes(cluster.broker(0)), before);
+        });
+    }
+}
+
+#[test]
+fn a_pause_of_all_nodes_or_of_a_majority_changes_nothing() {
+    for (seed, pause) in [(1, 5), (2, 12), (3, 60), (4, 600)] {
+        for first in [0, 1] {
+            sim::run(seed, |env| async move {
+                let (cluster, producer) = loaded(&env, &[]).await;
+                let (leader, before) = (quorum_leader(&env, &cluster).await, changes(cluster.broker(0)));
+                let paused = || (first..3).map(|node| &cluster.machines[(leader + node) % 3].env);
+                paused().for_each(SimEnv::pause);
+                seconds(pause).await;
+                for machine in paused() {
+                    machine.resume();
+                    sleep(Duration::from_millis(100)).await;
+                }
+                seconds(10).await;
+                write_all(&env, &producer).await;
+                assert_eq!(changes(cluster.broker(0)), before, "{} nodes for {pause} s", 3 - first);
+            });
+        }
+    }
+}
+
+#[test]
+fn followers_that_were_paused_with_their_leader_stay_in_sync() {
+    sim::run(1, |env| async move {
+        let (cluster, producer) = loaded(&env, &[]).await;
+        let before = changes(cluster.broker(0));
+        cluster
+            .machines
+            .iter()
+            .for_each(|machine| env.network().set_delay(machine.env.ip(), Duration::from_millis(50)));
+        let pause = async {
+            // The leaders have the records by now, and the followers do not.
+            sleep(Duration::from_millis(100)).await;
+            cluster.machines.iter().for_each(|machine| machine.env.pause());
+            seconds(40).await;
+            cluster.machines.iter().for_each(|machine| machine.env.resume());
+        };
+        tokio::join!(write_all(&env, &producer), pause);
+        seconds(10).await;
+        assert_eq!(changes(cluster.broker(0)), before);
+    });
+}
+
+#[test]
+fn a_consumer_that_was_paused_with_its_coordinator_keeps_its_partitions() {
+    sim::run(1, |env| async move {
+        let cluster = Cluster::of(&env, 1).await;
+        create_topic(&mut cluster.client(0).await, TOPIC, 1, &[]).await;
+        let consumer = consumer(&cluster, &env.new_machine());
+        while poll(&consumer).await.1 != [RebalanceKind::Assigned] {}
+        let membership = consumer.group_membership();
+        cluster.machines[0].env.pause();
+        seconds(100).await;
+        cluster.machines[0].env.resume();
+        for _ in 0..200 {
+            poll(&consumer).await;
+        }
+        assert_eq!(consumer.group_membership(), membership);
     });
 }

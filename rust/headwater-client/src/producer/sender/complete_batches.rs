@@ -31,7 +31,7 @@ impl Sender {
             Event::InitProducerId(outcome) => self.complete_init_producer_id(outcome),
             Event::Joined { transaction, indexes } => self.joined(transaction, &indexes),
             Event::Answered { node, request, outcome } => {
-                let batches = self.requests.remove(&request).unwrap_or_default();
+                let (_, batches) = self.requests.remove(&request).unwrap_or_default();
                 let state = self.nodes.entry(node).or_default();
                 state.in_flight = state.in_flight.saturating_sub(1);
                 match outcome {
@@ -289,7 +289,7 @@ impl Sender {
     }
 
     pub(super) fn fail_everything(&mut self, error: &ClientError) {
-        for batches in std::mem::take(&mut self.requests).into_values() {
+        for (_, batches) in std::mem::take(&mut self.requests).into_values() {
             self.request_failed(batches, error);
         }
         self.register_partitions();

@@ -1,0 +1,63 @@
+//! The links on which small messages pass, but replication makes no progress. A wrong MTU is the usual cause.
+//!
+//! Only replication finds such a link, so no size of packets or batches is special. But once the cluster has moved its
+//! leaders, no records may cross the link any more, and it would look healthy until the leaders return and stall again.
+//! So a link stays on the list until it has carried an echo that is larger than any packet.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use headwater_env::{Env, TaskHandle};
+use tokio::time::Instant;
+
+use crate::cluster::Cluster;
+use crate::peers::{Kind, Purpose, Stall};
+
+/// How long a link stays on the list in any case. If replication still uses it, it stalls again within this time.
+const LISTED_MIN: Duration = Duration::from_secs(7);
+const ECHO_BYTES: usize = 64 << 10;
+const ECHO_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The stalled links of this node, by the node at their other end.
+#[derive(Default)]
+pub(super) struct Stalls(BTreeMap<i32, StalledLink>);
+
+struct StalledLink {
+    stall: Stall,
+    stalled_at: Instant,
+    /// Whether the running echo has returned.
+    echo: Option<TaskHandle<bool>>,
+}
+
+impl Stalls {
+    /// Records that replication with a node has stalled, although the node has answered all the time.
+    pub(super) fn add(&mut self, node_id: i32, stall: Stall, now: Instant) {
+        let stall = self.0.get(&node_id).map_or(stall, |known| known.stall.max(stall));
+        self.0.insert(node_id, StalledLink { stall, stalled_at: now, echo: None });
+    }
+
+    /// Removes the links that work again, and starts echoes on the others.
+    pub(super) fn check(&mut self, env: &Env, cluster: &Cluster) {
+        self.0.retain(|node_id, link| {
+            let Some(peer) = cluster.peer(*node_id) else { return false };
+            match link.echo.as_mut().map(FutureExt::now_or_never) {
+                Some(Some(Ok(true))) => return false,
+                Some(None) => {}
+                None if env.now() < link.stalled_at + LISTED_MIN => {}
+                None | Some(Some(_)) => {
+                    let (peers, message) = (cluster.peers.clone(), (Kind::Echo, vec![0; ECHO_BYTES].into()));
+                    let echo = async move {
+                        peers.send_to_peer(&peer, Purpose::Echo, message, ECHO_TIMEOUT).await.is_ok()
+                    };
+                    link.echo = Some(env.spawn("check-stalled-link", echo));
+                }
+            }
+            true
+        });
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (i32, Stall)> {
+        self.0.iter().map(|(node_id, link)| (*node_id, link.stall))
+    }
+}
