@@ -43,14 +43,14 @@ class Cluster:
     | Failure | Undone by | The other nodes take over |
     |---|---|---|
     | `kill` | `restart` | within about 2 seconds |
-    | `pause` | `resume` | after `broker.session.timeout.ms`, 9 seconds by default |
-    | `isolate` | `heal` | after `broker.session.timeout.ms` |
+    | `pause` | `resume` | within about 5 seconds; groups and transactions after `broker.session.timeout.ms` |
+    | `isolate` | `heal` | as after `pause` |
     | `slow_disk` | `heal` | within about 10 seconds, as far as `min.insync.replicas` allows |
 
     Args:
         nodes: number of brokers. An existing cluster can grow but not shrink.
         data: directory for the data and the logs of the nodes; None creates a temporary one that is removed when the
-            cluster stops.
+            cluster stops. As with `Broker`, records stay until you set a retention.
         config: settings of every broker by their Kafka names, such as `{"num.partitions": 3}`.
         secure: require TLS and a password, also between the brokers, and enforce ACLs, as for `Broker`.
 
