@@ -90,7 +90,7 @@ async fn connect_to_advertised(
 }
 
 #[test]
-fn clusters_are_told_apart_with_any_versions_and_without_ids() {
+fn clusters_are_distinguished_with_any_versions_and_without_ids() {
     let scripts: [fn() -> Script; 3] = [
         || Script { api_versions_max: 4, ..Script::default() },
         || Script { api_versions_max: 1, ..Script::default() },
