@@ -298,9 +298,11 @@ fn a_batch_without_a_response_is_not_duplicated_when_the_next_one_is_rejected() 
         let (producer, broker) = start(env.clone(), faults, &ONE_BY_ONE);
         broker.listen(&env, 2);
         send(&producer, 2).await;
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        // Before the response is late, or its batch would be the first to go to the new leader.
+        tokio::time::sleep(Duration::from_millis(200)).await;
         broker.script().moved_to = Some(2);
-        tokio::time::sleep(Duration::from_secs(5)).await;
+        producer.client().request_refresh();
+        tokio::time::sleep(Duration::from_millis(200)).await;
         let later = send(&producer, 3).await;
         producer.flush(None).await.unwrap();
         assert_eq!(later[0].peek().unwrap().unwrap_err().code(), Some(ErrorCode::InvalidRecord));

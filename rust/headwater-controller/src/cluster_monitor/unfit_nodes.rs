@@ -12,9 +12,10 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{ClusterMonitor, MonitorState, log_failure};
+use super::{ClusterMonitor, MonitorState, log_failure, probe};
 use crate::command::Command;
 use crate::decide::demotions::{self, Reports};
 use crate::image::MetadataImage;
@@ -93,7 +94,8 @@ impl ClusterMonitor {
         // If another node turns out to have the broken links, the ISRs need the one that was suspected first.
         let has_new_suspect =
             demoted.iter().any(|one| one.1 == Demotion::BrokenLink && !earlier.contains(one));
-        let (silent, next_silence) = self.silent_brokers(image, &reports, watch);
+        let silent = self.only_silent_broker(image, &reports, watch).await;
+        let (_, next_silence) = self.silent_brokers(image, &reports, watch);
         let stays = |(id, reason): &&(i32, Demotion)| {
             let confirmed_at = *watch.demoted_at.get(id).unwrap_or(&watch.began);
             let is_recovering =
@@ -101,7 +103,7 @@ impl ClusterMonitor {
             // A late answer does not end a demotion.
             image.brokers.is_unfenced(*id) && (is_recovering || !reports.contains_key(id))
         };
-        demoted.extend(silent.into_iter().map(|id| (id, Demotion::Silent)));
+        demoted.extend(silent.map(|id| (id, Demotion::Silent)));
         demoted.extend(earlier.iter().filter(stays));
         // The first reason of each node counts.
         demoted.sort_by_key(|(id, _)| *id);
@@ -111,6 +113,23 @@ impl ClusterMonitor {
             log_failure(self.submit(Command::Demote(demoted)).await.map(drop));
         }
         next_silence
+    }
+
+    /// Returns a silent broker if all others run. If several have failed, each may have records that the others have
+    /// lost, so they must leave the ISRs together, when they are fenced.
+    async fn only_silent_broker(
+        &self,
+        image: &MetadataImage,
+        reports: &Reports,
+        watch: &MonitorState,
+    ) -> Option<i32> {
+        let find = || self.silent_brokers(image, reports, watch).0.first().copied();
+        let silent = find().filter(|id| !image.brokers.demoted().contains(&(*id, Demotion::Silent)))?;
+        let others =
+            image.brokers.unfenced().filter(|one| ![silent, self.liveness.own_id].contains(&one.node_id));
+        let answers = join_all(others.map(|broker| probe(&*self.transport, broker))).await;
+        // A heartbeat may have renewed its lease meanwhile.
+        find().filter(|id| *id == silent && answers.iter().all(|answer| *answer == Ok(true)))
     }
 
     /// Returns the brokers that send no heartbeats, and answer neither the quorum nor the questions about their health.

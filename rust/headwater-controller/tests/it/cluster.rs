@@ -322,7 +322,7 @@ fn two_failed_brokers_stay_eligible_while_one_of_them_starts() {
         let request = NewTopic::new("a", 6, 2);
         cluster.nodes[leader].controller().create_topics(vec![request], false).await.remove(0).unwrap();
         cluster.nodes[first].stop(true).await;
-        sleep(Duration::from_secs(3)).await;
+        sleep(Duration::from_secs(1)).await;
         cluster.nodes[second].stop(true).await;
         cluster.nodes[second].open().await;
         let failed = BTreeSet::from([first, second].map(|index| cluster.nodes[index].id));
