@@ -9,7 +9,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
-from headwater import Admin, Broker, ConfigError, ConnectionFailedError
+from headwater import Admin, Broker, ConfigError, ConnectionFailedError, HeadwaterError
 from support.cluster import until
 from support.machines import run
 from support.server import Server, free_port, headwater
@@ -110,3 +110,18 @@ def test_http_without_a_login_needs_all_addresses_to_be_local() -> None:
             broker.console("workstation:0")
     finally:
         run(f"ip address del {PUBLIC}/32 dev lo")
+
+
+def test_a_client_does_not_move_to_the_program_at_the_other_address() -> None:
+    port = free_port()
+    config = {"advertised.listeners": f"PLAINTEXT://localhost:{port}"}
+    with Broker(listen=f"127.0.0.1:{port}", config=config) as other:
+        Admin(other).create_topic("orders")
+        with Broker(listen=f"[::1]:{port}", config=config):
+            admin = Admin(f"localhost:{port}", config={"default.api.timeout.ms": 3000, "request.timeout.ms": 3000})
+            admin.create_topic("orders")
+        with pytest.raises(HeadwaterError):
+            admin.delete_topics("orders")
+        assert other.topics == ["orders"]
+    with Broker(listen=f"localhost:{port}"), admin:
+        until(lambda: admin.list_topics() == [], "the client does not follow a change at its own address")

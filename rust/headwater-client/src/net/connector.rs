@@ -12,6 +12,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::net::IpAddr;
 
 use futures_util::future::BoxFuture;
 use headwater_env::Env;
@@ -66,6 +67,8 @@ pub(super) struct Opened {
     pub(super) status: Option<NodeStatus>,
     /// `None` if the broker reports none. A monitor does not ask, nor does the client of a broker in this process.
     pub(super) cluster_id: Option<String>,
+    /// The address of the peer, if it is on this machine.
+    pub(super) local_ip: Option<IpAddr>,
     /// Whether the broker's local socket may replace it: the peer is on this machine, and no security is bypassed.
     pub(super) may_be_local: bool,
 }
@@ -73,7 +76,7 @@ pub(super) struct Opened {
 impl Connector {
     /// Opens a connection, without a timeout for the whole.
     pub(super) async fn open(&self, address: &Address, purpose: Purpose) -> Result<Opened, ClientError> {
-        let (streams, same_machine) = self.streams(address).await?;
+        let (streams, local_ip) = self.streams(address).await?;
         let timeout = self.config.request_timeout();
         let mut connection = self.start(address, streams);
         let is_monitor = purpose == Purpose::Monitor;
@@ -118,8 +121,8 @@ impl Connector {
             (None, Some(version)) => read_cluster_id(self.queue_metadata(&connection, version)?).await?,
             (None, None) => None,
         };
-        let may_be_local = same_machine && self.config.security.is_plaintext();
-        Ok(Opened { connection, status, cluster_id, may_be_local })
+        let may_be_local = local_ip.is_some() && self.config.security.is_plaintext();
+        Ok(Opened { connection, status, cluster_id, local_ip, may_be_local })
     }
 
     fn queue_metadata(&self, connection: &Connection, version: i16) -> Result<QueuedMetadata, ClientError> {
@@ -150,8 +153,8 @@ impl Connector {
         Connection::start(&self.env, &self.config, address.to_string(), streams, &self.closed)
     }
 
-    /// Returns the streams of a new connection, and whether the peer has an address of this machine.
-    async fn streams(&self, address: &Address) -> Result<(FrameStreams, bool), ClientError> {
+    /// Returns the streams of a new connection, and the address of the peer if it is on this machine.
+    async fn streams(&self, address: &Address) -> Result<(FrameStreams, Option<IpAddr>), ClientError> {
         let unreachable = |error| unreachable(address, &error);
         match (address, &self.memory) {
             (Address::Memory(id), Some(network)) => Ok((
@@ -160,14 +163,14 @@ impl Connector {
                     self.config.headwater_receive_bytes_max,
                     self.recycler.clone(),
                 ),
-                false,
+                None,
             )),
             (Address::Memory(_), None) => Err(unreachable(io::ErrorKind::Unsupported.into())),
             (Address::Tcp { host, port }, _) => {
                 let connection = self.env.connect(host, *port).await.map_err(unreachable)?;
-                let same_machine = is_on_this_machine(&connection);
+                let local_ip = ip_on_this_machine(&connection);
                 let (streams, _) = self.secure(connection, address, (host, *port)).await?;
-                Ok((streams, same_machine))
+                Ok((streams, local_ip))
             }
         }
     }
@@ -272,12 +275,10 @@ pub(super) fn over_memory(
     (FrameWriter::Memory(sender), FrameReader::Memory(receiver, bytes_max, recycler))
 }
 
-/// Returns whether both ends of the stream have the same address. A local socket offered by another machine must be
+/// Returns the address of the peer if both ends of the stream have it. A local socket offered by another machine must be
 /// ignored: its name would refer to a socket on this machine.
-fn is_on_this_machine(connection: &net::Connection) -> bool {
-    let net::Connection::Tcp(stream) = connection else { return false };
-    match (stream.local_addr(), stream.peer_addr()) {
-        (Ok(local), Ok(peer)) => local.ip() == peer.ip(),
-        _ => false,
-    }
+fn ip_on_this_machine(connection: &net::Connection) -> Option<IpAddr> {
+    let net::Connection::Tcp(stream) = connection else { return None };
+    let (local, peer) = (stream.local_addr().ok()?.ip(), stream.peer_addr().ok()?.ip());
+    (local == peer).then_some(peer)
 }

@@ -233,9 +233,9 @@ impl Pool {
         address: &Address,
     ) -> Result<Arc<Connection>, ClientError> {
         let Connector { env, config, .. } = &self.connector;
-        let Opened { mut connection, cluster_id, may_be_local, .. } =
+        let Opened { mut connection, cluster_id, local_ip, may_be_local, .. } =
             self.connect(address, attempts.purpose).await?;
-        let broker = Member { address: address.clone(), cluster_id };
+        let broker = Member { address: address.clone(), local_ip, cluster_id };
         self.check_cluster(&broker).await?;
         let may_be_local = may_be_local && lane == Lane::Fetch && config.headwater_local_reads;
         if may_be_local && attempts.local_not_before.is_none_or(|at| at <= env.now()) {

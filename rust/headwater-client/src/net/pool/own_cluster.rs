@@ -9,12 +9,17 @@
 //! | one is still in the client's cluster, or none answers | the connection is refused |
 //! | all are in other clusters | the client moves there, and closes its connections to the former cluster |
 //!
+//! On one machine, `localhost` can lead to two programs, such as a tunnel at `::1` and a broker at `127.0.0.1`. If the
+//! first ends, that is no deliberate change. So the client asks the IP address at which it has found its cluster.
+//!
 //! The check of KIP-1242 is not used: few brokers have it, and its response does not name the other cluster.
+
+use std::net::IpAddr;
 
 use headwater_env::net::first_success;
 use headwater_env::sync::{Mutex, MutexGuard};
 
-use super::{Address, Pool, Purpose};
+use super::{Address, Opened, Pool, Purpose};
 use crate::error::{ClientError, WrongCluster};
 use crate::net::LATE_AFTER;
 
@@ -22,6 +27,8 @@ use crate::net::LATE_AFTER;
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
     pub(super) address: Address,
+    /// The IP address that has answered, if it is on this machine.
+    pub(super) local_ip: Option<IpAddr>,
     /// Servers without an id count as one cluster, which differs from every cluster that has an id.
     pub(super) cluster_id: Option<String>,
 }
@@ -71,11 +78,18 @@ impl Pool {
     async fn ask_bootstrap_servers(&self, own: &Member, broker: &Member) -> Option<Member> {
         let first_other = &Mutex::new(None);
         let ask = |address: Address| async move {
-            let cluster_id = match address == broker.address {
-                true => broker.cluster_id.clone(),
-                false => self.connect(&address, Purpose::Requests).await.map_err(drop)?.cluster_id,
+            let mut server = match address == broker.address {
+                true => broker.clone(),
+                false => self.ask(&address).await?,
             };
-            let server = Member { address, cluster_id };
+            if let (Address::Tcp { port, .. }, Some(former_ip)) = (&address, own.local_ip)
+                && address == own.address
+                && server.cluster_id != own.cluster_id
+                && server.local_ip.is_some_and(|ip| ip != former_ip)
+            {
+                let former = Address::Tcp { host: former_ip.to_string(), port: *port };
+                server = Member { address, ..self.ask(&former).await? };
+            }
             if server.cluster_id == own.cluster_id {
                 return Ok(server);
             }
@@ -84,6 +98,12 @@ impl Pool {
         };
         let confirmed = first_success(self.bootstrap.clone(), LATE_AFTER, (), ask).await;
         confirmed.ok().or_else(|| first_other.lock().take())
+    }
+
+    async fn ask(&self, address: &Address) -> Result<Member, ()> {
+        let Opened { local_ip, cluster_id, .. } =
+            self.connect(address, Purpose::Requests).await.map_err(drop)?;
+        Ok(Member { address: address.clone(), local_ip, cluster_id })
     }
 
     /// Makes the cluster of `current` this client's cluster, unless the client has already left that of `former`.
