@@ -6,6 +6,7 @@ import os
 import shutil
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 import headwater
@@ -126,6 +127,60 @@ def test_a_topic_does_not_get_a_folder_of_the_user(tmp_path: Path) -> None:
         with pytest.raises(headwater.HeadwaterError, match="week-1 already exists"):
             admin.create_partitions("week", 2)
         send(broker, "week")
+    foreign.check()
+
+
+def test_nor_does_a_topic_that_is_created_automatically(tmp_path: Path) -> None:
+    (foreign := ForeignFiles()).add(tmp_path, "week-0/notes.txt")
+    with headwater.Broker(tmp_path) as broker:
+        with pytest.raises(headwater.HeadwaterError, match="a folder with the name of a partition"):
+            send(broker, "week")
+        assert broker.topics == []
+    foreign.check()
+
+
+def test_an_empty_folder_of_the_user_is_taken_too(tmp_path: Path) -> None:
+    (tmp_path / "week-0").mkdir()
+    with headwater.Broker(tmp_path) as broker, pytest.raises(headwater.HeadwaterError, match="week-0 already exists"):
+        headwater.Admin(broker).create_topic("week")
+
+
+def test_a_saved_partition_that_is_put_back_stays(tmp_path: Path) -> None:
+    foreign, data = ForeignFiles(), tmp_path / "data"
+    with headwater.Broker(data) as broker:
+        send(broker, "orders")
+    shutil.copytree(data / "orders-0", tmp_path / "saved")
+    with headwater.Broker(data) as broker:
+        headwater.Admin(broker).delete_topics("orders")
+    foreign.keep((tmp_path / "saved").rename(data / "orders-0"))
+    for _ in range(2):
+        headwater.Broker(data).stop()
+    foreign.check()
+
+
+@pytest.mark.unix("moving a directory with open files")
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_running_broker_leaves_a_new_directory_at_its_path_alone(tmp_path: Path, is_deleted: bool) -> None:
+    foreign, data = ForeignFiles(), tmp_path / "data"
+    with headwater.Broker(tmp_path / "new") as broker:
+        send(broker, "orders", 2)
+    quick = {"request.timeout.ms": 1000, "default.api.timeout.ms": 2000}
+    with Server(data) as old:
+        send(old.bootstrap, "orders")
+        data.rename(tmp_path / "moved")
+        if is_deleted:
+            shutil.rmtree(tmp_path / "moved", ignore_errors=True)
+        foreign.keep((tmp_path / "new").rename(data))
+        with (
+            pytest.raises(headwater.HeadwaterError),
+            headwater.Producer(
+                old.bootstrap, linger_ms=0, request_timeout_ms=1000, delivery_timeout_ms=2000
+            ) as producer,
+        ):
+            producer.produce("orders", "lost")
+        with suppress(headwater.HeadwaterError):
+            headwater.Admin(old.bootstrap, config=quick).delete_topics("orders")
+        eventually(lambda: "was deleted, moved or replaced" in old.log_text())
     foreign.check()
 
 

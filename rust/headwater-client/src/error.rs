@@ -181,6 +181,10 @@ const TOPIC_NAME_RULES: &str = "a topic name has up to 249 ASCII letters, digits
     of an internal topic; it must differ from other names in more than `.` and `_`, and on Windows and macOS in more \
     than case";
 
+/// Nor can it say why a topic was not created automatically.
+const AUTOMATIC_CREATION: &str = "create the topic explicitly to see the reason, such as a limit on topics, or a folder \
+    with the name of a partition in the data directory";
+
 impl Explain for ClientError {
     fn explain(&self) -> Explanation {
         match self {
@@ -190,6 +194,9 @@ impl Explain for ClientError {
                     Some(line) => Explanation::received(line),
                     None if *code == ErrorCode::InvalidTopicException => {
                         code.message().with_hint(TOPIC_NAME_RULES)
+                    }
+                    None if *code == ErrorCode::PolicyViolation => {
+                        code.message().with_hint(AUTOMATIC_CREATION)
                     }
                     None => Explanation::received(code.message()),
                 };

@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::disk::{Disk, OpenMode};
+pub use crate::os::parent;
 
 /// Suffix of the temporary file that receives the new content.
 pub const TEMPORARY_SUFFIX: &str = ".tmp";
@@ -78,15 +79,6 @@ pub fn remove_file_durably(disk: &Disk, path: &Path) -> io::Result<()> {
 pub fn remove_dir_durably(disk: &Disk, path: &Path) -> io::Result<()> {
     ignore_missing(disk.remove_dir_all(path))?;
     disk.sync_dir(parent(path))
-}
-
-/// Returns the directory that contains `path`: `.` for a bare file name, and `/` for the root.
-pub fn parent(path: &Path) -> &Path {
-    match path.parent() {
-        None => path,
-        Some(directory) if directory.as_os_str().is_empty() => Path::new("."),
-        Some(directory) => directory,
-    }
 }
 
 pub(crate) fn temporary_path(path: &Path) -> PathBuf {

@@ -73,7 +73,21 @@ pub(crate) enum DiskKind {
 
 impl Disk {
     /// The file system of this machine, for code that never runs in a simulation.
-    pub const REAL: Self = Self(DiskKind::Real(RealDisk), PATIENCE);
+    pub const REAL: Self = Self(DiskKind::Real(RealDisk::PLAIN), PATIENCE);
+
+    pub(crate) fn anchored() -> Self {
+        Self(DiskKind::Real(RealDisk::anchored()), PATIENCE)
+    }
+
+    /// Fails if this disk is [anchored](crate::Env::with_anchored_disk), and its directory is no longer at its path. Open
+    /// files can then still be written, but what they get is lost.
+    pub fn check_anchor(&self) -> io::Result<()> {
+        match &self.0 {
+            DiskKind::Real(disk) => disk.check_anchor(),
+            #[cfg(feature = "sim")]
+            DiskKind::Simulated(_) => Ok(()),
+        }
+    }
 
     /// Opens a file. A created file's name is durable only after [`Disk::sync_dir`] of its directory.
     pub fn open(&self, path: &Path, mode: OpenMode) -> io::Result<DiskFile> {

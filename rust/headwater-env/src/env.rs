@@ -67,6 +67,21 @@ impl Env {
         }
     }
 
+    /// Returns an environment whose disk stays with the first directory that it locks.
+    ///
+    /// A user can delete or move a directory that is in use, and another process can then create one with the same path.
+    /// From then on, each call with a path in it fails, so that it cannot change the files of that process. Windows
+    /// does not let anyone move a directory with open files, and the simulation has no such user.
+    pub fn with_anchored_disk(&self) -> Self {
+        match &self.0 {
+            EnvKind::Real(real) => {
+                Self(EnvKind::Real(Arc::new(real.with_anchored_disk())), self.1.clone(), self.2.clone())
+            }
+            #[cfg(feature = "sim")]
+            EnvKind::Simulated(_) => self.clone(),
+        }
+    }
+
     /// Returns the disk. All of its calls are synchronous; use [`Env::blocking`] for those that may take long.
     pub fn disk(&self) -> &Disk {
         dispatch!(EnvKind, self.disk())

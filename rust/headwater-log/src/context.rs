@@ -72,6 +72,12 @@ impl Context {
         self.health.fail(path, "fsync", error)
     }
 
+    /// Takes the data directory offline if it was deleted, moved or replaced.
+    pub(crate) fn check_in_place(&self) -> Result<(), StorageError> {
+        let checked = self.env.disk().check_anchor();
+        checked.map_err(|error| self.health.fail(&self.health.directory, "use", error))
+    }
+
     /// Returns the pacer of the directory. A standalone log has none.
     pub(crate) fn pacer(&self) -> Option<Arc<Pacer>> {
         self.directory.upgrade().map(|directory| Arc::clone(&directory.flusher.pacer))

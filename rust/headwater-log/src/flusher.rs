@@ -274,6 +274,10 @@ impl Flusher {
                 }
                 std::mem::take(&mut queue.dirty)
             };
+            // A flush to deleted files would succeed. If the directory goes offline here, the round flushes nothing.
+            if let Some(log) = logs.first() {
+                log.0.context.check_in_place().ok();
+            }
             Counters::add(&self.counters.rounds, 1);
             logs.iter().for_each(|log| log.0.flush_state.flush_started());
             if logs.iter().any(|log| log.config().flush) {

@@ -104,12 +104,13 @@ pub(crate) async fn handle(
 /// The partitions that a single node cannot create, because files or folders of the user have their names.
 ///
 /// In a cluster, the partitions may get other nodes. A node that cannot create its replica reports that as a problem.
+#[derive(Default)]
 pub(super) struct TakenNames(Vec<(TopicPartition, OpenError)>);
 
 impl TakenNames {
     pub(super) async fn find(controller: &Controller, partitions: &LocalPartitions) -> Self {
         if controller.image().brokers.len() > 1 {
-            return Self(Vec::new());
+            return Self::default();
         }
         Self(partitions.log_dir.taken_names().await)
     }

@@ -14,6 +14,7 @@ use headwater_protocol::messages::metadata::{
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::Uuid;
 
+use super::create_topics::TakenNames;
 use super::duplicates::{Occurrence, Occurrences};
 use super::{HandlerResult, controller_id, is_internal};
 use crate::budgets::TopicLedger;
@@ -120,6 +121,10 @@ async fn create_missing<'a>(
         .filter(|name| image.topics.by_name(name).is_none() && !is_internal(name))
         .filter(|name| is_allowed(&call.context, Operation::Describe, Resource::Topic(name)))
         .collect();
+    let taken = match create && !missing.is_empty() {
+        true => TakenNames::find(&cluster.controller, partitions).await,
+        false => TakenNames::default(),
+    };
     let (mut rejected, mut new_topics) = (BTreeMap::new(), Vec::new());
     let mut mutations = quotas.mutations(&call.context, true);
     for name in missing {
@@ -127,6 +132,9 @@ async fn create_missing<'a>(
             rejected.insert(name, ErrorCode::TopicAuthorizationFailed);
         } else if check_topic_name(name).is_err() {
             rejected.insert(name, ErrorCode::InvalidTopicException);
+        } else if let Some(reason) = taken.conflict(&image, name, config.count("num.partitions")) {
+            tracing::warn!(topic = name, reason, "cannot create topic");
+            rejected.insert(name, ErrorCode::PolicyViolation);
         } else if create && mutations.admit(config.count("num.partitions")) {
             let replication_factor =
                 i16::try_from(config.int("default.replication.factor")).unwrap_or(i16::MAX);

@@ -100,7 +100,7 @@ impl Broker {
     ) -> Result<BrokerHandle, StartError> {
         let mut held_since = None;
         loop {
-            let node_env = env.with_checked_clock().with_awake_clock();
+            let node_env = env.with_checked_clock().with_awake_clock().with_anchored_disk();
             match Box::pin(Broker::start_once(node_env, config.clone(), memory.clone())).await {
                 Err(StartError::Recovered(membership)) => {
                     recovery::replace_metadata(&env, config.data_dir(), membership).await?;

@@ -101,6 +101,10 @@ pub(crate) async fn open_partitions(
                     let identity = LogIdentity::new(topic.name.clone(), topic.id, index);
                     Placement::Open(identity, config.topic_settings(&image, &topic.name).log)
                 }
+                // The last run did not have this folder, so the user has put it here.
+                _ if !found.is_listed && !found.topic_id.is_some_and(|id| created.contains(id, index)) => {
+                    Placement::Ignore
+                }
                 // The topic id matches, so this replica has moved to other brokers and can be deleted.
                 Some(_) if found.topic_id.is_some() && may_delete => Placement::Delete,
                 _ if found.topic_id.is_some_and(|id| image.topics.was_deleted(id)) => Placement::Delete,
@@ -462,9 +466,11 @@ impl Reconciler {
         let identity = LogIdentity::new(topic.name.clone(), topic.id, index);
         let (log_dir, config) = (self.context.partitions.log_dir.clone(), settings.log.clone());
         let create = move || match log_dir.create_log(identity.clone(), config.clone()) {
-            // Left over from an incomplete creation.
+            // Left over from an incomplete creation, or the folder of an earlier topic that the user has put back.
             Err(OpenError::Exists { .. }) => {
-                log_dir.set_aside(&identity.topic_partition())?;
+                if let Some(path) = log_dir.set_aside(&identity.topic_partition())? {
+                    tracing::warn!(path = %path.display(), "moved aside an earlier log with the name of a new one");
+                }
                 log_dir.create_log(identity, config)
             }
             other => other,

@@ -10,6 +10,8 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
+use std::path::Path;
+
 #[cfg(unix)]
 pub(crate) use unix::{files::*, sockets::*};
 #[cfg(unix)]
@@ -34,6 +36,15 @@ pub fn is_linux() -> bool {
         }
     }
     cfg!(target_os = "linux")
+}
+
+/// Returns the directory that contains `path`: `.` for a bare file name, and `/` for the root.
+pub fn parent(path: &Path) -> &Path {
+    match path.parent() {
+        None => path,
+        Some(directory) if directory.as_os_str().is_empty() => Path::new("."),
+        Some(directory) => directory,
+    }
 }
 
 /// Identifies a file or directory, whatever path leads to it.

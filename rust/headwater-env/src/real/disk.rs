@@ -5,10 +5,11 @@
 
 #![expect(clippy::disallowed_methods, reason = "this module implements file access")]
 
+use std::borrow::Cow;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use rand::TryRng;
@@ -21,12 +22,16 @@ use crate::disk::{
     SyncDir,
 };
 use crate::net::Descriptor;
-use crate::os::{self, mark_held, mark_held_file, mark_held_name, native};
+use crate::os::{self, mark_held, mark_held_file, mark_held_name};
+use crate::sync::RwLock;
 use crate::{descriptors, is_linux};
 
 /// The real file system.
 #[derive(Debug, Clone)]
-pub(crate) struct RealDisk;
+pub(crate) struct RealDisk {
+    /// See [`Env::with_anchored_disk`](crate::Env::with_anchored_disk).
+    anchor: Option<Arc<RwLock<lock::Anchor>>>,
+}
 
 /// An open file.
 #[derive(Debug)]
@@ -45,19 +50,37 @@ fn delay_sync() {
 /// Makes the content of a file, or the names in a directory, durable.
 pub fn sync_path(path: &Path) -> io::Result<()> {
     if path.is_dir() {
-        RealDisk.open_dir(path)?()
+        RealDisk::PLAIN.open_dir(path)?()
     } else {
         os::open_to_sync(path).map_err(|error| mark_held_file(error, path))?.sync_all()
     }
 }
 
 impl RealDisk {
+    pub(crate) const PLAIN: Self = Self { anchor: None };
+
+    pub(crate) fn anchored() -> Self {
+        Self { anchor: Some(Arc::default()) }
+    }
+
+    pub(crate) fn check_anchor(&self) -> io::Result<()> {
+        self.anchor.as_ref().map_or(Ok(()), |anchor| anchor.read().check())
+    }
+
+    /// Returns the form of a path that the system's calls need, unless the path is in a directory that has been replaced.
+    fn native<'a>(&self, path: &'a Path) -> io::Result<Cow<'a, Path>> {
+        if self.anchor.as_ref().is_some_and(|anchor| path.starts_with(&anchor.read().path)) {
+            self.check_anchor()?;
+        }
+        os::native(path)
+    }
+
     pub(crate) fn holds_files(&self) -> bool {
         os::HOLDS_FILES
     }
 
     pub(crate) fn claim(&self, path: &Path) -> io::Result<Claim> {
-        os::claim(&native(path)?).map(Claim::new).map_err(|error| mark_held_file(error, path))
+        os::claim(&self.native(path)?).map(Claim::new).map_err(|error| mark_held_file(error, path))
     }
 
     pub(crate) fn pause(&self, duration: Duration) {
@@ -77,16 +100,16 @@ impl RealDisk {
             OpenMode::CreateNew => options.create_new(true),
             OpenMode::Truncate => options.create(true).truncate(true),
         };
-        let file = options.open(native(path)?).map_err(|error| mark_held_file(error, path))?;
+        let file = options.open(self.native(path)?).map_err(|error| mark_held_file(error, path))?;
         Ok(DiskFile(FileKind::Real(RealFile(file))))
     }
 
     pub(crate) fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir_all(native(path)?)
+        fs::create_dir_all(self.native(path)?)
     }
 
     pub(crate) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(native(from)?, native(to)?).map_err(|error| mark_held_name(error, &[from, to]))
+        fs::rename(self.native(from)?, self.native(to)?).map_err(|error| mark_held_name(error, &[from, to]))
     }
 
     pub(crate) fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
@@ -94,20 +117,20 @@ impl RealDisk {
     }
 
     pub(crate) fn remove_file(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(native(path)?).map_err(|error| mark_held_name(error, &[path]))
+        fs::remove_file(self.native(path)?).map_err(|error| mark_held_name(error, &[path]))
     }
 
     pub(crate) fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        fs::remove_dir(native(path)?).map_err(|error| mark_held_name(error, &[path]))
+        fs::remove_dir(self.native(path)?).map_err(|error| mark_held_name(error, &[path]))
     }
 
     pub(crate) fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::remove_dir_all(native(path)?).map_err(|error| mark_held_name(error, &[path]))
+        fs::remove_dir_all(self.native(path)?).map_err(|error| mark_held_name(error, &[path]))
     }
 
     pub(crate) fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
-        for entry in fs::read_dir(native(path)?)? {
+        for entry in fs::read_dir(self.native(path)?)? {
             let entry = entry?;
             let kind = entry.file_type()?;
             // Broken links and everything else that is not a directory are listed as files.
@@ -119,19 +142,19 @@ impl RealDisk {
     }
 
     pub(crate) fn exists(&self, path: &Path) -> io::Result<bool> {
-        native(path)?.try_exists()
+        self.native(path)?.try_exists()
     }
 
     pub(crate) fn has_entry(&self, path: &Path) -> io::Result<bool> {
-        Ok(native(path)?.is_symlink() || self.exists(path)?)
+        Ok(self.native(path)?.is_symlink() || self.exists(path)?)
     }
 
     pub(crate) fn space(&self, path: &Path) -> io::Result<DiskSpace> {
-        os::space(&native(path)?)
+        os::space(&self.native(path)?)
     }
 
     pub(crate) fn open_dir<'a>(&'a self, path: &'a Path) -> io::Result<SyncDir<'a>> {
-        let directory = os::open_dir(&native(path)?).map_err(|error| mark_held_file(error, path))?;
+        let directory = os::open_dir(&self.native(path)?).map_err(|error| mark_held_file(error, path))?;
         Ok(Box::new(move || {
             delay_sync();
             os::sync_dir(&directory)
@@ -139,7 +162,13 @@ impl RealDisk {
     }
 
     pub(crate) fn lock(&self, path: &Path) -> Result<DirLock, LockError> {
-        lock::acquire(path)
+        let (lock, new_anchor) = lock::acquire(path)?;
+        if let Some(mut anchor) = self.anchor.as_ref().map(|anchor| anchor.write())
+            && !anchor.is_locked()
+        {
+            *anchor = new_anchor;
+        }
+        Ok(lock)
     }
 }
 
@@ -179,7 +208,7 @@ impl RealFile {
     }
 
     pub(crate) fn pause(&self, duration: Duration) {
-        RealDisk.pause(duration);
+        RealDisk::PLAIN.pause(duration);
     }
 
     pub(crate) fn sync(&self) -> io::Result<()> {

@@ -15,12 +15,12 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process;
-use std::sync::Once;
+use std::sync::{Arc, Once, Weak};
 
 use crate::crashsafe::{parent, read_file};
 use crate::disk::{DirLock, Disk, LockError, LockHolder};
 use crate::net::{ProcessOwned, close_inherited_in_child};
-use crate::os;
+use crate::os::{self, FileId};
 
 /// The file beside the lock file that names its holder: `<process id> <namespace of that id>`.
 const HOLDER_FILE: &str = ".headwater-lock-holder";
@@ -30,48 +30,79 @@ const COMMAND_CHARACTERS_MAX: usize = 120;
 
 /// A lock of this process. Dropping it in a forked child has no effect.
 struct Held {
-    /// The lock file, and its directory if that can be locked.
-    files: Vec<ProcessOwned<File>>,
+    file: ProcessOwned<File>,
+    /// `None` on Windows, which cannot lock a directory.
+    directory: Option<Arc<ProcessOwned<File>>>,
     /// `None` until the lock is complete.
     holder_file: Option<PathBuf>,
     pid: u32,
 }
 
-pub(super) fn acquire(path: &Path) -> Result<DirLock, LockError> {
+/// A locked directory, and the path at which it was locked.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Anchor {
+    pub(super) path: PathBuf,
+    directory: Weak<ProcessOwned<File>>,
+}
+
+impl Anchor {
+    pub(super) fn is_locked(&self) -> bool {
+        self.directory.strong_count() > 0
+    }
+
+    /// Fails if the directory is still locked, but its path no longer leads to it.
+    pub(super) fn check(&self) -> io::Result<()> {
+        match self.directory.upgrade() {
+            Some(directory) if !is_at(&directory, &self.path) => Err(io::Error::other(format!(
+                "{} was deleted, moved or replaced while it was in use",
+                self.path.display()
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns `false` if `path` leads to nothing, or to another directory. Other errors are left to the caller's next call.
+fn is_at(directory: &File, path: &Path) -> bool {
+    // The dot makes the call follow a link.
+    match (FileId::of(&path.join(".")), FileId::of_open(directory)) {
+        (Ok(there), Ok(locked)) => there == locked,
+        (Err(error), _) => !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory),
+        (Ok(_), Err(_)) => true,
+    }
+}
+
+pub(super) fn acquire(path: &Path) -> Result<(DirLock, Anchor), LockError> {
     close_locks_in_forked_children();
     let failed = |source: io::Error| LockError::Io { path: path.to_owned(), source };
     // The host program may change its working directory before the lock is released.
     let absolute = std::path::absolute(os::native(path).map_err(failed)?).map_err(failed)?;
     let holder_file = absolute.with_file_name(HOLDER_FILE);
-    let mut held = Held { files: Vec::new(), holder_file: None, pid: process::id() };
-    if !held.lock(&absolute).map_err(failed)? {
+    let Some(mut held) = Held::try_lock(&absolute).map_err(failed)? else {
         return Err(LockError::Held { holder: read_holder(&holder_file), path: path.to_owned() });
-    }
+    };
     // Best effort: a broker must be able to start on a full disk.
     fs::write(&holder_file, format!("{} {}", held.pid, pid_namespace())).ok();
     held.holder_file = Some(holder_file);
-    Ok(DirLock::new(path.to_owned(), Box::new(held)))
+    let directory = held.directory.as_ref().map(Arc::downgrade).unwrap_or_default();
+    let anchor = Anchor { path: parent(path).to_owned(), directory };
+    Ok((DirLock::new(path.to_owned(), Box::new(held)), anchor))
 }
 
 impl Held {
-    /// Returns `false` if another handle has the lock.
-    fn lock(&mut self, path: &Path) -> io::Result<bool> {
+    /// Returns `None` if another handle has the lock.
+    fn try_lock(path: &Path) -> io::Result<Option<Held>> {
         let opened = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path);
         let file = ProcessOwned::new(opened.map_err(|error| os::mark_held_file(error, path))?);
         if !os::try_lock_exclusively(&file)? {
-            return Ok(false);
+            return Ok(None);
         }
-        self.files.push(file);
-        // Windows and network file systems cannot lock a directory.
-        let Ok(directory) = os::open_dir_to_lock(parent(path)).map(ProcessOwned::new) else {
-            return Ok(true);
-        };
-        match os::try_lock_for_handle(&directory) {
-            Ok(false) => return Ok(false),
-            Ok(true) => self.files.push(directory),
-            Err(_) => {}
-        }
-        Ok(true)
+        let directory = os::open_dir_to_lock(parent(path)).map(ProcessOwned::new).map(Arc::new).ok();
+        // An error means that the file system cannot lock a directory, as NFS cannot.
+        let is_taken =
+            directory.as_ref().is_some_and(|one| matches!(os::try_lock_for_handle(one), Ok(false)));
+        let held = Held { file, directory, holder_file: None, pid: process::id() };
+        Ok(if is_taken { None } else { Some(held) })
     }
 }
 
@@ -80,11 +111,16 @@ impl Drop for Held {
         if process::id() != self.pid {
             return;
         }
-        if let Some(path) = &self.holder_file {
+        if let Some(path) = &self.holder_file
+            && self.directory.as_ref().is_none_or(|directory| is_at(directory, parent(path)))
+        {
             fs::remove_file(path).ok();
         }
         // Closing is not enough, because a child process that is just starting has a copy of each descriptor.
-        self.files.iter().rev().for_each(|file| os::unlock(file));
+        if let Some(directory) = &self.directory {
+            os::unlock(directory);
+        }
+        os::unlock(&self.file);
     }
 }
 

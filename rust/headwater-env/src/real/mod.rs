@@ -38,15 +38,20 @@ pub(crate) struct RealEnv {
     handle: OnceLock<Handle>,
     /// A host and port, and the address to connect to instead.
     redirect: Option<((String, u16), SocketAddr)>,
+    disk: Disk,
 }
 
 impl RealEnv {
     pub(crate) fn new(handle: Option<Handle>) -> Self {
-        Self { handle: handle.map(OnceLock::from).unwrap_or_default(), redirect: None }
+        Self { handle: handle.map(OnceLock::from).unwrap_or_default(), redirect: None, disk: Disk::REAL }
     }
 
     pub(crate) fn with_redirect(&self, from: (String, u16), to: SocketAddr) -> Self {
-        Self { handle: self.handle.clone(), redirect: Some((from, to)) }
+        Self { handle: self.handle.clone(), redirect: Some((from, to)), disk: self.disk.clone() }
+    }
+
+    pub(crate) fn with_anchored_disk(&self) -> Self {
+        Self { handle: self.handle.clone(), redirect: self.redirect.clone(), disk: Disk::anchored() }
     }
 
     fn handle(&self) -> &Handle {
@@ -54,7 +59,7 @@ impl RealEnv {
     }
 
     pub(crate) fn disk(&self) -> &Disk {
-        &Disk::REAL
+        &self.disk
     }
 
     #[expect(clippy::disallowed_methods, reason = "this provides the time")]

@@ -109,6 +109,10 @@ async fn housekeeping(mut task: Housekeeping) {
             }
             WakeReason::Checkpoint => {
                 env.blocking(move || {
+                    // Topics without `headwater.flush` have no flushes that would notice.
+                    if shared.own_context().check_in_place().is_err() {
+                        return;
+                    }
                     // Not at the start, so that short-lived brokers never write the spare file.
                     if let Err(error) = shared.reserve.refill() {
                         tracing::warn!(%error, "cannot write the spare file, retrying later");

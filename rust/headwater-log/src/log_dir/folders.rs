@@ -1,5 +1,6 @@
 //! Finds the folders of partitions among the entries of a data directory. [`crate::folder`] explains the proof.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -8,7 +9,7 @@ use headwater_macros::boxed;
 use headwater_record::{TopicPartition, Uuid};
 
 use super::metadata::Metadata;
-use super::offsets::StoredOffsets;
+use super::offsets::{Offsets, StoredOffsets};
 use super::{LogDir, Shared};
 use crate::context::read_failed;
 use crate::error::OpenError;
@@ -24,12 +25,19 @@ pub struct FoundLog {
     pub topic_id: Option<Uuid>,
     /// Whether `partition.metadata` proves that this data directory has created the folder.
     pub is_own: bool,
+    /// Whether the checkpoints list the partition. They do not list a new one at once.
+    pub is_listed: bool,
     /// The folder.
     pub folder: PathBuf,
 }
 
 /// Returns the folders that may have a log. Leaves out those whose log was deleted.
-pub(super) fn candidates(disk: &Disk, directory: &Path, id: Option<Uuid>) -> io::Result<Vec<FoundLog>> {
+pub(super) fn candidates(
+    disk: &Disk,
+    directory: &Path,
+    id: Option<Uuid>,
+    listed: &Offsets,
+) -> io::Result<Vec<FoundLog>> {
     let mut found = Vec::new();
     for entry in disk.read_dir(directory)?.into_iter().filter(|entry| entry.is_dir) {
         let Some(topic_partition) = TopicPartition::from_folder_name(&entry.name) else { continue };
@@ -42,7 +50,8 @@ pub(super) fn candidates(disk: &Disk, directory: &Path, id: Option<Uuid>) -> io:
         let is_own = metadata.as_ref().zip(id).is_some_and(|(metadata, id)| metadata.is_own(&folder, id));
         let topic_id =
             metadata.filter(|metadata| !metadata.is_copy(&folder)).map(|metadata| metadata.topic_id);
-        found.push(FoundLog { topic_partition, topic_id, is_own, folder });
+        let is_listed = listed.contains_key(&topic_partition);
+        found.push(FoundLog { topic_partition, topic_id, is_own, is_listed, folder });
     }
     Ok(found)
 }
@@ -58,13 +67,18 @@ pub fn find_logs(disk: &Disk, directory: &Path) -> io::Result<Vec<FoundLog>> {
     // The callers report damage of these files.
     let id = Metadata::read(disk, directory).ok().flatten().map(|metadata| metadata.directory_id);
     let listed = StoredOffsets::read(disk, directory).unwrap_or_default().offsets;
-    let mut found = candidates(disk, directory, id)?;
+    let mut found = candidates(disk, directory, id, &listed)?;
     let has_marks = found.iter().any(|one| one.is_own);
     let looks_like_log = |one: &FoundLog| {
         one.topic_id.is_some() || Contents::list(disk, &one.folder).is_ok_and(|files| files.has_segments())
     };
+    found.retain(|one| one.is_own || one.is_listed || (!has_marks && looks_like_log(one)));
+    // The user may have put back the folder of an earlier topic with the same name.
+    let listed_ids = found.iter().filter(|one| one.is_listed);
+    let listed_ids: BTreeMap<_, _> =
+        listed_ids.filter_map(|one| Some((one.topic_partition.topic.clone(), one.topic_id?))).collect();
     found.retain(|one| {
-        one.is_own || listed.contains_key(&one.topic_partition) || (!has_marks && looks_like_log(one))
+        one.is_listed || listed_ids.get(&one.topic_partition.topic).is_none_or(|id| Some(*id) == one.topic_id)
     });
     Ok(found)
 }
@@ -84,6 +98,11 @@ impl LogDir {
         let named = entries.iter().filter_map(|entry| TopicPartition::from_folder_name(&entry.name));
         let taken = |partition: TopicPartition| match self.0.check_unused(&partition) {
             Err(error @ OpenError::Foreign { .. }) => Some((partition, error)),
+            // No creation was interrupted by a crash, or the partition would exist.
+            Ok(()) if self.0.is_empty_folder(&partition) => {
+                let folder = self.path().join(partition.to_string());
+                Some((partition, OpenError::Foreign { folder }))
+            }
             _ => None,
         };
         named.filter(|partition| self.log(partition).is_none()).filter_map(taken).collect()
@@ -91,6 +110,10 @@ impl LogDir {
 }
 
 impl Shared {
+    fn is_empty_folder(&self, partition: &TopicPartition) -> bool {
+        self.env.disk().read_dir(&self.directory.join(partition.to_string())).is_ok_and(|all| all.is_empty())
+    }
+
     /// Checks that a new log can use the folder of `partition`: it is missing, or empty, or remains of a deleted log.
     pub(super) fn check_unused(&self, partition: &TopicPartition) -> Result<(), OpenError> {
         let (disk, folder) = (self.env.disk(), self.directory.join(partition.to_string()));

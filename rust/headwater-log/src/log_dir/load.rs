@@ -146,7 +146,8 @@ impl LogDir {
     ) -> Result<(Vec<(FoundLog, LogIdentity, LogConfig)>, Vec<PathBuf>), OpenDirError> {
         let Shared { env, directory, .. } = &*self.0;
         let failed = |error| read_failed(directory, error);
-        let found = candidates(env.disk(), directory, Some(self.0.id())).map_err(failed)?;
+        let listed = self.0.checkpoints().carried.clone();
+        let found = candidates(env.disk(), directory, Some(self.0.id()), &listed).map_err(failed)?;
         self.0.continue_deletions().map_err(failed)?;
         let mut placed = Vec::from_iter(found.into_iter().map(|found| (place(&found), found)));
         placed.retain(|(placement, found)| found.is_own || matches!(placement, Placement::Open(..)));
@@ -158,8 +159,9 @@ impl LogDir {
             carried.retain(|partition, _| there.contains(partition));
             // Note the clean shutdown also for logs without a checkpoint, so that recovery does not mistake their
             // damage for an incomplete write.
-            for partition in there.into_iter().filter(|_| self.0.was_closed) {
-                carried.entry(partition.clone()).or_default().clean_shutdown = true;
+            let opened = placed.iter().filter(|(placement, _)| matches!(placement, Placement::Open(..)));
+            for (_, found) in opened.filter(|_| self.0.was_closed) {
+                carried.entry(found.topic_partition.clone()).or_default().clean_shutdown = true;
             }
         }
         let (mut to_open, mut stray) = (Vec::new(), Vec::new());

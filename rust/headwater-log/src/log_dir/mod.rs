@@ -385,6 +385,7 @@ impl LogDir {
     /// [`OpenError::Exists`] if the folder has a log, whether it is open or not, and [`OpenError::Foreign`].
     pub fn create_log(&self, identity: LogIdentity, config: LogConfig) -> Result<Log, OpenError> {
         let shared = &self.0;
+        shared.own_context().check_in_place()?;
         shared.health.check()?;
         let partition = identity.topic_partition();
         let folder = shared.directory.join(partition.to_string());

@@ -61,6 +61,8 @@ impl Shared {
         match self.move_folder(&self.env.disk().with_patience(Duration::ZERO), partition, removal) {
             Err(error) if error.is_held() => {
                 tracing::info!(%error, "removing the folder of a partition later");
+                // The checkpoints keep listing it, so that the next start knows that it is no saved copy.
+                self.checkpoints().carried.entry(partition.clone()).or_default();
                 if delayed.insert(partition.clone(), removal).is_none() {
                     self.retry_later(partition.clone());
                 }
@@ -123,6 +125,7 @@ impl Shared {
         partition: &TopicPartition,
         removal: Removal,
     ) -> Result<Option<PathBuf>, StorageError> {
+        self.own_context().check_in_place()?;
         self.health.check()?;
         let folder = self.directory.join(partition.to_string());
         if self.folder_of(partition)?.is_none_or(|found| found != folder) {

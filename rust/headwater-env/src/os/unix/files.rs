@@ -11,8 +11,7 @@ use rustix::fs::{Access, CWD, OFlags, RenameFlags, access, renameat_with};
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
-use crate::crashsafe::parent;
-use crate::os::{DiskSpace, FileId};
+use crate::os::{DiskSpace, FileId, parent};
 
 /// Whether files can be claimed, and keep their names while they are open. A file system with the rules of Windows can
 /// also refuse a call here, but offers no claims; see [`mark_held`].
@@ -30,7 +29,7 @@ pub(crate) fn native(path: &Path) -> io::Result<Cow<'_, Path>> {
 /// Gives the error of a file that another handle holds the kind `ResourceBusy`. `error` comes from a writable handle.
 ///
 /// File systems with the rules of Windows, such as `/mnt/c` in WSL or an SMB share, report a held file as a missing
-/// permission. So a refusal counts as a held file if the permissions allow the call.
+/// permission. So that error counts as a held file if the permissions allow the call.
 pub(crate) fn mark_held(error: io::Error) -> io::Error {
     mark_held_if(error, &|| true)
 }

@@ -3,6 +3,7 @@
 //! The standard library opens files so that other handles may write, rename and delete them. Most other programs do
 //! not allow the last two; `disk/held.rs` deals with that.
 
+use std::borrow::Cow;
 use std::ffi::OsString;
 use std::fs::{File, Metadata, OpenOptions};
 use std::os::windows::fs::{FileExt, OpenOptionsExt};
@@ -34,23 +35,23 @@ pub(crate) const DEVICE_ERRORS: &[i32] = &[
 
 /// Returns the path in the form `\\?\C:\…`. It may be longer than 260 characters, and a name such as `con.x-0` does not
 /// refer to a device. [`std::path::absolute`] would replace such a name with the device.
-pub(crate) fn native(path: &Path) -> io::Result<PathBuf> {
+pub(crate) fn native(path: &Path) -> io::Result<Cow<'_, Path>> {
     let absolute = if path.is_absolute() { path.to_owned() } else { env::current_dir()?.join(path) };
     let mut components = absolute.components();
     let (Some(Component::Prefix(prefix)), Some(Component::RootDir)) = (components.next(), components.next())
     else {
-        return Ok(absolute);
+        return Ok(absolute.into());
     };
     let mut native: PathBuf = match prefix.kind() {
         Prefix::Disk(letter) => format!(r"\\?\{}:\", char::from(letter)).into(),
         Prefix::UNC(server, share) => {
             OsString::from_iter([r"\\?\UNC\".as_ref(), server, r"\".as_ref(), share, r"\".as_ref()]).into()
         }
-        _ => return Ok(absolute),
+        _ => return Ok(absolute.into()),
     };
     // This resolves `..`, which the system does not do in such a path.
     native.extend(components);
-    Ok(native)
+    Ok(native.into())
 }
 
 pub(crate) fn mark_held(error: io::Error) -> io::Error {
