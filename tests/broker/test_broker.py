@@ -305,7 +305,7 @@ def test_admin_calls(broker: headwater.Broker) -> None:
     assert admin.describe_config("administered")["retention.ms"].value == "1000000"
     assert admin.describe_config("administered")["retention.ms"].source == "DYNAMIC_TOPIC_CONFIG"
     admin.alter_config("administered", {"retention.ms": None})
-    assert admin.describe_config("administered")["retention.ms"].source == "DEFAULT_CONFIG"
+    assert admin.describe_config("administered")["retention.ms"].source == "STATIC_BROKER_CONFIG"
     with headwater.Producer(broker) as producer:
         producer.produce_many("administered", ["v"] * 10, partition=0)
     partition = headwater.TopicPartition("administered", 0)

@@ -1,4 +1,4 @@
-"""Whoever creates a data directory decides its default retention, and a retention that the user sets always applies."""
+"""The program that creates a data directory decides its default retention. The user's retention always applies."""
 
 from __future__ import annotations
 

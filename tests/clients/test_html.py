@@ -141,7 +141,7 @@ def test_brokers_and_topics(tmp_path: Path) -> None:
         assert "2 partitions" in text(described)
         assert len(cells(described)) == 3
         settings = cells(shown(broker.topics["orders"].config()))
-        assert any(row[:2] == ["retention.ms", "604800000"] for row in settings)
+        assert any(row[:2] == ["segment.ms", "604800000"] for row in settings)
         assert any(
             broker.bootstrap_servers in cell
             for row in cells(shown(headwater.Admin(broker).describe_cluster()))

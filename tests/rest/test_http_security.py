@@ -135,7 +135,8 @@ def test_a_console_does_not_lend_its_credentials(broker: headwater.Broker, admin
     with console(*settings) as (url, token):
         assert Rest(url).fails(401, "GET", "topics")["code"] == "TOKEN_REQUIRED"
         assert Rest(url).values("secret", token=token) == ["in secret"]
-    with console(*settings, "--login", "--certificate", f"{broker.data}/.headwater-security/node/node.pem") as (url, token):
+    certificate = f"{broker.data}/.headwater-security/node/node.pem"
+    with console(*settings, "--login", "--certificate", certificate) as (url, token):
         assert (url[:6], token) == ("https:", "")
         caller(broker, url=url).fails(401, "GET", "topics", auth=("admin", "wrong"))
         caller(broker, "alice", url).fails(403, "GET", "topics/secret")
