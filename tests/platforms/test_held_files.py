@@ -148,7 +148,8 @@ def test_an_export_in_wsl_waits_for_its_readers(broker: headwater.Broker, topic:
         assert process.stderr is not None
         shown = ""
         while "another program to close" not in shown:
-            assert (line := process.stderr.readline()), shown
+            line = process.stderr.readline()
+            assert line, shown
             shown += line
     process.communicate()
     assert process.returncode == 0
