@@ -113,7 +113,7 @@ impl RealDisk {
     }
 
     pub(crate) fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
-        os::exchange(one, other)
+        os::exchange(&self.native(one)?, &self.native(other)?)
     }
 
     pub(crate) fn remove_file(&self, path: &Path) -> io::Result<()> {

@@ -31,14 +31,14 @@ const PROCESS_TOKEN: HANDLE = -4_isize as HANDLE;
 const SYSTEM: &str = "SY";
 
 pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
-    let name = wide(native(path)?);
+    let name = wide(&*native(path)?);
     // Files and folders inside it inherit the list.
     // SAFETY: the name ends with a zero, and the attributes are valid.
     with_attributes("OICI", |attributes| check(unsafe { CreateDirectoryW(name.as_ptr(), attributes) }))
 }
 
 pub(crate) fn create_private_file(path: &Path) -> io::Result<File> {
-    let (name, shared) = (wide(native(path)?), FILE_SHARE_READ | FILE_SHARE_DELETE);
+    let (name, shared) = (wide(&*native(path)?), FILE_SHARE_READ | FILE_SHARE_DELETE);
     with_attributes("", |attributes| {
         let (flags, template) = (FILE_FLAG_OPEN_REPARSE_POINT, ptr::null_mut());
         // SAFETY: the name ends with a zero, and the attributes are valid.
@@ -53,7 +53,7 @@ pub(crate) fn create_private_file(path: &Path) -> io::Result<File> {
 }
 
 pub(crate) fn is_private(path: &Path) -> io::Result<bool> {
-    let (name, part, user) = (wide(native(path)?), DACL_SECURITY_INFORMATION, current_user()?);
+    let (name, part, user) = (wide(&*native(path)?), DACL_SECURITY_INFORMATION, current_user()?);
     let mut buffer = [0_u64; 512];
     let (size, descriptor, mut needed) = (size_of_val(&buffer) as u32, buffer.as_mut_ptr().cast(), 0);
     // SAFETY: the name ends with a zero, and `descriptor` has room for `size` bytes.
