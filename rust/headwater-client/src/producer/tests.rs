@@ -293,21 +293,33 @@ fn a_batch_without_a_response_is_still_known_to_the_next_leader() {
 
 #[test]
 fn a_batch_without_a_response_is_not_duplicated_when_the_next_one_is_rejected() {
-    sim::run(8, |env| async move {
-        let faults = script(&[Fault::None, Fault::HandleSilently, Fault::Reject(ErrorCode::InvalidRecord)]);
-        let (producer, broker) = start(env.clone(), faults, &ONE_BY_ONE);
-        broker.listen(&env, 2);
-        send(&producer, 2).await;
-        // Before the response is late, or its batch would be the first to go to the new leader.
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        broker.script().moved_to = Some(2);
-        producer.client().request_refresh();
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        let later = send(&producer, 3).await;
-        producer.flush(None).await.unwrap();
-        assert_eq!(later[0].peek().unwrap().unwrap_err().code(), Some(ErrorCode::InvalidRecord));
-        assert_eq!(numbers(&broker), [0, 1, 1, 2], "two records, and the last two of the later ones");
-    });
+    // The producer must learn of the move before the response is late, or it retries that batch first. So the scenario
+    // only arises if the refresh goes to node 2.
+    let arises = |seed: &u64| {
+        sim::run(*seed, |env| async move {
+            let faults =
+                script(&[Fault::None, Fault::HandleSilently, Fault::Reject(ErrorCode::InvalidRecord)]);
+            let (producer, broker) = start(env.clone(), faults, &ONE_BY_ONE);
+            broker.listen(&env, 2);
+            send(&producer, 2).await;
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            let (client, lane) = (producer.client(), crate::net::Lane::General);
+            let silent = client.existing_connection(1, lane).unwrap();
+            client.node_connection(2, lane).await.unwrap();
+            broker.script().moved_to = Some(2);
+            client.request_refresh();
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            if !silent.is_open() || client.metadata().leader("t", 0) != Some(2) {
+                return false;
+            }
+            let later = send(&producer, 3).await;
+            producer.flush(None).await.unwrap();
+            assert_eq!(later[0].peek().unwrap().unwrap_err().code(), Some(ErrorCode::InvalidRecord));
+            assert_eq!(numbers(&broker), [0, 1, 1, 2], "two records, and the last two of the later ones");
+            true
+        })
+    };
+    assert_ne!((0..16).filter(arises).count(), 0);
 }
 
 /// Metadata of a topic in which only the last partition has a leader.
