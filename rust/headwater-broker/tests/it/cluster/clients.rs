@@ -26,8 +26,8 @@ impl Clients {
     }
 
     /// Returns a producer with an open transaction.
-    pub(super) async fn begin_transaction(&self, id: &str) -> Producer {
-        let producer = self.producer(&[("transactional.id", id), ("transaction.timeout.ms", "900000")]);
+    pub(super) async fn begin_transaction(&self, id: &str, timeout_ms: &str) -> Producer {
+        let producer = self.producer(&[("transactional.id", id), ("transaction.timeout.ms", timeout_ms)]);
         producer.init_transactions(None).await.unwrap();
         producer.begin_transaction().unwrap();
         producer

@@ -134,7 +134,7 @@ fn offsets_and_transactions_are_committed() {
     for nodes in [1, 3] {
         sim::run(1, async |env| {
             let it = Fixture::start(&env, nodes, "delete").await;
-            let producer = it.clients.begin_transaction("open").await;
+            let producer = it.clients.begin_transaction("open", "900000").await;
             write(&producer, TOPIC, "key", None).await.unwrap();
             it.fill_with_records().await;
             it.commit_offsets(10).await;

@@ -120,7 +120,8 @@ impl Clients {
     async fn transact(&self, day: u32) {
         for ending in ["commit", "abort", "crash"] {
             let id = format!("{ending}-{day:03}");
-            let producer = self.begin_transaction(&id).await;
+            // The pause does not count for the timeout, so it must fit into the time that the machines run.
+            let producer = self.begin_transaction(&id, "10000").await;
             for (topic, _) in TOPICS {
                 write(&producer, topic, ending, Some(b"value")).await.unwrap();
             }
