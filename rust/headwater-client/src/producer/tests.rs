@@ -301,7 +301,10 @@ fn a_batch_without_a_response_is_not_duplicated_when_the_next_one_is_rejected() 
                 script(&[Fault::None, Fault::HandleSilently, Fault::Reject(ErrorCode::InvalidRecord)]);
             let (producer, broker) = start(env.clone(), faults, &ONE_BY_ONE);
             broker.listen(&env, 2);
-            send(&producer, 2).await;
+            send(&producer, 1).await;
+            // No refresh may be pending when the connection falls silent.
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            send(&producer, 1).await;
             tokio::time::sleep(Duration::from_millis(200)).await;
             let (client, lane) = (producer.client(), crate::net::Lane::General);
             let silent = client.existing_connection(1, lane).unwrap();
@@ -315,7 +318,7 @@ fn a_batch_without_a_response_is_not_duplicated_when_the_next_one_is_rejected() 
             let later = send(&producer, 3).await;
             producer.flush(None).await.unwrap();
             assert_eq!(later[0].peek().unwrap().unwrap_err().code(), Some(ErrorCode::InvalidRecord));
-            assert_eq!(numbers(&broker), [0, 1, 1, 2], "two records, and the last two of the later ones");
+            assert_eq!(numbers(&broker), [0, 0, 1, 2], "two records, and the last two of the later ones");
             true
         })
     };
