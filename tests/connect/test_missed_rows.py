@@ -186,7 +186,7 @@ def test_an_existing_topic_that_loses_rows_is_reported(pipeline, sqlite, broker)
         assert admin.describe_config(pipeline.name)["cleanup.policy"].value == "compact"
         for change, problem in [
             ({"delete.retention.ms": 1000}, "keeps deletions for 1000 ms"),
-            ({"cleanup.policy": "delete"}, "deletes old records"),
+            ({"cleanup.policy": "delete", "retention.ms": 604_800_000}, "deletes old records"),
         ]:
             admin.alter_config(pipeline.name, change)
             assert problem in pipeline.run(source).warnings[0]
