@@ -34,8 +34,12 @@ impl Clients {
     }
 
     pub(super) fn consumer(&self, group: &str, protocol: &str) -> Consumer {
+        self.consumer_with(group, protocol, &[])
+    }
+
+    pub(super) fn consumer_with(&self, group: &str, protocol: &str, more: &[(&str, &str)]) -> Consumer {
         let settings = [("group.id", group), ("group.protocol", protocol), ("auto.offset.reset", "earliest")];
-        let config = ConsumerConfig::from_pairs(settings).unwrap();
+        let config = ConsumerConfig::from_pairs([&settings[..], more].concat()).unwrap();
         Consumer::new(self.env.clone(), self.bootstrap.clone(), config).unwrap()
     }
 

@@ -2,6 +2,7 @@
 //!
 //! All retention and expiry times are the defaults. Running every timer of a year would take hours, so the machines are
 //! paused between the work of two days. Both clocks advance meanwhile, and each overdue timer then fires once.
+//! Sessions and transactions do not time out during a pause, so they get [`SHORT_TIMEOUT_MS`].
 
 use headwater_client::admin::{ConfigChange, ConfigResource};
 use headwater_client::{Acknowledgement, PollLimits, ShareConsumer, ShareConsumerConfig};
@@ -14,6 +15,8 @@ use super::*;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const PATIENCE: Duration = Duration::from_secs(60);
+/// Shorter than the time for which the machines run each day.
+const SHORT_TIMEOUT_MS: &str = "10000";
 /// The permanent topics and their cleanup policies.
 const TOPICS: [(&str, &str); 3] = [("delete", "delete"), ("compact", "compact"), ("both", "compact,delete")];
 /// Sizes that fit the small load. With the defaults, it would not fill the metadata log once.
@@ -21,6 +24,8 @@ const SETTINGS: &[(&str, &str)] = &[
     ("offsets.topic.num.partitions", "2"),
     ("transaction.state.log.num.partitions", "2"),
     ("metadata.log.max.record.bytes.between.snapshots", "16384"),
+    ("group.consumer.min.session.timeout.ms", SHORT_TIMEOUT_MS),
+    ("group.consumer.session.timeout.ms", SHORT_TIMEOUT_MS),
 ];
 
 /// The highest value of each measure in a period.
@@ -120,8 +125,7 @@ impl Clients {
     async fn transact(&self, day: u32) {
         for ending in ["commit", "abort", "crash"] {
             let id = format!("{ending}-{day:03}");
-            // The pause does not count for the timeout, so it must fit into the time that the machines run.
-            let producer = self.begin_transaction(&id, "10000").await;
+            let producer = self.begin_transaction(&id, SHORT_TIMEOUT_MS).await;
             for (topic, _) in TOPICS {
                 write(&producer, topic, ending, Some(b"value")).await.unwrap();
             }
@@ -137,7 +141,9 @@ impl Clients {
     }
 
     async fn consume(&self, group: String, protocol: &str, daily: &str) {
-        let consumer = self.consumer(&group, protocol);
+        let session = [("session.timeout.ms", SHORT_TIMEOUT_MS)];
+        let consumer =
+            self.consumer_with(&group, protocol, if protocol == "classic" { &session } else { &[] });
         consumer.subscribe(&["delete", daily]).unwrap();
         let reading = async {
             while consumer.poll(PollLimits::bytes(1 << 20), PATIENCE).await.unwrap().partitions.is_empty() {}
