@@ -19,16 +19,16 @@ with (
     producer.produce("payments", "10 EUR")
     producer.produce("payments", "25 EUR")
     producer.flush()
-    good = headwater.backup(location, broker)
+    good = headwater.copies.backup(broker, location)
 
     producer.produce("payments", "a mistake")
     producer.flush()
-    latest = headwater.backup(location, broker)  # adds only the new record
-    problems = headwater.check_backup(location, full=True).problems
+    latest = headwater.copies.backup(broker, location)  # adds only the new record
+    problems = headwater.copies.check_backup(location, full=True).problems
     print(f"{latest.topics[0].records} records, {len(problems)} problems")
 
     # `at` also takes a time.
-    headwater.restore(
+    headwater.copies.restore(
         location, broker, topics="payments", at=good.manifest, prefix="good-"
     )
     with headwater.Consumer(broker, "good-payments") as consumer:

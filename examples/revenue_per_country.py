@@ -28,7 +28,7 @@ with (
     headwater.Producer(broker) as shop,
 ):
     for topic in ("orders", "customers"):
-        admin.create_topic(topic, config={"cleanup.policy": "compact"})
+        admin.create_topic(topic, topic_config={"cleanup.policy": "compact"})
     job = streams.Job("countries", broker)
     orders = job.table("orders", "customer string, price long", key="id")
     customers = job.table("customers", "country string", key="name")

@@ -22,7 +22,9 @@ with headwater.Broker() as east, headwater.Broker() as west:
         producer.produce("orders", "tea")
         producer.produce("orders", "coffee")
 
-    with headwater.Mirror("orders", west, source=east, groups="billing") as mirror:
+    with headwater.copies.Mirror(
+        "orders", west, source=east, groups="billing"
+    ) as mirror:
         read_one("east", east)
         mirror.catch_up()
         headwater.copies.promote("orders", west, source=east)

@@ -18,7 +18,7 @@ with headwater.Broker(secure=True) as broker:
     with headwater.Admin(address, **broker.client_settings()) as admin:
         admin.create_topic("greetings")
         admin.set_scram_credentials("alice", "alice-secret")
-        admin.create_acls([headwater.Acl("alice", "write", "topic", "greetings")])
+        admin.create_acls([headwater.types.Acl("alice", "write", "topic", "greetings")])
 
     alice = broker.client_settings("alice", "alice-secret")
     with headwater.Producer(address, **alice) as producer:
@@ -27,10 +27,10 @@ with headwater.Broker(secure=True) as broker:
 
     try:
         headwater.Admin(address, **alice).delete_topics("greetings")
-    except headwater.AuthorizationError as error:
+    except headwater.errors.AuthorizationError as error:
         print(type(error).__name__)
 
     try:
         headwater.Admin(address, **broker.client_settings("alice", "x")).list_topics()
-    except headwater.AuthenticationError as error:
+    except headwater.errors.AuthenticationError as error:
         print(error)

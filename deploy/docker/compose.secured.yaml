@@ -17,7 +17,7 @@ x-image: &image
 x-node: &node
   <<: *image
   entrypoint: >
-    headwater start --data /var/lib/kafka/data --config /security/server.properties
+    headwater start --data /var/lib/kafka/data --config-file /security/server.properties
     -c listeners=CLIENTS://:9092,NODES://:9192,HOST://:19092
     -c listener.security.protocol.map=CLIENTS:SASL_SSL,NODES:SSL,HOST:SASL_SSL
     --http :8082

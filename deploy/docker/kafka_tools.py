@@ -105,10 +105,10 @@ def topics() -> None:
 
     names = connect(given).list_topics()
     words = options(partitions=given.partitions, replication_factor=given.replication_factor)
-    words += [f"--config={key}={value}" for key, value in given.config]
+    settings = [f"--config={key}={value}" for key, value in given.config]
     if given.action == "create":
         words += ["--if-not-exists"] if given.if_not_exists else []
-        become(command(given, "topic", "create", *words, on=[given.topic]))
+        become(command(given, "topic", "create", *words, *settings, on=[given.topic]))
     if given.topic:
         names = [name for name in names if re.fullmatch(given.topic.replace(",", "|"), name)]
     if given.action == "list":
@@ -117,7 +117,10 @@ def topics() -> None:
     if given.topic and not names and not given.if_exists:
         sys.exit(f"error: no topic matches `{given.topic}`")
     for name in names:
-        subprocess.run(command(given, "topic", given.action, *words, on=[name]), check=True)
+        if settings:
+            subprocess.run(command(given, "config", "alter", f"--topic={name}", *settings, on=[]), check=True)
+        if words or not settings:
+            subprocess.run(command(given, "topic", given.action, *words, on=[name]), check=True)
 
 
 def console_producer() -> None:

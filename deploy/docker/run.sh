@@ -13,7 +13,7 @@ has_option() { [[ " ${options[*]} " =~ \ ($1)[\ =] ]]; }
 if has_option '-h|--help'; then exec headwater start "$@"; fi
 
 mounted=/mnt/shared/config/server.properties
-if [ -f $mounted ] && ! has_option --config; then options+=(--config "$mounted"); fi
+if [ -f $mounted ] && ! has_option --config-file; then options+=(--config-file "$mounted"); fi
 has_option --from-env || options+=(--from-env)
 # A fixed port, for the health check.
 has_option '--http|--no-http' || options+=(--http 127.0.0.1:8082)
@@ -28,9 +28,9 @@ for variable in KAFKA_{LISTENERS,ADVERTISED_LISTENERS,CONTROLLER_QUORUM_BOOTSTRA
   fi
 done
 
-if [ -z "${KAFKA_LISTENERS:-}" ] && ! has_option '--config|--listen|-l|listeners'; then
+if [ -z "${KAFKA_LISTENERS:-}" ] && ! has_option '--config-file|--listen|-l|listeners'; then
   # The nodes of a cluster find their own addresses.
-  if [ -z "${KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS:-}" ] && ! has_option '--join|-j'; then
+  if [ -z "${KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS:-}" ] && ! has_option --join; then
     export KAFKA_ADVERTISED_LISTENERS=${KAFKA_ADVERTISED_LISTENERS:-PLAINTEXT://localhost:9092}
   fi
   # The advertised ports, on all interfaces.

@@ -64,9 +64,9 @@ def exercise_4(readings_left, first_offset):
 def exercise_5(topic_config, admin, broker):
     check("the settings are a dictionary", isinstance(topic_config, dict), "see where `keeps-a-week` was made")
     check("the topic is there", "history" in broker.topics, "run the exercise's cell")
-    retention = admin.describe_config("history")["retention.ms"]
+    retention = admin.describe_topic_config("history")["retention.ms"]
     check(
         "it keeps events whatever their age, on any broker",
         retention.value == "-1" and retention.source == "DYNAMIC_TOPIC_CONFIG",
-        'the setting is called retention.ms. Made with a wrong one? admin.alter_config("history", {...}) changes it',
+        'the setting is called retention.ms; admin.alter_topic_config("history", {...}) corrects a wrong one',
     )

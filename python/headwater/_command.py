@@ -9,7 +9,7 @@ import sys
 import warnings
 from pathlib import Path
 
-from headwater._headwater import Snapshot
+from headwater._headwater import BackupSnapshot
 from headwater._platform import use_utf8
 from headwater.errors import ConfigError, HeadwaterError, MisuseError
 
@@ -40,17 +40,19 @@ def run(module: str, arguments: str) -> int:
         return USAGE if isinstance(error, ConfigError | MisuseError) else FAILED
 
 
-def cluster_to_read(bootstrap: str, data: str | None, backup: str | None, at: str | None) -> str | Path | Snapshot:
+def cluster_to_read(
+    bootstrap: str, data: str | None, backup: str | None, at: str | None
+) -> str | Path | BackupSnapshot:
     """Returns what the options with these names select."""
     if backup is not None:
-        return Snapshot(backup, at=at)
+        return BackupSnapshot(backup, at=at)
     return Path(data) if data else bootstrap
 
 
 def with_flags(problem: object) -> str:
     """Returns the text of an error or a warning, with options instead of Python's arguments."""
     text = problem.describe(as_flag) if isinstance(problem, HeadwaterError) else str(problem)
-    return text.replace("`value_format=None`", "`--raw`").replace("`overwrite=True`", "`--overwrite`")
+    return text.replace("`overwrite=True`", "`--overwrite`")
 
 
 def as_flag(name: str, value: str | None) -> str:

@@ -3,11 +3,12 @@ from contextlib import AbstractContextManager
 from datetime import date, datetime
 from os import PathLike
 from socket import socket
-from types import EllipsisType, TracebackType
+from types import TracebackType
 from typing import Any, Literal, Protocol, Self, TypeAlias, TypeVar, final
 
 from headwater._console import ConsoleLink
 from headwater._durations import Duration
+from headwater._sources.options import DataFormat, Envelope, Schema
 from headwater._topic import Topics
 from headwater._types import (
     Acl,
@@ -17,17 +18,17 @@ from headwater._types import (
     ClusterLike,
     ClusterOrFiles,
     ConfigValue,
-    Feature,
+    FeatureLevel,
     GroupDescription,
     GroupLag,
+    GroupListings,
     GroupMembership,
     GroupMetadata,
-    Groups,
     OffsetAndMetadata,
     OffsetAndTimestamp,
     Offsets,
     Records,
-    Redriven,
+    RedriveResult,
     TopicDescription,
     TopicPartition,
 )
@@ -36,6 +37,7 @@ from headwater.errors import HeadwaterError
 __all__ = [
     "Admin",
     "ArrowBatch",
+    "BackupSnapshot",
     "Broker",
     "Connections",
     "ConsoleServer",
@@ -56,7 +58,6 @@ __all__ = [
     "RowDecoder",
     "S3Client",
     "ShareConsumer",
-    "Snapshot",
     "TableColumns",
     "TableFile",
     "TableReader",
@@ -76,6 +77,7 @@ __all__ = [
     "first_rows",
     "forget_inferences",
     "is_backup",
+    "is_held_code",
     "is_linux",
     "key_columns",
     "local_time_zone",
@@ -116,16 +118,7 @@ _Listener = Callable[[list[TopicPartition]], object]
 _OffsetSpec: TypeAlias = str | date
 _Isolation: TypeAlias = Literal["read_committed", "read_uncommitted"]
 
-class _ArrowSchema(Protocol):
-    def __arrow_c_schema__(self) -> object: ...
-
-_Format: TypeAlias = Literal[
-    "json", "avro", "protobuf", "json-schema", "auto", "string", "short", "int", "long", "float", "double"
-]
-_Envelope: TypeAlias = Literal["connect", "debezium"]
-_Definition: TypeAlias = str | PathLike[str] | dict[str, Any]
 _Registry: TypeAlias = str | Mapping[str, Any]
-_ValueSchema: TypeAlias = "str | _ArrowSchema | Mapping[Any, str | _ArrowSchema | EllipsisType]"
 
 class _ArrowStream(Protocol):
     def __arrow_c_stream__(self, requested_schema: Any = None) -> Any: ...
@@ -163,7 +156,7 @@ class Broker:
     `Broker(listen="localhost:9092")` starts a broker at the address that most tutorials use.
 
     If a broker in this process already runs on `data` or on that fixed port with the same arguments, the new object
-    shares it, so a notebook cell can run again and existing clients keep working. `stop()` stops it for all objects.
+    shares it, so a notebook cell can run again and existing clients keep working. `close()` stops it for all objects.
     The end of a `with` block and garbage collection only stop it if no other `Broker` object shares it.
 
     Raises the soft limit of open files of the process (`ulimit -n`) to the hard limit, as the server does.
@@ -223,7 +216,7 @@ class Broker:
     @property
     def topics(self) -> Topics:
         """The topics by name, without internal ones. Iterates over the names and compares equal to a list of them."""
-    def stop(self) -> None:
+    def close(self) -> None:
         """Stops the broker, flushes its data and unlocks the directory. Further calls do nothing.
 
         First waits up to 5 s for the records of producers in this process that were not flushed.
@@ -379,10 +372,11 @@ class Producer:
             data: anything with `__arrow_c_stream__` or `__arrow_c_array__`: a pyarrow Table, RecordBatch or
                 RecordBatchReader, a Polars or pandas DataFrame, a DuckDB relation, `headwater.scan(...)`. A stream is
                 read batch by batch. A Polars LazyFrame is collected first.
-            key: column with the keys, as strings (sent as UTF-8) or bytes; null means no key.
+            key: column with the keys. Bytes are sent unchanged, and other scalars as UTF-8 text, such as `7` or
+                `2026-01-02`. Null means no key.
             value: column with the values. Strings and bytes are sent unchanged, other types as JSON, null as a
-                tombstone. None sends a JSON object per row, made of all columns that no other argument names. A
-                pandas index is a column, by default `index`, unless it has integers and no name.
+                tombstone. None sends a JSON object per row, made of all columns, also those that other arguments
+                name. A pandas index is a column, by default `index`, unless it has integers and no name.
             headers: column with lists of structs with `key` (string) and `value` (bytes or string), or with maps.
             partition: column with partition numbers; for null, or without a column, chosen as in `produce`.
             timestamp: column with timestamps of any unit, or with int64 milliseconds; for null, or without a column,
@@ -697,25 +691,32 @@ class Consumer:
         max_records: int | None = None,
         timeout: Duration | None = None,
         columns: Sequence[str] | None = None,
-        value_format: _Format | None = None,
-        value_schema: _ValueSchema | _Definition | tuple[_Definition, _ValueSchema] | None = None,
-        key_format: _Format | None = None,
-        key_schema: _ValueSchema | _Definition | tuple[_Definition, _ValueSchema] | None = None,
-        envelope: _Envelope | None = None,
+        value_format: DataFormat | None = "auto",
+        value_schema: Schema | None = None,
+        key_format: DataFormat | None = None,
+        key_schema: Schema | None = None,
+        envelope: Envelope | None = "auto",
         schema_registry: _Registry | None = None,
         bad_rows: Literal["fail", "column"] | None = None,
     ) -> ArrowBatch:
         """Like `poll`, but returns Arrow data with at most 65,536 rows. Commits and groups work as with `poll`.
 
-        With a `value_format`, values become typed columns, as in `scan`. Without a `value_schema`, the schema
-        grows with the records: a batch can have new columns and wider types than the one before, and each change is
-        printed to stderr. A field that was always null so far has Arrow's null type. Pass a schema if your program
-        depends on the columns.
+        >>> with headwater.Consumer(broker, ["orders"]) as consumer:
+        ...     batch = consumer.poll_arrow(timeout=30, columns=["id", "shop"])
+        >>> len(batch)
+        3
+
+        The options and the columns are those of `headwater.scan`. The first values of each topic decide its format,
+        and topics with different formats come in different batches. Without a `value_schema`, the schema grows with
+        the records: a batch can have new columns and wider types than the one before, and a note reports each change.
+        A field that was always null so far has Arrow's null type. Pass a schema, or `value_format="bytes"`, if your
+        program depends on the columns.
 
         Unlike a scan, a consumer also returns records of aborted transactions, unless its `isolation_level` is
         "read_committed".
 
         Raises:
+            MisuseError: the format is ambiguous; the next poll returns the same records.
             CorruptRecordError: a value does not match and `bad_rows` is "fail"; the next poll returns the same records.
         """
     def __iter__(self) -> Iterator[Record]: ...
@@ -916,12 +917,12 @@ class Admin:
     def __new__(cls, cluster: ClusterLike, *, config: Mapping[str, Any] | None = None, **settings: Any) -> Self: ...
     def create_topic(
         self,
-        name: str,
+        topic: str,
         *,
         partitions: int | None = None,
         replication_factor: int | None = None,
         assignment: Mapping[int, Sequence[int]] | None = None,
-        config: Mapping[str, Any] | None = None,
+        topic_config: Mapping[str, Any] | None = None,
         validate_only: bool = False,
     ) -> None:
         """Creates a topic and waits until its partitions have leaders. Counts default to the broker's settings.
@@ -929,13 +930,14 @@ class Admin:
         Args:
             assignment: node ids of the replicas of each partition, the preferred leader first; replaces `partitions`
                 and `replication_factor`.
+            topic_config: settings of the topic by their Kafka names, such as `{"cleanup.policy": "compact"}`.
             validate_only: only check whether the topic could be created.
         """
-    def delete_topics(self, names: str | Sequence[str]) -> None:
+    def delete_topics(self, topics: str | Sequence[str]) -> None:
         """Deletes topics and their records."""
     def list_topics(self, *, internal: bool = False) -> list[str]:
         """The names of all topics, sorted."""
-    def describe_topic(self, name: str) -> TopicDescription:
+    def describe_topic(self, topic: str) -> TopicDescription:
         """The partitions, leaders and replicas of a topic."""
     def create_partitions(
         self,
@@ -953,13 +955,13 @@ class Admin:
         """
     def delete_records(self, before: Mapping[_PartitionKey, int]) -> dict[TopicPartition, int]:
         """Deletes all records before these offsets (-1: up to the high watermark); returns the new first offsets."""
-    def describe_config(self, topic: str) -> dict[str, ConfigValue]:
+    def describe_topic_config(self, topic: str) -> dict[str, ConfigValue]:
         """All settings of a topic."""
     def describe_broker_config(self, node: int | None = None) -> dict[str, ConfigValue]:
         """All settings of a broker; by default of the controller."""
     def describe_group_config(self, group: str) -> dict[str, ConfigValue]:
         """All settings of a group, which does not have to exist yet. Apache Kafka has them since version 4.0."""
-    def alter_config(
+    def alter_topic_config(
         self,
         topic: str,
         changes: Mapping[str, Any] | None = None,
@@ -985,7 +987,7 @@ class Admin:
         subtract: Mapping[str, Any] | None = None,
         validate_only: bool = False,
     ) -> None:
-        """Changes settings of a broker, or of all brokers without `node`. Arguments as in `alter_config`."""
+        """Changes settings of a broker, or of all brokers without `node`. Arguments as in `alter_topic_config`."""
     def alter_group_config(
         self,
         group: str,
@@ -995,14 +997,14 @@ class Admin:
         subtract: Mapping[str, Any] | None = None,
         validate_only: bool = False,
     ) -> None:
-        """Changes settings of a group, if the brokers support group settings. Arguments as in `alter_config`."""
+        """Changes settings of a group, if the brokers support them. Arguments as in `alter_topic_config`."""
     def describe_cluster(self) -> ClusterDescription:
         """The cluster id, the controller and the brokers."""
-    def list_groups(self) -> Groups:
+    def list_groups(self) -> GroupListings:
         """All groups."""
     def lag(self, group: str) -> GroupLag:
         """The lag of a group: one row per partition with a committed offset or an assigned member."""
-    def redrive(self, group: str) -> Redriven:
+    def redrive(self, group: str) -> RedriveResult:
         """Sends the dead letters of a share group back to that group, which delivers their records again.
 
         Other readers of the topics see no change, and workers can keep running. Each letter is sent back once, so it is
@@ -1048,7 +1050,12 @@ class Admin:
         A share group must have no members, and `partitions` must contain all partitions of their topics.
         """
     def list_offsets(
-        self, partitions: Iterable[_Partition], *, at: _OffsetSpec = "latest"
+        self,
+        partitions: Iterable[_Partition],
+        *,
+        at: _OffsetSpec = "latest",
+        isolation_level: _Isolation = "read_uncommitted",
+        timeout: Duration | None = None,
     ) -> dict[TopicPartition, int | None]:
         """Looks up offsets of partitions; None if there is no such record.
 
@@ -1056,15 +1063,17 @@ class Admin:
             at: "earliest" or "latest" for the ends of the partition, "max_timestamp" for the record with the largest
                 timestamp, or a time for the first record from then on: a datetime with a time zone, a date, or text
                 such as "2013-07-01T10:15Z" or "@MILLISECONDS". A number is rejected, because it looks like an offset.
+            isolation_level: with "read_committed", a partition ends before its first open transaction.
+            timeout: overrides `default_api_timeout_ms`.
         """
-    def find_offsets(
+    def _offsets_with_times(
         self,
         specs: Mapping[_PartitionKey, _OffsetSpec],
         *,
         isolation_level: Literal["read_uncommitted", "read_committed"] = "read_uncommitted",
         timeout: Duration | None = None,
     ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
-        """Like `list_offsets`, with a separate `at` per partition; also returns timestamps and leader epochs."""
+        """Like `list_offsets`, with an `at` for each partition. Internal, for `headwater.kafka`."""
     def create_acls(self, acls: Acl | Iterable[Acl]) -> None:
         """Creates ACLs, such as `Acl("alice", "read", "topic", "flights")`. One that exists is not an error.
 
@@ -1112,7 +1121,7 @@ class Admin:
                 "request_percentage", or for the "connection_creation_rate" of an IP address; None removes one.
             validate_only: only check whether the changes are valid.
         """
-    def describe_features(self, node: int | None = None) -> dict[str, Feature]:
+    def describe_features(self, node: int | None = None) -> dict[str, FeatureLevel]:
         """The features of the cluster, as one node reports them; by default any."""
     def _recovered_at(self, topic: str) -> int | None:
         """Returns the time of the exact recovery point at which a copy was promoted, if it was."""
@@ -1185,14 +1194,11 @@ class Recognition:
     @property
     def envelope(self) -> str | None: ...
     @property
-    def description(self) -> str:
-        """What the values are, for the user. With "mixed_formats", what some of them are."""
+    def note(self) -> str | None:
+        """Tells the user how the topic is read; None if the options say so already."""
     @property
     def has_values(self) -> bool:
         """Whether a value or a registered schema was found."""
-    @property
-    def ambiguity(self) -> Literal["unknown_schema", "mixed_formats", "partial_events", "mixed_events"] | None:
-        """Why the user must choose the format or the envelope."""
     @property
     def change_format(self) -> str | None:
         """The name of the format, if the values are change events that cannot be applied to a table."""
@@ -1204,8 +1210,10 @@ class Plan:
     It looks up its offsets and infers its columns when they are first needed. Derived plans keep both.
 
     Args:
-        options: those of `scan` for a topic alone, and `needs`: "state" or "history" if `losses` should say whether
-            compaction has removed tombstones, or also earlier versions, after the checkpoint in `start`.
+        options: those of `scan` for a topic alone, but a plan recognizes nothing by itself, and reads bytes by default.
+            `needs` is "state" or "history" if `losses` should say whether compaction has removed tombstones, or also
+            earlier versions, after the checkpoint in `start`. With `is_schema_exact`, a `value_schema` of change events
+            does not get `__op` and `__source_ts_ms`.
     """
     def __new__(cls, topic: str, cluster: ClusterOrFiles, **options: Any) -> Self: ...
     @property
@@ -1214,7 +1222,7 @@ class Plan:
     def cluster(self) -> ClusterOrFiles: ...
     @property
     def options(self) -> dict[str, Any]:
-        """The given options, without those that select records."""
+        """The options, without those that select records. A format is None for bytes, and `envelope` for "auto"."""
     @property
     def offset_limits(self) -> tuple[int | str | Offsets | None, int | str | Offsets | None]:
         """The offsets in `start` and in `end`, as they were given."""
@@ -1257,11 +1265,16 @@ class Plan:
 
         The names may be unknown, and their case is ignored. Without `keeps_all`, the rows take at most 256 MiB.
         """
-    def recognize(self, records: Plan, *, must_decode: bool) -> Recognition:
-        """Recognizes how to read the first and last of these records, or those of this plan if they have no values.
+    @property
+    def needs_recognition(self) -> bool:
+        """Whether the options decode the values, but leave their format or their envelope open."""
+    def recognize(self) -> Recognition | None:
+        """Recognizes what the options leave open, from a sample of the records; None if they leave nothing open.
 
-        With `must_decode`, the result is never bytes: values without fields are then bad records.
+        If the plan has no values, the whole topic and its subject decide. Raises a `MisuseError` if they are ambiguous.
         """
+    def with_options(self, **options: Any) -> Plan:
+        """Pins the records, and returns them with these options instead of all earlier ones."""
     def first_record_type(self) -> str | None:
         """Reads the type of the first values if the fields are given. Otherwise `inference` has all types."""
     def after(self, inference: Inference | None, *, nanoseconds: bool = False) -> Plan:
@@ -1330,7 +1343,7 @@ class ArrowBatch:
     def __arrow_c_schema__(self) -> object: ...
 
 @final
-class Snapshot:
+class BackupSnapshot:
     """One state of a backup, as the `cluster` of `scan`, `sql`, `export` and `Topic`. Needs no broker.
 
     It does not change while the backup continues, and is readable until the backup's retention deletes its objects. It
@@ -1627,6 +1640,9 @@ class FileLock:
 
 def sync_path(path: str | PathLike[str]) -> None:
     """Makes the content of a file, or the names in a directory, durable. Internal."""
+
+def is_held_code(code: int, paths: Sequence[str | PathLike[str]]) -> bool:
+    """Returns whether an error code of the system means that another program has one of the files open. Internal."""
 
 def is_linux() -> bool:
     """Returns whether the features that only Linux has are used. Internal."""

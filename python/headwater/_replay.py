@@ -15,7 +15,7 @@ from headwater import _frames, _html, _notebook
 from headwater._durations import Duration, seconds
 from headwater._extras import require
 from headwater._headwater import Producer
-from headwater._live.view import STOP_SECONDS, TIMEOUT_MS, Picture, View
+from headwater._live.view import STOP_SECONDS, TIMEOUT_MS, LiveView, Picture
 from headwater._runtime.progress import Display
 from headwater._runtime.waits import Stopped
 from headwater._scans.scan import check_topic_name
@@ -30,9 +30,9 @@ PICTURE_SECONDS = 0.25
 
 
 def replay(
-    topic: str,
-    cluster: ClusterLike,
     data: Any,
+    cluster: ClusterLike,
+    topic: str,
     *,
     rate: float | None = None,
     time: str | None = None,
@@ -46,8 +46,9 @@ def replay(
     first row. A script must call `wait`, because a replay ends with its process.
 
     Args:
-        cluster: a `Broker`, or the address of any Kafka-compatible cluster.
         data: a DataFrame of pandas or Polars, an Arrow table, or anything else that `Producer.send_arrow` takes.
+        cluster: a `Broker`, or the address of any Kafka-compatible cluster.
+        topic: the topic that gets the rows.
         rate: rows per second; default: 10, unless you give `time`.
         time: a column with timestamps, dates, durations or ISO 8601 text. The rows are as far apart as their times.
             A row whose time is null, or earlier than one before it, follows at once, as a late event does.
@@ -59,7 +60,7 @@ def replay(
     Raises:
         MisuseError: an argument is invalid, or the first row cannot be sent.
     """
-    check_topic_name("topic", topic, 'replay("flights", broker, frame)')
+    check_topic_name("topic", topic, 'replay(frame, broker, "flights")')
     if time is not None and rate is not None:
         raise MisuseError("`rate` and `time` both set the pace", hint="use `speed` to make `time` pass faster")
     if time is None and speed is not None:
@@ -75,7 +76,7 @@ def replay(
     return Replay(topic, Producer(cluster, config=config), table, due, options)._start(only_in_notebook=False)
 
 
-class Replay(View):
+class Replay(LiveView):
     """A running `headwater.replay`. `stop` ends it after the rows that are on their way.
 
     If sending fails, it ends, and shows the error; `wait` raises it.
@@ -225,7 +226,7 @@ def _table(data: Any) -> Any:
     if not hasattr(table, "__arrow_c_stream__"):
         raise MisuseError(
             f"`data` expects a DataFrame or an Arrow table, got {type(data).__name__}",
-            hint="the topic comes first, then the cluster, then the rows; `pandas.DataFrame(rows)` converts a list",
+            hint="the rows come first, then the cluster, then the topic; `pandas.DataFrame(rows)` converts a list",
         )
     return require("pyarrow", "lake").table(table)
 

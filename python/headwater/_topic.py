@@ -7,36 +7,40 @@ joins a group or commits offsets.
 from __future__ import annotations
 
 import heapq
-import importlib
 import operator
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from difflib import get_close_matches
 from functools import partial
 from os import PathLike
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Unpack
 
-from headwater import _frames, _html
+from headwater import _html
 from headwater._durations import Duration, seconds
-from headwater._headwater import Record, Snapshot, is_backup, partition_bounds, read_records
+from headwater._headwater import BackupSnapshot, Record, is_backup, partition_bounds, read_records
 from headwater._runtime.clients import Clients
-from headwater._scans.scan import Scan, check_topic_name, recognized_scan, scan, source_of
+from headwater._scans.scan import Scan, check_topic_name, open_scan
+from headwater._sources.options import ReadOptions, ScanOptions, accepts
 from headwater._sources.preview import decoded_fields
-from headwater._sources.source import converted
-from headwater._types import ClusterLike, ClusterOrFiles, PartitionOffsets, Records, Settings, TopicDescription
-from headwater.errors import HeadwaterError, MissingLibraryError, MisuseError
+from headwater._types import ClusterLike, ClusterOrFiles, ConfigValues, PartitionOffsets, Records, TopicDescription
+from headwater.errors import HeadwaterError, MisuseError
 
 if TYPE_CHECKING:
     import pandas
     import polars
     import pyarrow
 
-    from headwater._live.view import View
+    from headwater._live.view import LiveView
 
 _TIMESTAMP = operator.attrgetter("timestamp")
 
 
 class Topic:
-    """A topic of a broker or cluster.
+    """A topic of a broker or cluster, to look at and to read into tables.
+
+    >>> orders = headwater.Topic("orders", broker)
+    >>> orders.count(), orders.to_pandas()["id"].tolist()
+    (3, [1, 2, 3])
 
     Args:
         name: the name of the topic. It need not exist before the first call.
@@ -59,13 +63,17 @@ class Topic:
         """The partitions, each with its first offset and the offset after its last record."""
         return [PartitionOffsets(*bounds) for bounds in partition_bounds(self.name, self.cluster, self._config)]
 
-    def count(self, **options: Any) -> int:
+    @accepts(ScanOptions)
+    def count(self, **options: Unpack[ScanOptions]) -> int:
         """Returns the number of committed records. Takes the options of `headwater.scan`.
+
+        >>> headwater.Topic("orders", broker).count(start=1)
+        2
 
         Reads the records, because compaction and transactions leave offsets without one. The `length` of the
         `partitions` is a quick upper limit.
         """
-        return scan(self.name, self.cluster, **self._with_config(options)).count()
+        return self.scan(**options).count()
 
     def head(self, n: int = 10) -> Records:
         """Returns the first `n` committed records.
@@ -95,7 +103,7 @@ class Topic:
 
     def watch(
         self, *, partitions: Sequence[int] | None = None, groups: Sequence[str] | None = None, interval: Duration = 0.5
-    ) -> View:
+    ) -> LiveView:
         """Shows a live picture of the topic below a notebook's cell, while you run other cells.
 
         Each partition is a row of records with their offsets and keys. Each group has a marker at its committed offset,
@@ -116,7 +124,7 @@ class Topic:
         chosen = [groups] if isinstance(groups, str) else groups
         cluster, rest = self._running("watch"), seconds("interval", interval, 0.1)
         asking = survey.Survey(self.name, cluster, self._config, partitions, chosen)
-        return view.View(lambda: picture.draw(asking.look()), rest, asking.close)._start()
+        return view.LiveView(lambda: picture.draw(asking.look()), rest, asking.close)._start()
 
     def _last(self, partition: PartitionOffsets, n: int) -> list[Record]:
         """Returns the last `n` records of a partition; reads further back while gaps leave too few."""
@@ -133,75 +141,45 @@ class Topic:
         found = read_records(self.name, self.cluster, ranges, limit, self._config)
         return [found[number] for number in sorted(found)]
 
-    def scan(self, **options: Any) -> Scan:
-        """Returns the topic as a lazy Arrow stream. Takes the options of `headwater.scan`.
+    @accepts(ScanOptions)
+    def scan(self, **options: Unpack[ScanOptions]) -> Scan:
+        """Returns `headwater.scan` of this topic, which describes the options."""
+        return self._scan(ReadOptions.of(options))
 
-        Unlike that function, it reads a few records at once to recognize the formats, as `headwater.sql` does, unless
-        you give `value_format` or `envelope`. `value_format=None` reads bytes.
+    def _scan(self, options: ReadOptions) -> Scan:
+        config = {**self._config, **(options.config or {})} if self._config else options.config
+        return open_scan(self.name, self.cluster, replace(options, config=config))
 
-        Raises:
-            MisuseError: the format is ambiguous.
+    @accepts(ScanOptions)
+    def to_arrow(self, **options: Unpack[ScanOptions]) -> pyarrow.Table:
+        """Reads the topic into a `pyarrow.Table`. Short for `headwater.scan(...).to_arrow()`, with its options.
+
+        >>> headwater.Topic("orders", broker).to_arrow(columns=["id"]).to_pydict()
+        {'id': [1, 2, 3]}
         """
-        return recognized_scan(self.name, self.cluster, self._with_config(options))
+        return self.scan(**options).to_arrow()
 
-    def _with_config(self, options: dict[str, Any]) -> dict[str, Any]:
-        return options | {"config": {**self._config, **(options.get("config") or {})}} if self._config else options
+    @accepts(ScanOptions)
+    def to_pandas(self, **options: Unpack[ScanOptions]) -> pandas.DataFrame:
+        """Reads the topic into a `pandas.DataFrame`. Short for `headwater.scan(...).to_pandas()`, with its options.
 
-    def to_arrow(self, **options: Any) -> pyarrow.Table:
-        """Returns the topic as a `pyarrow.Table`, with the options and formats of `Topic.scan`.
-
-        Raises:
-            MissingLibraryError: pyarrow is not installed.
-            CorruptRecordError: a value is bad, see `bad_rows`.
-            OffsetError: the topic does not hold an offset of `start` or `end`.
+        >>> headwater.Topic("orders", broker).to_pandas(start=-2)["id"].tolist()
+        [2, 3]
         """
-        pa = _library("to_arrow", "pyarrow")
-        table: pyarrow.Table = converted(source_of(self.scan(**options)), pa.table)
-        return table
+        return self.scan(**options).to_pandas()
 
-    def to_pandas(self, **options: Any) -> pandas.DataFrame:
-        """Returns the topic as a `pandas.DataFrame`, with the options and formats of `Topic.scan`.
+    @accepts(ScanOptions)
+    def to_polars(self, **options: Unpack[ScanOptions]) -> polars.DataFrame:
+        """Reads the topic into a `polars.DataFrame`. Short for `headwater.scan(...).to_polars()`, with its options.
 
-        Integer columns with nulls have a nullable type such as `Int64`, because floats would change large numbers.
-        Columns with maps, JSON or nested nanoseconds have a `pandas.ArrowDtype`, which keeps their meaning. As
-        usual in pandas, NaN counts as a missing value.
-
-        Raises:
-            MissingLibraryError: pandas or pyarrow is not installed.
-            CorruptRecordError: a value is bad, see `bad_rows`.
-            OffsetError: the topic does not hold an offset of `start` or `end`.
+        >>> headwater.Topic("orders", broker).to_polars(end=2)["id"].to_list()
+        [1, 2]
         """
-        _library("to_pandas", "pandas", "pyarrow")
-        return _frames.to_pandas(self.to_arrow(**options))
+        return self.scan(**options).to_polars()
 
-    def to_polars(self, **options: Any) -> polars.DataFrame:
-        """Returns the topic as a `polars.DataFrame`, with the options and formats of `Topic.scan`.
-
-        Polars has no usable type for JSON, so a `variant` becomes JSON text, which `send_arrow` sends as a string. To
-        copy such fields to another topic, send the scan itself.
-
-        Raises:
-            MissingLibraryError: polars is not installed.
-            CorruptRecordError: a value is bad, see `bad_rows`.
-            OffsetError: the topic does not hold an offset of `start` or `end`.
-        """
-        _library("to_polars", "polars")
-        from headwater._scans.frames import data_frame
-
-        frame: polars.DataFrame = data_frame(source_of(self.scan(**options)))
-        return frame
-
-    def lazy(self, **options: Any) -> polars.LazyFrame:
-        """Returns the records that exist now as a `polars.LazyFrame`, with the options and formats of `Topic.scan`.
-
-        A query reads only the columns, rows, partitions, offsets and times that it needs. The fields are inferred from
-        all records, unless you give `value_schema` or `sample`.
-
-        Raises:
-            MissingLibraryError: polars is not installed.
-            MisuseError: the format is ambiguous.
-        """
-        _library("lazy", "polars")
+    @accepts(ScanOptions)
+    def lazy(self, **options: Unpack[ScanOptions]) -> polars.LazyFrame:
+        """Returns the topic as a `polars.LazyFrame`. Short for `headwater.scan(...).lazy()`, with its options."""
         return self.scan(**options).lazy()
 
     def describe(self) -> TopicDescription:
@@ -209,13 +187,13 @@ class Topic:
         with Clients(self._running("describe"), self._config).admin() as admin:
             return admin.describe_topic(self.name)
 
-    def config(self) -> Settings:
+    def describe_config(self) -> ConfigValues:
         """Returns all settings of the topic. Needs a running broker."""
-        with Clients(self._running("config"), self._config).admin() as admin:
-            return Settings(admin.describe_config(self.name))
+        with Clients(self._running("describe_config"), self._config).admin() as admin:
+            return ConfigValues(admin.describe_topic_config(self.name))
 
     def _running(self, call: str) -> ClusterLike:
-        if isinstance(self.cluster, Snapshot) or is_backup(self.cluster):
+        if isinstance(self.cluster, BackupSnapshot) or is_backup(self.cluster):
             raise MisuseError(f"{call}() needs a running broker, got a backup", hint="restore the topic first")
         if isinstance(self.cluster, PathLike):
             raise MisuseError(
@@ -323,15 +301,3 @@ def _at_least_zero(n: int) -> int:
     if n < 0:
         raise MisuseError(f"n expects a number of records ≥ 0, got {n}")
     return n
-
-
-def _library(call: str, *names: str) -> Any:
-    """Imports all modules and returns the first; raises if one is missing."""
-    for name in names:
-        try:
-            importlib.import_module(name)
-        except ImportError as error:
-            needed = " and ".join(names)
-            message = f"Topic.{call}() needs {needed}, but {name} cannot be imported"
-            raise MissingLibraryError(message, hint=f"pip install {' '.join(names)}") from error
-    return importlib.import_module(names[0])

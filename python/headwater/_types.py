@@ -8,7 +8,7 @@ from os import PathLike
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 from headwater import _html
-from headwater._headwater import Broker, Record, Snapshot
+from headwater._headwater import BackupSnapshot, Broker, Record
 
 if TYPE_CHECKING:
     from headwater._rows import Fields
@@ -21,16 +21,17 @@ __all__ = [
     "ClusterLike",
     "ConfigSynonym",
     "ConfigValue",
-    "Feature",
-    "GivenUp",
+    "ConfigValues",
+    "FeatureLevel",
+    "GivenUpCounts",
     "GroupDescription",
     "GroupLag",
     "GroupListing",
+    "GroupListings",
     "GroupMembership",
     "GroupMetadata",
-    "Groups",
     "MemberDescription",
-    "Node",
+    "NodeDescription",
     "OffsetAndMetadata",
     "OffsetAndTimestamp",
     "Offsets",
@@ -39,8 +40,7 @@ __all__ = [
     "PartitionOffsets",
     "Position",
     "Records",
-    "Redriven",
-    "Settings",
+    "RedriveResult",
     "TopicDescription",
     "TopicPartition",
 ]
@@ -98,7 +98,7 @@ class Offsets(dict[int, int]):
 
 ClusterLike: TypeAlias = Broker | str | Sequence[str]
 # Scans also read a stopped broker and a backup.
-ClusterOrFiles: TypeAlias = ClusterLike | PathLike[str] | Snapshot
+ClusterOrFiles: TypeAlias = ClusterLike | PathLike[str] | BackupSnapshot
 _OffsetPosition: TypeAlias = int | str | Mapping[Any, int | OffsetAndMetadata]
 Position: TypeAlias = _OffsetPosition | date | tuple[_OffsetPosition | None, date | str | None]
 
@@ -136,7 +136,7 @@ class GroupMetadata(NamedTuple):
     topic_ids: tuple[tuple[str, int, str], ...] = ()
 
 
-class Node(NamedTuple):
+class NodeDescription(NamedTuple):
     """A broker."""
 
     id: int
@@ -210,7 +210,7 @@ class ConfigValue(NamedTuple):
     synonyms: list[ConfigSynonym]
 
 
-class Settings(dict[str, ConfigValue]):
+class ConfigValues(dict[str, ConfigValue]):
     """Settings by name."""
 
     __slots__ = ()
@@ -233,7 +233,7 @@ class ClusterDescription(NamedTuple):
 
     cluster_id: str
     controller_id: int
-    nodes: list[Node]
+    nodes: list[NodeDescription]
 
     def _repr_html_(self) -> str:
         rows = [(node.id, f"{node.host}:{node.port}", _html.or_dash(node.rack)) for node in self.nodes]
@@ -250,10 +250,10 @@ class GroupListing(NamedTuple):
     group_type: str
 
     def _repr_html_(self) -> str:
-        return Groups([self])._repr_html_()
+        return GroupListings([self])._repr_html_()
 
 
-class Groups(list[GroupListing]):
+class GroupListings(list[GroupListing]):
     """A list of groups."""
 
     __slots__ = ()
@@ -336,7 +336,7 @@ class PartitionLag(NamedTuple):
     member: str | None
 
 
-class GivenUp(NamedTuple):
+class GivenUpCounts(NamedTuple):
     """The records that a share group has finished without accepting them, since its offsets were last reset.
 
     `dead_letters` were written to the dead-letter topic and not sent back, `dropped` got no dead letter, and `removed`
@@ -348,7 +348,7 @@ class GivenUp(NamedTuple):
     removed: int
 
 
-class Redriven(NamedTuple):
+class RedriveResult(NamedTuple):
     """What `Admin.redrive` did with the dead letters that no earlier call had handled.
 
     The group delivers `records` again. The records of `missing` letters are no longer in their topics. `remaining`
@@ -370,7 +370,7 @@ class GroupLag(list[PartitionLag]):
         given_up: what a share group has given up. None for other groups, and on Apache Kafka.
     """
 
-    given_up: GivenUp | None = None
+    given_up: GivenUpCounts | None = None
 
     def __init__(self, group: str, state: str, rows: Iterable[PartitionLag], total: int, exact: bool) -> None:
         super().__init__(rows)
@@ -446,7 +446,7 @@ class ClientQuotas(NamedTuple):
     quotas: dict[str, float]
 
 
-class Feature(NamedTuple):
+class FeatureLevel(NamedTuple):
     """A feature that all nodes must agree on.
 
     Attributes:

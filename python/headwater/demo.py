@@ -216,7 +216,7 @@ def mean_delays(flights: Any) -> dict[bytes, float]:
 def run(data: Path) -> None:
     """Runs the demo in the folder `data`. Replaces only the table of an earlier demo."""
     target = data / TOPIC
-    if (table := lake.describe(target)) and table.topic != TOPIC:
+    if (table := lake.describe_table(target)) and table.topic != TOPIC:
         sys.exit(f"error: {target} holds an export of `{table.topic}`\nhint: choose another folder with --data")
     data.mkdir(parents=True, exist_ok=True)
     print("reading the CSV …")
@@ -237,7 +237,12 @@ def run(data: Path) -> None:
         read("consume in a group of two", consume_in_group)
 
         tables: list[Any] = []
-        step("scan as Arrow", total, size, lambda _: tables.append(pa.table(headwater.scan(TOPIC, broker))))
+        step(
+            "scan as Arrow",
+            total,
+            size,
+            lambda _: tables.append(pa.table(headwater.scan(TOPIC, broker, value_format="bytes"))),
+        )
         summarize_arrow(tables.pop()).check("scan as Arrow", expected)
         step("scan as typed columns", total, size, lambda _: tables.append(pa.table(scan_delays(broker))))
         delays = mean_delays(tables.pop())
@@ -246,7 +251,7 @@ def run(data: Path) -> None:
             "export to Parquet",
             total,
             size,
-            lambda _: headwater.export(TOPIC, broker, target, value_format=None, overwrite=True, progress=False),
+            lambda _: headwater.export(TOPIC, broker, target, value_format="bytes", overwrite=True, progress=False),
         )
         # The folder may also have files of the user.
         parquet = pa.dataset.dataset([target / file.path for file in open_table(target, None, None).files()]).to_table()

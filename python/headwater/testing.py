@@ -44,7 +44,7 @@ def fresh_topic(
     """
     name = f"topic-{secrets.token_hex(6)}"
     with Clients(cluster, config).admin() as admin:
-        admin.create_topic(name, partitions=partitions, config={"retention.ms": -1, **(topic_config or {})})
+        admin.create_topic(name, partitions=partitions, topic_config={"retention.ms": -1, **(topic_config or {})})
     try:
         yield name
     finally:
@@ -141,8 +141,8 @@ def _likely_reason(admin: Admin, topic: str, read: int, count: int) -> str:
         return f"the topic does not exist{similar}: check the name, and the address that the producer uses"
     partitions = [(topic, one.partition) for one in admin.describe_topic(topic).partitions]
     ends = admin.list_offsets(partitions)
-    stable = admin.find_offsets(dict.fromkeys(partitions, "latest"), isolation_level="read_committed")
-    if any(end and end.offset < (ends[partition] or 0) for partition, end in stable.items()):
+    stable = admin.list_offsets(partitions, isolation_level="read_committed")
+    if any((end or 0) < (ends[partition] or 0) for partition, end in stable.items()):
         return "an open transaction hides more records: commit it"
     if read >= count:
         return "compare `where` with these records, whose keys and values are bytes"

@@ -57,7 +57,7 @@ def _read_topic(task: Task, layout: Layout, read: ReadOptions) -> Iterator[pa.Re
                 part = replace(part, start=offsets[0].as_py(), end=offsets[-1].as_py() + 1)
                 _reject_local_times(batch, replace(task, ranges=(part,)), layout, read)
             yield batch
-    except import_headwater().BrokerError as error:
+    except import_headwater().errors.BrokerError as error:
         if error.code != "UNKNOWN_TOPIC_OR_PARTITION":
             raise
         report_loss(f"topic {task.ranges[0].topic} was deleted before the query read it", read)
@@ -80,7 +80,7 @@ def _scan(task: Task, layout: Layout, read: ReadOptions, zone: str) -> Iterator[
     if read.value_format is not None:
         more = {**read.decoding.arguments(read.value_format, *layout.schemas(zone)), "bad_rows": layout.bad_rows}
     since, until = (None if ms is None else f"@{ms}" for ms in (task.since_ms, task.until_ms))
-    offsets, topic_id = import_headwater().Offsets, task.ranges[0].topic_id
+    offsets, topic_id = import_headwater().types.Offsets, task.ranges[0].topic_id
     plan = plan_of(
         task.ranges[0].topic,
         read,
@@ -102,7 +102,7 @@ def _scan(task: Task, layout: Layout, read: ReadOptions, zone: str) -> Iterator[
 
 def _next(batches: Iterator[Any], layout: Layout, read: ReadOptions) -> Any:
     """Returns the next batch or None, after reporting the records that were skipped on the way."""
-    category = import_headwater().DataLossWarning
+    category = import_headwater().errors.DataLossWarning
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", category)
         warnings.simplefilter("always", RuntimeWarning)

@@ -133,7 +133,7 @@ class Cluster(Origin):
     def partitions_of(self, topic: str) -> list[int] | None:
         try:
             described = self._admin.describe_topic(topic)
-        except import_headwater().BrokerError as error:
+        except import_headwater().errors.BrokerError as error:
             if error.code == "UNKNOWN_TOPIC_OR_PARTITION":
                 self.topic_ids.pop(topic, None)
                 return None
@@ -204,7 +204,7 @@ class Backup(Origin):
 
 def plan_of(topic: str, read: ReadOptions, **options: Any) -> Any:
     """Returns the plan that `headwater.scan` makes for these options. It leaves the reports of losses to us."""
-    from headwater.integration import ReadPlan
+    from headwater._integration import ReadPlan
 
     return ReadPlan(topic, read.cluster, config=read.scan_settings, **options)
 

@@ -16,7 +16,7 @@ from pyspark_headwater.options import ReadOptions
 class Fields:
     """The schemas behind the columns of a DataFrame, which Spark's types cannot fully express."""
 
-    #: The `headwater.InferredSchema` of the values, with the names that the records use.
+    #: The `headwater.types.InferredSchema` of the values, with the names that the records use.
     values: Any
     #: The same for the keys, with the one field `key`; None without `keyFormat`.
     keys: Any
@@ -31,7 +31,7 @@ class Fields:
 
 def find_fields(read: ReadOptions) -> Fields:
     """Returns the types in `valueSchema` and `keySchema`, and infers the missing ones from all topics of the query."""
-    from headwater.integration import common_schemas
+    from headwater._integration import common_schemas
 
     topics = ["-"]  # a scan with known types does not look at its topic
     if read.infers_values or (read.decoding.key_format and read.key_schema is None):

@@ -167,6 +167,6 @@ def _checked(settings: dict[str, str], client: str) -> dict[str, str]:
     try:
         # Clients connect on first use, so this only checks the settings.
         getattr(headwater, client)("127.0.0.1:9092", **settings).close()
-    except headwater.ConfigError as error:
+    except headwater.errors.ConfigError as error:
         raise OptionError(f"a {PREFIX}* option cannot be used: {error.message}", hint=error.hint) from None
     return settings

@@ -428,7 +428,7 @@ class ReadOptions:
 
     #: Empty for a backup.
     bootstrap: str
-    #: The `headwater.Snapshot` of a backup.
+    #: The `headwater.copies.BackupSnapshot` of a backup.
     snapshot: Any
     settings: Mapping[str, str] = field(repr=False)  # may hold passwords
     subscription: Subscription
@@ -454,7 +454,7 @@ class ReadOptions:
     @property
     def infers_values(self) -> bool:
         """Whether `valueSchema` leaves fields to inference."""
-        from headwater.integration import is_partial
+        from headwater._integration import is_partial
 
         return self.value_schema is None or is_partial(self.value_schema)
 
@@ -479,7 +479,7 @@ class ReadOptions:
             OptionError: an option is missing, unknown, not supported or has an invalid value.
         """
         # Spark imports this package even where headwater and pyarrow are missing.
-        from headwater.integration import is_definition
+        from headwater._integration import is_definition
 
         from pyspark_headwater.zones import checked_zone
 
@@ -611,14 +611,14 @@ def _check_known(options: Mapping[str, str], use: Use) -> None:
 
 
 def snapshot_of(options: Mapping[str, str]) -> Any:
-    """Returns the `headwater.Snapshot` that the options select; None without the option `backup`."""
+    """Returns the `headwater.copies.BackupSnapshot` that the options select; None without the option `backup`."""
     if "backup" not in options:
         if "backupAt" in options:
             raise OptionError("option backupAt needs the option backup")
         return None
     if "kafka.bootstrap.servers" in options:
         raise OptionError("options backup and kafka.bootstrap.servers exclude each other")
-    return import_headwater().Snapshot(options["backup"], at=options.get("backupAt"))
+    return import_headwater().copies.BackupSnapshot(options["backup"], at=options.get("backupAt"))
 
 
 def _bootstrap(options: Mapping[str, str]) -> str:
@@ -698,7 +698,7 @@ _SPARK_UNITS_MS = {"": 1, "us": 0.001, "min": 60_000}
 
 
 def _duration_ms(options: Mapping[str, str], name: str, default: str) -> int:
-    from headwater.integration import milliseconds
+    from headwater._integration import milliseconds
 
     text = options.get(name, default)
     compact = text.lower().replace(" ", "")

@@ -92,7 +92,7 @@ def typed_schema(fields: Fields, read: ReadOptions) -> StructType:
 
 def _distinct(schema: pa.Schema) -> pa.Schema:
     """Numbers the fields that differ only in case, and warns of their new names."""
-    from headwater.integration import distinct_columns
+    from headwater._integration import distinct_columns
 
     columns, renamed = distinct_columns(schema)
     if renamed:
@@ -138,7 +138,7 @@ class Layout:
     #: For each column of `arrow`: its name in `headwater.scan`, or the index of its field in `values`.
     sources: tuple[str | int, ...]
     #: The fields of the values, named as in the records; None if they are not decoded. Chosen fields are a `pa.Schema`.
-    #: Inferred ones are a `headwater.InferredSchema`, with which a scan reports the values that do not fit.
+    #: Inferred ones are a `headwater.types.InferredSchema`, with which a scan reports the values that do not fit.
     values: Any = None
     #: The same for the keys, with the one field `key`.
     keys: Any = None
@@ -224,13 +224,13 @@ class Layout:
 
     def schemas(self, zone: str) -> tuple[Any, Any]:
         """Returns `value_schema` and `key_schema` for `headwater.scan`, with the chosen timestamps in `zone`."""
-        from headwater import integration
+        from headwater import _integration
 
         values, keys = self.values, self.keys
         if isinstance(values, pa.Schema):
             values = pa.schema(in_zone(pa.struct(values), zone))
         elif values is not None:
-            values = integration.in_zone(values, zone)
+            values = _integration.in_zone(values, zone)
         return values, in_zone(keys.types[0], zone) if isinstance(keys, pa.Schema) else keys
 
     def to_spark(self, batch: pa.RecordBatch) -> pa.RecordBatch:

@@ -222,10 +222,10 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
 
 
 def _checkpoint(topic: str, offsets: Offsets, ids: dict[str, str | None], batches: Batches) -> Any:
-    """Returns the `headwater.Offsets` of one topic."""
+    """Returns the `headwater.types.Offsets` of one topic."""
     own = {number: offset for (name, number), offset in offsets.items() if name == topic}
     last_batches = {int(number): batch for number, batch in batches.get(topic, {}).items()}
-    return import_headwater().Offsets(own, ids.get(topic), last_batches)
+    return import_headwater().types.Offsets(own, ids.get(topic), last_batches)
 
 
 def _stored_batches(checkpoint: Any) -> dict[str, str]:

@@ -54,7 +54,7 @@ _OFFSET = re.compile(r"(?:UTC|GMT|UT)?([+-])(\d{1,2})(?::?(\d{1,2}))?(?::?(\d{2}
 
 def driver_zone() -> str:
     """Returns the local time zone, which is Spark's default for a session. Call it on the driver's machine."""
-    from headwater.integration import local_time_zone
+    from headwater._integration import local_time_zone
 
     variables = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "SPARK_SUBMIT_OPTS", "_JAVA_OPTIONS")
     local = _jvm_zone(map(os.environ.get, variables)) or os.environ.get("TZ", "").removeprefix(":")
@@ -86,7 +86,7 @@ def checked_zone(zone: str) -> str:
     try:
         # A scan connects on first use, so this only checks the type.
         headwater.scan("-", "127.0.0.1:9092", value_format="json", value_schema={"at": pa.timestamp("us", name or "?")})
-    except headwater.MisuseError:
+    except headwater.errors.MisuseError:
         raise OptionError(f'option timeZone expects a zone such as Asia/Tokyo or +09:00, got "{zone}"') from None
     return name
 

@@ -42,7 +42,7 @@ def target() -> Iterator[headwater.Broker]:
 
 def create(cluster: Any, topic: str, config: dict[str, Any] | None = None) -> None:
     with headwater.Admin(cluster) as admin:
-        admin.create_topic(topic, partitions=PARTITIONS, config=config)
+        admin.create_topic(topic, partitions=PARTITIONS, topic_config=config)
 
 
 def write(cluster: Any, *topics: str, seed: int = 0, size: int = 100) -> None:
@@ -59,7 +59,7 @@ def write(cluster: Any, *topics: str, seed: int = 0, size: int = 100) -> None:
             end()
     with headwater.Admin(cluster) as admin:
         ends: Any = {(topic, partition): "latest" for topic in topics for partition in range(PARTITIONS)}
-        until(lambda: admin.find_offsets(ends, isolation_level="read_committed") == admin.find_offsets(ends))
+        until(lambda: admin.list_offsets(ends, isolation_level="read_committed") == admin.list_offsets(ends))
 
 
 def rows(cluster: Any, topic: str, **options: Any) -> list[dict[str, Any]]:
@@ -95,7 +95,7 @@ def warnings(restored: headwater.copies.Progress) -> tuple[str, ...]:
 
 def stored_records(location: Path) -> int:
     has_begun = any(location.glob("manifests/*"))
-    return sum(topic.records for topic in headwater.describe_backup(location).topics) if has_begun else 0
+    return sum(topic.records for topic in headwater.copies.describe_backup(location).topics) if has_begun else 0
 
 
 def test_rounds_and_an_earlier_time(
@@ -103,17 +103,17 @@ def test_rounds_and_an_earlier_time(
 ) -> None:
     location = f"{request.getfixturevalue('s3') if store == 's3' else tmp_path}/rounds"
     write(source, "t")
-    first, early = headwater.backup(location, source), log(source)
+    first, early = headwater.copies.backup(source, location), log(source)
     write(source, "t", size=500_000)
-    second = headwater.backup(location, source)
+    second = headwater.copies.backup(source, location)
     assert (second.topics[0].records, second.warnings) == (180, ())
     assert second.objects >= 3
-    assert headwater.describe_backup(location, at=first.manifest) == first
-    assert headwater.check_backup(location, full=True) == ((), 0, second)
+    assert headwater.copies.describe_backup(location, at=first.manifest) == first
+    assert headwater.copies.check_backup(location, full=True) == ((), 0, second)
 
-    assert headwater.restore(location, target).records == 180
+    assert headwater.copies.restore(location, target).records == 180
     assert log(target) == log(source)
-    point = headwater.restore(location, source, topics="t", at=first.time, prefix="early-").recovery_point
+    point = headwater.copies.restore(location, source, topics="t", at=first.time, prefix="early-").recovery_point
     assert point
     assert ((point.time_ms, point.exact), point.records_beyond, point.kept) == (first.recovery_point, 90, False)
     assert log(source, "early-t") == early
@@ -121,7 +121,7 @@ def test_rounds_and_an_earlier_time(
 
 def test_a_secured_cluster_is_restored_without_its_credentials(tmp_path: Path, target: headwater.Broker) -> None:
     def administration(admin: headwater.Admin) -> list[object]:
-        settings = admin.describe_broker_config()["message.max.bytes"], admin.describe_config("t")["segment.ms"]
+        settings = admin.describe_broker_config()["message.max.bytes"], admin.describe_topic_config("t")["segment.ms"]
         return [*settings, admin.describe_acls(), admin.describe_client_quotas(), admin.list_group_offsets("a/b")]
 
     def level(broker: Any, *options: str) -> bytes:
@@ -136,41 +136,41 @@ def test_a_secured_cluster_is_restored_without_its_credentials(tmp_path: Path, t
                 producer.send_arrow(topic, pa.table(columns), value_format="avro")
         level(old, "--set", "FULL")
         admin.set_scram_credentials("alice", "alice-secret")
-        admin.create_acls([headwater.Acl("alice", "read", "topic", "t", "prefixed")])
+        admin.create_acls([headwater.types.Acl("alice", "read", "topic", "t", "prefixed")])
         admin.alter_client_quotas({"user": "alice", "client-id": None}, {"producer_byte_rate": 5000})
         admin.alter_broker_config({"message.max.bytes": 2_000_000})
-        admin.alter_group_offsets("a/b", {("t", 0): headwater.OffsetAndMetadata(0, metadata="note")})
+        admin.alter_group_offsets("a/b", {("t", 0): headwater.types.OffsetAndMetadata(0, metadata="note")})
         expected, records = administration(admin), rows(old, "t", value_format="avro")
-        assert headwater.backup(location, old).warnings == ()
+        assert headwater.copies.backup(old, location).warnings == ()
 
         alice = old.client_settings("alice", "alice-secret")
-        limited = headwater.backup(tmp_path / "alice", str(old.bootstrap_servers), config=alice)
+        limited = headwater.copies.backup(str(old.bootstrap_servers), tmp_path / "alice", config=alice)
         assert [(topic.topic, topic.records) for topic in limited.topics] == [("t", 2)]
         assert all(part in str(limited.warnings) for part in ("ACLs", "quotas", "settings of `t`"))
     assert not any(b"alice-secret" in file.read_bytes() for file in tmp_path.rglob("*") if file.is_file())
 
     with headwater.Broker(secure=True) as new, headwater.Admin(new) as admin:
-        headwater.restore(location, new, topics="t", prefix="only-", groups=())
+        headwater.copies.restore(location, new, topics="t", prefix="only-", groups=())
         assert (admin.describe_acls(), admin.list_group_offsets("a/b")) == ([], {})
-        (warning,) = warnings(headwater.restore(location, new))
+        (warning,) = warnings(headwater.copies.restore(location, new))
         assert "users are missing: alice" in warning
         assert administration(admin) == expected
         assert rows(new, "t", value_format="avro") == records
         assert b"FULL" in level(new)
         with headwater.Producer(new) as producer:
             producer.send_arrow("t", pa.table({"id": [3], "zip": [1]}), value_format="avro")
-    assert "cannot restore 1 ACL" in str(headwater.restore(location, target).warnings)
+    assert "cannot restore 1 ACL" in str(headwater.copies.restore(location, target).warnings)
 
 
 def test_old_records_keep_a_schema_that_was_deleted(source: Any, target: headwater.Broker, tmp_path: Path) -> None:
     for columns in ({"id": [1]}, {"id": [2], "city": ["Oslo"]}):
         with headwater.Producer(source) as producer:
             producer.send_arrow("t", pa.table(columns), value_format="avro")
-        headwater.backup(tmp_path, source)
+        headwater.copies.backup(source, tmp_path)
         for options in ([], ["--permanent"]):
             command("schema", "delete", "t-value", *options, "-b", source.bootstrap_servers)
-    assert headwater.backup(tmp_path, source).schemas == 2
-    headwater.restore(tmp_path, target, topics="t")
+    assert headwater.copies.backup(source, tmp_path).schemas == 2
+    headwater.copies.restore(tmp_path, target, topics="t")
     for place in (tmp_path, target):
         assert sorted(row["id"] for row in rows(place, "t", value_format="avro")) == [1, 2]
 
@@ -183,17 +183,17 @@ def test_a_truncated_cluster_stops_its_backup_until_it_is_copied_again(tmp_path:
     shutil.copytree(tmp_path / "data", tmp_path / "outdated")
     with headwater.Broker(tmp_path / "data") as broker:
         write(broker, "t", seed=1)
-        before, lost = headwater.backup(location, broker), log(broker)
+        before, lost = headwater.copies.backup(broker, location), log(broker)
     with headwater.Broker(tmp_path / "outdated") as broker:
         for seed in (2, 3, 4):
-            with pytest.raises(headwater.OffsetError, match=r"t-0: the source was truncated.*offset"):
-                headwater.backup(location, broker)
+            with pytest.raises(headwater.errors.OffsetError, match=r"t-0: the source was truncated.*offset"):
+                headwater.copies.backup(broker, location)
             write(broker, "t", seed=seed)
-        assert not headwater.check_backup(location)
-        headwater.backup(location, broker, recopy=True)
-        assert headwater.check_backup(location, full=True)
+        assert not headwater.copies.check_backup(location)
+        headwater.copies.backup(broker, location, recopy=True)
+        assert headwater.copies.check_backup(location, full=True)
         assert log(location) == log(broker)
-        headwater.restore(location, broker, topics="t", at=before.manifest, rename={"t": "lost"})
+        headwater.copies.restore(location, broker, topics="t", at=before.manifest, rename={"t": "lost"})
         assert log(broker, "lost") == lost
 
 
@@ -206,8 +206,8 @@ def test_a_queue_continues_at_its_start(source: headwater.Broker, target: headwa
         with headwater.ShareConsumer(source, "t", group="workers") as consumer:
             next(iter(consumer))
         admin.alter_group_offsets("workers", {("t", 0): 2})
-    headwater.backup(tmp_path, source)
-    assert warnings(headwater.restore(tmp_path, target)) == (
+    headwater.copies.backup(source, tmp_path)
+    assert warnings(headwater.copies.restore(tmp_path, target)) == (
         "the share group `workers` gets all records after its start offsets, even finished ones; "
         "its first redrive sends back all its dead letters, even those that were sent back before",
     )
@@ -217,7 +217,7 @@ def test_a_queue_continues_at_its_start(source: headwater.Broker, target: headwa
 
 
 def test_a_backup_in_the_background(source: headwater.Broker, tmp_path: Path) -> None:
-    with headwater.Backup(tmp_path, source, interval="1h").start() as backup:
+    with headwater.copies.Backup(source, tmp_path, interval="1h").start() as backup:
         backup.catch_up()
         write(source, "t")
         assert backup.catch_up()[:2] == ("running", 90)
@@ -228,14 +228,14 @@ def test_a_backup_in_the_background(source: headwater.Broker, tmp_path: Path) ->
 def test_the_commands_continue_after_ctrl_c_and_report_damage(source: Any, target: Any, tmp_path: Path) -> None:
     write(source, "t")
     backup = ["backup", str(tmp_path), "-b", source.bootstrap_servers]
-    with running(*backup, "--rate", "1") as process:
+    with running(*backup, "--throttle", "1") as process:
         until(lambda: stored_records(tmp_path))
         process.send_signal(signal.SIGINT)
         assert process.wait() == 130
     first = stored_records(tmp_path)
     assert b"is incomplete" in command("backup", "describe", str(tmp_path)).stdout
     with running(*backup, "--follow", "--json") as process:
-        until(lambda: headwater.describe_backup(tmp_path).complete)
+        until(lambda: headwater.copies.describe_backup(tmp_path).complete)
         process.terminate()
         assert (json.loads(process.communicate()[0])["records"], process.returncode) == (90 - first, 0)
     restored: Any = headwater_json("restore", str(tmp_path), "-b", target.bootstrap_servers)
@@ -263,13 +263,13 @@ def test_mistaken_commands(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_mistakes(source: headwater.Broker, tmp_path: Path) -> None:
-    with pytest.raises(headwater.MisuseError, match="there is no backup"):
-        headwater.restore(tmp_path, source)
-    with pytest.raises(headwater.BrokerError, match="no topic `typo`") as unknown:
-        headwater.backup(tmp_path, source, topics="typo")
+    with pytest.raises(headwater.errors.MisuseError, match="there is no backup"):
+        headwater.copies.restore(tmp_path, source)
+    with pytest.raises(headwater.errors.BrokerError, match="no topic `typo`") as unknown:
+        headwater.copies.backup(source, tmp_path, topics="typo")
     assert unknown.value.code == "UNKNOWN_TOPIC_OR_PARTITION"
     assert not any(tmp_path.iterdir())
-    headwater.backup(tmp_path, source)
+    headwater.copies.backup(source, tmp_path)
     cases: dict[str, dict[str, Any]] = {
         "no topic `typo`": {"topics": "typo"},
         "no topic to restore": {"topics": "typo*"},
@@ -282,7 +282,7 @@ def test_mistakes(source: headwater.Broker, tmp_path: Path) -> None:
     }
     for message, options in cases.items():
         with pytest.raises(headwater.HeadwaterError, match=message):
-            headwater.restore(tmp_path, source, **options)
+            headwater.copies.restore(tmp_path, source, **options)
 
 
 @pytest.mark.slow
@@ -294,7 +294,7 @@ def test_apache_kafka_is_restored_from_s3(s3: str, target: headwater.Broker, tmp
         create(source, "t", {"message.timestamp.type": "LogAppendTime"})
         create(source, "keys", COMPACTED | {"delete.retention.ms": 100})
         write(source, "t", "keys")
-        headwater.backup(location, source, topics=["t", "keys"], on_data_loss="warn")
+        headwater.copies.backup(source, location, topics=["t", "keys"], on_data_loss="warn")
         for seed in (1, 2, 3):
             time.sleep(0.2)
             write(source, "t", "keys", seed=seed)
@@ -305,11 +305,13 @@ def test_apache_kafka_is_restored_from_s3(s3: str, target: headwater.Broker, tmp
             # Kafka answers before its broker has applied the change.
             until(admin.describe_client_quotas)
             offsets, quotas = admin.list_group_offsets("g"), admin.describe_client_quotas()
-        assert "copied topic `keys` again" in str(headwater.backup(location, source, on_data_loss="warn").warnings)
+        assert "copied topic `keys` again" in str(
+            headwater.copies.backup(source, location, on_data_loss="warn").warnings
+        )
         expected = log(source), current(source, "keys")
     finally:
         kafka.run("stop")
-    assert warnings(headwater.restore(location, target)) == ()
+    assert warnings(headwater.copies.restore(location, target)) == ()
     assert (log(target), current(target, "keys")) == expected
     with headwater.Admin(target) as admin:
         assert (admin.list_group_offsets("g"), admin.describe_client_quotas()) == (offsets, quotas)
@@ -345,13 +347,15 @@ def test_a_cluster_is_deleted_and_restored_after_random_kills(s3: str, tmp_path:
         finally:
             done.set()
         loading.result()
-        assert headwater.describe_backup(location).objects > 0
-        stored = headwater.backup(location, old.bootstrap)
+        assert headwater.copies.describe_backup(location).objects > 0
+        stored = headwater.copies.backup(old.bootstrap, location)
         expected = log(old.bootstrap), current(old.bootstrap, "keys")
     shutil.rmtree(tmp_path / "old")
-    assert headwater.check_backup(location, full=True)[:2] == ((), 0)
+    assert headwater.copies.check_backup(location, full=True)[:2] == ((), 0)
 
     with Server(tmp_path / "new") as new:
-        disturb([new], "restore", location, "--rate", str(stored.size_bytes // 20), "-b", new.bootstrap)
-        assert headwater.restore(location, new.bootstrap).bytes < sum(topic.size_bytes for topic in stored.topics)
+        disturb([new], "restore", location, "--throttle", str(stored.size_bytes // 20), "-b", new.bootstrap)
+        assert headwater.copies.restore(location, new.bootstrap).bytes < sum(
+            topic.size_bytes for topic in stored.topics
+        )
         assert (log(new.bootstrap), current(new.bootstrap, "keys")) == expected

@@ -42,10 +42,10 @@ class Saved:
                     self.topic, value, key=str(n % 4), partition=n % 2, timestamp=TIME_MS + n, headers=[("h", None)]
                 )
 
-    def save(self, numbers: range = range(0), padding: int = 0, **options: Any) -> headwater.Snapshot:
+    def save(self, numbers: range = range(0), padding: int = 0, **options: Any) -> headwater.copies.BackupSnapshot:
         self.send(numbers, padding)
-        copies.backup(self.location, self.broker, topics=[self.topic], **options)
-        return headwater.Snapshot(self.location)
+        copies.backup(self.broker, self.location, topics=[self.topic], **options)
+        return headwater.copies.BackupSnapshot(self.location)
 
     def read(self, **options: Any) -> list[int]:
         table = headwater.Topic(self.topic, self.location).to_arrow(value_format="json", **options)
@@ -111,7 +111,7 @@ def test_values_are_decoded_with_the_schemas_in_the_backup(tmp_path: Path) -> No
         producer.produce("proto", b"\0\0\0\0\1\0\x08\x07")
         producer.send_arrow("avro", pa.table({"x": [7], "name": ["seven"]}), value_format="avro")
         producer.flush()
-        copies.backup(tmp_path / "backup", broker)
+        copies.backup(broker, tmp_path / "backup")
     assert headwater.sql("SELECT x, name FROM avro JOIN proto USING (x)", tmp_path / "backup").fetchall() == [
         (7, "seven")
     ]
@@ -122,12 +122,12 @@ def test_a_scan_keeps_its_manifest(saved: Saved) -> None:
     scan = headwater.scan(saved.topic, Path(saved.location))
     with headwater.Admin(saved.broker) as admin:
         admin.delete_topics(saved.topic)
-        admin.create_topic(saved.topic, partitions=2, config={"retention.ms": -1})
+        admin.create_topic(saved.topic, partitions=2, topic_config={"retention.ms": -1})
     assert saved.save(range(9, 10)).topics == [saved.topic]
     assert saved.read() == [9]
     assert [pickle.loads(pickle.dumps(part)).count() for part in scan.split()] == [2, 2]
     for at in (first.manifest, first.time):
-        assert headwater.scan(saved.topic, headwater.Snapshot(saved.location, at=at)).count() == 4
+        assert headwater.scan(saved.topic, headwater.copies.BackupSnapshot(saved.location, at=at)).count() == 4
     query = f'SELECT count(*) AS n FROM "{saved.topic}"'
     assert command("sql", query, "--backup", saved.location, "--at", first.manifest, "--format", "csv") == "n\n4\n"
 
@@ -151,7 +151,7 @@ def test_an_export_continues_from_the_backup_and_from_the_broker(saved: Saved, t
     for numbers in (range(4, 7), range(7, 10)):
         saved.save(numbers)
         assert exporter.catch_up().records == 3
-    with pytest.raises(headwater.MisuseError, match="cannot follow"):
+    with pytest.raises(headwater.errors.MisuseError, match="cannot follow"):
         exporter.run()
     saved.save(range(10, 12))
     assert saved.read(lake=table) == list(range(12))
@@ -166,7 +166,7 @@ def test_only_the_needed_objects_and_ranges_are_read(saved: Saved) -> None:
     old.unlink()
     assert saved.read(start=f"@{TIME_MS + 10}") == list(range(10, 22))
     with pytest.raises(
-        headwater.StorageError, match=f"^{saved.topic}-1: cannot read offsets 0 to 4: .*{old.name}` is missing"
+        headwater.errors.StorageError, match=f"^{saved.topic}-1: cannot read offsets 0 to 4: .*{old.name}` is missing"
     ):
         saved.read(partitions=[1], on_data_loss="warn")
 
@@ -177,7 +177,9 @@ def test_only_the_needed_objects_and_ranges_are_read(saved: Saved) -> None:
     assert headwater.sql("SELECT min(n) FROM t WHERE __offset >= 9", saved.location, tables=tables).fetchall() == [
         (18,)
     ]
-    with pytest.raises(headwater.StorageError, match=f"^{saved.topic}-0: cannot read offsets 7 to 8: .* is damaged"):
+    with pytest.raises(
+        headwater.errors.StorageError, match=f"^{saved.topic}-0: cannot read offsets 7 to 8: .* is damaged"
+    ):
         headwater.sql("SELECT min(n) FROM t WHERE __offset >= 5", saved.location, tables=tables)
 
 
@@ -197,7 +199,7 @@ def test_an_end_time_skips_objects_but_no_late_record(saved: Saved) -> None:
     tables = {"t": headwater.scan(saved.topic, saved.location, value_format="json", value_schema="n long")}
     query = "SELECT sum(n) FROM t WHERE __timestamp < '2026-03-01 00:00:00.008Z'"
     assert headwater.sql(query, saved.location, tables=tables).fetchall() == [(10,)]
-    with pytest.raises(headwater.StorageError, match="is missing"):
+    with pytest.raises(headwater.errors.StorageError, match="is missing"):
         saved.read(end=f"@{TIME_MS + 11}")
 
 
@@ -220,7 +222,7 @@ def test_a_gap_is_an_error_unless_it_is_accepted(saved: Saved, tmp_path: Path) -
         (lambda **options: len(headwater.sql(f'FROM "{saved.topic}"', saved.location, **options)), 6),
         (lambda **options: headwater.export(saved.topic, saved.location, tmp_path / "table", **options).records, 6),
     ]:
-        with pytest.raises(headwater.OffsetError, match=message):
+        with pytest.raises(headwater.errors.OffsetError, match=message):
             count()
         with pytest.warns(RuntimeWarning, match=message):
             assert count(on_data_loss="warn") == expected
@@ -229,15 +231,15 @@ def test_a_gap_is_an_error_unless_it_is_accepted(saved: Saved, tmp_path: Path) -
 def test_mistakes(saved: Saved, tmp_path: Path) -> None:
     snapshot = saved.save()
     for call, message in [
-        (lambda: headwater.Snapshot(tmp_path), "there is no backup in"),
-        (lambda: headwater.Snapshot(saved.location, at=99), "no manifest 99\nhint: choose one from 0 to"),
-        (lambda: headwater.Snapshot(saved.location, at="2001-01-01"), "no manifest from that time"),
-        (lambda: headwater.Snapshot(saved.location, at="soon"), "expects a time"),
+        (lambda: headwater.copies.BackupSnapshot(tmp_path), "there is no backup in"),
+        (lambda: headwater.copies.BackupSnapshot(saved.location, at=99), "no manifest 99\nhint: choose one from 0 to"),
+        (lambda: headwater.copies.BackupSnapshot(saved.location, at="2001-01-01"), "no manifest from that time"),
+        (lambda: headwater.copies.BackupSnapshot(saved.location, at="soon"), "expects a time"),
         (lambda: headwater.scan(f"{saved.topic}x", snapshot).count(), "has no topic .*did you mean"),
         (lambda: headwater.Topic(saved.topic, saved.location).describe(), "needs a running broker"),
-        (lambda: copies.backup(Path("s3://bucket/backup"), saved.broker), "expected a local directory"),
-        (lambda: copies.backup("dbfs:/mnt/backup", saved.broker), "expected a local directory .* got `dbfs:/…`"),
-        (lambda: copies.backup("https://user:secret@host/bucket", saved.broker), "got `https://…`"),
+        (lambda: copies.backup(saved.broker, Path("s3://bucket/backup")), "expected a local directory"),
+        (lambda: copies.backup(saved.broker, "dbfs:/mnt/backup"), "expected a local directory .* got `dbfs:/…`"),
+        (lambda: copies.backup(saved.broker, "https://user:secret@host/bucket"), "got `https://…`"),
         (lambda: headwater.Admin("s3://bucket/backup"), "restore the backup"),
     ]:
         with pytest.raises(headwater.HeadwaterError, match=message):
@@ -271,7 +273,7 @@ def test_missing_credentials(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) ->
             self.send_error(404)
 
     def assert_explained() -> None:
-        with pytest.raises(headwater.StorageError, match="found no credentials\nhint: set AWS_ACCESS_KEY_ID"):
+        with pytest.raises(headwater.errors.StorageError, match="found no credentials\nhint: set AWS_ACCESS_KEY_ID"):
             headwater.scan("t", "s3://bucket/backup")
 
     for name in [name for name in os.environ if name.startswith("AWS_")]:
@@ -316,7 +318,7 @@ def test_a_flaky_server_with_its_own_ca(saved: Saved, s3: str, tmp_path: Path, m
         threading.Thread(target=proxy.serve_forever).start()
         monkeypatch.setenv("AWS_ENDPOINT_URL", f"https://127.0.0.1:{proxy.server_port}")
         try:
-            with pytest.raises(headwater.StorageError, match=r"TLS with .*\nhint: .*AWS_CA_BUNDLE"):
+            with pytest.raises(headwater.errors.StorageError, match=r"TLS with .*\nhint: .*AWS_CA_BUNDLE"):
                 saved.read()
             monkeypatch.setenv("AWS_CA_BUNDLE", str(next(tmp_path.rglob("ca.pem"))))
             assert saved.read() == [0, 1, 2, 3]

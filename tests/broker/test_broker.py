@@ -25,14 +25,14 @@ def run(code: str, *arguments: str, **options: object) -> subprocess.CompletedPr
 
 def test_a_restart_keeps_topics_records_and_commits(tmp_path: Path) -> None:
     with headwater.Broker(tmp_path / "data") as broker:
-        headwater.Admin(broker).create_topic("kept", partitions=2, config={"retention.ms": "-1"})
+        headwater.Admin(broker).create_topic("kept", partitions=2, topic_config={"retention.ms": "-1"})
         with headwater.Producer(broker) as producer:
             producer.produce_many("kept", [f"{n}" for n in range(1_000)])
         with headwater.Consumer(broker, "kept", group="g", auto_offset_reset="earliest") as consumer:
             assert len([next(consumer) for _ in range(400)]) == 400
     with headwater.Broker(tmp_path / "data") as broker:
         assert broker.topics == ["kept"]
-        assert headwater.Admin(broker).describe_config("kept")["retention.ms"].value == "-1"
+        assert headwater.Admin(broker).describe_topic_config("kept")["retention.ms"].value == "-1"
         with headwater.Consumer(broker, "kept", group="g", auto_offset_reset="earliest") as consumer:
             assert len([next(consumer) for _ in range(600)]) == 600
             assert consumer.poll(timeout=0.2) == []
@@ -44,8 +44,8 @@ def test_the_default_directory_is_temporary(tmp_path: Path, monkeypatch: pytest.
     broker = headwater.Broker()
     data = Path(broker.data)
     assert data.is_dir()
-    broker.stop()
-    broker.stop()
+    broker.close()
+    broker.close()
     assert not data.exists()
 
 
@@ -73,7 +73,7 @@ def test_the_file_size_limit_is_like_a_full_disk() -> None:
         limit(0)
         try:
             headwater.Broker()
-        except headwater.StorageError as error:
+        except headwater.errors.StorageError as error:
             print(error)
     """)
     assert done.returncode == 0, done.stderr
@@ -254,9 +254,15 @@ def test_waiting_releases_the_gil(broker: headwater.Broker, topic: str) -> None:
         (lambda b: headwater.Producer(b).produce("bad name", "x").result(), "hint: a topic name has"),
         (lambda b: headwater.Admin(b).create_topic("never-made", partitions=0), "partitions|INVALID_PARTITIONS"),
         (lambda b: headwater.Admin(b).create_topic("never-made", replication_factor=3), "replication"),
-        (lambda b: headwater.Admin(b).create_topic("never-made", config={"retention.ms": "long"}), "retention.ms"),
-        (lambda b: headwater.Admin(b).create_topic("never-made", config={"no.such.key": "1"}), "no.such.key"),
-        (lambda b: headwater.Admin(b).create_topic("never-made", config={"segment.bytes": 1000}), "segment.bytes"),
+        (
+            lambda b: headwater.Admin(b).create_topic("never-made", topic_config={"retention.ms": "long"}),
+            "retention.ms",
+        ),
+        (lambda b: headwater.Admin(b).create_topic("never-made", topic_config={"no.such.key": "1"}), "no.such.key"),
+        (
+            lambda b: headwater.Admin(b).create_topic("never-made", topic_config={"segment.bytes": 1000}),
+            "segment.bytes",
+        ),
         (lambda b: headwater.Broker(config={"ssl.keystore.locaton": "x"}), "ssl.keystore.locaton"),
         (lambda b: headwater.Broker(listen="nonsense"), "nonsense"),
     ],
@@ -274,18 +280,18 @@ def test_errors_derive_from_builtin_exceptions(broker: headwater.Broker) -> None
         producer.produce("t", b"v")
     assert error.value.retriable  # type: ignore[union-attr]
     producer.close()
-    with pytest.raises(headwater.ClosedError):
+    with pytest.raises(headwater.errors.ClosedError):
         producer.produce("t", b"v")
 
 
 def test_flush_reports_failures_without_a_callback(broker: headwater.Broker) -> None:
-    headwater.Admin(broker).create_topic("small", config={"max.message.bytes": 1_000})
+    headwater.Admin(broker).create_topic("small", topic_config={"max.message.bytes": 1_000})
     producer = headwater.Producer(broker)
     producer.produce("small", os.urandom(5_000))
-    with pytest.raises(headwater.BrokerError, match="1 records") as error:
+    with pytest.raises(headwater.errors.BrokerError, match="1 records") as error:
         producer.flush()
     assert error.value.code == "MESSAGE_TOO_LARGE"
-    with pytest.raises(headwater.BrokerError) as error:
+    with pytest.raises(headwater.errors.BrokerError) as error:
         producer.send("small", os.urandom(5_000)).result(timeout=30)
     assert error.value.code == "MESSAGE_TOO_LARGE"
     producer.close()
@@ -294,18 +300,18 @@ def test_flush_reports_failures_without_a_callback(broker: headwater.Broker) -> 
 def test_admin_calls(broker: headwater.Broker) -> None:
     admin = headwater.Admin(broker)
     admin.create_topic("administered", partitions=2)
-    with pytest.raises(headwater.BrokerError) as error:
+    with pytest.raises(headwater.errors.BrokerError) as error:
         admin.create_topic("administered")
     assert error.value.code == "TOPIC_ALREADY_EXISTS"
     admin.create_partitions("administered", 4)
     described = admin.describe_topic("administered")
     assert [p.partition for p in described.partitions] == [0, 1, 2, 3]
     assert all(p.leader is not None and p.isr == p.replicas for p in described.partitions)
-    admin.alter_config("administered", {"retention.ms": 1_000_000})
-    assert admin.describe_config("administered")["retention.ms"].value == "1000000"
-    assert admin.describe_config("administered")["retention.ms"].source == "DYNAMIC_TOPIC_CONFIG"
-    admin.alter_config("administered", {"retention.ms": None})
-    assert admin.describe_config("administered")["retention.ms"].source == "STATIC_BROKER_CONFIG"
+    admin.alter_topic_config("administered", {"retention.ms": 1_000_000})
+    assert admin.describe_topic_config("administered")["retention.ms"].value == "1000000"
+    assert admin.describe_topic_config("administered")["retention.ms"].source == "DYNAMIC_TOPIC_CONFIG"
+    admin.alter_topic_config("administered", {"retention.ms": None})
+    assert admin.describe_topic_config("administered")["retention.ms"].source == "STATIC_BROKER_CONFIG"
     with headwater.Producer(broker) as producer:
         producer.produce_many("administered", ["v"] * 10, partition=0)
     partition = headwater.TopicPartition("administered", 0)

@@ -38,7 +38,7 @@ def compacted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Server
     data = tmp_path_factory.mktemp("compaction") / "data"
     config = {"cleanup.policy": "compact", "segment.bytes": SEGMENT_BYTES, "min.cleanable.dirty.ratio": 0.01}
     with Server(data, "log.cleaner.backoff.ms=100") as server:
-        headwater.Admin(server.bootstrap).create_topic(TOPIC, partitions=1, config=config)
+        headwater.Admin(server.bootstrap).create_topic(TOPIC, partitions=1, topic_config=config)
         for number in range(ROUNDS):
             codec = ["none", "lz4", "zstd"][number % 3]
             with headwater.Producer(server.bootstrap, compression_type=codec) as producer:
@@ -81,7 +81,7 @@ def test_every_client_reads_a_compacted_topic(
 @pytest.mark.external
 def test_compacted_files_are_valid(compacted: tuple[Server, list[headwater.Record]]) -> None:
     server, records = compacted
-    scanned = pa.table(headwater.scan(TOPIC, server.bootstrap, columns=["offset"]))
+    scanned = pa.table(headwater.scan(TOPIC, server.bootstrap, value_format="bytes", columns=["offset"]))
     assert scanned["offset"].to_pylist() == [record.offset for record in records]
     server.stop()
     command("verify", str(server.data))

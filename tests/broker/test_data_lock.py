@@ -74,9 +74,9 @@ def values(target: headwater.Broker | str) -> list[bytes]:
 
 def test_the_error_names_the_process_and_what_it_runs(tmp_path: Path) -> None:
     with holder(HOLD_LOCK, tmp_path) as (process, _):
-        with pytest.raises(headwater.StorageError) as caught:
+        with pytest.raises(headwater.errors.StorageError) as caught:
             headwater.Broker(tmp_path)
-        with pytest.raises(headwater.StorageError, match=f"process {process.pid}"):
+        with pytest.raises(headwater.errors.StorageError, match=f"process {process.pid}"):
             pa.table(headwater.scan("kept", tmp_path))
     message = str(caught.value)
     assert f"process {process.pid}" in message
@@ -137,6 +137,9 @@ def test_the_host_program_cannot_release_the_lock(tmp_path: Path, habit: Callabl
 
 
 @pytest.mark.unix("POSIX locks")
+@pytest.mark.skipif(
+    "HEADWATER_WITHOUT_LINUX" in os.environ, reason="this mode uses `flock`, which excludes POSIX locks only on macOS"
+)
 def test_the_lock_and_that_of_apache_kafka_exclude_each_other(tmp_path: Path) -> None:
     lock = (
         "import fcntl, sys; file = open(sys.argv[1] + '/.lock', 'a'); fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)"
@@ -145,7 +148,7 @@ def test_the_lock_and_that_of_apache_kafka_exclude_each_other(tmp_path: Path) ->
         assert subprocess.run([sys.executable, "-c", lock, tmp_path], capture_output=True, check=False).returncode == 1
     with (
         holder(lock + "; print(flush=True); sys.stdin.read()", tmp_path),
-        pytest.raises(headwater.StorageError, match="locked by another program"),
+        pytest.raises(headwater.errors.StorageError, match="locked by another program"),
     ):
         headwater.Broker(tmp_path)
 
@@ -153,11 +156,11 @@ def test_the_lock_and_that_of_apache_kafka_exclude_each_other(tmp_path: Path) ->
 @pytest.mark.unix("symbolic links for all users")
 def test_a_second_broker_in_the_same_process(tmp_path: Path) -> None:
     with headwater.Broker(tmp_path) as first:
-        with pytest.raises(headwater.StorageError, match=r"call stop\(\) on that Broker"):
+        with pytest.raises(headwater.errors.StorageError, match=r"call stop\(\) on that Broker"):
             headwater.Broker(tmp_path, listen=None)
         # The same directory by another path.
         (tmp_path / "link").symlink_to(tmp_path)
-        with pytest.raises(headwater.StorageError, match="this process itself"):
+        with pytest.raises(headwater.errors.StorageError, match="this process itself"):
             headwater.Topic("served", tmp_path / "link").count()
         assert headwater.Broker(tmp_path / "link").bootstrap_servers == first.bootstrap_servers
         headwater.Admin(first).create_topic("served")
@@ -183,7 +186,7 @@ def test_dropping_a_broker_releases_the_lock(tmp_path: Path) -> None:
 
 def test_a_failed_start_releases_the_lock(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
-        with pytest.raises(headwater.ConnectionFailedError):
+        with pytest.raises(headwater.errors.ConnectionFailedError):
             headwater.Broker(tmp_path, listen=f"127.0.0.1:{taken.getsockname()[1]}")
         with headwater.Broker(tmp_path):
             pass
@@ -191,7 +194,7 @@ def test_a_failed_start_releases_the_lock(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("content", [pytest.param(f"{os.getppid()}\n", id="a live process"), "1\n", "", "no number"])
 def test_the_content_of_an_unlocked_lock_file_is_ignored(tmp_path: Path, content: str) -> None:
-    headwater.Broker(tmp_path, listen=None).stop()
+    headwater.Broker(tmp_path, listen=None).close()
     locks = list(tmp_path.rglob(".lock"))
     assert locks
     for lock in locks:

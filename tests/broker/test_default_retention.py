@@ -16,14 +16,14 @@ WEEK_MS = str(7 * 24 * 3600 * 1000)
 def retention(cluster: Any) -> str | None:
     with headwater.Admin(cluster) as admin:
         admin.create_topic("probe", partitions=1)
-        value = admin.describe_config("probe")["retention.ms"].value
+        value = admin.describe_topic_config("probe")["retention.ms"].value
         admin.delete_topics("probe")
     return value
 
 
 def test_old_records_of_a_notebook_stay_under_a_server(tmp_path: Path) -> None:
     with headwater.Broker(tmp_path) as broker:
-        headwater.Admin(broker).create_topic("limited", partitions=1, config={"retention.ms": WEEK_MS})
+        headwater.Admin(broker).create_topic("limited", partitions=1, topic_config={"retention.ms": WEEK_MS})
         with headwater.Producer(broker) as producer:
             for topic in ("kept", "limited"):
                 producer.produce(topic, "from 2001", timestamp=10**12)

@@ -41,7 +41,7 @@ def test_the_server_survives_the_file_size_limit(tmp_path: Path) -> None:
     with Server(tmp_path / "data") as server, headwater.Producer(server.bootstrap, retries=1) as producer:
         assert producer.send("topic", b"1").result(30).offset == 0
         limit(100_000)
-        with pytest.raises(headwater.BrokerError):
+        with pytest.raises(headwater.errors.BrokerError):
             producer.send("topic", b"x" * 500_000).result(30)
         limit(resource.RLIM_INFINITY)
         assert producer.send("topic", b"2").result(30).offset == 1

@@ -52,7 +52,7 @@ def test_more_partitions_than_descriptors(limit: int, partitions: int, tmp_path:
             files = [open(os.devnull) for _ in range(50)]
             del files
             for broker in brokers:
-                broker.stop()
+                broker.close()
     """
     run(code, limit, limit, tmp_path, partitions)
 

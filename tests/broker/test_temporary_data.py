@@ -85,7 +85,7 @@ def test_the_directory_of_a_running_broker_is_kept(temp: Path) -> None:
 
 
 def test_a_settings_error_leaves_nothing(temp: Path) -> None:
-    with pytest.raises(headwater.ConfigError, match="did you mean"):
+    with pytest.raises(headwater.errors.ConfigError, match="did you mean"):
         headwater.Broker(config={"num.partition": 3})
     assert list(temp.iterdir()) == []
 

@@ -95,6 +95,6 @@ def test_new_groups_name_the_upgrade_and_work_after_it(old_data: Path) -> None:
 def test_a_clone_names_the_upgrade_and_works_after_it(old_data: Path) -> None:
     with headwater.Broker(old_data) as broker:
         with pytest.raises(headwater.HeadwaterError, match="headwater cluster upgrade"):
-            headwater.clone("flights", broker, source=broker, prefix="new.")
+            headwater.copies.clone("flights", broker, source=broker, prefix="new.")
         servers.headwater("cluster", "upgrade", "-b", broker.bootstrap_servers)
-        assert headwater.clone("flights", broker, source=broker, prefix="new.").records == 3
+        assert headwater.copies.clone("flights", broker, source=broker, prefix="new.").records == 3

@@ -43,7 +43,7 @@ def test_a_small_node_serves_full_batches_of_many_partitions(tmp_path: Path) -> 
             admin.create_topic("t", partitions=16)
             for number in range(32):
                 producer.produce("t", value=value, partition=number % 16)
-        headwater.clone("t", copy.bootstrap, source=server.bootstrap)
+        headwater.copies.clone("t", copy.bootstrap, source=server.bootstrap)
         for path, count in [("records", 2), ("records.csv", 32), ("tail?start=earliest&limit=5", 5)]:
             assert requests.get(f"{copy.http_url}/api/v1/topics/t/{path}", timeout=100).text.count(value) == count
 

@@ -10,10 +10,10 @@ from typing import Any
 
 import headwater
 import pytest
-from headwater import DataLossError, DataLossWarning
 from headwater._duckdb import excerpt, session
 from headwater._sources import formats
 from headwater._sources.source import TopicSource
+from headwater.errors import DataLossError, DataLossWarning
 from headwater.lake._source import Feed
 from support.apache_kafka import Kafka
 from support.checkpoints import SITUATIONS, World, export, job, on_headwater, scan, sink, spark
@@ -71,7 +71,7 @@ def expire_before(owner: Any, step: str, broker: Any, topic: str, monkeypatch: p
     monkeypatch.setattr(owner, step, late)
 
 
-@pytest.mark.filterwarnings("ignore::headwater.DataLossWarning")
+@pytest.mark.filterwarnings("ignore::headwater.errors.DataLossWarning")
 @pytest.mark.parametrize("step", [(formats, "recognize"), (session, "excerpt"), (TopicSource, "narrow")], ids=range(3))
 def test_a_query_without_a_start_gets_its_answer(target: Any, filled: str, step: Any, monkeypatch: Any) -> None:
     monkeypatch.setattr(excerpt, "SMALL_TOPIC_BYTES", 0)
@@ -123,6 +123,6 @@ def test_a_page_that_runs_twice_gets_the_hint_to_overwrite(tmp_path: Path) -> No
 def test_a_scan_continues_in_an_embedded_copy_and_in_its_backup(broker: Any, filled: str, tmp_path: Path) -> None:
     start = headwater.scan(filled, broker, end=48).end_offsets.text
     with headwater.Broker() as copy:
-        headwater.clone(filled, copy, source=broker)
-        headwater.backup(tmp_path, copy)
+        headwater.copies.clone(filled, copy, source=broker)
+        headwater.copies.backup(copy, tmp_path)
         assert [headwater.scan(filled, place, start=start).count() for place in (copy, tmp_path)] == [2, 2]

@@ -31,18 +31,18 @@ def test_explicit_replica_assignments(target: Target, topic: str) -> None:
         lambda: admin.create_partitions(name, 5, assignment=[[1], [1]]),
     ]
     for call in invalid:
-        with pytest.raises(headwater.BrokerError) as error:
+        with pytest.raises(headwater.errors.BrokerError) as error:
             call()
         assert error.value.code == "INVALID_REPLICA_ASSIGNMENT"
-    with pytest.raises(headwater.BrokerError) as error:
+    with pytest.raises(headwater.errors.BrokerError) as error:
         admin.create_topic("invalid", assignment={0: [1]}, partitions=1, replication_factor=1)
     assert error.value.code == "INVALID_REQUEST"
 
 
 def test_settings_have_a_type_and_synonyms(target: Target, topic: str) -> None:
-    setting = headwater.Admin(target).describe_config(topic)["retention.ms"]
+    setting = headwater.Admin(target).describe_topic_config(topic)["retention.ms"]
     assert setting.type == "LONG"
-    assert setting.synonyms[0] == headwater.ConfigSynonym("retention.ms", "-1", "DYNAMIC_TOPIC_CONFIG")
+    assert setting.synonyms[0] == headwater.types.ConfigSynonym("retention.ms", "-1", "DYNAMIC_TOPIC_CONFIG")
     assert setting.synonyms[-1].source == "DEFAULT_CONFIG"
 
 
@@ -50,17 +50,17 @@ def test_append_to_and_subtract_from_list_settings(target: Target, topic: str) -
     admin = headwater.Admin(target)
 
     def policy() -> str | None:
-        return admin.describe_config(topic)["cleanup.policy"].value
+        return admin.describe_topic_config(topic)["cleanup.policy"].value
 
-    admin.alter_config(topic, append={"cleanup.policy": "compact"}, validate_only=True)
+    admin.alter_topic_config(topic, append={"cleanup.policy": "compact"}, validate_only=True)
     assert policy() == "delete"
-    admin.alter_config(topic, {"segment.ms": 70_000}, append={"cleanup.policy": "compact"})
+    admin.alter_topic_config(topic, {"segment.ms": 70_000}, append={"cleanup.policy": "compact"})
     assert policy() == "delete,compact"
-    assert admin.describe_config(topic)["segment.ms"].value == "70000"
-    admin.alter_config(topic, subtract={"cleanup.policy": "delete"})
+    assert admin.describe_topic_config(topic)["segment.ms"].value == "70000"
+    admin.alter_topic_config(topic, subtract={"cleanup.policy": "delete"})
     assert policy() == "compact"
-    with pytest.raises(headwater.BrokerError):
-        admin.alter_config(topic, append={"segment.ms": 1})
+    with pytest.raises(headwater.errors.BrokerError):
+        admin.alter_topic_config(topic, append={"segment.ms": 1})
 
 
 def test_alter_broker_settings(target: Target) -> None:
@@ -94,9 +94,12 @@ def test_offset_lookups(target: Target, topic: str) -> None:
     assert admin.list_offsets([first]) == {first: 10}
     specs: Any = {first: moment, second: "latest", third: "@0"}
     found = {first: (4, 1_004, 0), second: (0, -1, 0), third: None}
-    assert admin.find_offsets(specs) == found
-    assert admin.find_offsets(specs, isolation_level="read_committed", timeout=30) == found
-    assert admin.find_offsets({first: "earliest_local", second: "latest_tiered"}) == {first: (0, -1, 0), second: None}
+    assert admin._offsets_with_times(specs) == found
+    assert admin._offsets_with_times(specs, isolation_level="read_committed", timeout=30) == found
+    assert admin._offsets_with_times({first: "earliest_local", second: "latest_tiered"}) == {
+        first: (0, -1, 0),
+        second: None,
+    }
 
 
 @pytest.mark.parametrize(
@@ -110,8 +113,8 @@ def test_offset_lookups(target: Target, topic: str) -> None:
     ],
 )
 def test_invalid_offset_specs(target: Target, topic: str, wrong: Any, expected: str) -> None:
-    with pytest.raises(headwater.MisuseError, match=expected):
-        headwater.Admin(target).find_offsets({(topic, 0): wrong})
+    with pytest.raises(headwater.errors.MisuseError, match=expected):
+        headwater.Admin(target).list_offsets([(topic, 0)], at=wrong)
 
 
 def test_delete_group_offsets(target: Target, topic: str) -> None:
@@ -121,7 +124,7 @@ def test_delete_group_offsets(target: Target, topic: str) -> None:
     admin.alter_group_offsets(group, {first: 3, second: 4})
     admin.delete_group_offsets(group, [first])
     assert admin.list_group_offsets(group) == {second: (4, "", None)}
-    with pytest.raises(headwater.BrokerError) as error:
+    with pytest.raises(headwater.errors.BrokerError) as error:
         admin.delete_group_offsets(f"{group}-none", [first])
     assert error.value.code == "GROUP_ID_NOT_FOUND"
 
@@ -138,15 +141,15 @@ def test_remove_group_members(target: Target, topic: str) -> None:
             assert time.monotonic() < deadline
             consumer.poll(timeout=0.1)
         with pytest.raises(
-            headwater.BrokerError, match=r"1 of 2 failed, the first error: .*static member other"
+            headwater.errors.BrokerError, match=r"1 of 2 failed, the first error: .*static member other"
         ) as error:
             admin.remove_group_members(group, instances=["static", "other"])
         assert error.value.code == "UNKNOWN_MEMBER_ID"
     assert admin.describe_group(group).members == []
-    with pytest.raises(headwater.BrokerError, match="member unknown") as error:
+    with pytest.raises(headwater.errors.BrokerError, match="member unknown") as error:
         admin.remove_group_members(group, "unknown", reason="a test")
     assert error.value.code == "UNKNOWN_MEMBER_ID"
-    with pytest.raises(headwater.MisuseError, match="expects members or instances"):
+    with pytest.raises(headwater.errors.MisuseError, match="expects members or instances"):
         admin.remove_group_members(group)
 
 

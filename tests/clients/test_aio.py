@@ -149,24 +149,24 @@ async def test_results_and_errors(target, topic):
         assert [record.value for record in await consumer.poll()] == [199]
     async with aio.Admin(target) as admin:
         assert await admin.describe_topic(topic) == headwater.Admin(target).describe_topic(topic)
-        with pytest.raises(headwater.BrokerError, match="exists"):
+        with pytest.raises(headwater.errors.BrokerError, match="exists"):
             await admin.create_topic(topic)
     for call in (producer.produce(topic), consumer.poll(), anext(consumer), admin.list_topics()):
-        with pytest.raises(headwater.ClosedError):
+        with pytest.raises(headwater.errors.ClosedError):
             await call
 
 
 @on_both_loops
 async def test_mixing_the_styles_is_explained(broker, topic):
-    with headwater.Producer(broker) as blocking, pytest.raises(headwater.MisuseError, match=r"aio\.Producer"):
+    with headwater.Producer(broker) as blocking, pytest.raises(headwater.errors.MisuseError, match=r"aio\.Producer"):
         await blocking.send(topic)
     async with aio.Producer(broker, linger_ms=60_000) as producer:
         delivery = await producer.send(topic)
-        with pytest.raises(headwater.MisuseError, match="await delivery"):
+        with pytest.raises(headwater.errors.MisuseError, match="await delivery"):
             delivery.result()
         assert await cancel_after(delivery) is CANCELLED
     assert await delivery == delivery.result()
-    with pytest.raises(headwater.MisuseError, match="value_deserializer"):
+    with pytest.raises(headwater.errors.MisuseError, match="value_deserializer"):
         aio.Consumer(broker, value_deserializer=asyncio.sleep)
 
 
@@ -196,7 +196,7 @@ async def test_waiting_calls_use_neither_the_loop_nor_threads(silent):
 async def test_the_timeouts_of_queued_sends_do_not_add_up(silent):
     async with aio.Producer(silent, max_block_ms=500) as producer:
         errors = await asyncio.gather(*(producer.produce("t") for _ in range(600)), return_exceptions=True)
-    assert {type(error) for error in errors} == {headwater.TimedOutError}
+    assert {type(error) for error in errors} == {headwater.errors.TimedOutError}
 
 
 @on_both_loops
@@ -255,7 +255,9 @@ async def test_cancelled_polls_lose_nothing_and_commit_only_received_records(bro
         elif kind == 1:
             received.extend(record.offset for record in await consumer.poll(max_records=20))
         else:
-            received.extend(pa.table(await consumer.poll_arrow(max_records=20))["offset"].to_pylist())
+            received.extend(
+                pa.table(await consumer.poll_arrow(max_records=20, value_format="bytes"))["offset"].to_pylist()
+            )
 
     async def work():
         while len(received) < 500:
@@ -343,7 +345,7 @@ async def test_callbacks_outlive_cancelled_polls_and_hold_back_the_rebalance(bro
 async def test_a_callback_that_polls_fails_the_poll_instead_of_hanging(broker, topic):
     async with aio.Consumer(broker, group=topic) as consumer:
         consumer.subscribe(topic, on_assign=lambda _: consumer.poll())
-        with pytest.raises(headwater.MisuseError, match="cannot poll"):
+        with pytest.raises(headwater.errors.MisuseError, match="cannot poll"):
             await consumer.poll()
 
 
@@ -353,7 +355,7 @@ async def test_close_ends_the_polls_of_other_tasks(broker, topic):
         polls = asyncio.gather(consumer.poll(), anext(consumer), consumer.poll_arrow(), return_exceptions=True)
         await until(consumer.assignment)
         assert len(await consumer.poll(timeout=0.01)) == len(await consumer.poll_arrow(timeout=0)) == 0
-    assert [type(error) for error in await polls] == [headwater.ClosedError] * 3
+    assert [type(error) for error in await polls] == [headwater.errors.ClosedError] * 3
 
 
 @on_both_loops
@@ -378,7 +380,7 @@ async def test_a_second_cancellation_during_a_callback_leaves_the_group(broker, 
 async def test_close_in_finally_awaits_on_revoke_without_the_record_in_progress(broker, topic, wrap):
     async def on_revoke(_):
         await asyncio.sleep(0)
-        with pytest.raises(headwater.ClosedError):
+        with pytest.raises(headwater.errors.ClosedError):
             await asyncio.create_task(consumer.poll())
         await consumer.commit()
 
@@ -452,7 +454,7 @@ async def test_tasks_take_turns_in_transactions(broker, topic):
 
     async with aio.Producer(broker, transactional_id=topic) as producer:
         results = await asyncio.gather(*map(write, range(3)), return_exceptions=True)
-    assert isinstance(results[1], headwater.MisuseError)
+    assert isinstance(results[1], headwater.errors.MisuseError)
     assert numbers(broker, topic, 2) == [0, 2]
 
 
@@ -467,7 +469,7 @@ async def test_a_commit_continues_after_a_cancellation_and_its_failure_is_raised
         async with aio.Producer(broker, transactional_id=topic) as producer:
             calls = map(write, ["1", bytes(2000), "3"])
             results = await asyncio.gather(*calls, return_exceptions=True)
-        assert headwater.TransactionError in map(type, results)
+        assert headwater.errors.TransactionError in map(type, results)
         assert numbers(broker, topic, 1)[0] == 1
 
 
@@ -539,7 +541,7 @@ def test_tls_and_logins():
             await producer.produce("t", "1")
         assert len(wait_for_records("t", address, timeout=60, config=settings)) == 1
         async with aio.Consumer(address, "t", **broker.client_settings("alice", "wrong")) as consumer:
-            with pytest.raises(headwater.AuthenticationError):
+            with pytest.raises(headwater.errors.AuthenticationError):
                 await consumer.poll()
 
     with headwater.Broker(secure=True) as broker:
@@ -623,11 +625,11 @@ def test_the_fastapi_service_with_concurrent_requests_and_a_restart(broker):
 def test_blocking_habits_get_a_hint(broker, topic):
     async def main():
         async with aio.Producer(broker) as producer:
-            with pytest.raises(headwater.MisuseError, match="async with"), producer:
+            with pytest.raises(headwater.errors.MisuseError, match="async with"), producer:
                 pass
             await producer.produce(topic, "a", on_delivery=lambda *_: None)
             await producer.produce(topic, "b", on_delivery=lambda *_: asyncio.sleep(0))
-            with pytest.raises(headwater.MisuseError, match="`on_delivery` must not be a coroutine"):
+            with pytest.raises(headwater.errors.MisuseError, match="`on_delivery` must not be a coroutine"):
                 await producer.flush()
 
     asyncio.run(main())

@@ -64,7 +64,7 @@ def test_records_are_delivered_without_close(tmp_path: Path, code: tuple[str, st
 
 
 def test_lost_records_cause_a_warning(broker: headwater.Broker) -> None:
-    headwater.Admin(broker).create_topic("only-small", config={"max.message.bytes": 1_000})
+    headwater.Admin(broker).create_topic("only-small", topic_config={"max.message.bytes": 1_000})
     producer = headwater.Producer(broker)
     producer.produce("only-small", os.urandom(5_000))
     with pytest.warns(RuntimeWarning, match="(?s)not closed, and some of its records were not delivered.*flush"):

@@ -33,7 +33,7 @@ def cells(html: str) -> list[list[str]]:
 
 
 @pytest.fixture
-def records(broker: headwater.Broker, topic: str) -> headwater.Records:
+def records(broker: headwater.Broker, topic: str) -> headwater.types.Records:
     with headwater.Producer(broker) as producer:
         producer.produce(topic, SCRIPT, key=SCRIPT, headers=[(SCRIPT, SCRIPT)], partition=0, timestamp=0)
         producer.produce(topic, b"\xff\x00\x01", partition=0, timestamp=1_700_000_000_123)
@@ -41,7 +41,7 @@ def records(broker: headwater.Broker, topic: str) -> headwater.Records:
     return headwater.Topic(topic, broker).head(3)
 
 
-def test_records_are_shown_as_an_escaped_table(records: headwater.Records) -> None:
+def test_records_are_shown_as_an_escaped_table(records: headwater.types.Records) -> None:
     html = shown(records)
     assert "&lt;script&gt;" in html
     head, first, second, third = cells(html)
@@ -52,7 +52,7 @@ def test_records_are_shown_as_an_escaped_table(records: headwater.Records) -> No
     assert text(html).startswith("3 records")
 
 
-def test_a_record_and_its_metadata(broker: headwater.Broker, records: headwater.Records) -> None:
+def test_a_record_and_its_metadata(broker: headwater.Broker, records: headwater.types.Records) -> None:
     rows = dict(row[:2] for row in cells(shown(records[0])))
     assert rows["value"] == SCRIPT
     assert rows[f"header {SCRIPT}"] == SCRIPT
@@ -71,7 +71,7 @@ def test_poll_returns_a_list_of_records(broker: headwater.Broker, topic: str) ->
             polled += consumer.poll(timeout=30)
         nothing = consumer.poll(timeout=0)
     assert isinstance(polled, list)
-    assert isinstance(polled, headwater.Records)
+    assert isinstance(polled, headwater.types.Records)
     assert repr(polled[:1]) == f"[{polled[0]!r}]"
     html = shown(polled)
     assert len(cells(html)) == 1 + _html.SHOWN_ROWS
@@ -140,7 +140,7 @@ def test_brokers_and_topics(tmp_path: Path) -> None:
         described = shown(broker.topics["orders"].describe())
         assert "2 partitions" in text(described)
         assert len(cells(described)) == 3
-        settings = cells(shown(broker.topics["orders"].config()))
+        settings = cells(shown(broker.topics["orders"].describe_config()))
         assert any(row[:2] == ["segment.ms", "604800000"] for row in settings)
         assert any(
             broker.bootstrap_servers in cell
@@ -191,14 +191,14 @@ def test_groups_members_and_lag(broker: headwater.Broker, topic: str) -> None:
     assert '<progress value="60" max="100"' in lag
 
 
-def test_export_report(broker: headwater.Broker, records: headwater.Records, tmp_path: Path) -> None:
+def test_export_report(broker: headwater.Broker, records: headwater.types.Records, tmp_path: Path) -> None:
     report = headwater.export(records[0].topic, broker, tmp_path / "out", progress=False)
     html = shown(report)
     assert "3 records" in text(html)
     assert {int(partition): int(end) for partition, end in cells(html)[1:]} == report.end_offsets
 
 
-def test_colors_are_inherited_from_the_page(records: headwater.Records) -> None:
+def test_colors_are_inherited_from_the_page(records: headwater.types.Records) -> None:
     html = shown(records)
     for color in re.findall(r"(?:color|background):([^;\"]+)", html):
         assert color in {"inherit", "transparent"}

@@ -26,7 +26,7 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[headwater.Broke
     data = tmp_path_factory.mktemp("broker")
     config = {"group.initial.rebalance.delay.ms": 0, "auto.create.topics.enable": False}
     with headwater.Broker(data, config=config) as broker:
-        headwater.Admin(broker).create_topic("orders", partitions=2, config={"retention.ms": "-1"})
+        headwater.Admin(broker).create_topic("orders", partitions=2, topic_config={"retention.ms": "-1"})
         with headwater.Producer(broker) as producer:
             for partition in (0, 1):
                 producer.produce_many("orders", [f"{n}" for n in range(10)], partition=partition)
@@ -70,8 +70,8 @@ UNKNOWN_TOPIC = ["ordres", "Admin.list_topics()", "Admin.create_topic()"]
         (lambda b: headwater.Topic("ordres", b).head(), [*UNKNOWN_TOPIC, 'did you mean "orders"?']),
         (lambda b: headwater.Topic("ordres", over_tcp(b)).count(), UNKNOWN_TOPIC),
         (lambda b: headwater.Admin(b).describe_topic("ordres"), UNKNOWN_TOPIC),
-        (lambda b: headwater.Admin(b).describe_config("ordres"), UNKNOWN_TOPIC),
-        (lambda b: headwater.Admin(b).alter_config("ordres", {"retention.ms": 1}), UNKNOWN_TOPIC),
+        (lambda b: headwater.Admin(b).describe_topic_config("ordres"), UNKNOWN_TOPIC),
+        (lambda b: headwater.Admin(b).alter_topic_config("ordres", {"retention.ms": 1}), UNKNOWN_TOPIC),
         (lambda b: headwater.Admin(b).delete_topics("ordres"), UNKNOWN_TOPIC),
         (lambda b: headwater.Admin(b).list_offsets([("ordres", 0)]), UNKNOWN_TOPIC),
         (lambda b: headwater.export("ordres", b, "never"), UNKNOWN_TOPIC),
@@ -80,7 +80,7 @@ UNKNOWN_TOPIC = ["ordres", "Admin.list_topics()", "Admin.create_topic()"]
 )
 def test_an_unknown_topic(broker: headwater.Broker, case: Case, expected: list[str]) -> None:
     error = expect(case, broker, *expected)
-    assert isinstance(error, headwater.BrokerError)
+    assert isinstance(error, headwater.errors.BrokerError)
     assert error.code == "UNKNOWN_TOPIC_OR_PARTITION"
 
 
@@ -170,7 +170,7 @@ def closed(client: headwater.Producer | headwater.Consumer | headwater.Admin) ->
 
 def stopped() -> headwater.Broker:
     broker = headwater.Broker(listen=None)
-    broker.stop()
+    broker.close()
     return broker
 
 
@@ -309,11 +309,11 @@ CASES: dict[str, tuple[Case, list[str]]] = {
         ["unknown setting color", "docs/configuration.md"],
     ),
     "misspelled topic setting": (
-        lambda b: headwater.Admin(b).create_topic("never", config={"retention_ms": 1}),
-        ["retention_ms", "did you mean retention.ms?", "Admin.describe_config()"],
+        lambda b: headwater.Admin(b).create_topic("never", topic_config={"retention_ms": 1}),
+        ["retention_ms", "did you mean retention.ms?", "Admin.describe_topic_config()"],
     ),
     "misspelled topic setting later": (
-        lambda b: headwater.Admin(b).alter_config("orders", {"cleanup.polcy": "compact"}),
+        lambda b: headwater.Admin(b).alter_topic_config("orders", {"cleanup.polcy": "compact"}),
         ["topic orders", "cleanup.polcy", "did you mean cleanup.policy?"],
     ),
     # Targets
@@ -322,14 +322,14 @@ CASES: dict[str, tuple[Case, list[str]]] = {
     "directory as an address": (lambda _: headwater.Admin("/var/data"), ["pathlib.Path", "headwater.Broker"]),
     "target of a wrong type": (lambda _: headwater.Admin(9092), ["cluster expects a Broker", "got int"]),  # type: ignore[arg-type]
     # Broker
-    "port in use": (lambda b: headwater.Broker(listen=over_tcp(b)), ["in use", "call its stop()"]),
+    "port in use": (lambda b: headwater.Broker(listen=over_tcp(b)), ["in use", "call its close()"]),
     "address to listen on": (lambda _: headwater.Broker(listen="9092"), ['listen expects "host:port" or None']),
     "data that is a file": (lambda _: headwater.Broker(__file__), ["test_messages.py", "expects a directory"]),
     "directory of a running broker": (
         lambda b: scan("orders", Path(b.data)),
         ["locked by this process itself", "pass its address"],
     ),
-    "directory that is in use": (lambda b: headwater.Broker(b.data, listen=None), ["this process", "call stop()"]),
+    "directory that is in use": (lambda b: headwater.Broker(b.data, listen=None), ["this process", "call close()"]),
     "directory that does not exist": (
         lambda _: scan("orders", Path("/nowhere/at/all")),
         ["/nowhere/at/all does not exist", "data directory of a broker"],
@@ -369,12 +369,12 @@ def test_offsets_of_a_group_with_members(broker: headwater.Broker) -> None:
             "group busy has members",
             "close its consumers first",
         )
-        assert isinstance(error, headwater.BrokerError)
+        assert isinstance(error, headwater.errors.BrokerError)
         expect(lambda _: admin.delete_groups("busy"), broker, "busy", "close its consumers first")
 
 
 def test_records_that_are_too_large_for_the_topic(broker: headwater.Broker) -> None:
-    headwater.Admin(broker).create_topic("small", config={"max.message.bytes": 1_000})
+    headwater.Admin(broker).create_topic("small", topic_config={"max.message.bytes": 1_000})
     with headwater.Producer(broker) as producer:
         delivery = producer.send("small", os.urandom(5_000))
         expect(lambda _: delivery.result(30), broker, "MESSAGE_TOO_LARGE", "raise max.message.bytes")
@@ -401,7 +401,7 @@ def test_a_deserializer_that_fails_names_the_record(broker: headwater.Broker) ->
 def test_seek_recovers_from_an_invalid_position(broker: headwater.Broker) -> None:
     with headwater.Consumer(broker, auto_offset_reset="none") as consumer:
         consumer.assign([("orders", 0)])
-        with pytest.raises(headwater.OffsetError):
+        with pytest.raises(headwater.errors.OffsetError):
             consumer.poll(timeout=30)
         consumer.seek(("orders", 0), 0)
         assert consumer.poll(timeout=30)[0].offset == 0

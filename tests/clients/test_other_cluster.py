@@ -10,7 +10,8 @@ from typing import Any
 
 import headwater
 import pytest
-from headwater import Admin, Broker, Consumer, Producer, ShareConsumer, Topic, WrongClusterError, connect
+from headwater import Admin, Broker, Consumer, Producer, ShareConsumer, Topic, connect
+from headwater.errors import WrongClusterError
 from support import server
 from support.distance import Relay
 from support.rest import Rest, console
@@ -93,7 +94,7 @@ def delete(address: str, _: Path) -> None:
 
 def clone(address: str, _: Path) -> None:
     with Broker() as target:
-        headwater.clone(TOPIC, target, source=address)
+        headwater.copies.clone(TOPIC, target, source=address)
 
 
 CALLS: dict[str, Callable[[str, Path], object]] = {
@@ -108,7 +109,7 @@ CALLS: dict[str, Callable[[str, Path], object]] = {
     "sql": lambda address, _: headwater.sql(f"SELECT * FROM {TOPIC}", address).fetchall(),
     "export": lambda address, folder: headwater.export(TOPIC, address, folder / "table", progress=False),
     "clone": clone,
-    "backup": lambda address, folder: headwater.backup(folder / "backup", address),
+    "backup": lambda address, folder: headwater.copies.backup(address, folder / "backup"),
 }
 
 

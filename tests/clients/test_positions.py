@@ -150,7 +150,7 @@ def test_calls_time_out_if_the_broker_does_not_respond(name: str) -> None:
         consumer = headwater.Consumer(address, group="g", enable_auto_commit=False, **limits)
         consumer.assign([partition])
         began = time.monotonic()
-        with pytest.raises(headwater.TimedOutError, match="300ms"):
+        with pytest.raises(headwater.errors.TimedOutError, match="300ms"):
             CALLS[name](consumer, partition)
         assert time.monotonic() - began >= 0.3
 
@@ -158,8 +158,8 @@ def test_calls_time_out_if_the_broker_does_not_respond(name: str) -> None:
 def test_find_offsets_times_out() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         admin = headwater.Admin(f"127.0.0.1:{silent.getsockname()[1]}")
-        with pytest.raises(headwater.TimedOutError, match="300ms"):
-            admin.find_offsets({("t", 0): "latest"}, timeout=0.3)
+        with pytest.raises(headwater.errors.TimedOutError, match="300ms"):
+            admin.list_offsets([("t", 0)], timeout=0.3)
         admin.close()
 
 
@@ -273,14 +273,14 @@ def test_a_new_consumer_can_seek_immediately(target: Target, topic: str) -> None
             assert len(consumer.paused()) == 3
         with (
             headwater.Consumer(target, topic) as consumer,
-            pytest.raises(headwater.MisuseError, match="assign it first"),
+            pytest.raises(headwater.errors.MisuseError, match="assign it first"),
         ):
             consumer.seek((topic, 7), 5)
 
 
 def test_a_member_without_partitions_cannot_seek(target: Target, topic: str) -> None:
     with headwater.Consumer(target, topic, group=f"early-{topic}") as consumer:
-        with pytest.raises(headwater.MisuseError, match="poll until its group assigns some"):
+        with pytest.raises(headwater.errors.MisuseError, match="poll until its group assigns some"):
             consumer.seek_to_end()
-        with pytest.raises(headwater.MisuseError, match="poll until the group assigns it"):
+        with pytest.raises(headwater.errors.MisuseError, match="poll until the group assigns it"):
             consumer.seek((topic, 0), 5)

@@ -118,7 +118,7 @@ def test_the_record_is_delivered(
 def test_a_rejected_record_causes_a_warning(
     ending: str, client: str, broker: headwater.Broker, topic: str, tmp_path: Path
 ) -> None:
-    headwater.Admin(broker).alter_config(topic, {"max.message.bytes": 1_000})
+    headwater.Admin(broker).alter_topic_config(topic, {"max.message.bytes": 1_000})
     done = run(tmp_path, ENDINGS[ending], client, broker.bootstrap_servers, topic, 5_000)
     # A KafkaProducer also logs the failure.
     assert done.stderr.count("were not delivered") in ((1, 2) if client == "KafkaProducer" else (1,)), done.stderr
@@ -126,7 +126,7 @@ def test_a_rejected_record_causes_a_warning(
 
 @pytest.mark.parametrize("client", ["produce", "KafkaProducer"])
 def test_a_terminated_worker_warns(client: str, broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
-    headwater.Admin(broker).alter_config(topic, {"max.message.bytes": 1_000})
+    headwater.Admin(broker).alter_topic_config(topic, {"max.message.bytes": 1_000})
     done = run(tmp_path, ENDINGS["a daemon is terminated"], client, broker.bootstrap_servers, topic, 5_000)
     assert "were not delivered" in done.stderr
 
@@ -178,10 +178,10 @@ def test_a_broker_in_a_child_keeps_the_records(tmp_path: Path) -> None:
 
 
 def test_flush_reports_the_failure_of_a_dropped_delivery(broker: headwater.Broker, topic: str) -> None:
-    headwater.Admin(broker).alter_config(topic, {"max.message.bytes": 1_000})
+    headwater.Admin(broker).alter_topic_config(topic, {"max.message.bytes": 1_000})
     with headwater.Producer(broker) as producer:
         producer.send(topic, os.urandom(5_000))
-        with pytest.raises(headwater.BrokerError, match="1 records were not delivered"):
+        with pytest.raises(headwater.errors.BrokerError, match="1 records were not delivered"):
             producer.flush()
 
 

@@ -67,7 +67,7 @@ def test_keys_map_to_the_same_partitions_as_in_other_clients(broker: headwater.B
 
 
 def test_callbacks_run_once_per_record_on_this_thread(target: Target, topic: str) -> None:
-    seen: list[tuple[object, headwater.RecordMetadata, int]] = []
+    seen: list[tuple[object, headwater.types.RecordMetadata, int]] = []
     with headwater.Producer(target) as producer:
         for _ in range(1_000):
             producer.produce(
@@ -143,7 +143,7 @@ def test_a_callback_on_another_thread_is_awaited(broker: headwater.Broker, topic
     polling.start()
     try:
         assert started.wait(60)
-        with pytest.raises(headwater.TimedOutError, match="callbacks"):
+        with pytest.raises(headwater.errors.TimedOutError, match="callbacks"):
             getattr(producer, call)(0.1)
     finally:
         may_return.set()
@@ -156,7 +156,7 @@ def test_callbacks_on_two_threads_can_both_flush(broker: headwater.Broker, topic
     first_started, both_started = threading.Event(), threading.Barrier(2)
     flushed: list[int] = []
 
-    def flush(_error: object, metadata: headwater.RecordMetadata) -> None:
+    def flush(_error: object, metadata: headwater.types.RecordMetadata) -> None:
         first_started.set()
         both_started.wait(30)
         producer.flush(30)
@@ -181,7 +181,7 @@ def test_produce_many(target: Target, topic: str, read_all: Read) -> None:
     with headwater.Producer(target) as producer:
         keys = [f"{n % 5}" for n in range(10_000)]
         assert producer.produce_many(topic, (f"{n}" for n in range(10_000)), keys, timestamps=range(10_000)) == 10_000
-        with pytest.raises(headwater.MisuseError, match="keys has 1 items"):
+        with pytest.raises(headwater.errors.MisuseError, match="keys has 1 items"):
             producer.produce_many(topic, ["a", "b"], ["only one"])
     records = read_all(target, topic, 10_001)
     by_value = {record.value: record for record in records}
@@ -289,6 +289,11 @@ def test_pause_and_resume(target: Target, topic: str) -> None:
         assert {r.partition for r in consumer.poll(timeout=60)} == {0}
 
 
+def test_a_timestamp_in_the_future_has_a_hint(target: Target, topic: str) -> None:
+    with headwater.Producer(target) as producer, pytest.raises(headwater.HeadwaterError, match="hint: timestamps are"):
+        producer.send(topic, "in microseconds", timestamp=1_800_000_000_000_000).result(20)
+
+
 def test_timestamps_are_milliseconds_or_datetimes(target: Target, topic: str) -> None:
     time = dt.datetime(2013, 1, 1, tzinfo=dt.UTC)
     time_ms = 1_356_998_400_000
@@ -296,9 +301,9 @@ def test_timestamps_are_milliseconds_or_datetimes(target: Target, topic: str) ->
         producer.produce(topic, "0", partition=0, timestamp=time)
         producer.produce_many(topic, ["1", "2"], partition=0, timestamps=[time, time_ms])
         assert producer.send(topic, "3", partition=0, timestamp=time).result(20).timestamp == time_ms
-        with pytest.raises(headwater.MisuseError, match=r"timestamp expects milliseconds.*got 1356998400\.5"):
+        with pytest.raises(headwater.errors.MisuseError, match=r"timestamp expects milliseconds.*got 1356998400\.5"):
             producer.produce(topic, "4", timestamp=time_ms / 1000 + 0.5)
-        with pytest.raises(headwater.MisuseError, match="time zone"):
+        with pytest.raises(headwater.errors.MisuseError, match="time zone"):
             producer.produce(topic, "4", timestamp=dt.datetime(2013, 1, 1))
     with headwater.Consumer(target, topic) as consumer:
         assert [next(consumer).timestamp for _ in range(4)] == [time_ms] * 4

@@ -65,7 +65,7 @@ def test_partitions_and_count(target: Target, broker: headwater.Broker, filled: 
     assert topic.partitions == [(0, 0, 10), (1, 0, 10), (2, 0, 10)]
     assert topic.count() == 30
     headwater.Admin(broker).delete_records({(filled, 0): 4})
-    assert topic.partitions[0] == headwater.PartitionOffsets(0, 4, 10)
+    assert topic.partitions[0] == headwater.types.PartitionOffsets(0, 4, 10)
     assert topic.partitions[0].length == 6
     assert topic.count() == 26
     assert values(topic.head(3)) == [1, 2, 4]
@@ -105,11 +105,11 @@ def test_the_directory_of_a_stopped_broker(tmp_path: Path) -> None:
     assert values(topic.head(5)) == [0, 1, 2, 3, 4]
     assert values(topic.tail(2)) == [98, 99]
     assert topic.to_arrow(columns=["value"]).num_rows == 100
-    with pytest.raises(headwater.MisuseError, match="running broker"):
+    with pytest.raises(headwater.errors.MisuseError, match="running broker"):
         topic.describe()
-    with pytest.raises(headwater.MisuseError, match="running broker"):
-        topic.config()
-    with pytest.raises(headwater.StorageError, match="no partition of topic"):
+    with pytest.raises(headwater.errors.MisuseError, match="running broker"):
+        topic.describe_config()
+    with pytest.raises(headwater.errors.StorageError, match="no partition of topic"):
         headwater.Topic("lost", tmp_path).count()
 
 
@@ -117,7 +117,7 @@ def test_describe_and_config(target: Target, topic: str) -> None:
     view = headwater.Topic(topic, target)
     assert view.describe().name == topic
     assert [partition.partition for partition in view.describe().partitions] == [0, 1, 2]
-    assert view.config()["retention.ms"].value == "-1"
+    assert view.describe_config()["retention.ms"].value == "-1"
 
 
 def test_tables_of_other_libraries(target: Target, filled: str) -> None:
@@ -157,7 +157,7 @@ def test_missing_libraries_are_named_with_the_install_command(
         monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, hidden, None)  # type: ignore[arg-type]
     monkeypatch.setattr(builtins, "__import__", without)
-    with pytest.raises(headwater.MissingLibraryError, match=command) as error:
+    with pytest.raises(headwater.errors.MissingLibraryError, match=command) as error:
         call(headwater.Topic("any", broker))  # type: ignore[operator]
     assert isinstance(error.value, ImportError)
     assert hidden in str(error.value)
@@ -217,7 +217,7 @@ def test_reading_a_topic_creates_no_group(own_broker: headwater.Broker, target: 
 
 @pytest.mark.parametrize("call", [headwater.Topic.head, headwater.Topic.tail])
 def test_a_negative_number_is_rejected(broker: headwater.Broker, topic: str, call: Callable[..., object]) -> None:
-    with pytest.raises(headwater.MisuseError, match="n expects"):
+    with pytest.raises(headwater.errors.MisuseError, match="n expects"):
         call(headwater.Topic(topic, broker), -1)
 
 
@@ -240,7 +240,7 @@ def test_lag(target: Target, filled: str) -> None:
         assert [row.lag for row in rows] == [6, 0, None]
         assert (rows.total, rows.exact) == (6, False), "the group has committed nothing in partition 2"
         assert "exact=False" in repr(rows)
-    with pytest.raises(headwater.BrokerError, match="list_groups"):
+    with pytest.raises(headwater.errors.BrokerError, match="list_groups"):
         admin.lag("missing")
 
 
@@ -281,11 +281,13 @@ def test_integers_with_nulls_stay_exact(target: Target, topic: str) -> None:
 def test_bad_values_raise_our_exception(target: Target, topic: str, convert: Callable[..., object]) -> None:
     with headwater.Producer(target) as producer:
         producer.produce_many(topic, ['{"id":1}', "oops"], partition=0)
-    with pytest.raises(headwater.CorruptRecordError, match=r'at offset 1 is bad.*\nhint: `bad_rows="column"') as error:
+    with pytest.raises(
+        headwater.errors.CorruptRecordError, match=r'at offset 1 is bad.*\nhint: `bad_rows="column"'
+    ) as error:
         convert(headwater.Topic(topic, target), value_format="json", value_schema="id long")
     assert error.value.code == "CORRUPT_MESSAGE"
 
 
 def test_swapped_arguments_fail_at_once(target: Target) -> None:
-    with pytest.raises(headwater.MisuseError, match="the topic comes first"):
+    with pytest.raises(headwater.errors.MisuseError, match="the topic comes first"):
         headwater.Topic(target, "t")  # type: ignore[arg-type]

@@ -73,7 +73,7 @@ def test_kill_and_restart(shared: headwater.Cluster) -> None:
     shared.kill(1)
     assert process_state(before.pid) == "zombie"
     assert "node 1 down" in repr(shared)
-    with pytest.raises(headwater.MisuseError, match=r"restart\(1\)"):
+    with pytest.raises(headwater.errors.MisuseError, match=r"restart\(1\)"):
         shared.pause(1)
     assert shared.leader("killed") != 1
     write(shared, "killed", "second")
@@ -168,19 +168,19 @@ def test_links_that_arrive_together_are_checked_together(monkeypatch: pytest.Mon
 
 def test_misuse_is_explained(shared: headwater.Cluster) -> None:
     for wrong in (3, -1, None, "0", 1.0):
-        with pytest.raises(headwater.MisuseError, match="from 0 to 2"):
+        with pytest.raises(headwater.errors.MisuseError, match="from 0 to 2"):
             shared.kill(wrong)
-    with pytest.raises(headwater.BrokerError, match="missing"):
+    with pytest.raises(headwater.errors.BrokerError, match="missing"):
         shared.leader("missing")
-    with pytest.raises(headwater.MisuseError, match="no partition 7"):
+    with pytest.raises(headwater.errors.MisuseError, match="no partition 7"):
         shared.status().partition("t", 7)
 
 
 def test_the_picture_escapes_names() -> None:
-    node = headwater.NodeStatus(0, "running", "<a>", 1, Path(), Path('"><script>'))
-    partition = headwater.PartitionStatus("<script>", 0, 0, [0], [0], 1, {0: 2})
+    node = headwater.types.NodeStatus(0, "running", "<a>", 1, Path(), Path('"><script>'))
+    partition = headwater.types.PartitionStatus("<script>", 0, 0, [0], [0], 1, {0: 2})
     for partitions in ([], [partition]):
-        picture = headwater.ClusterStatus([node], partitions, "<script>")._repr_html_()
+        picture = headwater.types.ClusterStatus([node], partitions, "<script>")._repr_html_()
         assert "<script>" not in picture
         assert "<a>" not in picture
 
@@ -196,7 +196,7 @@ def test_all_nodes_are_killed_and_restarted_one_by_one() -> None:
         assert "quorum" in status.warning
         cluster.kill(2)
         assert "no node answers" in cluster._repr_html_()
-        with pytest.raises(headwater.TimedOutError, match="node 2 down"):
+        with pytest.raises(headwater.errors.TimedOutError, match="node 2 down"):
             cluster.leader("t", timeout=0)
         for node in range(3):
             cluster.restart(node)
@@ -209,15 +209,15 @@ def test_a_stopped_cluster() -> None:
         data = cluster.nodes[0].data
     assert not data.parent.exists()
     assert "stopped" in cluster._repr_html_()
-    with pytest.raises(headwater.ClosedError):
+    with pytest.raises(headwater.errors.ClosedError):
         cluster.kill(0)
-    with pytest.raises(headwater.ClosedError):
+    with pytest.raises(headwater.errors.ClosedError):
         _ = cluster.bootstrap_servers
 
 
 def test_end_offsets_of_a_log_with_an_index_and_several_segments() -> None:
     with headwater.Cluster(1) as cluster:
-        headwater.Admin(cluster.bootstrap_servers).create_topic("t", config={"segment.bytes": 1 << 20})
+        headwater.Admin(cluster.bootstrap_servers).create_topic("t", topic_config={"segment.bytes": 1 << 20})
         with headwater.Producer(cluster.bootstrap_servers, batch_size=2000, compression_type="none") as producer:
             producer.produce_many("t", [bytes(500)] * 3000)
         assert cluster.status().partition("t").end_offsets == {0: 3000}
@@ -227,10 +227,10 @@ def test_the_ports_are_saved_atomically_and_only_on_a_change(tmp_path: Path, mon
     def fail(_: Path) -> None:
         raise OSError("the disk has failed")
 
-    headwater.Cluster(1, tmp_path).stop()
+    headwater.Cluster(1, tmp_path).close()
     file = tmp_path / "_headwater_cluster" / "ports"
     saved = (file.read_text(), file.stat().st_mtime_ns)
-    headwater.Cluster(1, tmp_path).stop()
+    headwater.Cluster(1, tmp_path).close()
     monkeypatch.setattr("headwater._platform.sync_path", fail)
     with pytest.raises((OSError, headwater.HeadwaterError), match="the disk has failed"):
         headwater.Cluster(2, tmp_path)
@@ -243,27 +243,27 @@ def test_a_restarted_cluster_keeps_its_addresses(tmp_path: Path) -> None:
         create(cluster, "kept", [0, 1, 2])
         cluster.pause(0)
     # A second stop does nothing.
-    cluster.stop()
+    cluster.close()
     with (
         socket.create_server(("127.0.0.1", int(addresses.rpartition(":")[2]))),
-        pytest.raises(headwater.ConnectionFailedError, match="keeps its ports"),
+        pytest.raises(headwater.errors.ConnectionFailedError, match="keeps its ports"),
     ):
         headwater.Cluster(3, tmp_path / "cluster")
     with headwater.Cluster(3, tmp_path / "cluster") as cluster:
         assert cluster.bootstrap_servers == addresses
         with headwater.Consumer(addresses, "kept", auto_offset_reset="earliest") as consumer:
             assert next(consumer).value == b"first"
-    with pytest.raises(headwater.MisuseError, match="cannot shrink"):
+    with pytest.raises(headwater.errors.MisuseError, match="cannot shrink"):
         headwater.Cluster(2, tmp_path / "cluster")
 
 
 def test_the_start_fails_if_one_node_cannot_start(tmp_path: Path) -> None:
     (tmp_path / "node-1").write_text("not a directory")
-    with pytest.raises(headwater.StorageError, match=r"node 1 cannot start.*node-1"):
+    with pytest.raises(headwater.errors.StorageError, match=r"node 1 cannot start.*node-1"):
         headwater.Cluster(3, tmp_path)
-    with pytest.raises(headwater.StorageError, match="expects a directory"):
+    with pytest.raises(headwater.errors.StorageError, match="expects a directory"):
         headwater.Cluster(3, tmp_path / "node-1")
-    with pytest.raises(headwater.ConfigError, match=r"num\.partitions"):
+    with pytest.raises(headwater.errors.ConfigError, match=r"num\.partitions"):
         headwater.Cluster(config={"num.partition": 3})
 
 
@@ -318,7 +318,7 @@ producer.produce("t", "last")
 """
     with program(code, tmp_path) as (process, _):
         os.killpg(process.pid, signal.SIGINT)
-        with pytest.raises(headwater.StorageError, match=f"process {process.pid}"):
+        with pytest.raises(headwater.errors.StorageError, match=f"process {process.pid}"):
             headwater.Cluster(1, tmp_path)
     assert process.returncode == 0
     assert headwater.Topic("t", tmp_path / "node-0").count() == 1

@@ -15,7 +15,7 @@ def test_the_end_of_a_log_that_is_being_written(tmp_path: Path) -> None:
     folder = tmp_path / "t-0"
     assert replica_end_offset(folder) is None
     with headwater.Broker(tmp_path) as broker, headwater.Producer(broker, linger_ms=0) as producer:
-        headwater.Admin(broker).create_topic("t", partitions=1, config={"segment.bytes": 1 << 20})
+        headwater.Admin(broker).create_topic("t", partitions=1, topic_config={"segment.bytes": 1 << 20})
         for count in range(40):
             delivery = producer.send("t", b"x" * 70_000)
             assert {replica_end_offset(folder) for _ in range(20)} <= {count, count + 1}

@@ -61,7 +61,9 @@ class Shop:
         topic = f"{self.pipeline.name}.public.orders"
         before = headwater.scan(topic, self.pipeline.target).count()
         with headwater.Admin(self.pipeline.target) as admin:
-            admin.alter_config(topic, {"segment.ms": 1, "min.cleanable.dirty.ratio": 0, "min.compaction.lag.ms": 0})
+            admin.alter_topic_config(
+                topic, {"segment.ms": 1, "min.cleanable.dirty.ratio": 0, "min.compaction.lag.ms": 0}
+            )
         self.execute("update orders set price = 1 where n in (select n from orders limit 20)")
         self.pipeline.run(self.source)
         until(lambda: headwater.scan(topic, self.pipeline.target).count() < before)
@@ -105,10 +107,10 @@ def test_kills_with_several_partitions(broker, pipeline, pg, tmp_path, format):
     export += ["--follow", "--commit-interval", "10ms", "--commit-records", "10"]
     for _ in range(2):
         shop.change()
-        limit = sum(lake.describe(sales.to).end_offsets.values()) + shop.draw.randrange(20, 60)
+        limit = sum(lake.describe_table(sales.to).end_offsets.values()) + shop.draw.randrange(20, 60)
         with subprocess.Popen(job, cwd=TESTS) as instance, subprocess.Popen(export) as exporter:
             try:
-                until(lambda limit=limit: sum(lake.describe(sales.to).end_offsets.values()) > limit)
+                until(lambda limit=limit: sum(lake.describe_table(sales.to).end_offsets.values()) > limit)
             finally:
                 instance.kill()
                 exporter.kill()

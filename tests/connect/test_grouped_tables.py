@@ -67,16 +67,20 @@ class Shop:
         """Returns when compaction has removed changes that no job has read yet."""
 
         def places():
-            return set(pl.DataFrame(headwater.scan(self.topic, self.pipeline.target))["partition", "offset"].rows())
+            return set(
+                pl.DataFrame(headwater.scan(self.topic, self.pipeline.target, value_format="bytes"))[
+                    "partition", "offset"
+                ].rows()
+            )
 
         with headwater.Admin(self.pipeline.target) as admin:
-            admin.alter_config(self.topic, {"min.compaction.lag.ms": 86_400_000})
+            admin.alter_topic_config(self.topic, {"min.compaction.lag.ms": 86_400_000})
             old = places()
             self.change()
             new = places() - old
             # The last segment is never compacted.
             self.change()
-            admin.alter_config(self.topic, {"min.compaction.lag.ms": 0})
+            admin.alter_topic_config(self.topic, {"min.compaction.lag.ms": 0})
         until(lambda: new - places())
 
     def check(self):

@@ -183,12 +183,12 @@ def test_an_existing_topic_that_loses_rows_is_reported(pipeline, sqlite, broker)
     source = SqlSource(url=sqlite.url, table="t", increasing="at", topic=pipeline.name)
     assert pipeline.run(source).warnings == []
     with headwater.Admin(broker) as admin:
-        assert admin.describe_config(pipeline.name)["cleanup.policy"].value == "compact"
+        assert admin.describe_topic_config(pipeline.name)["cleanup.policy"].value == "compact"
         for change, problem in [
             ({"delete.retention.ms": 1000}, "keeps deletions for 1000 ms"),
             ({"cleanup.policy": "delete", "retention.ms": 604_800_000}, "deletes old records"),
         ]:
-            admin.alter_config(pipeline.name, change)
+            admin.alter_topic_config(pipeline.name, change)
             assert problem in pipeline.run(source).warnings[0]
             source.topic_config |= change
             assert pipeline.run(source).warnings == []

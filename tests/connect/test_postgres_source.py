@@ -131,10 +131,10 @@ def test_topics_keep_all_rows(pipeline, pg, source, broker):
     # Compaction keeps only this event.
     assert pipeline.values(f"{pg.name}.public.t")[1]["after"]["note"] == "x" * 9000
     with headwater.Admin(broker) as admin:
-        keyed, keyless = (admin.describe_config(f"{pg.name}.public.{table}") for table in source.tables)
+        keyed, keyless = (admin.describe_topic_config(f"{pg.name}.public.{table}") for table in source.tables)
         assert (keyed["cleanup.policy"].value, keyed["min.compaction.lag.ms"].value) == ("compact", "604800000")
         assert (keyless["cleanup.policy"].value, keyless["retention.ms"].value) == ("delete", "-1")
-        admin.alter_config(f"{pg.name}.public.log", {"cleanup.policy": "compact"})
+        admin.alter_topic_config(f"{pg.name}.public.log", {"cleanup.policy": "compact"})
     pg("insert into log values (2)")
     with pytest.raises(PipelineError, match="its table has no key"):
         pipeline.run(source)
@@ -334,7 +334,7 @@ def test_similar_names_do_not_share_a_slot(pipeline, pg, source):
 def test_topics_that_were_copied_without_the_position_stop_it_before_it_has_a_slot(pipeline, pg, source):
     with headwater.Broker() as old, headwater.Producer(old) as producer:
         producer.send(topic := f"{pipeline.name}.public.t", "{}").result()
-        headwater.clone(topic, pipeline.target, source=old)
+        headwater.copies.clone(topic, pipeline.target, source=old)
     for _ in range(2):
         with pytest.raises(PipelineError, match="has copied records"):
             pipeline.run(source)

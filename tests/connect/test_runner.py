@@ -101,7 +101,7 @@ def test_readers_that_are_behind_compaction_warn(tmp_path, retention_ms, lost):
     config = {"cleanup.policy": "compact", "min.compaction.lag.ms": 86_400_000, "delete.retention.ms": retention_ms}
     config |= {"segment.ms": 1, "min.cleanable.dirty.ratio": 0}
     with headwater.Broker(config={**server.QUICK_GROUPS, "log.cleaner.backoff.ms": 50}) as broker:
-        (admin := headwater.Admin(broker)).create_topic("t", config=config)
+        (admin := headwater.Admin(broker)).create_topic("t", topic_config=config)
         sinks = {
             "all": Collect(topic="t"),
             "lake": connect.LakeSink(topic="t", to=tmp_path / "sink"),
@@ -177,7 +177,7 @@ def test_secrets_appear_nowhere(pipeline, tmp_path, monkeypatch, caplog, url):
 )
 def test_mistakes_in_the_file(tmp_path, settings, message):
     (tmp_path / "file").write_text(f"a = {{{settings}}}")
-    with pytest.raises(headwater.ConfigError, match=message):
+    with pytest.raises(headwater.errors.ConfigError, match=message):
         connect.load(tmp_path / "file")
 
 

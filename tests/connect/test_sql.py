@@ -108,7 +108,7 @@ def test_a_paused_runner_cannot_repeat_a_batch(pipeline, sql):
     with closing(SqlSink(url=sql.url, topic=pipeline.name, table="t")) as paused:
         pipeline.open(paused)
         pipeline.run(SqlSink(url=sql.url, topic=pipeline.name, table="t"))
-        with pytest.raises(headwater.TransactionError):
+        with pytest.raises(headwater.errors.TransactionError):
             paused.write([Row(pipeline.records()[0], {"n": 1}, {})], {"offsets": {"0": 1}})
     assert sql("select * from t") == [(1,)]
 

@@ -166,7 +166,7 @@ def send_versions(pipeline, partitions, version, timestamp):
         if version:
             admin.create_partitions(pipeline.name, partitions)
         else:
-            admin.create_topic(pipeline.name, partitions=partitions, config={"retention.ms": -1})
+            admin.create_topic(pipeline.name, partitions=partitions, topic_config={"retention.ms": -1})
     with headwater.Producer(pipeline.target, transactional_id=pipeline.name) as producer, producer.transaction():
         for id in range(100):
             value = None if id % 10 == version else json.dumps({"version": version})
@@ -197,7 +197,7 @@ def test_timestamps_that_do_not_tell_the_order_stop_the_sink(pipeline, lite, mon
 
 def test_the_order_check_survives_a_restart(pipeline, sql, monkeypatch):
     monkeypatch.setattr(BATCH, 1)
-    headwater.Admin(pipeline.target).create_topic(pipeline.name, partitions=2, config={"retention.ms": -1})
+    headwater.Admin(pipeline.target).create_topic(pipeline.name, partitions=2, topic_config={"retention.ms": -1})
     with headwater.Producer(pipeline.target) as producer:
         for partition, value in [(0, '{"n": 1}'), (0, "bad"), (1, '{"n": 2}')]:
             producer.produce(pipeline.name, value, key='{"id": 1}', partition=partition, timestamp=1000)
@@ -228,7 +228,9 @@ def swap_addresses(pipeline, partitions):
     changes = [(id, f"{id}@example.com") for id in range(20)]
     for id in range(0, 20, 2):
         changes += [(id, "none"), (id + 1, f"{id}@example.com"), (id, f"{id + 1}@example.com")]
-    headwater.Admin(pipeline.target).create_topic(pipeline.name, partitions=partitions, config={"retention.ms": -1})
+    headwater.Admin(pipeline.target).create_topic(
+        pipeline.name, partitions=partitions, topic_config={"retention.ms": -1}
+    )
     with headwater.Producer(pipeline.target) as producer:
         for id, email in changes:
             value = json.dumps({"id": id, "email": email})

@@ -147,7 +147,7 @@ def test_prefixed_acls_separate_teams(tmp_path):
     with headwater.Broker(secure=True, config=QUICK_GROUPS) as broker, headwater.Admin(broker) as admin:
         admin.set_scram_credentials("sales", "s3cret")
         rights = [("topic", "sales-"), ("topic", "_connect-sales-"), ("transactional_id", "headwater-connect-sales-")]
-        admin.create_acls(headwater.Acl("sales", "all", *right, pattern_type="prefixed") for right in rights)
+        admin.create_acls(headwater.types.Acl("sales", "all", *right, pattern_type="prefixed") for right in rights)
         connect.Runner({"billing-log": source}, broker).catch_up()
         login = 'org.apache.kafka.common.security.scram.ScramLoginModule required username="sales" password="s3cret";'
         config = {"config_file": broker.client_config_file, "sasl.jaas.config": login}

@@ -63,7 +63,7 @@ def chromium():
 @pytest.fixture(scope="module")
 def broker():
     with headwater.Broker(config=QUICK_GROUPS) as broker, headwater.Admin(broker) as admin:
-        admin.create_topic("orders", partitions=2, config={"retention.ms": -1})
+        admin.create_topic("orders", partitions=2, topic_config={"retention.ms": -1})
         with headwater.Producer(broker) as producer:
             for number in range(120):
                 producer.produce(
@@ -281,7 +281,7 @@ def test_on_a_phone_the_lag_is_visible_and_leads_to_its_record(console, admin):
 
 
 def test_pages_count_the_same_topics_and_mark_compacted_ones(console, admin):
-    admin.create_topic("_connect-x.offsets", config={"cleanup.policy": "compact"})
+    admin.create_topic("_connect-x.offsets", topic_config={"cleanup.policy": "compact"})
     console.page.reload()
     for route in ("cluster", "topics"):
         console.go(route)

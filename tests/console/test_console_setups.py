@@ -49,7 +49,7 @@ def secured():
             producer.produce("public", "hello")
             producer.produce("private", "secret")
         admin.set_scram_credentials("alice", PASSWORD)
-        admin.create_acls(headwater.Acl("alice", "read", "topic", "public"))
+        admin.create_acls(headwater.types.Acl("alice", "read", "topic", "public"))
         yield broker
 
 

@@ -18,7 +18,7 @@ def target(tmp_path_factory):
     with Server(tmp_path_factory.mktemp("target")) as server, hw.Broker() as source, hw.Admin(source) as admin:
 
         def clone(name, **options):
-            hw.clone("t", server.bootstrap, source=source, rename={"t": name}, progress=False, **options)
+            hw.copies.clone("t", server.bootstrap, source=source, rename={"t": name}, progress=False, **options)
 
         admin.create_topic("t", partitions=1)
         with hw.Producer(source) as producer:

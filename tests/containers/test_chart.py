@@ -104,7 +104,16 @@ def test_a_secured_cluster_is_updated_under_load(
     ((backup, _),) = before.items() & network.addresses.items()
     assert "new" in command("topic list")
     stored = sorted(command("consume orders").split())
-    query = [*PODMAN, "exec", backup, "headwater", "sql", "SELECT count(*) FROM orders", "--raw", "--format=csv"]
+    query = [
+        *PODMAN,
+        "exec",
+        backup,
+        "headwater",
+        "sql",
+        "SELECT count(*) FROM orders",
+        "--value-format=bytes",
+        "--format=csv",
+    ]
     kubernetes.run_until(lambda: int(run(*query, "--backup=/backup/all").split()[-1]) == len(stored))
 
 
@@ -142,7 +151,16 @@ def test_tls_without_passwords_and_passwords_without_tls(
             plaintext = ["headwater", "topic", "list", "-F", "", "-b", f"headwater-0.headwater-nodes.{DOMAIN}:{port}"]
             assert not succeeds(*PODMAN, "exec", "headwater-0", *plaintext)
     (backup,) = (name for name in network.addresses if "backup" in name)
-    query = [*PODMAN, "exec", backup, "headwater", "sql", "SELECT * FROM orders", "--raw", "--backup=/backup/all"]
+    query = [
+        *PODMAN,
+        "exec",
+        backup,
+        "headwater",
+        "sql",
+        "SELECT * FROM orders",
+        "--value-format=bytes",
+        "--backup=/backup/all",
+    ]
     kubernetes.run_until(lambda: succeeds(*query))
 
 
@@ -235,12 +253,12 @@ def test_the_full_name_replaces_that_of_the_release() -> None:
 
 @pytest.mark.parametrize("users", ["User:a;User:b", ["User:a", "User:b"]])
 def test_lists_and_large_numbers_keep_their_meaning(users: object) -> None:
-    backup = {"enabled": True, "location": "s3://a", "args": ["--rate", 50_000_000]}
+    backup = {"enabled": True, "location": "s3://a", "args": ["--throttle", 50_000_000]}
     values = json.dumps({"config": {"super.users": users}, "backup": backup})
     manifests = render("security.tlsSecret=b,security.usersSecret=c", f"--set-json={values}")
     assert ";User:a;User:b\n" in manifests["ConfigMap"]["data"]["server.properties"]
     (container,) = manifests["Deployment"]["spec"]["template"]["spec"]["containers"]
-    assert container["args"] == ["s3://a", "--rate", "50000000"]
+    assert container["args"] == ["s3://a", "--throttle", "50000000"]
 
 
 @pytest.mark.parametrize(

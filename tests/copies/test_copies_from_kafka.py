@@ -16,7 +16,8 @@ from typing import Any
 import headwater
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
-from headwater import Acl, Admin, Broker, OffsetAndMetadata, copies
+from headwater import Admin, Broker, copies
+from headwater.types import Acl, OffsetAndMetadata
 from support.apache_kafka import Kafka
 from support.cluster import Cluster, until
 from support.programs import consumer_command, running
@@ -76,14 +77,14 @@ def test_the_guide(kafka: str, target: str, tmp_path: Path, monkeypatch: pytest.
 
 def test_rejected_settings_are_reported_and_kafka_is_no_target(kafka: str, target: str) -> None:
     config = {"remote.log.copy.disable": True, "local.retention.ms": 10**6, "retention.ms": 10**10}
-    Admin(kafka).create_topic("settings", config=config)
+    Admin(kafka).create_topic("settings", topic_config=config)
     write(kafka, "settings", 1)
-    warnings = str(headwater.clone("settings", target, source=kafka).warnings)
-    copied = Admin(target).describe_config("settings")
+    warnings = str(headwater.copies.clone("settings", target, source=kafka).warnings)
+    copied = Admin(target).describe_topic_config("settings")
     for name, value in config.items():
         assert (name in warnings) != (name in copied and copied[name].value == str(value).lower())
-    with pytest.raises(headwater.MisuseError, match="swapped"):
-        headwater.clone("settings", kafka, source=target)
+    with pytest.raises(headwater.errors.MisuseError, match="swapped"):
+        headwater.copies.clone("settings", kafka, source=target)
 
 
 def test_a_queue_that_is_done_is_not_delivered_again(kafka: str, target: str) -> None:
@@ -92,13 +93,13 @@ def test_a_queue_that_is_done_is_not_delivered_again(kafka: str, target: str) ->
         for record in worker.poll(max_records=300, timeout=120):
             worker.accept(record)
     until(lambda: Admin(kafka).lag("done").total == 0, "no lag")
-    headwater.clone("done", target, source=kafka, groups="done")
+    headwater.copies.clone("done", target, source=kafka, groups="done")
     assert [one.offset for one in Admin(target).list_group_offsets("done").values() if one] == [300]
 
 
 def test_a_planned_promotion_waits_for_producers_and_transactions(kafka: str, target: str) -> None:
     write(kafka, "busy", 1)
-    with headwater.Mirror("busy", target, source=kafka) as mirror, ThreadPoolExecutor() as pool:
+    with headwater.copies.Mirror("busy", target, source=kafka) as mirror, ThreadPoolExecutor() as pool:
         mirror.catch_up()
         promotion = pool.submit(copies.promote, "busy", target, source=kafka)
         until(lambda: write(kafka, "busy", 1) or promotion.done())
@@ -106,26 +107,26 @@ def test_a_planned_promotion_waits_for_producers_and_transactions(kafka: str, ta
         with headwater.Producer(kafka, transactional_id="busy") as producer, producer.transaction():
             producer.produce("busy", "open")
             producer.flush()
-            with pytest.raises(headwater.BrokerError, match="busy-0 has an open transaction"):
+            with pytest.raises(headwater.errors.BrokerError, match="busy-0 has an open transaction"):
                 copies.promote("busy", target, source=kafka)
         assert mirror.catch_up().state == "running"
 
 
 def test_lost_records_tombstones_and_topics_stop_the_copy(kafka: str, target: str) -> None:
     admin = Admin(kafka)
-    admin.create_topic("lost-tombstone", config=COMPACTED | {"delete.retention.ms": 100})
+    admin.create_topic("lost-tombstone", topic_config=COMPACTED | {"delete.retention.ms": 100})
     for topic in ("lost-tombstone", "lost-records", "lost-topic"):
         write(kafka, topic, 2)
-    headwater.Mirror("lost-*", target, source=kafka).catch_up()
+    headwater.copies.Mirror("lost-*", target, source=kafka).catch_up()
     with headwater.Producer(kafka) as producer:
         producer.produce("lost-tombstone", None, key="1")
     until(lambda: write(kafka, "lost-tombstone", 1) or read(kafka, "lost-tombstone")[0][0] > 2)
     write(kafka, "lost-records", 5)
     admin.delete_records({("lost-records", 0): 4})
     for topic, message in {"lost-tombstone": "removed tombstones", "lost-records": "removed offsets 2 to 3"}.items():
-        with pytest.raises(headwater.OffsetError, match=message):
-            headwater.Mirror(topic, target, source=kafka).catch_up()
-    with headwater.Mirror("lost-*", target, source=kafka, on_data_loss="warn") as mirror:
+        with pytest.raises(headwater.errors.OffsetError, match=message):
+            headwater.copies.Mirror(topic, target, source=kafka).catch_up()
+    with headwater.copies.Mirror("lost-*", target, source=kafka, on_data_loss="warn") as mirror:
         assert len(mirror.catch_up().warnings) == 2
         assert read(target, "lost-records") == read(kafka, "lost-records")
         admin.delete_topics("lost-topic")
@@ -145,7 +146,7 @@ def test_logs_that_changed_during_a_restart(node: Kafka, kafka: str, target: str
 
     for topic in ("truncated", "truncated", "gap", "old", "moved"):
         write(kafka, topic, 3)
-    headwater.Mirror("truncated", target, source=kafka).catch_up()
+    headwater.copies.Mirror("truncated", target, source=kafka).catch_up()
     node.kill(1)
     os.truncate(segment("truncated"), segment("truncated").stat().st_size // 2)
     # KAFKA-17076: compaction has removed the last batch.
@@ -155,21 +156,21 @@ def test_logs_that_changed_during_a_restart(node: Kafka, kafka: str, target: str
     for topic in ("truncated", "truncated", "old", "moved"):
         write(kafka, topic, 3)
 
-    with pytest.raises(headwater.OffsetError, match=r"truncated-0: the source was truncated.* offsets 3 to 5"):
-        headwater.Mirror("truncated", target, source=kafka).catch_up()
+    with pytest.raises(headwater.errors.OffsetError, match=r"truncated-0: the source was truncated.* offsets 3 to 5"):
+        headwater.copies.Mirror("truncated", target, source=kafka).catch_up()
 
     for end in (10, 11):
-        assert headwater.Mirror("gap", target, source=kafka).catch_up().topics[0].partitions[0].end == end
+        assert headwater.copies.Mirror("gap", target, source=kafka).catch_up().topics[0].partitions[0].end == end
         write(kafka, "gap", 1)
 
-    with pytest.raises(headwater.OffsetError, match=r"old-0: cannot read offsets 0 to 2: .* Kafka 0\.11"):
-        headwater.clone("old", target, source=kafka)
-    headwater.clone("old", target, source=kafka, on_data_loss="warn")
+    with pytest.raises(headwater.errors.OffsetError, match=r"old-0: cannot read offsets 0 to 2: .* Kafka 0\.11"):
+        headwater.copies.clone("old", target, source=kafka)
+    headwater.copies.clone("old", target, source=kafka, on_data_loss="warn")
     assert read(target, "old") == read(kafka, "old")[3:]
 
     # KIP-1279: with a committed epoch above the target's, a Java consumer refreshes its metadata forever.
     Admin(kafka).alter_group_offsets("moved", {("moved", 0): OffsetAndMetadata(4, leader_epoch=70, metadata="kept")})
-    headwater.clone("moved", target, source=kafka, groups="moved")
+    headwater.copies.clone("moved", target, source=kafka, groups="moved")
     assert list(Admin(target).list_group_offsets("moved").values()) == [OffsetAndMetadata(4, metadata="kept")]
     write(target, "moved", 1)
     offsets: list[int] = []
@@ -210,7 +211,7 @@ def write_transactions(producers: list[Producer], chance: random.Random) -> None
 def test_random_kills_of_copiers_and_nodes_leave_an_exact_copy(kafka: str, tmp_path: Path) -> None:
     chance = random.Random(1)
     Admin(kafka).create_topic("killed-log", partitions=3)
-    Admin(kafka).create_topic("killed-table", partitions=3, config=COMPACTED)
+    Admin(kafka).create_topic("killed-table", partitions=3, topic_config=COMPACTED)
     producers = [
         Producer({"bootstrap.servers": kafka, "transactional.id": codec, "compression.type": codec})
         for codec in ("lz4", "zstd")
@@ -221,7 +222,7 @@ def test_random_kills_of_copiers_and_nodes_leave_an_exact_copy(kafka: str, tmp_p
         target = cluster.bootstrap
 
         def copied() -> int:
-            return sum(one.end or 0 for topic in copies.status("*", target).values() for one in topic.partitions)
+            return sum(one.end or 0 for topic in copies.mirror_status("*", target).values() for one in topic.partitions)
 
         for _ in range(8):
             before = copied()

@@ -9,7 +9,8 @@ from pathlib import Path
 import headwater
 import pyarrow as pa
 import pytest
-from headwater import Admin, Broker, OffsetError, connect, copies, lake, streams
+from headwater import Admin, Broker, connect, copies, lake, streams
+from headwater.errors import OffsetError
 from support.cluster import until
 from support.pipelines import Pipeline, SqliteFile
 from support.server import QUICK_GROUPS
@@ -60,7 +61,7 @@ def test_a_reader_follows_a_switch_and_its_reversal(source: Broker, target: Brok
     assert read(source) == list(range(5))
     for old, new, end in [(source, target, 10), (target, source, 15)]:
         write(old, range(end - 5, end - 2))
-        headwater.Mirror("orders", new, source=old).catch_up()
+        headwater.copies.Mirror("orders", new, source=old).catch_up()
         copies.promote("orders", new, source=old)
         write(new, range(end - 2, end))
         assert read(new) == list(range(end))
@@ -68,11 +69,11 @@ def test_a_reader_follows_a_switch_and_its_reversal(source: Broker, target: Brok
 
 @pytest.mark.filterwarnings("ignore:orders-0. offsets 5 to 7")
 def test_records_that_a_restored_topic_lacks_are_a_loss(source: Broker, read: Reader, tmp_path: Path) -> None:
-    headwater.backup(tmp_path / "backup", source)
+    headwater.copies.backup(source, tmp_path / "backup")
     write(source, range(5, 8))
     read(source)
     Admin(source).delete_topics("orders")
-    headwater.restore(tmp_path / "backup", source, topics="orders")
+    headwater.copies.restore(tmp_path / "backup", source, topics="orders")
     write(source, range(8, 20))
     with pytest.raises(headwater.HeadwaterError, match="orders-0: offsets 5 to 7 were read in the source"):
         read(source)
@@ -81,11 +82,11 @@ def test_records_that_a_restored_topic_lacks_are_a_loss(source: Broker, read: Re
 
 def test_a_gap_in_a_copy_is_a_loss(source: Broker, target: Broker, read: Reader) -> None:
     read(source)
-    headwater.Mirror("orders", target, source=source).catch_up()
+    headwater.copies.Mirror("orders", target, source=source).catch_up()
     for first in (5, 8):
         write(source, range(first, first + 3))
     Admin(source).delete_records({("orders", 0): 8})
-    headwater.Mirror("orders", target, source=source, on_data_loss="warn").catch_up()
+    headwater.copies.Mirror("orders", target, source=source, on_data_loss="warn").catch_up()
     with pytest.raises(headwater.HeadwaterError, match="orders-0: offsets 5 to 7 were not copied"):
         read(target)
 
@@ -94,7 +95,7 @@ def test_a_copy_of_another_topic_is_not_continued(source: Broker, target: Broker
     read(source)
     Admin(source).delete_topics("orders")
     write(source, range(10))
-    headwater.clone("orders", target, source=source)
+    headwater.copies.clone("orders", target, source=source)
     with pytest.raises(headwater.HeadwaterError, match="another cluster"):
         read(target)
 
@@ -102,8 +103,8 @@ def test_a_copy_of_another_topic_is_not_continued(source: Broker, target: Broker
 def test_a_mirror_or_a_backup_that_is_behind_does_not_rewind_a_table(
     source: Broker, target: Broker, tmp_path: Path
 ) -> None:
-    (mirror := headwater.Mirror("orders", target, source=source)).catch_up()
-    headwater.backup(tmp_path / "backup", source)
+    (mirror := headwater.copies.Mirror("orders", target, source=source)).catch_up()
+    headwater.copies.backup(source, tmp_path / "backup")
     write(source, range(5, 8))
     headwater.export("orders", source, table := tmp_path / "table", value_format="json")
     with pytest.raises(OffsetError, match="the backup has not reached offset 8"):
@@ -127,10 +128,10 @@ def test_a_job_continues_with_its_state(source: Broker, target: Broker, way: str
 
     run(source)
     if way == "separate clones":
-        headwater.clone("orders", target, source=source, groups="*")
-        headwater.clone("unique*", target, source=source)
+        headwater.copies.clone("orders", target, source=source, groups="*")
+        headwater.copies.clone("unique*", target, source=source)
     else:
-        headwater.Mirror("*", target, source=source, groups="*").catch_up()
+        headwater.copies.Mirror("*", target, source=source, groups="*").catch_up()
         copies.promote("*", target, **({"source": source} if way == "planned" else {"force": True}))
     write(target, range(3, 8))
     if way == "separate clones":

@@ -26,9 +26,9 @@ def test_producers_are_rejected_at_once_and_consumers_skip_the_barrier(tmp_path)
     with Server(tmp_path / "source") as source, Server(tmp_path / "target") as target:
         # Both clusters give their producers the ids 0 and 1.
         assert [produce(source.bootstrap, value) for value in ("a", "b")] == [0, 1]
-        headwater.clone("t", target.bootstrap, source=source.bootstrap, read_only=True, progress=False)
+        headwater.copies.clone("t", target.bootstrap, source=source.bootstrap, read_only=True, progress=False)
         assert produce(target.bootstrap, "x") == "POLICY_VIOLATION"
-        headwater.clone("t", target.bootstrap, source=source.bootstrap, progress=False)
+        headwater.copies.clone("t", target.bootstrap, source=source.bootstrap, progress=False)
         assert produce(target.bootstrap, "c") == 3
 
         expected = [(0, b"a"), (1, b"b"), (3, b"c")]

@@ -96,21 +96,21 @@ def repeats(bootstrap: str) -> int:
     """Completes the pipeline, checks that no result is missing, and returns how many are there twice."""
     assert offset_of_group(bootstrap) > 0
     process(bootstrap, INPUTS, threading.Event())
-    counts = Counter(pa.table(headwater.scan("results", bootstrap))["key"].to_pylist())
+    counts = Counter(pa.table(headwater.scan("results", bootstrap, value_format="bytes"))["key"].to_pylist())
     assert len(counts) == INPUTS
     return counts.total() - INPUTS
 
 
 def test_a_forced_promotion_of_a_throttled_mirror(kind: str, source: str, target: str) -> None:
     def is_beyond_a_point() -> bool:
-        status = copies.status("*", target).get("results")
+        status = copies.mirror_status("*", target).get("results")
         return bool(status and status.recovery_point and status.recovery_point.beyond)
 
-    with pipeline(source), headwater.Mirror("*", target, source=source, groups="*", rate="50KB"):
+    with pipeline(source), headwater.copies.Mirror("*", target, source=source, groups="*", throttle="50KB"):
         until(is_beyond_a_point)
     assert (b", exact" in command("mirror", "status", "-b", target).stdout) == (kind == "headwater")
     if kind == "headwater":
-        with pytest.raises(headwater.BrokerError, match=r"""beyond=['"]discard.*beyond=['"]keep"""):
+        with pytest.raises(headwater.errors.BrokerError, match=r"""beyond=['"]discard.*beyond=['"]keep"""):
             copies.promote("*", target, force=True)
         result = command("mirror", "promote", "*", "--force", "--beyond", "discard", "-b", target)
         assert b"were discarded" in result.stderr
@@ -122,11 +122,11 @@ def test_a_forced_promotion_of_a_throttled_mirror(kind: str, source: str, target
 
 def test_a_restore_to_a_time(kind: str, source: str, target: str, tmp_path: Path) -> None:
     with pipeline(source):
-        headwater.backup(tmp_path, source)
+        headwater.copies.backup(source, tmp_path)
         offset = offset_of_group(source)
         until(lambda: offset_of_group(source) > offset + 20)
         moment = datetime.now(UTC)
-        headwater.backup(tmp_path, source)
-    warnings = str(headwater.restore(tmp_path, target, topics="*", at=moment).warnings)
+        headwater.copies.backup(source, tmp_path)
+    warnings = str(headwater.copies.restore(tmp_path, target, topics="*", at=moment).warnings)
     assert ("may repeat" in warnings) == (kind == "kafka")
     assert repeats(target) == 0 or kind == "kafka"

@@ -10,7 +10,8 @@ from typing import Any
 import headwater
 import pyarrow as pa
 import pytest
-from headwater import Acl, Admin, Broker, copies
+from headwater import Admin, Broker, copies
+from headwater.types import Acl
 from support.cluster import until
 from support.server import headwater as command
 
@@ -75,7 +76,7 @@ def purge(broker: Broker, subject: str) -> None:
 
 
 def problems(broker: Broker) -> str:
-    return "\n".join(copies.status("*", broker)["payments"].schema_problems)
+    return "\n".join(copies.mirror_status("*", broker)["payments"].schema_problems)
 
 
 @pytest.mark.parametrize("is_external", [False, True])
@@ -90,7 +91,9 @@ def test_schemas_keep_their_ids(source: Broker, target: Broker, is_external: boo
         references = [{"name": "Money", "subject": "z-money", "version": 1}]
         ids.append(register(home, "orders-value", ["null", "Money"], references=references))
         registry(home, "DELETE", "/subjects/orders-value/versions/1")
-        mirror = headwater.Mirror("orders", target, source=source, rename={"orders": "sales"}, schema_registry=url)
+        mirror = headwater.copies.Mirror(
+            "orders", target, source=source, rename={"orders": "sales"}, schema_registry=url
+        )
         assert (mirror.catch_up().schemas, mirror.progress.warnings) == (4, ())
         assert registry(target, "GET", "/mode/sales-value") == {"mode": "IMPORT"}
         ids.append(register(home, "orders-value", "int"))
@@ -105,14 +108,14 @@ def test_schemas_keep_their_ids(source: Broker, target: Broker, is_external: boo
 
 def test_subjects_that_are_named_after_records_are_copied(source: Broker, target: Broker, url: str | None) -> None:
     send(source, "orders", register(source, "shop.Order", record("order")))
-    headwater.Mirror("orders*", target, source=source, schema_registry=url).catch_up()
+    headwater.copies.Mirror("orders*", target, source=source, schema_registry=url).catch_up()
     copies.promote("orders*", target, source=source, schema_registry=url)
     send(target, "orders", register(target, "shop.Refund", record("refund")))
     assert fields(target, "orders") == ["order", "refund"]
 
 
 def test_a_schema_arrives_before_its_record(source: Broker, target: Broker, url: str | None) -> None:
-    with headwater.Mirror("orders", target, source=source, schema_registry=url) as mirror:
+    with headwater.copies.Mirror("orders", target, source=source, schema_registry=url) as mirror:
         mirror.catch_up()
         for name in "abc":
             send(source, "orders", register(source, name, record(name)))
@@ -121,7 +124,7 @@ def test_a_schema_arrives_before_its_record(source: Broker, target: Broker, url:
 
 
 def test_both_sides_register_after_a_partial_promotion(source: Broker, target: Broker, url: str | None) -> None:
-    mirror = headwater.Mirror("*", target, source=source, schema_registry=url)
+    mirror = headwater.copies.Mirror("*", target, source=source, schema_registry=url)
     mirror.catch_up()
     copies.promote("orders", target, source=source, schema_registry=url)
     for own, other in [("orders-value", "payments-value"), ("shared", "shared")]:
@@ -135,7 +138,7 @@ def test_both_sides_register_after_a_partial_promotion(source: Broker, target: B
 
 def test_the_source_cannot_change_the_subject_of_a_promoted_topic(source: Broker, target: Broker) -> None:
     register(source, "orders-value", record("old"))
-    (mirror := headwater.Mirror("*", target, source=source)).catch_up()
+    (mirror := headwater.copies.Mirror("*", target, source=source)).catch_up()
     copies.promote("orders", target, source=source)
     register(source, "orders-value", record("new"))
     registry(source, "DELETE", "/subjects/orders-value/versions/1")
@@ -146,12 +149,12 @@ def test_the_source_cannot_change_the_subject_of_a_promoted_topic(source: Broker
 def test_ids_differ_in_a_chain_and_after_a_failback(source: Broker, target: Broker) -> None:
     send(source, "orders", register(source, "orders-value", record("first")))
     with Broker() as third:
-        headwater.Mirror("*", target, source=source).catch_up()
-        headwater.Mirror("*", third, source=target).catch_up()
+        headwater.copies.Mirror("*", target, source=source).catch_up()
+        headwater.copies.Mirror("*", third, source=target).catch_up()
         copies.promote("orders", target, source=source)
         send(target, "orders", register(target, "orders-value", record("second")))
         for other in (source, third):
-            assert headwater.Mirror("orders", other, source=target).catch_up().warnings == ()
+            assert headwater.copies.Mirror("orders", other, source=target).catch_up().warnings == ()
         copies.promote("orders", source, source=target)
         ids = [register(site, "new", record("third")) for site in (source, target, third)]
     assert len({number % 1000 for number in ids}) == 3
@@ -168,7 +171,7 @@ def test_a_subject_is_deleted_and_registered_again(
     references = [{"name": "Event", "subject": subject, "version": 1}]
     outer = register(source, "outer", record("inner", "Event", "Outer"), references=references)
     resolved = registry(source, "GET", path := f"/schemas/ids/{outer}/schema?format=resolved")
-    (mirror := headwater.Mirror("*", target, source=source, schema_registry=url)).catch_up()
+    (mirror := headwater.copies.Mirror("*", target, source=source, schema_registry=url)).catch_up()
     for name in ("outer", subject):
         purge(source, name)
     send(source, "orders", new := register(source, subject, record("c")))
@@ -183,16 +186,16 @@ def test_a_subject_is_deleted_and_registered_again(
 def test_a_taken_id_stops_only_the_partitions_that_use_it(source: Broker, target: Broker) -> None:
     register(target, "other", record("other"))
     send(source, "orders", register(source, "shop.Order", record("order")))
-    with headwater.Mirror("*", target, source=source) as mirror:
+    with headwater.copies.Mirror("*", target, source=source) as mirror:
         until(lambda: mirror.progress.state == "degraded")
         send(source, "payments", register(source, "shop.Payment", record("payment")))
         until(lambda: fields(target, "payments") == ["payment"])
     assert fields(target, "orders") == []
-    for text in (problems(target), copies.status("*", target)["orders"].partitions[0].stopped):
+    for text in (problems(target), copies.mirror_status("*", target)["orders"].partitions[0].stopped):
         assert "`shop.Order` with the id 1: the target has another schema" in str(text)
-    with pytest.raises(headwater.OffsetError, match="with the id 1"):
+    with pytest.raises(headwater.errors.OffsetError, match="with the id 1"):
         copies.promote("orders", target, source=source)
-    assert headwater.clone("orders", target, source=source, prefix="raw.", schemas=False).records == 1
+    assert headwater.copies.clone("orders", target, source=source, prefix="raw.", schemas=False).records == 1
     purge(target, "other")
     mirror.catch_up()
     assert (fields(target, "orders"), problems(target)) == (["order"], "")
@@ -201,9 +204,9 @@ def test_a_taken_id_stops_only_the_partitions_that_use_it(source: Broker, target
 def test_only_new_schemas_wait_for_an_unreachable_registry(source: Broker, target: Broker) -> None:
     with Broker() as home:
         known = register(home, "shop.Payment", record("payment"))
-        with headwater.Mirror("*", target, source=source, schema_registry=home.console().url) as mirror:
+        with headwater.copies.Mirror("*", target, source=source, schema_registry=home.console().url) as mirror:
             mirror.catch_up()
-            home.stop()
+            home.close()
             send(source, "orders", known + 1)
             until(lambda: "records wait for their schemas" in problems(target))
             send(source, "payments", known)
@@ -214,8 +217,8 @@ def test_only_new_schemas_wait_for_an_unreachable_registry(source: Broker, targe
 
 def test_sites_mirror_each_other_with_prefixes(source: Broker, target: Broker) -> None:
     Admin(target).create_topic("orders", partitions=1)
-    there = headwater.Mirror("orders", target, source=source, prefix="x.")
-    back = headwater.Mirror("orders", source, source=target, prefix="y.")
+    there = headwater.copies.Mirror("orders", target, source=source, prefix="x.")
+    back = headwater.copies.Mirror("orders", source, source=target, prefix="y.")
     there.catch_up()
     for name in "ab":
         for site, field in [(source, f"x{name}"), (target, f"y{name}")]:
@@ -236,14 +239,14 @@ def test_permissions_on_both_sides() -> None:
             Admin(site).set_scram_credentials("copier", "hunter2-secret")
             Admin(site).create_acls(Acl("copier", operation, "topic", "orders"))
         theirs, ours = (site.client_settings("copier", "hunter2-secret") for site in (source, target))
-        mirror = headwater.Mirror(
+        mirror = headwater.copies.Mirror(
             "orders",
             str(target.bootstrap_servers),
             source=str(source.bootstrap_servers),
             config=ours,
             source_config=theirs,
         )
-        with pytest.raises(headwater.OffsetError, match="AlterConfigs on the topic `_schemas`"):
+        with pytest.raises(headwater.errors.OffsetError, match="AlterConfigs on the topic `_schemas`"):
             mirror.catch_up()
         Admin(target).create_acls(Acl("copier", "alter_configs", "topic", "_schemas"))
         assert mirror.catch_up().schemas == 1

@@ -23,7 +23,7 @@ def test_a_source_without_its_position_stops(tmp_path: Path, remedy: str) -> Non
     settings = {"url": database.url, "table": "t", "increasing": "id", "topic": "orders"}
     with Broker() as old, Broker() as new:
         assert run(old).records == 2
-        headwater.clone("orders", new, source=old)
+        headwater.copies.clone("orders", new, source=old)
         for _ in range(2):
             with pytest.raises(connect.PipelineError, match=r"(?s)`orders` has copied records.*`_connect-shop\.\*`"):
                 run(new)
@@ -32,7 +32,7 @@ def test_a_source_without_its_position_stops(tmp_path: Path, remedy: str) -> Non
             assert (status.records, len(status.warnings)) == (2, 1)
         else:
             Admin(new).delete_topics(["orders", "_connect-shop.position", "_connect-shop.status"])
-            headwater.clone(["orders", "_connect-shop.*"], new, source=old)
+            headwater.copies.clone(["orders", "_connect-shop.*"], new, source=old)
             assert run(new).records == 0
             Pipeline(new, "shop").reset(connect.SqlSource(**settings))
             assert run(new).records == 2

@@ -84,7 +84,7 @@ def test_a_healthy_server_passes_every_check(server: SecuredServer, address: str
 
 def test_a_default_that_needs_more_nodes(tmp_path: Path) -> None:
     with Server(tmp_path, "default.replication.factor=3") as server, hw.Admin(server.bootstrap) as admin:
-        with pytest.raises(hw.BrokerError, match="REPLICATION_FACTOR"):
+        with pytest.raises(hw.errors.BrokerError, match="REPLICATION_FACTOR"):
             admin.create_topic("t")
         assert list(doctor(server.bootstrap)["findings"]) == ["default_replication_factor"]
         assert not headwater_json("cluster", "status", "-b", server.bootstrap)["topics"], "the check created a topic"

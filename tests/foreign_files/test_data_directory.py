@@ -13,7 +13,7 @@ import headwater
 import pytest
 from headwater.testing import wait_for_records
 from support import server
-from support.foreign_files import LITTER, WORK, ForeignFiles
+from support.foreign_files import LITTER, WORK, ForeignFiles, content_of
 from support.server import Server
 
 LIKE_OURS = (
@@ -72,7 +72,7 @@ def use(cluster: str, data: Path, number: int) -> None:
             send(cluster, topic, 400, 10_000)
             eventually(lambda topic=topic: stored_bytes(data / f"{topic}-0") < 3 << 20)  # type: ignore[misc]
         for index in range(40):
-            admin.alter_config("orders", {"retention.bytes": 10**9 + 100 * number + index})
+            admin.alter_topic_config("orders", {"retention.bytes": 10**9 + 100 * number + index})
         send(cluster, "doomed")
         admin.delete_topics("doomed")
         admin.create_topic("doomed", partitions=1)
@@ -92,7 +92,7 @@ def test_starts_kills_deletions_and_commands(tmp_path: Path) -> None:
     foreign.plant(data, NAMES)
     with headwater.Broker(data, config=QUICK) as broker, headwater.Admin(broker) as admin:
         for topic, config in TOPICS.items():
-            admin.create_topic(topic, partitions=1, config=config)
+            admin.create_topic(topic, partitions=1, topic_config=config)
         use(str(broker.bootstrap_servers), data, 1)
     foreign.check()
 
@@ -154,8 +154,49 @@ def test_a_saved_partition_that_is_put_back_stays(tmp_path: Path) -> None:
         headwater.Admin(broker).delete_topics("orders")
     foreign.keep((tmp_path / "saved").rename(data / "orders-0"))
     for _ in range(2):
-        headwater.Broker(data).stop()
+        headwater.Broker(data).close()
     foreign.check()
+
+
+def test_a_saved_partition_that_replaces_the_one_of_a_newer_topic_is_kept(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    with headwater.Broker(data) as broker:
+        send(broker, "orders")
+    shutil.copytree(data / "orders-0", tmp_path / "saved")
+    expected = content_of(tmp_path / "saved")
+    with headwater.Broker(data) as broker:
+        headwater.Admin(broker).delete_topics("orders")
+        send(broker, "orders")
+    shutil.rmtree(data / "orders-0")
+    (tmp_path / "saved").rename(data / "orders-0")
+    for _ in range(2):
+        headwater.Broker(data).stop()
+    assert [content_of(folder) for folder in data.glob("orders-0.*-stray")] == [expected]
+
+
+@pytest.mark.unix("named pipes")
+def test_a_named_pipe_does_not_block_the_start(tmp_path: Path) -> None:
+    (pipe := tmp_path / "week-0" / "partition.metadata").parent.mkdir()
+    os.mkfifo(pipe)
+    with headwater.Broker(tmp_path) as broker, pytest.raises(headwater.HeadwaterError, match="week-0 already exists"):
+        headwater.Admin(broker).create_topic("week")
+    assert pipe.is_fifo()
+
+
+@pytest.mark.unix("deleting open files")
+def test_a_broker_stops_using_a_directory_that_was_emptied(tmp_path: Path) -> None:
+    timeouts = {"request.timeout.ms": 500, "delivery.timeout.ms": 1000}
+    with headwater.Broker(tmp_path) as old:
+        send(old, "orders")
+        for path in tmp_path.glob("[!.]*"):
+            shutil.rmtree(path) if path.is_dir() else path.unlink()
+        with pytest.raises(headwater.HeadwaterError), headwater.Producer(old, config=timeouts) as producer:
+            producer.produce("orders", "lost")
+        with headwater.Broker(tmp_path) as new:
+            assert new.topics == []
+            send(new, "payments")
+    with headwater.Broker(tmp_path) as broker:
+        assert broker.topics == ["payments"]
 
 
 @pytest.mark.unix("moving a directory with open files")
@@ -191,11 +232,11 @@ def test_a_backup_and_its_restore(tmp_path: Path) -> None:
         for _ in range(5):
             foreign.plant(location, NAMES)
             send(broker, "orders")
-            headwater.backup(location, broker, retention="1h", progress=False)
+            headwater.copies.backup(broker, location, retention="1h", progress=False)
     if hasattr(os, "mkfifo"):
         os.mkfifo(location / "manifests" / "pipe")
     assert not headwater.copies.check_backup(location, full=True, progress=False).problems
     with headwater.Broker() as broker:
-        headwater.restore(location, broker, progress=False)
+        headwater.copies.restore(location, broker, progress=False)
         assert headwater.Topic("orders", broker).count() == 5
     foreign.check()

@@ -33,6 +33,6 @@ def test_starts_failures_and_restarts(tmp_path: Path, secure: bool) -> None:
 
 def test_a_folder_with_the_name_of_ours_is_refused(tmp_path: Path) -> None:
     (foreign := ForeignFiles()).add(tmp_path, "_headwater_cluster/node-0.properties")
-    with pytest.raises(headwater.StorageError, match="no Cluster has created"):
+    with pytest.raises(headwater.errors.StorageError, match="no Cluster has created"):
         headwater.Cluster(1, tmp_path)
     foreign.check()

@@ -13,7 +13,8 @@ import duckdb
 import headwater
 import pytest
 from deltalake import DeltaTable
-from headwater import MisuseError, lake
+from headwater import lake
+from headwater.errors import MisuseError
 from headwater.lake import _directory
 from headwater.lake._formats import open_table
 from headwater.testing import fresh_topic
@@ -64,7 +65,7 @@ def test_appends_new_columns_and_merges(table: Lake, monkeypatch: pytest.MonkeyP
         table.export(partition_by=partition_by, merge=amount == 3)
         plant(foreign, table)
     assert stored(table, "amount") == table.scan()["amount"].to_pylist() == [1, 1, 2, 2, 0.5, 0.5, 3, 3]
-    assert lake.describe(table.to).files == (2 if partition_by else 1)
+    assert lake.describe_table(table.to).files == (2 if partition_by else 1)
     foreign.check()
 
 
@@ -131,7 +132,7 @@ def test_overwrite(directory: Lake, before: str | None, after: str | None) -> No
     identity = Path(directory.to).stat()
     directory.export(overwrite=True, partition_by=after, end=1)
     assert stored(directory) == [0, 1]
-    assert len(own_files(foreign, directory)) == lake.describe(directory.to).files
+    assert len(own_files(foreign, directory)) == lake.describe_table(directory.to).files
     directory.export()
     assert stored(directory) == [0, 1, 2, 3]
     assert os.path.samestat(identity, Path(directory.to).stat())

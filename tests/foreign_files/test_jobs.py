@@ -46,7 +46,7 @@ def test_a_reset_deletes_only_the_topics_of_the_job(broker: Broker) -> None:
 
 
 def test_a_job_uses_empty_topics_that_an_administrator_has_created(broker: Broker) -> None:
-    Admin(broker).create_topic("job-changelog", config={"cleanup.policy": "compact"})
+    Admin(broker).create_topic("job-changelog", topic_config={"cleanup.policy": "compact"})
     assert totals(broker)[0].catch_up().records == 1
 
 

@@ -46,7 +46,7 @@ def host(data: Path, lock: str, pause: str = "") -> Iterator[subprocess.Popen[st
 def test_the_lock_of_a_cluster(tmp_path: Path) -> None:
     def starts() -> bool:
         try:
-            headwater.Cluster(1, data).stop()
+            headwater.Cluster(1, data).close()
         except headwater.HeadwaterError:
             # The supervisor has not stopped the node yet.
             return False
@@ -54,7 +54,7 @@ def test_the_lock_of_a_cluster(tmp_path: Path) -> None:
 
     # A running node could delete a file during the copy.
     with host(data := tmp_path / "data", "headwater.Cluster(1, data) as cluster", "cluster.pause(0)") as process:
-        with pytest.raises(headwater.StorageError, match=f"locked by process {process.pid}"):
+        with pytest.raises(headwater.errors.StorageError, match=f"locked by process {process.pid}"):
             headwater.Cluster(1, data)
         process.kill()
         process.wait()

@@ -54,13 +54,13 @@ def test_a_mirror_continues(broker: headwater.Broker) -> None:
 def test_a_backup_continues_and_is_restored(broker: headwater.Broker, tmp_path: Path) -> None:
     backup = tmp_path / "backup"
     with headwater.Broker(config=frozen.CONFIG) as target:
-        headwater.restore(backup, target)
+        headwater.copies.restore(backup, target)
         assert prices(target) == [1, 2, 4]
         with headwater.Consumer(target, "orders", group="readers") as consumer:
             assert next(consumer).offset == 2
     frozen.order(broker, 8)
-    headwater.backup(backup, broker, topics="orders")
-    assert not headwater.check_backup(backup, full=True).problems
+    headwater.copies.backup(broker, backup, topics="orders")
+    assert not headwater.copies.check_backup(backup, full=True).problems
     assert prices(backup) == [1, 2, 4, 8]
 
 
@@ -81,7 +81,7 @@ def test_a_job_continues(broker: headwater.Broker) -> None:
 
 
 def test_a_newer_data_directory_is_rejected(broker: headwater.Broker, tmp_path: Path) -> None:
-    broker.stop()
+    broker.close()
     marker = tmp_path / "data/meta.properties"
     marker.write_text(marker.read_text().replace("version=1", "version=99"))
     before = contents(tmp_path)
@@ -94,7 +94,7 @@ def test_a_newer_backup_is_rejected(broker: headwater.Broker, tmp_path: Path) ->
     marker = tmp_path / "backup/backup.json"
     marker.write_text(json.dumps(json.loads(marker.read_text()) | {"version": 99}))
     before = contents(marker.parent)
-    for call in (headwater.backup, headwater.restore):
+    for call in (headwater.copies.backup, headwater.copies.restore):
         with pytest.raises(headwater.HeadwaterError, match=r"(version|format) 99"):
             call(marker.parent, broker)
     assert contents(marker.parent) == before
@@ -105,7 +105,7 @@ def test_a_newer_table_is_rejected(broker: headwater.Broker, tmp_path: Path, tab
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(lake._table, "STATE_VERSION", 99)
         headwater.export("orders", broker, tmp_path / "newer", format=table)
-    with pytest.raises(headwater.StorageError, match=r"(?s)format 99.*newer"):
+    with pytest.raises(headwater.errors.StorageError, match=r"(?s)format 99.*newer"):
         headwater.export("orders", broker, tmp_path / "newer")
 
 

@@ -48,12 +48,12 @@ class Group(ExitStack):
         program = running([*command, protocol], lambda partition, at, _: self.received.append((at, partition, number)))
         self.programs.append(self.enter_context(program))
 
-    def stable(self, group_type: str, members: int) -> headwater.GroupDescription:
+    def stable(self, group_type: str, members: int) -> headwater.types.GroupDescription:
         def is_stable() -> bool:
             assert all(program.poll() is None for program in self.programs), "a member has failed"
             try:
                 found = self.admin.describe_group(self.name)
-            except headwater.BrokerError:
+            except headwater.errors.BrokerError:
                 return False
             counts = [len(member.assignment) for member in found.members if member.assignment]
             return (found.group_type, found.state, len(counts), sum(counts)) == (

@@ -99,7 +99,7 @@ def test_a_removed_member_cannot_commit_and_joins_again(broker: headwater.Broker
     with headwater.Admin(broker) as admin:
         admin.remove_group_members(topic, [member.consumer.member_id])
         poll_until(lambda: admin.describe_group(topic).members)
-    with pytest.raises(headwater.BrokerError, match="STALE_MEMBER_EPOCH"):
+    with pytest.raises(headwater.errors.BrokerError, match="STALE_MEMBER_EPOCH"):
         member.consumer.commit()
     poll_until(lambda: len(member.values) == 6, member)
     assert len(member.lost) == 3
@@ -109,7 +109,7 @@ def test_a_static_member_restarts_without_a_rebalance(join: Join) -> None:
     other, static = join(), join(group_instance_id="a")
     poll_until(lambda: other.partitions and static.partitions, other, static)
     duplicate = join(group_instance_id="a")
-    with pytest.raises(headwater.BrokerError, match="UNRELEASED_INSTANCE_ID"):
+    with pytest.raises(headwater.errors.BrokerError, match="UNRELEASED_INSTANCE_ID"):
         poll_until(lambda: False, duplicate)
     partitions, revoked = static.partitions, list(other.revoked)
     static.consumer.close()
@@ -170,7 +170,7 @@ def test_asyncio(broker: headwater.Broker, topic: str) -> None:
 
 
 def test_an_unknown_assignor_fails_the_poll(join: Join) -> None:
-    with pytest.raises(headwater.BrokerError, match="UNSUPPORTED_ASSIGNOR"):
+    with pytest.raises(headwater.errors.BrokerError, match="UNSUPPORTED_ASSIGNOR"):
         poll_until(lambda: False, join(group_remote_assignor="sticky"))
 
 
@@ -184,5 +184,5 @@ def test_an_unknown_assignor_fails_the_poll(join: Join) -> None:
     ],
 )
 def test_settings_of_the_other_protocol_are_rejected(join: Join, settings: dict[str, Any], remedy: str) -> None:
-    with pytest.raises(headwater.ConfigError, match=remedy):
+    with pytest.raises(headwater.errors.ConfigError, match=remedy):
         join(**settings)

@@ -66,7 +66,7 @@ def connection(address):
 def name(address, admin, fresh):
     """The name of a group and of its topic. Partition 0 has ten records, of which the third is old, and 1 is empty."""
     name = fresh("types")
-    admin.create_topic(name, partitions=2, config={"retention.ms": -1})
+    admin.create_topic(name, partitions=2, topic_config={"retention.ms": -1})
     with hw.Producer(address) as producer:
         for offset in range(10):
             producer.produce(name, "word", partition=0, timestamp=1000 if offset == 2 else None)
@@ -160,18 +160,18 @@ def test_the_lag_of_a_share_group_counts_unfinished_records(address, admin, rest
 
 
 def test_the_offsets_of_a_share_group_change_once_it_is_empty(address, admin, worker, name):
-    with pytest.raises(hw.BrokerError, match="NON_EMPTY_GROUP"):
+    with pytest.raises(hw.errors.BrokerError, match="NON_EMPTY_GROUP"):
         admin.alter_group_offsets(name, {(name, 0): 0})
     worker.leave()
     command("group", "reset", name, "--to", "0:5", "-y", "-b", address)
     assert admin.lag(name)[0] == (name, 0, 5, 10, 5, None)
     admin.alter_group_offsets(name, {(name, 1): 0})
-    with pytest.raises(hw.BrokerError, match="whole topics"):
+    with pytest.raises(hw.errors.BrokerError, match="whole topics"):
         admin.delete_group_offsets(name, [(name, 0)])
     admin.delete_group_offsets(name, [(name, 0), (name, 1)])
     assert admin.list_group_offsets(name) == {}
     admin.delete_groups(name)
-    with pytest.raises(hw.BrokerError, match="GROUP_ID_NOT_FOUND"):
+    with pytest.raises(hw.errors.BrokerError, match="GROUP_ID_NOT_FOUND"):
         admin.describe_group(name)
 
 
@@ -185,7 +185,7 @@ def test_the_doctor_finds_dead_letters_that_cannot_be_written(address, admin, na
 
     configure(admin, name, "errors.deadletterqueue.topic.name", f"dlq.{name}")
     follow_the_remedy()
-    admin.alter_config(f"dlq.{name}", {"errors.deadletterqueue.group.enable": "false"})
+    admin.alter_topic_config(f"dlq.{name}", {"errors.deadletterqueue.group.enable": "false"})
     follow_the_remedy()
 
 
@@ -239,7 +239,7 @@ def test_group_settings_count_against_the_budget():
             admin.alter_group_config(f"{number:030000}", {"share.delivery.count.limit": 3})
 
     with hw.Broker(config={"headwater.memory.bytes": 64 << 20}) as broker, hw.Admin(broker) as admin:
-        with pytest.raises(hw.BrokerError, match="POLICY_VIOLATION"):
+        with pytest.raises(hw.errors.BrokerError, match="POLICY_VIOLATION"):
             fill()
         admin.alter_group_config("0" * 30000, {"share.delivery.count.limit": None})
 

@@ -154,7 +154,7 @@ def test_commits_store_metadata(target: Target, topic: str) -> None:
     partition = headwater.TopicPartition(topic, 1)
     with headwater.Consumer(target, group=f"meta-{topic}", enable_auto_commit=False) as consumer:
         consumer.assign([partition])
-        consumer.commit({partition: headwater.OffsetAndMetadata(17, "a note")})
+        consumer.commit({partition: headwater.types.OffsetAndMetadata(17, "a note")})
         assert consumer.committed([partition]) == {partition: (17, "a note", None)}
         other = headwater.TopicPartition(topic, 0)
         assert consumer.committed([other]) == {other: None}
@@ -271,7 +271,7 @@ def test_groups_are_described_and_deleted(target: Target, topic: str) -> None:
     described = admin.describe_group(group)
     assert described.state == "Stable"
     assert [len(member.assignment) for member in described.members] == [3]
-    with pytest.raises(headwater.BrokerError) as error:
+    with pytest.raises(headwater.errors.BrokerError) as error:
         admin.delete_groups(group)
     assert error.value.code == "NON_EMPTY_GROUP"
     consumer.close()

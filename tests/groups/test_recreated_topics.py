@@ -7,7 +7,8 @@ from contextlib import ExitStack
 from uuid import uuid4
 
 import pytest
-from headwater import Admin, Consumer, OffsetError, Producer, TransactionError, kafka
+from headwater import Admin, Consumer, Producer, kafka
+from headwater.errors import OffsetError, TransactionError
 from support.cluster import until
 from support.server import shared_server
 

@@ -6,7 +6,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from headwater import Admin, BrokerError, Consumer
+from headwater import Admin, Consumer
+from headwater.errors import BrokerError
 from support.apache_kafka import Kafka
 from support.cluster import until
 from support.load import PARTITIONS, headwater_producer, under_load
@@ -27,7 +28,7 @@ def kafka(tmp_path: Path) -> Iterator[Kafka]:
 def test_a_leader_is_killed(kafka: Kafka, fresh: Callable[[str], str]) -> None:
     bootstrap, topic = kafka.start(), fresh("numbers")
     admin = Admin(bootstrap)
-    admin.create_topic(topic, partitions=PARTITIONS, replication_factor=NODES, config={"min.insync.replicas": 2})
+    admin.create_topic(topic, partitions=PARTITIONS, replication_factor=NODES, topic_config={"min.insync.replicas": 2})
 
     def are_in_sync() -> bool:
         try:

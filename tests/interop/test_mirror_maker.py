@@ -26,7 +26,7 @@ class Flow:
     def __init__(self, topic: str, source: str, target: str, local_settings: dict[str, str]) -> None:
         self.topic, self.target_address, self.local_settings = topic, target, local_settings
         self.source, self.target = headwater.Admin(source), headwater.Admin(target)
-        self.source.create_topic(topic, partitions=2, config=COPIED_SETTINGS | local_settings)
+        self.source.create_topic(topic, partitions=2, topic_config=COPIED_SETTINGS | local_settings)
         with headwater.Producer(source) as producer:
             for number in range(RECORDS):
                 producer.produce(topic, f"value {number}", key=str(number), headers={"a": b"b"}, partition=1)
@@ -45,7 +45,7 @@ class Flow:
         return False
 
     def _copied(self, name: str) -> str | None:
-        setting = self.target.describe_config(self.topic).get(name)
+        setting = self.target.describe_topic_config(self.topic).get(name)
         return setting.value if setting else None
 
     def _group_offsets(self) -> list[int]:
@@ -55,7 +55,7 @@ class Flow:
         assert len(self.records) == RECORDS - DELETED
         mirror_maker.until(self._has_records)
         assert {name: self._copied(name) for name in COPIED_SETTINGS} == COPIED_SETTINGS
-        self.source.alter_config(self.topic, {"retention.ms": "172800000"})
+        self.source.alter_topic_config(self.topic, {"retention.ms": "172800000"})
         mirror_maker.until(lambda: self._copied("retention.ms") == "172800000")
         assert all(self._copied(name) != value for name, value in self.local_settings.items())
         mirror_maker.until(lambda: self._group_offsets() == [RECORDS - DELETED])

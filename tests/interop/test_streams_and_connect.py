@@ -38,7 +38,7 @@ def test_kafka_streams_counts_every_word_once(bootstrap: str, fresh: Callable[[s
     words, counts = fresh("words"), fresh("counts")
     with headwater.Admin(bootstrap) as admin:
         admin.create_topic(words, partitions=3)
-        admin.create_topic(counts, partitions=3, config={"cleanup.policy": "compact"})
+        admin.create_topic(counts, partitions=3, topic_config={"cleanup.policy": "compact"})
     source = str(PROGRAMS / "WordCount.java")
     command = [source, bootstrap, words, counts, fresh("count"), str(tmp_path / "state")]
     draw = random.Random(7)

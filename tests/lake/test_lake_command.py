@@ -54,7 +54,7 @@ def test_follow_until_a_signal_and_continue_without_options(directory: Lake) -> 
     assert directory.column() == list(range(1, 8))
 
 
-@pytest.mark.parametrize("options", [[], ["--raw"]])
+@pytest.mark.parametrize("options", [[], ["--value-format=bytes"]])
 def test_the_same_plain_command_continues(directory: Lake, options: list[str]) -> None:
     for count in (3, 2):
         directory.send(count)
@@ -74,7 +74,7 @@ def test_two_commands_follow_one_table(directory: Lake) -> None:
             stack.callback(follower.kill)
         for value in ({"amount": 1}, {"amount": 0.5}):
             directory.send([value] * 2)
-            while lake.describe(directory.to).records < directory.sent:
+            while lake.describe_table(directory.to).records < directory.sent:
                 assert [follower.poll() for follower in followers] == [None, None]
                 time.sleep(0.05)
     assert directory.export().records == 0
@@ -97,7 +97,7 @@ def test_errors_name_the_flags(directory: Lake) -> None:
 def test_a_missing_package_names_its_extra(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "pyiceberg", None)
     with pytest.raises(
-        headwater.MissingLibraryError, match=r'extra `iceberg`\nhint: pip install "pyarrow>=21" "pyiceberg'
+        headwater.errors.MissingLibraryError, match=r'extra `iceberg`\nhint: pip install "pyarrow>=21" "pyiceberg'
     ):
         directory.export(format="iceberg")
 
@@ -109,7 +109,7 @@ def test_days_widening_merging_and_dead_letters_need_no_extra(directory: Lake) -
         with headwater.Producer(directory.target) as producer:
             producer.produce(directory.topic, "{")
         assert "dead letters 1" in run(directory, *options).stderr
-    assert (directory.column("amount"), lake.describe(directory.to).files) == ([1, 1, 0.5, 0.5], 2)
+    assert (directory.column("amount"), lake.describe_table(directory.to).files) == ([1, 1, 0.5, 0.5], 2)
 
 
 def test_typed_values(directory: Lake) -> None:
@@ -117,10 +117,10 @@ def test_typed_values(directory: Lake) -> None:
     typed = ["--value-format", "json", "--value-schema", "n long"]
     assert "hint: `--bad-rows column`" in run(directory, *typed, code=1).stderr
     assert "unknown type `number`" in run(directory, *typed[:3], "a number", code=2).stderr
-    assert "unknown column `n`" in run(directory, "--raw", "--columns", "n", code=2).stderr
+    assert "unknown column `n`" in run(directory, "--value-format=bytes", "--columns", "n", code=2).stderr
     assert not Path(directory.to).exists()
     assert run(directory, *typed, "--bad-rows", "column", "--columns", "__offset,__fields", "--quiet").stderr == ""
-    assert lake.describe(directory.to).columns == ["__offset", "n", "__value_error", "__value_raw"]
+    assert lake.describe_table(directory.to).columns == ["__offset", "n", "__value_error", "__value_raw"]
     stderr = run(directory, *typed[:2], "--overwrite", "--end", "1").stderr
     assert "value schema: n long\nexported 2 records" in stderr
 
@@ -128,7 +128,7 @@ def test_typed_values(directory: Lake) -> None:
 def test_an_export_of_many_fetches_is_complete(directory: Lake) -> None:
     with headwater.Producer(directory.target) as producer:
         producer.produce_many(directory.topic, [bytes(1000)] * 8000, partition=0)
-    assert json.loads(run(directory, "--raw", "--json").stdout)["records"] == 8000
+    assert json.loads(run(directory, "--value-format=bytes", "--json").stdout)["records"] == 8000
 
 
 def test_a_locked_data_directory_names_its_process(directory: Lake, tmp_path: Path) -> None:

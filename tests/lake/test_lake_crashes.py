@@ -17,7 +17,8 @@ from typing import Any
 import duckdb
 import pyarrow.parquet as pq
 import pytest
-from headwater import StorageError, lake
+from headwater import lake
+from headwater.errors import StorageError
 from headwater.lake._files import Commit
 from headwater.lake._store import LocalStore, S3Store
 from support.lakes import FORMATS, Lake, today
@@ -136,7 +137,7 @@ def test_a_power_failure_leaves_the_old_or_the_new_table(directory: Lake, tmp_pa
     counts = set()
     for image in disk.images:
         disk.restore(image)
-        counts.add(getattr(lake.describe(directory.to), "records", None))
+        counts.add(getattr(lake.describe_table(directory.to), "records", None))
         visible = [n for file in Path(directory.to).glob("*=*/*") for n in pq.ParquetFile(file).read()["n"].to_pylist()]
         assert len(visible) == len(set(visible))
         directory.export()
@@ -157,7 +158,7 @@ def test_a_reader_finds_a_manifest_that_an_overwrite_moves(directory: Lake, monk
     directory.export(end=1)
     original = LocalStore.names
     monkeypatch.setattr(LocalStore, "names", list_and_overwrite)
-    assert lake.describe(directory.to).records == 4
+    assert lake.describe_table(directory.to).records == 4
 
 
 def test_readers_round_no_value_while_a_column_widens(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -273,7 +274,7 @@ def kill_two_exporters(table: Lake, rounds: int) -> None:
     table.send(2)
     table.export(merge=True)
     table.check_complete()
-    assert lake.describe(table.to).files == 2
+    assert lake.describe_table(table.to).files == 2
     assert {path.name for path in Path(table.to).glob("_headwater/*/*")} <= {"table.parquet", "reserved"}
 
 

@@ -14,7 +14,8 @@ import headwater
 import pandas as pd
 import polars as pl
 import pytest
-from headwater import MisuseError, connect, lake
+from headwater import connect, lake
+from headwater.errors import MisuseError
 from headwater.lake._directory import ParquetDirectory
 from headwater.lake._store import store_at
 from support.lakes import Lake
@@ -61,7 +62,7 @@ def test_random_changes_between_days(anywhere: Lake) -> None:
         ] == expected
         if anywhere.is_local:
             assert sorted(anywhere.polars().collect()["n"]) == sorted(rows)
-    assert lake.describe(anywhere.to).records == len(rows)
+    assert lake.describe_table(anywhere.to).records == len(rows)
 
 
 @pytest.mark.parametrize("partition_by", [None, "__timestamp"])
@@ -180,8 +181,8 @@ def test_a_key_in_two_partitions_is_refused(directory: Lake) -> None:
         {"key_format": "json"},
         {"columns": ["n"]},
         {"value_schema": "n int"},
-        {"value_format": None},
-        {"value_format": None, "key_format": "json"},
+        {"value_format": "bytes"},
+        {"value_format": "bytes", "key_format": "json"},
     ],
     ids=str,
 )
@@ -197,7 +198,7 @@ def test_the_command_and_the_sink(directory: Lake, tmp_path: Path) -> None:
     command("export", directory.topic, "--to", directory.to, "--current-state", "-b", directory.target)
     send(directory, (1, {"v": 3}))
     command("export", directory.topic, "--to", directory.to, "-b", directory.target)
-    sink = connect.LakeSink(topic=directory.topic, to=tmp_path / "sink", options={"current_state": True})
+    sink = connect.LakeSink(topic=directory.topic, to=tmp_path / "sink", current_state=True)
     connect.Runner({directory.topic: sink}, directory.target).catch_up()
     assert directory.column("v") == list(pd.read_parquet(sink.to)["v"]) == [3]
 

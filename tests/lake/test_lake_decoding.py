@@ -14,7 +14,7 @@ import headwater
 import pyarrow as pa
 import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
-from headwater import MisuseError
+from headwater.errors import MisuseError
 from support import debezium, server
 from support.lakes import MARCH_1_MS, Lake
 
@@ -106,7 +106,7 @@ def test_change_events_by_the_day_of_the_change(directory: Lake) -> None:
 
 def test_a_record_with_nanoseconds_as_its_time(local: Lake) -> None:
     local.topic += "-far"
-    headwater.Admin(local.target).create_topic(local.topic, config={"message.timestamp.after.max.ms": 2**63 - 1})
+    headwater.Admin(local.target).create_topic(local.topic, topic_config={"message.timestamp.after.max.ms": 2**63 - 1})
     with headwater.Producer(local.target) as producer:
         producer.produce(local.topic, '{"n": 0}', timestamp=MARCH_1_MS * 1_000_000)
     with pytest.warns(RuntimeWarning, match="`__timestamp` loses times"):

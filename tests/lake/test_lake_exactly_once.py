@@ -7,7 +7,8 @@ from pathlib import Path
 
 import headwater
 import pytest
-from headwater import OffsetError, lake
+from headwater import lake
+from headwater.errors import OffsetError
 from pyiceberg.catalog.sql import SqlCatalog
 from support.apache_kafka import Kafka
 from support.cluster import until
@@ -28,7 +29,7 @@ def test_the_slower_of_two_exporters_adds_nothing(anywhere: Lake, caplog: pytest
 
 def test_two_exporters_create_a_directory_with_different_folders(directory: Lake) -> None:
     directory.send(4)
-    with pytest.raises(headwater.MisuseError, match="created without `partition_by`"):
+    with pytest.raises(headwater.errors.MisuseError, match="created without `partition_by`"):
         directory.export(partition_by="__timestamp", before_commit=directory.export)
     directory.send(1)
     directory.export()
@@ -57,7 +58,7 @@ def test_an_iceberg_catalog(directory: Lake, tmp_path: Path) -> None:
     assert iceberg.export(**options, merge=True).records == 1
     assert table.refresh().scan().to_arrow().sort_by("n")["amount"].to_pylist() == [1, 0.5, 2]
     table.update_schema().rename_column("amount", "total").commit()
-    with pytest.raises(headwater.MisuseError, match="another program has changed its columns"):
+    with pytest.raises(headwater.errors.MisuseError, match="another program has changed its columns"):
         iceberg.export(**options)
 
 
@@ -159,7 +160,7 @@ def test_an_exporter_can_be_used_again_after_it_has_stopped(directory: Lake) -> 
 
 def test_the_end_offsets_know_their_topic(directory: Lake) -> None:
     directory.send(2)
-    starts = [directory.export().end_offsets, lake.describe(directory.to).end_offsets]
+    starts = [directory.export().end_offsets, lake.describe_table(directory.to).end_offsets]
     starts.append(headwater.scan(directory.topic, directory.target, lake=directory.to).end_offsets)
     headwater.Admin(directory.target).delete_topics(directory.topic)
     directory.create_topic().send(6)

@@ -11,7 +11,8 @@ import pyarrow as pa
 import pytest
 from deltalake import DeltaTable
 from deltalake.exceptions import DeltaError
-from headwater import MisuseError, OffsetError, lake
+from headwater import lake
+from headwater.errors import MisuseError, OffsetError
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import Lake
 
@@ -144,4 +145,4 @@ def test_delta_changes_no_property_for_new_rows(tmp_path: Path, directory: Lake)
         directory.send(3)
         done = headwater.export(directory.topic, directory.target, tmp_path / "delta", format="delta")
     assert "metaData" not in (tmp_path / "delta/_delta_log" / f"{1:020}.json").read_text()
-    assert lake.describe(tmp_path / "delta").end_offsets.last_batches == done.end_offsets.last_batches != {}
+    assert lake.describe_table(tmp_path / "delta").end_offsets.last_batches == done.end_offsets.last_batches != {}

@@ -14,13 +14,13 @@ import pytest
         ({"partiton_by": "time"}, "did you mean `partition_by`"),
         ({"xyz": None}, "unknown option `xyz`"),
         ({"partition_by": ["time"]}, "the name of one column"),
-        ({"partition_by": "time", "value_format": None}, "set `value_format`"),
+        ({"partition_by": "time", "value_format": "bytes"}, "set `value_format`"),
     ],
 )
 def test_wrong_options(tmp_path: Path, options: dict[str, Any], message: str) -> None:
     with headwater.Broker() as broker, headwater.Producer(broker) as producer:
         producer.send("sales", '{"time": "2024-05-01"}').result()
-        with pytest.raises(headwater.MisuseError, match=message):
+        with pytest.raises(headwater.errors.MisuseError, match=message):
             headwater.export("sales", broker, tmp_path / "sales", **options)
 
 
@@ -28,7 +28,7 @@ def test_wrong_order(tmp_path: Path) -> None:
     with headwater.Broker() as broker:
         calls: list[Any] = [(broker, "sales", tmp_path), ("sales", tmp_path, broker)]
         for arguments in calls:
-            with pytest.raises(headwater.MisuseError, match="the topic, the cluster, and then"):
+            with pytest.raises(headwater.errors.MisuseError, match="the topic, the cluster, and then"):
                 headwater.export(*arguments)
 
 
@@ -36,7 +36,7 @@ def test_unknown_schemes(broker: headwater.Broker, tmp_path: Path, monkeypatch: 
     monkeypatch.chdir(tmp_path)
     headwater.Admin(broker).create_topic("schemes")
     for to in ("dbfs:/mnt/x", "dbfs:", "abfss://secret@x/y", "s3a://x/y", "s3:x", Path("s3://x/y"), ""):
-        with pytest.raises(headwater.MisuseError, match="expected a local directory") as raised:
+        with pytest.raises(headwater.errors.MisuseError, match="expected a local directory") as raised:
             headwater.export("schemes", broker, to)
         assert "secret" not in str(raised.value)
     for to in ("at-10:15", f"file:{tmp_path}/one", f"file://{tmp_path}/three"):

@@ -28,7 +28,7 @@ with headwater.Broker(f"{{folder}}/data") as broker:
         assert lake.merge(table) == 730
         assert len(pa.table(headwater.scan("t", broker, lake=table))) == 730
         assert headwater.sql("SELECT sum(n) FROM t", broker, lake=table).fetchall() == [(365,)]
-print(lake.describe(table).files, lake.describe(table).records)
+print(lake.describe_table(table).files, lake.describe_table(table).records)
 """
 
 

@@ -99,7 +99,7 @@ def test_bad_rows_and_dead_letters_apply_to_values_that_do_not_fit(directory: La
     directory.send([{"day": "2024-05-01"}])
     directory.export()
     directory.send([{"day": 7}, {"day": "2024-05-02"}])
-    with pytest.raises(headwater.CorruptRecordError, match="expected date, got 7"):
+    with pytest.raises(headwater.errors.CorruptRecordError, match="expected date, got 7"):
         directory.export(bad_rows="fail")
     done = directory.export(dead_letters=f"{directory.topic}-dead")
     assert (done.dead_letters, done.bad_rows) == (1, 0)
@@ -158,7 +158,7 @@ def test_chosen_types_do_not_respell_stored_values(directory: Lake) -> None:
     directory.send(1)
     changes = [("number", "string"), ("text", "variant"), ("json", "string"), ("object", "map<string, long>")]
     for name, kind in changes:
-        with pytest.raises(headwater.MisuseError, match=f"(?s)`{name}` cannot change.*new table"):
+        with pytest.raises(headwater.errors.MisuseError, match=f"(?s)`{name}` cannot change.*new table"):
             directory.export(value_schema=types | {name: kind})
 
 

@@ -12,8 +12,8 @@ from unittest.mock import Mock
 import headwater
 import pytest
 from deltalake import DeltaTable
-from headwater import MisuseError, lake
-from headwater.errors import DataLossError, DataLossWarning
+from headwater import lake
+from headwater.errors import DataLossError, DataLossWarning, MisuseError
 from headwater.lake._store import store_at
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import MARCH_1_MS, Lake
@@ -59,7 +59,7 @@ def test_late_records_and_an_empty_table(local: Lake) -> None:
     local.send([{"amount": 1}] * 2)
     local.export(partition_by="__timestamp")
     local.export(retention="2d")
-    assert lake.describe(local.to).records == 0
+    assert lake.describe_table(local.to).records == 0
     assert not list(Path(local.to).rglob("*=2026*"))
     local.send([{"amount": 0.5}] * 2, days=[1, 2])
     with pytest.warns(RuntimeWarning, match="from 2026-03-03; older records left out: 1"):

@@ -21,8 +21,8 @@ from pathlib import Path
 import boto3
 import headwater
 import pytest
-from headwater import MisuseError, StorageError
 from headwater._headwater import prepare_secrets
+from headwater.errors import MisuseError, StorageError
 from headwater.lake._store import Store, store_at
 from headwater.lake._table import ConflictError
 from support.lakes import Lake
@@ -72,7 +72,7 @@ def test_exports_and_backups_use_a_profile(
     monkeypatch.setitem(sys.modules, "boto3", None)
     (table := new_lake("parquet", "s3")).send(3)
     assert table.export().records == 3
-    headwater.backup(location := f"{table.to}-backup", table.target, topics=table.topic)
+    headwater.copies.backup(table.target, location := f"{table.to}-backup", topics=table.topic)
     assert store_at(location).paths()
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "tester")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")

@@ -10,7 +10,7 @@ from typing import Any
 import headwater
 import pyarrow as pa
 import pytest
-from headwater import MisuseError, OffsetError
+from headwater.errors import MisuseError, OffsetError
 from headwater.lake._store import S3Store
 from support.lakes import MARCH_1_MS, Lake
 
@@ -76,7 +76,7 @@ def test_mistakes(directory: Lake) -> None:
         with pytest.raises(MisuseError, match=message):
             directory.scan(**selection)
     directory.send([{"n": "text"}])
-    with pytest.raises(headwater.CorruptRecordError):
+    with pytest.raises(headwater.errors.CorruptRecordError):
         headwater.Topic(directory.topic, directory.target).to_polars(lake=directory.to)
 
 

@@ -23,7 +23,7 @@ RUN = "import sys; from headwater import connect; connect.Runner(connect.load(sy
 def test_bad_records_go_to_the_dead_letter_topic(directory: Lake, schema: str | None) -> None:
     pipeline = Pipeline(directory.target, directory.topic)
     options = {"value_format": "json", "value_schema": schema, "key_format": "json"}
-    sink = connect.LakeSink(topic=directory.topic, to=directory.to, dead_letters=pipeline.dead, options=options)
+    sink = connect.LakeSink(topic=directory.topic, to=directory.to, dead_letters=pipeline.dead, **options)
     with headwater.Producer(directory.target) as producer:
         producer.send(directory.topic, "{", key='{"id": 1}', partition=1, headers=[("trace", b"7")]).result()
         directory.send(4)
@@ -43,11 +43,11 @@ def test_bad_records_go_to_the_dead_letter_topic(directory: Lake, schema: str | 
 def test_no_commit_before_the_dead_letters_are_stored(directory: Lake) -> None:
     directory.send([{}, {"n": "text"}])
     dead = f"{directory.topic}-dead"
-    headwater.Admin(directory.target).create_topic(f"{dead}-small", config={"max.message.bytes": 100})
-    with pytest.raises(headwater.BrokerError):
+    headwater.Admin(directory.target).create_topic(f"{dead}-small", topic_config={"max.message.bytes": 100})
+    with pytest.raises(headwater.errors.BrokerError):
         directory.export(value_schema="n long", dead_letters=f"{dead}-small")
     done = directory.export(value_schema="n long", columns=["n"], dead_letters=dead, config={"linger.ms": 1})
-    assert (done.records, done.dead_letters, lake.describe(directory.to).columns) == (1, 1, ["n"])
+    assert (done.records, done.dead_letters, lake.describe_table(directory.to).columns) == (1, 1, ["n"])
     (letter,) = headwater.Topic(dead, directory.target).head()
     headers = {name.removeprefix("headwater."): value.decode() for name, value in letter.headers}
     assert "expected long" in headers.pop("error")
@@ -61,7 +61,7 @@ def test_runner_and_broker_are_killed(tmp_path: Path) -> None:
     file.write_text(
         "".join(
             f'[{name}]\ntype="lake-sink"\ntopic="numbers"\nto="{tmp_path / name}"\ndead_letters="{name}-dead"\n'
-            f'commit_interval=0.05\noptions={{format="{name}", value_format="json", commit_records=15}}\n'
+            f'commit_interval=0.05\nformat="{name}"\ncommit_records=15\n'
             for name in FORMATS
         )
     )
@@ -69,7 +69,7 @@ def test_runner_and_broker_are_killed(tmp_path: Path) -> None:
         table = Lake(server.bootstrap, "numbers", str(tmp_path / "delta"), "delta").create_topic()
 
         def exported() -> int:
-            return getattr(lake.describe(table.to), "records", 0)
+            return getattr(lake.describe_table(table.to), "records", 0)
 
         def await_the_middle_of_an_export() -> None:
             before = exported()

@@ -16,12 +16,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import pytest
-from headwater import MisuseError, lake
+from headwater import lake
+from headwater.errors import MisuseError
 from support.lakes import Lake
 
 
 def test_runs_continue_widen_and_merge(anywhere: Lake) -> None:
-    assert lake.describe(anywhere.to) is None
+    assert lake.describe_table(anywhere.to) is None
     assert anywhere.export().records == 0
     anywhere.send([{"amount": 20}] * 5)
     assert anywhere.export(commit_records=3)[:2] == (5, 2)
@@ -33,7 +34,7 @@ def test_runs_continue_widen_and_merge(anywhere: Lake) -> None:
     assert (done.records, done.lag, done.end_offsets) == (1, 0, {0: 3, 1: 3})
     # A directory also has the empty file of the first run.
     assert lake.merge(anywhere.to) == 3 + (anywhere.format == "parquet")
-    assert lake.describe(anywhere.to)[:5] == (anywhere.topic, anywhere.format, {0: 3, 1: 3}, 6, 1)
+    assert lake.describe_table(anywhere.to)[:5] == (anywhere.topic, anywhere.format, {0: 3, 1: 3}, 6, 1)
     assert anywhere.column("amount") == [20] * 5 + [19.99]
 
 
@@ -81,7 +82,7 @@ def test_chosen_types_keep_a_stray_value_from_changing_the_table(directory: Lake
     directory.send([{"amount": "n/a"}])
     with pytest.raises(MisuseError, match="`zip` cannot change from string to long"):
         directory.export(value_schema="n long, zip long")
-    with pytest.raises(headwater.CorruptRecordError, match="offset 0"):
+    with pytest.raises(headwater.errors.CorruptRecordError, match="offset 0"):
         directory.export(value_schema="n long, amount long")
     directory.export(value_schema="n long, amount long", bad_rows="column")
     assert directory.column("__value_raw") == [None, b'{"n": 1, "amount": "n/a"}']
@@ -93,7 +94,7 @@ def test_late_records_join_their_day(local: Lake) -> None:
     local.send(2, days=[3, 0])
     local.export(merge=True)
     assert local.column("record_timestamp_day") == [date(2026, 3, day) for day in (1, 2, 3, 1, 2, 3, 4, 1)]
-    assert lake.describe(local.to).files == 4
+    assert lake.describe_table(local.to).files == 4
     midnight = datetime(2026, 3, 1, tzinfo=UTC)
     for condition in (pl.col("record_timestamp_day") == midnight.date(), pl.col("__timestamp") == midnight):
         assert sorted(local.polars().filter(condition).collect()["n"]) == [0, 3, 7]
@@ -137,7 +138,7 @@ def test_following_merges_only_similar_files(directory: Lake) -> None:
         directory.send(10)
         exporter.catch_up()
     assert large.exists()
-    assert lake.describe(directory.to).files == 2
+    assert lake.describe_table(directory.to).files == 2
     directory.check_complete()
 
 
@@ -158,7 +159,7 @@ def test_history_and_tail_are_one_table(local: Lake) -> None:
 
 def test_bytes_a_start_and_selected_partitions(directory: Lake) -> None:
     directory.send(6, days=range(6))
-    directory.export(value_format=None, start=date(2026, 3, 3), partitions=[1])
+    directory.export(value_format="bytes", start=date(2026, 3, 3), partitions=[1])
     rows = pa.table(headwater.scan(directory.topic, directory.target, lake=directory.to))
     assert rows["value"].to_pylist() == [b'{"n": 3}', b'{"n": 5}']
     assert rows["headers"][0].as_py() == [{"key": "h", "value": b"v"}]
@@ -241,8 +242,8 @@ def test_duckdb_reads_the_files_that_a_table_lists(new_lake: Callable[..., Lake]
 
 def test_files_without_columns_would_lose_their_rows(directory: Lake) -> None:
     directory.send([{}])
-    with pytest.raises(headwater.MisuseError, match="a column besides `topic`"):
-        directory.export(columns=["topic"], value_format=None)
+    with pytest.raises(headwater.errors.MisuseError, match="a column besides `topic`"):
+        directory.export(columns=["topic"], value_format="bytes")
 
 
 def test_an_end_offset_limits_one_run(directory: Lake) -> None:
@@ -260,7 +261,7 @@ def test_a_period_gets_its_late_records(directory: Lake) -> None:
     for _ in range(3):
         directory.send(3, days=[0, 1, 2])
         assert directory.export(**period).records == 1
-    with pytest.raises(headwater.MisuseError, match="pass the same `end`"):
+    with pytest.raises(headwater.errors.MisuseError, match="pass the same `end`"):
         directory.export()
     directory.send(3, days=[0, 1, 2])
     assert (directory.column(), directory.scan()["n"].to_pylist()) == ([1, 4, 7], [1, 4, 7, 10])

@@ -71,13 +71,13 @@ def test_overwrite_replaces_only_an_export(broker: headwater.Broker, filled: str
     to = tmp_path / "out"
     headwater.export(filled, broker, to, partitions=[0], partition_by="timestamp")
     assert headwater.export(filled, broker, to, overwrite=True).records == COUNT
-    with pytest.raises(headwater.CorruptRecordError):
+    with pytest.raises(headwater.errors.CorruptRecordError):
         headwater.export(filled, broker, to, overwrite=True, value_format="json", value_schema="n long")
     assert len(pl.read_parquet(to)) == COUNT
     assert list(tmp_path.iterdir()) == [to], "temporary files remain"
     (notes := to / f"topic={filled}" / "notes.csv").write_text("precious")
     for place, message in [(notes.parent, "contains"), (notes, "is a file")]:
-        with pytest.raises(headwater.MisuseError, match=message):
+        with pytest.raises(headwater.errors.MisuseError, match=message):
             headwater.export(filled, broker, place, overwrite=True)
     assert headwater.export(filled, broker, to, overwrite=True).records == COUNT
     assert notes.read_text() == "precious"
@@ -86,7 +86,7 @@ def test_overwrite_replaces_only_an_export(broker: headwater.Broker, filled: str
 @pytest.mark.parametrize("path", ["notes.csv/table", "x" * 300], ids=["below a file", "too long"])
 def test_an_unusable_path_is_a_storage_error(broker: headwater.Broker, filled: str, tmp_path: Path, path: str) -> None:
     (tmp_path / "notes.csv").touch()
-    with pytest.raises(headwater.StorageError, match=f"cannot access `.*{path[:9]}"):
+    with pytest.raises(headwater.errors.StorageError, match=f"cannot access `.*{path[:9]}"):
         headwater.export(filled, broker, tmp_path / path)
 
 
@@ -94,19 +94,19 @@ def test_a_failed_sync_is_a_storage_error(
     broker: headwater.Broker, filled: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("headwater._platform.sync_path", lambda _: sync_path(tmp_path / "missing"))
-    with pytest.raises(headwater.StorageError, match=r"cannot access `.*missing`") as raised:
+    with pytest.raises(headwater.errors.StorageError, match=r"cannot access `.*missing`") as raised:
         headwater.export(filled, broker, tmp_path / "table")
     assert isinstance(raised.value.__cause__, FileNotFoundError)
 
 
 def test_a_full_disk_is_a_storage_error(broker: headwater.Broker, filled: str, tmp_path: Path) -> None:
     full = patch.object(Path, "write_bytes", side_effect=OSError(errno.ENOSPC, "No space left on device"))
-    with full, pytest.raises(headwater.StorageError, match="No space left"):
+    with full, pytest.raises(headwater.errors.StorageError, match="No space left"):
         headwater.export(filled, broker, tmp_path)
 
 
 def test_an_empty_export_is_readable(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
-    headwater.export(topic, broker, tmp_path, value_format=None, columns=["value"])
+    headwater.export(topic, broker, tmp_path, value_format="bytes", columns=["value"])
     assert duckdb.sql(f"SELECT value FROM '{tmp_path}/*/*.parquet'").fetchall() == []
     assert pq.read_table(tmp_path)["value"].to_pylist() == pl.read_parquet(tmp_path)["value"].to_list() == []
 
@@ -117,7 +117,18 @@ def test_a_killed_export_leaves_no_incomplete_target(tmp_path: Path) -> None:
         headwater.Admin(broker).create_topic("large", partitions=2)
         with headwater.Producer(broker) as producer:
             producer.produce_many("large", [os.urandom(1_000) for _ in range(1_000)] * 100)
-    command = [sys.executable, "-m", "headwater", "export", "large", "--raw", "--data", str(data), "--to", str(to)]
+    command = [
+        sys.executable,
+        "-m",
+        "headwater",
+        "export",
+        "large",
+        "--value-format=bytes",
+        "--data",
+        str(data),
+        "--to",
+        str(to),
+    ]
     process = subprocess.Popen(command, stderr=subprocess.DEVNULL)
     deadline = time.monotonic() + 90
     while not any(p != data for p in tmp_path.iterdir()) and time.monotonic() < deadline and process.poll() is None:

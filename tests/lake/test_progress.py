@@ -104,7 +104,7 @@ def test_ctrl_c_during_a_callable_ends_the_export(
 
 @pytest.mark.parametrize("wrong", ["bar", 7, ["x"]])
 def test_other_values_are_rejected(broker: headwater.Broker, large: str, tmp_path: Path, wrong: Any) -> None:
-    with pytest.raises(headwater.MisuseError, match="`progress` expects"):
+    with pytest.raises(headwater.errors.MisuseError, match="`progress` expects"):
         headwater.export(large, broker, tmp_path / "out", progress=wrong)
 
 
@@ -185,7 +185,7 @@ def test_a_notebook_shows_progress_tables_and_hints(run_notebook: Callable[..., 
         except headwater.HeadwaterError as error:
             print(error)
         """,
-        "broker.stop()",
+        "broker.close()",
     )
     assert "<b>127.0.0.1:" in html_outputs(outputs[0])[0]
     bar, report = html_outputs(outputs[1])
@@ -221,7 +221,7 @@ def test_an_interrupted_export_in_a_notebook_shows_stopped(run_notebook: Callabl
         except KeyboardInterrupt:
             print("interrupted")
         IPython.display.display = show
-        broker.stop()
+        broker.close()
         """,
     )
     assert any(output.get("text") == "interrupted\n" for output in outputs[1])

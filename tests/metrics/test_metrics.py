@@ -342,7 +342,7 @@ def test_a_node_without_a_quorum_is_live_but_not_ready(tmp_path: Path) -> None:
 def test_alerts_fire_when_nodes_are_killed(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster, prometheus(tmp_path, cluster) as address:
         with headwater.Admin(cluster.bootstrap) as admin:
-            admin.create_topic("strict", partitions=3, config={"min.insync.replicas": 3})
+            admin.create_topic("strict", partitions=3, topic_config={"min.insync.replicas": 3})
             admin.create_topic("single", partitions=3, replication_factor=1)
         until_firing(address)
         first, *others = cluster.nodes

@@ -90,7 +90,7 @@ def test_a_lower_retention_frees_a_full_disk(tmp_path: Path, event: str) -> None
             server.start()
         with closing(Consumer({"bootstrap.servers": server.bootstrap, "group.id": "group"})) as consumer:
             until(lambda: commits(consumer), "no commit succeeds")
-        headwater("topic", "alter", "events", "--config", "retention.ms=1", "--bootstrap", server.bootstrap)
+        headwater("config", "alter", "--topic", "events", "--config", "retention.ms=1", "--bootstrap", server.bootstrap)
         until(lambda: shutil.disk_usage(tmp_path).free > DISK_BYTES / 2, "no space is freed")
         write(10)
 

@@ -9,7 +9,8 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
-from headwater import Admin, Broker, ConfigError, ConnectionFailedError, HeadwaterError
+from headwater import Admin, Broker, HeadwaterError
+from headwater.errors import ConfigError, ConnectionFailedError
 from support.cluster import until
 from support.machines import run
 from support.server import Server, free_port, headwater
@@ -125,3 +126,16 @@ def test_a_client_does_not_move_to_the_program_at_the_other_address() -> None:
         assert other.topics == ["orders"]
     with Broker(listen=f"localhost:{port}"), admin:
         until(lambda: admin.list_topics() == [], "the client does not follow a change at its own address")
+
+
+def test_nor_does_it_move_through_another_port_of_its_bootstrap_servers() -> None:
+    first, second = free_port(), free_port()
+    with Broker(listen=f"127.0.0.1:{second}") as other:
+        Admin(other).create_topic("orders")
+        with Broker(listen=f"[::1]:{first}"):
+            quick = {"default.api.timeout.ms": 3000, "request.timeout.ms": 3000}
+            admin = Admin(f"localhost:{first},localhost:{second}", config=quick)
+            admin.create_topic("orders")
+        with admin, pytest.raises(HeadwaterError):
+            admin.delete_topics("orders")
+        assert other.topics == ["orders"]

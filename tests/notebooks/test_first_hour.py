@@ -18,7 +18,8 @@ import headwater
 import polars as pl
 import pyarrow as pa
 import pytest
-from headwater import MissingLibraryError, MisuseError, aio, kafka
+from headwater import aio, kafka
+from headwater.errors import MissingLibraryError, MisuseError
 from support import REPOSITORY
 from support.notebook import Notebook, open_notebook
 from support.server import Server, free_port
@@ -123,7 +124,7 @@ def test_a_cell_with_a_fixed_port_can_run_again() -> None:
         producer.send("t", "x").result(60)
         with headwater.Broker(listen=address) as second:
             assert (second.data, second.topics["t"].count()) == (first.data, 1)
-        with pytest.raises(headwater.StorageError, match="another listen or config"):
+        with pytest.raises(headwater.errors.StorageError, match="another listen or config"):
             headwater.Broker(listen=address, config={"num.partitions": 2})
         done = subprocess.run(
             [sys.executable, "-c", f"import headwater; headwater.Broker(listen={address!r})"],
@@ -138,7 +139,9 @@ def test_a_cell_with_a_fixed_port_can_run_again() -> None:
 def test_a_second_process_learns_the_address_of_a_directory(tmp_path: Path) -> None:
     with Server(tmp_path) as server:
         for use in (headwater.Broker, lambda path: headwater.scan("t", path).count()):
-            with pytest.raises(headwater.StorageError, match=re.escape(f'`headwater.Producer("{server.bootstrap}")`')):
+            with pytest.raises(
+                headwater.errors.StorageError, match=re.escape(f'`headwater.Producer("{server.bootstrap}")`')
+            ):
                 use(server.data)
     program = f"import headwater; headwater.Broker({str(server.data)!r})"
     for listen in ("127.0.0.1:0", None):

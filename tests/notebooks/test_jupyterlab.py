@@ -44,7 +44,7 @@ def join():
             time.sleep(0.3)
     threading.Thread(target=work, daemon=True).start()
 """,
-    "watch": 'headwater.replay("orders", broker, orders, rate=5, key="shop")\nbroker.topics["orders"].watch()',
+    "watch": 'headwater.replay(orders, broker, "orders", rate=5, key="shop")\nbroker.topics["orders"].watch()',
     "first": "join()",
     "second": "join()",
     "attack": """markup = "<img src=x onerror='window.attacked = true'>"

@@ -15,7 +15,8 @@ import pandas as pd
 import polars as pl
 import pyarrow as pa
 import pytest
-from headwater import MisuseError, Topic
+from headwater import Topic
+from headwater.errors import MisuseError
 from support.apache_kafka import Kafka
 from support.cluster import until
 from support.distance import Relay
@@ -31,7 +32,7 @@ def seen(thing: Any) -> str:
     return Output(data={"text/html": thing._repr_html_()}).text
 
 
-def picture(view: headwater.View) -> str:
+def picture(view: headwater.types.LiveView) -> str:
     view.refresh()
     return str(view)
 
@@ -64,7 +65,7 @@ def test_a_replay_feeds_a_query_and_a_chart(notebook: Notebook) -> None:
     [table] = notebook.run("headwater.watch_sql('SELECT sum(n) AS total FROM b', broker, interval=0.1)", "table")
     [chart] = notebook.run("headwater.watch_sql('FROM b', broker, chart=lambda rows: f'{len(rows)} points')", "chart")
     assert table.text.startswith("waiting for records")
-    cell = "replay = headwater.replay('b', broker, pl.DataFrame({'n': [1] * 40}), rate=%s)"
+    cell = "replay = headwater.replay(pl.DataFrame({'n': [1] * 40}), broker, 'b', rate=%s)"
     [slow] = notebook.run(cell % 0.001, "replay")
     notebook.shows(slow, "Replay to b 1 of 40 11 h left; the next row follows in 17 min ● live")
     [quick] = notebook.run(cell % 100, "replay")
@@ -107,11 +108,13 @@ def test_compaction_leaves_gaps() -> None:
         "max.compaction.lag.ms": 10**9,
     }
     with headwater.Broker(config={"log.cleaner.backoff.ms": 50}) as broker, headwater.Producer(broker) as producer:
-        (admin := headwater.Admin(broker)).create_topic("t", partitions=1, config=config | {"cleanup.policy": "delete"})
+        (admin := headwater.Admin(broker)).create_topic(
+            "t", partitions=1, topic_config=config | {"cleanup.policy": "delete"}
+        )
         for key, timestamp in [("a", 0), ("a", 0), ("b", 1000)]:
             producer.send("t", "x", key=key, timestamp=int(datetime.now(UTC).timestamp() * 1000) + timestamp).result(60)
         view = broker.topics["t"].watch()
-        admin.alter_config("t", config)
+        admin.alter_topic_config("t", config)
         until(lambda: "P0 | (0) 1:a 2:b" in picture(view), "no gap")
         assert "compaction has removed records of partition 0" in str(view)
 
@@ -135,7 +138,7 @@ def test_the_cost_of_a_picture_has_a_limit() -> None:
 
 
 def test_a_query_shows_every_type_and_notices_a_recreated_topic(broker: Any, topic: str) -> None:
-    with pytest.raises(headwater.QueryError, match="Parser Error"):
+    with pytest.raises(headwater.errors.QueryError, match="Parser Error"):
         headwater.watch_sql(f'SELEC 1 FROM "{topic}"', broker)
     view = headwater.watch_sql(f'SELECT sum(a), INTERVAL 1 DAY, histogram(a), NULL FROM "{topic}"', broker)
     for a in (1, 500):
@@ -147,7 +150,7 @@ def test_a_query_shows_every_type_and_notices_a_recreated_topic(broker: Any, top
 
 def test_a_replay_ignores_later_changes_of_its_frame(broker: Any, topic: str) -> None:
     frame = pd.DataFrame({"a": range(5)})
-    replay = headwater.replay(topic, broker, frame, rate=50)
+    replay = headwater.replay(frame, broker, topic, rate=50)
     frame.loc[:, "a"] = -1
     replay.wait(60)
     assert sorted(broker.topics[topic].to_arrow()["a"].to_pylist()) == [0, 1, 2, 3, 4]
@@ -160,7 +163,7 @@ def test_apache_kafka(tmp_path: Path, request: pytest.FixtureRequest) -> None:
     request.addfinalizer(lambda: kafka.run("stop"))
     address = kafka.start()
     headwater.Admin(address).create_topic("t", partitions=1)
-    assert headwater.replay("t", address, pa.table({"k": ["a", "b"], "n": [1, 2]}), key="k").wait(60) == 2
+    assert headwater.replay(pa.table({"k": ["a", "b"], "n": [1, 2]}), address, "t", key="k").wait(60) == 2
     view, query = Topic("t", address).watch(), headwater.watch_sql("SELECT sum(n) FROM t", address)
     with headwater.Consumer(address, "t", group="g", auto_offset_reset="earliest") as consumer:
         consumer.poll(max_records=1, timeout=60)
@@ -181,25 +184,26 @@ def test_a_failover() -> None:
 @pytest.mark.parametrize("frame", [pd.DataFrame, pl.DataFrame, pa.table])
 def test_a_replay_keeps_the_distances_of_its_times(broker: Any, topic: str, frame: Any) -> None:
     times = [NOON + timedelta(hours=hours) for hours in (0, 2, 1, 3)]
-    replay = headwater.replay(topic, broker, frame({"at": times, "k": ["a"] * 4}), time="at", speed=36_000, key="k")
+    replay = headwater.replay(frame({"at": times, "k": [7] * 4}), broker, topic, time="at", speed=36_000, key="k")
     assert (replay.wait(60), replay.is_running) == (4, False)
     records = broker.topics[topic].head()
     assert [json.loads(each.value)["at"][11:13] for each in records] == ["12", "14", "13", "15"]
+    assert {(each.key, json.loads(each.value)["k"]) for each in records} == {(b"7", 7)}
     assert all(
         each.timestamp - records[0].timestamp >= ms - 5 for each, ms in zip(records, (0, 200, 200, 300), strict=True)
     )
 
 
 def test_a_replay_stops_and_fails_loudly(broker: Any, topic: str) -> None:
-    replay = headwater.replay(topic, broker, pa.table({"n": range(10**6)}), rate=200)
-    with replay, pytest.raises(headwater.TimedOutError, match="of 1,000,000 rows, and continues"):
+    replay = headwater.replay(pa.table({"n": range(10**6)}), broker, topic, rate=200)
+    with replay, pytest.raises(headwater.errors.TimedOutError, match="of 1,000,000 rows, and continues"):
         replay.wait(0.1)
     assert replay.wait(60) == broker.topics[topic].count()
-    failing = headwater.replay(topic, broker, pa.table({"n": [1, 2], "p": [0, 99]}), partition="p")
+    failing = headwater.replay(pa.table({"n": [1, 2], "p": [0, 99]}), broker, topic, partition="p")
     with pytest.raises(headwater.HeadwaterError, match="99"):
         failing.wait(120)
     assert failing.sent == 1
-    assert headwater.replay(topic, broker, pa.table({"n": pa.array([], pa.int64())})).wait(60) == 0
+    assert headwater.replay(pa.table({"n": pa.array([], pa.int64())}), broker, topic).wait(60) == 0
 
 
 @pytest.mark.parametrize(
@@ -215,7 +219,7 @@ def test_a_replay_stops_and_fails_loudly(broker: Any, topic: str) -> None:
 )
 def test_mistakes_of_a_replay(broker: Any, topic: str, options: Any, message: str) -> None:
     with pytest.raises(MisuseError, match=message):
-        headwater.replay(topic, broker, pa.table({"n": [1]}), **options)
+        headwater.replay(pa.table({"n": [1]}), broker, topic, **options)
 
 
 @pytest.mark.parametrize("value_format", ["json", "avro"])

@@ -91,10 +91,10 @@ def test_a_topic_is_deleted_and_created_again(server: Server) -> None:
 )
 def test_retention_and_compaction_catch_up(server: Server, policy: dict[str, object]) -> None:
     with headwater.Admin(server.bootstrap) as admin:
-        admin.create_topic("events", partitions=1, config=SMALL)
+        admin.create_topic("events", partitions=1, topic_config=SMALL)
         send(server.bootstrap, "events", 500, key="k")
         with held(server.data):
-            admin.alter_config("events", policy)
+            admin.alter_topic_config("events", policy)
             time.sleep(1)
             send(server.bootstrap, "events", 200, key="k")
         eventually(lambda: size(server.data / "events-0") < 3 << 20)
@@ -106,7 +106,7 @@ def test_retention_and_compaction_catch_up(server: Server, policy: dict[str, obj
 
 def test_a_killed_server_recovers(server: Server) -> None:
     with headwater.Admin(server.bootstrap) as admin:
-        admin.create_topic("events", partitions=1, config=SMALL)
+        admin.create_topic("events", partitions=1, topic_config=SMALL)
     send(server.bootstrap, "events", 300)
     with ExitStack() as files:
         files.enter_context(held(server.data, maps=True))
@@ -170,7 +170,7 @@ def test_urls_of_files_and_a_topic_that_ends_with_a_dot(broker: headwater.Broker
         producer.produce("dot.", '{"n": 1}')
     table, backup = tmp_path / "my täble", tmp_path / "my bäckup"
     headwater.export("dot.", broker, table.as_uri())
-    headwater.copies.backup(backup.as_uri(), broker, topics=["dot."])
+    headwater.copies.backup(broker, backup.as_uri(), topics=["dot."])
     [row] = pq.read_table(table).to_pylist()
     assert (row["n"], "dot." in row.values()) == (1, True)
     assert headwater.Topic("dot.", backup).count() == 1
@@ -193,6 +193,6 @@ def test_a_folder_may_end_with_what_windows_drops(
     broker: headwater.Broker, topic: str, tmp_path: Path, name: str
 ) -> None:
     send(broker.bootstrap_servers, topic, 1)
-    headwater.export(topic, broker, tmp_path / name, value_format=None)
+    headwater.export(topic, broker, tmp_path / name, value_format="bytes")
     [table] = tmp_path.iterdir()
     assert pq.read_table(table)["value"].to_pylist() == [VALUE]

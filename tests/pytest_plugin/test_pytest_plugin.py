@@ -76,7 +76,7 @@ def test_it_waits_for_a_new_topic_and_returns_surplus_records(broker):
 
 def test_a_timeout_is_explained(broker, headwater_topic):
     def explanation(topic=headwater_topic, **options):
-        with pytest.raises(headwater.TimedOutError) as raised:
+        with pytest.raises(headwater.errors.TimedOutError) as raised:
             wait_for_records(topic, broker, timeout=0, **options)
         return str(raised.value)
 
@@ -98,13 +98,13 @@ def test_a_test_may_delete_its_topic_or_stop_its_broker():
         with fresh_topic(broker) as deleted:
             headwater.Admin(broker).delete_topics(deleted)
         assert broker.topics == [kept]
-        broker.stop()
+        broker.close()
 
 
 def test_wrong_arguments_get_a_hint():
-    with pytest.raises(headwater.MisuseError, match="the topic comes first"):
+    with pytest.raises(headwater.errors.MisuseError, match="the topic comes first"):
         wait_for_records("localhost:1", "orders")
-    with pytest.raises(headwater.MisuseError, match="with fresh_topic"):
+    with pytest.raises(headwater.errors.MisuseError, match="with fresh_topic"):
         wait_for_records(fresh_topic("localhost:1"), "localhost:1")
 
 

@@ -39,7 +39,7 @@ def test_records_that_were_given_up_are_reported_until_they_are_sent_back(tmp_pa
         for group in ("careless", "workers"):
             with hw.ShareConsumer(server.bootstrap, "tasks", group=group) as queue:
                 assert queue.reject(queue.poll())
-        until(lambda: admin.lag("workers").given_up == hw.GivenUp(dead_letters=1, dropped=0, removed=0))
+        until(lambda: admin.lag("workers").given_up == hw.types.GivenUpCounts(dead_letters=1, dropped=0, removed=0))
         assert "given up: 1 in the dead-letter topic\n" in run("group", "describe", "workers")
         assert json.loads(get("/api/v1/groups/careless"))["given_up"]["dropped"] == 1
         assert 'given_up_records{consumergroup="workers",outcome="dead_letter"} 1' in get("/metrics")
@@ -51,9 +51,9 @@ def test_records_that_were_given_up_are_reported_until_they_are_sent_back(tmp_pa
         report = run("doctor", "--observe", "0s", "--json")
         assert "workers" not in report
         assert "careless has given up 1 record: 1 dropped" in report
-        with pytest.raises(hw.MisuseError, match="has no dead-letter topic"):
+        with pytest.raises(hw.errors.MisuseError, match="has no dead-letter topic"):
             admin.redrive("careless")
-        run("topic", "alter", "dlq.workers", "-c", "cleanup.policy=compact")
+        run("config", "alter", "--topic", "dlq.workers", "-c", "cleanup.policy=compact")
         assert "dlq.workers is compacted" in run("doctor", "--observe", "0s", "--json")
 
 
@@ -74,7 +74,7 @@ def test_only_the_first_member_of_a_group_sets_its_defaults():
         assert configs_after_a_poll("foreign") == ["0", ""]
 
         with hw.Broker(config=QUICK_GROUPS) as target, hw.Admin(target) as target_admin:
-            hw.clone("tasks", target, source=broker, groups="mail/eu")
+            hw.copies.clone("tasks", target, source=broker, groups="mail/eu")
             with hw.ShareConsumer(target, "tasks", group="mail/eu") as queue:
                 queue.reject(queue.poll())
             until(lambda: target_admin.lag("mail/eu").given_up.dead_letters == 1)
@@ -92,7 +92,7 @@ def test_a_letter_does_not_bring_back_another_record_at_its_offset(has_copy):
         add(broker, "new")
         with hw.ShareConsumer(broker, "tasks", group="workers") as queue:
             queue.accept(queue.poll())
-        assert admin.redrive("workers") == hw.Redriven(records=0, missing=1, remaining=0)
+        assert admin.redrive("workers") == hw.types.RedriveResult(records=0, missing=1, remaining=0)
 
 
 @pytest.mark.parametrize(
@@ -103,8 +103,8 @@ def test_a_worker_without_permissions_warns_once_and_still_backs_off(operations,
     with hw.Broker(secure=True, config=QUICK_GROUPS) as broker, hw.Admin(broker) as admin:
         add(broker, "a")
         admin.set_scram_credentials("ann", "secret")
-        admin.create_acls([hw.Acl("ann", "read", "topic", "tasks")])
-        admin.create_acls([hw.Acl("ann", operation, "group", "workers") for operation in operations])
+        admin.create_acls([hw.types.Acl("ann", "read", "topic", "tasks")])
+        admin.create_acls([hw.types.Acl("ann", operation, "group", "workers") for operation in operations])
         admin.alter_group_config("workers", {"share.auto.offset.reset": "earliest"})
         settings = {**broker.client_settings("ann", "secret"), "auto_offset_reset": "latest"}
         with hw.ShareConsumer(broker.bootstrap_servers, "tasks", group="workers", **settings) as queue:
@@ -119,10 +119,12 @@ def test_a_worker_without_permissions_warns_once_and_still_backs_off(operations,
 def test_the_permissions_of_the_guide_are_enough_for_an_existing_dead_letter_topic():
     with hw.Broker(secure=True, config=QUICK_GROUPS) as broker, hw.Admin(broker) as admin:
         add(broker, "a")
-        admin.create_topic("dlq.workers", config={"errors.deadletterqueue.group.enable": "true"})
+        admin.create_topic("dlq.workers", topic_config={"errors.deadletterqueue.group.enable": "true"})
         admin.set_scram_credentials("ann", "secret")
-        admin.create_acls([hw.Acl("ann", "read", "topic", "tasks"), hw.Acl("ann", "create", "topic", "dlq.workers")])
-        admin.create_acls([hw.Acl("ann", what, "group", "workers") for what in ("read", "alter-configs")])
+        admin.create_acls(
+            [hw.types.Acl("ann", "read", "topic", "tasks"), hw.types.Acl("ann", "create", "topic", "dlq.workers")]
+        )
+        admin.create_acls([hw.types.Acl("ann", what, "group", "workers") for what in ("read", "alter-configs")])
         settings = broker.client_settings("ann", "secret")
         with hw.ShareConsumer(broker.bootstrap_servers, "tasks", group="workers", **settings) as queue:
             queue.reject(queue.poll())
@@ -136,10 +138,10 @@ def test_a_redrive_needs_the_permission_to_read_in_the_group():
             queue.reject(queue.poll())
         until(lambda: admin.lag("workers").total == 0)
         admin.set_scram_credentials("ann", "secret")
-        admin.create_acls([hw.Acl("ann", "read", "topic", name) for name in ("tasks", "dlq.workers")])
-        admin.create_acls([hw.Acl("ann", what, "group", "workers") for what in ("describe", "describe-configs")])
+        admin.create_acls([hw.types.Acl("ann", "read", "topic", name) for name in ("tasks", "dlq.workers")])
+        admin.create_acls([hw.types.Acl("ann", what, "group", "workers") for what in ("describe", "describe-configs")])
         with hw.Admin(broker.bootstrap_servers, **broker.client_settings("ann", "secret")) as ann:
-            with pytest.raises(hw.AuthorizationError, match="tasks-0 in group workers"):
+            with pytest.raises(hw.errors.AuthorizationError, match="tasks-0 in group workers"):
                 ann.redrive("workers")
-            admin.create_acls([hw.Acl("ann", "read", "group", "workers")])
+            admin.create_acls([hw.types.Acl("ann", "read", "group", "workers")])
             assert ann.redrive("workers").records == 1

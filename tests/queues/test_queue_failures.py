@@ -43,7 +43,9 @@ def test_a_waiting_worker_says_what_is_missing():
 
         admin.create_topic("tasks")
         admin.set_scram_credentials("ann", "secret")
-        admin.create_acls([hw.Acl("ann", "read", "topic", "tasks"), hw.Acl("ann", "read", "group", "workers")])
+        admin.create_acls(
+            [hw.types.Acl("ann", "read", "topic", "tasks"), hw.types.Acl("ann", "read", "group", "workers")]
+        )
         with pytest.raises(RuntimeWarning, match="cannot reach"):
             poll(address=f"127.0.0.1:{free_port()}")
         with pytest.warns(RuntimeWarning) as warned:
@@ -51,9 +53,9 @@ def test_a_waiting_worker_says_what_is_missing():
         drops, skips = sorted(str(warning.message) for warning in warned)
         assert "drops the records that it gives up" in drops
         assert "skips the waiting records" in skips
-        with pytest.raises(hw.AuthorizationError, match="GROUP_AUTHORIZATION_FAILED"):
+        with pytest.raises(hw.errors.AuthorizationError, match="GROUP_AUTHORIZATION_FAILED"):
             poll(group="other")
-        with pytest.raises(hw.AuthorizationError, match="TOPIC_AUTHORIZATION_FAILED"):
+        with pytest.raises(hw.errors.AuthorizationError, match="TOPIC_AUTHORIZATION_FAILED"):
             poll(topic="other")
 
 

@@ -175,14 +175,14 @@ def test_leaving_the_loop_releases_its_record(work, failure):
                 raise failure
             break
     assert deliveries(take(queue)) == [(0, 2)]
-    with pytest.raises(hw.MisuseError, match="already accepted, released or rejected"):
+    with pytest.raises(hw.errors.MisuseError, match="already accepted, released or rejected"):
         queue.accept(_record)
 
 
 def test_a_forgotten_acknowledgement_is_reported(work):
     work.add("a")
     queue = work.worker()
-    with pytest.raises(hw.MisuseError, match="did not acknowledge the record at offset 0"):
+    with pytest.raises(hw.errors.MisuseError, match="did not acknowledge the record at offset 0"):
         list(queue)
     take(queue)
     with pytest.warns(RuntimeWarning, match="released 1 record that the program dropped"):
@@ -251,7 +251,7 @@ def test_a_lost_lock_is_reported_and_does_not_fail_other_records(work):
     until(lambda: not slow.holds(expired))
     work.add("b")
     [fresh] = take(slow)
-    with pytest.warns(hw.LockLostWarning, match=f"offset 0 of {work.name}-0, which may be delivered again"):
+    with pytest.warns(hw.errors.LockLostWarning, match=f"offset 0 of {work.name}-0, which may be delivered again"):
         assert not slow.accept([expired, fresh])
     assert slow.accept(fresh)
 
@@ -304,16 +304,16 @@ def test_mistakes_say_what_to_do(work):
     copy = pickle.loads(pickle.dumps(record))
     assert copy == record
     for call in (lambda: queue.accept(copy), lambda: work.worker().accept(record)):
-        with pytest.raises(hw.MisuseError, match="does not come from this consumer"):
+        with pytest.raises(hw.errors.MisuseError, match="does not come from this consumer"):
             call()
-    with pytest.raises(hw.MisuseError, match="expects a Record"):
+    with pytest.raises(hw.errors.MisuseError, match="expects a Record"):
         queue.accept(record.value)
-    with pytest.raises(hw.MisuseError, match="needs a group"):
+    with pytest.raises(hw.errors.MisuseError, match="needs a group"):
         hw.ShareConsumer(work.address, work.name)
-    with pytest.raises(hw.ConfigError, match=r"`share\.isolation\.level` for the group"):
+    with pytest.raises(hw.errors.ConfigError, match=r"`share\.isolation\.level` for the group"):
         work.worker(isolation_level="read_committed")
     queue.close()
-    with pytest.raises(hw.ClosedError):
+    with pytest.raises(hw.errors.ClosedError):
         queue.accept(record)
 
 
@@ -321,7 +321,7 @@ def test_the_name_of_a_consumer_group_is_an_error(work):
     work.add("a")
     with hw.Consumer(work.address, work.name, group=work.name, auto_offset_reset="earliest") as consumer:
         next(consumer)
-        with pytest.raises(hw.BrokerError, match="GROUP_ID_NOT_FOUND"):
+        with pytest.raises(hw.errors.BrokerError, match="GROUP_ID_NOT_FOUND"):
             work.worker().poll()
 
 
@@ -338,7 +338,7 @@ def test_threads_run_their_own_loops_until_the_consumer_closes(work):
     with ThreadPoolExecutor(4) as pool, queue:
         loops = [pool.submit(loop) for _ in range(4)]
         until(lambda: len(done) == 8)
-    assert {type(one.exception()) for one in loops} == {hw.ClosedError}
+    assert {type(one.exception()) for one in loops} == {hw.errors.ClosedError}
     assert deliveries(done) == [(offset, 1) for offset in range(8)]
 
 

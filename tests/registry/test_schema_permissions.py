@@ -31,7 +31,7 @@ def broker():
 
 def allow(broker, user, operation, topic):
     with headwater.Admin(broker) as admin:
-        admin.create_acls([headwater.Acl(user, operation, "topic", topic)])
+        admin.create_acls([headwater.types.Acl(user, operation, "topic", topic)])
 
 
 def new_user(broker, user, operation, topic):
@@ -70,8 +70,10 @@ def test_jobs_and_pipelines_need_no_access_to_the_topic_of_schemas(broker, tmp_p
     with headwater.Admin(broker) as admin, headwater.Producer(broker) as producer:
         producer.send_arrow("team-in", pa.table({"n": [1]}), value_format="avro")
         admin.set_scram_credentials("team", PASSWORD)
-        admin.create_acls(headwater.Acl("team", "all", kind, "*") for kind in ("topic", "group", "transactional_id"))
-        admin.create_acls([headwater.Acl("team", "all", "topic", "_schemas", permission="deny")])
+        admin.create_acls(
+            headwater.types.Acl("team", "all", kind, "*") for kind in ("topic", "group", "transactional_id")
+        )
+        admin.create_acls([headwater.types.Acl("team", "all", "topic", "_schemas", permission="deny")])
     address, login, sql = (
         broker.bootstrap_servers,
         broker.client_settings("team", PASSWORD),
@@ -119,7 +121,7 @@ def test_the_subjects_of_others_stay_hidden_and_unchanged(broker):
 def test_an_exception_from_all_topics_applies_to_subjects(broker):
     user = new_user(broker, "broad", "write", "*")
     with headwater.Admin(broker) as admin:
-        admin.create_acls([headwater.Acl("broad", "all", "topic", "payroll", permission="deny")])
+        admin.create_acls([headwater.types.Acl("broad", "all", "topic", "payroll", permission="deny")])
     register(user, "allowed-value")
     user.fails(403, "POST", "/subjects/payroll-value/versions", INT)
     user.fails(403, "GET", "/subjects/payroll-value/versions")

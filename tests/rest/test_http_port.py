@@ -48,17 +48,17 @@ def test_an_embedded_broker_has_a_port_from_the_first_call_until_it_stops(tmp_pa
     link = broker.console()
     assert link == broker.console() == f"{link.url}/"
     assert len(listening_ports() - before) == 2
-    with pytest.raises(headwater.MisuseError, match="already runs"):
+    with pytest.raises(headwater.errors.MisuseError, match="already runs"):
         broker.console("127.0.0.1:1")
     rest = Rest(link.url)
     events = rest.tail(rest.topic())
     next(events)
-    broker.stop()
+    broker.close()
     assert [event["event"] for event in events] == ["end"]
     assert not listening_ports() - before
-    with pytest.raises(headwater.ClosedError):
+    with pytest.raises(headwater.errors.ClosedError):
         broker.console()
-    headwater.Broker(tmp_path).stop()
+    headwater.Broker(tmp_path).close()
 
 
 def test_a_starting_node_is_live_but_not_ready(tmp_path: Path) -> None:

@@ -158,7 +158,7 @@ def test_a_broker_without_a_port_needs_its_token() -> None:
 def test_an_embedded_console_has_no_more_rights_than_the_kafka_port() -> None:
     config = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
     with headwater.Broker(config=config) as broker:
-        with pytest.raises(headwater.ConfigError, match="insecure=True"):
+        with pytest.raises(headwater.errors.ConfigError, match="insecure=True"):
             broker.console("0.0.0.0:0")
         Rest(broker.console().url).fails(403, "POST", "topics", {"name": "a"})
         Rest(broker.console().url).fails(403, "GET", "/metrics")

@@ -9,10 +9,10 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 import pytest
-from headwater import BrokerError, ClosedError, TimedOutError
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.waits import wait_while
 from headwater._runtime.worker import Worker
+from headwater.errors import BrokerError, ClosedError, TimedOutError
 from support.cluster import until
 
 pytestmark = pytest.mark.strict_warnings

@@ -16,9 +16,9 @@ from typing import Any
 
 import headwater
 import pytest
-from headwater import Acl, AclFilter
 from headwater.kafka import KafkaAdminClient, errors
 from headwater.kafka import admin as mirrored
+from headwater.types import Acl, AclFilter
 from support import server as servers
 from support.secured_kafka import PASSWORD, kafka_with_acls
 from support.secured_server import SERVERS
@@ -48,7 +48,7 @@ class Secured:
         try:
             with headwater.Admin(self.address, **settings) as admin:
                 admin.describe_cluster()
-        except headwater.AuthenticationError:
+        except headwater.errors.AuthenticationError:
             return False
         return True
 
@@ -120,7 +120,7 @@ def until(holds: Callable[[], object]) -> None:
         try:
             if holds():
                 return
-        except headwater.AuthorizationError:
+        except headwater.errors.AuthorizationError:
             pass
         assert time.monotonic() < deadline
         time.sleep(0.02)
@@ -133,7 +133,7 @@ def allow(admin: headwater.Admin, *acls: Acl) -> None:
 
 def assert_denied(kind: str, *calls: Callable[[], object]) -> None:
     for call in calls:
-        with pytest.raises(headwater.AuthorizationError, match="headwater acl allow") as raised:
+        with pytest.raises(headwater.errors.AuthorizationError, match="headwater acl allow") as raised:
             call()
         assert (raised.value.code, raised.value.retriable) == (f"{kind}_AUTHORIZATION_FAILED", False)
 
@@ -224,7 +224,7 @@ def test_acl_commands(server: Secured, admin: headwater.Admin, fresh: Fresh) -> 
     def listed(words: str) -> list[Acl]:
         return [Acl(**row) for row in server.json(f"acl list {words}")]
 
-    server.run(f"acl allow {name} read,describe topic {stem} group {stem} --prefix")
+    server.run(f"acl allow {name} read,describe topic {stem} group {stem} --prefixed")
     server.run(f"acl deny {name} read topic {stem}secret --host 10.0.0.1")
     assert len(server.json(f"acl allow {name} describe-configs cluster")) == 1
     until(lambda: len(listed(name)) == 6)
@@ -235,11 +235,11 @@ def test_acl_commands(server: Secured, admin: headwater.Admin, fresh: Fresh) -> 
     rows = [line.split() for line in server.run(f"acl list {name} cluster").stdout.decode().splitlines()]
     assert rows[1:] == [["allow", f"User:{name}", "describe-configs", "cluster", "kafka-cluster", "literal", "*"]]
 
-    assert b"--prefix" in server.run(f"acl remove {name} read topic {stem}", code=1).stderr
-    assert len(server.json(f"acl remove {name} --dry-run")) == 6
-    assert server.json(f"acl remove {name} read topic {stem} --prefix") == [prefixed._asdict()]
-    assert len(server.json(f"acl remove {name}")) == 5
-    server.run(f"acl remove {name} --if-exists")
+    assert b"--prefixed" in server.run(f"acl delete {name} read topic {stem}", code=1).stderr
+    assert len(server.json(f"acl delete {name} --dry-run")) == 6
+    assert server.json(f"acl delete {name} read topic {stem} --prefixed") == [prefixed._asdict()]
+    assert len(server.json(f"acl delete {name}")) == 5
+    server.run(f"acl delete {name} --if-exists")
 
 
 def test_quota_commands(server: Secured, fresh: Fresh) -> None:
@@ -251,11 +251,11 @@ def test_quota_commands(server: Secured, fresh: Fresh) -> None:
     until(lambda: b"ip 10.0.0.7  connections  20/s" in server.run("quota list ip 10.0.0.7").stdout)
     assert server.json(f"quota list user {name}") == [{"entity": {"user": name, "client-id": None}, "quotas": quotas}]
     assert b"INVALID_REQUEST" in server.run(f"quota set user {name} connections 1/s", code=1).stderr
-    server.run(f"quota remove user {name}", code=1)
-    server.run(f"quota remove user {name} default client-id mutations request_percentage")
+    server.run(f"quota delete user {name}", code=1)
+    server.run(f"quota delete user {name} default client-id mutations request_percentage")
     until(lambda: server.json(f"quota list user {name}")[0]["quotas"] == rates)
-    server.run(f"quota remove user {name} default client-id")
-    server.run("quota remove ip 10.0.0.7")
+    server.run(f"quota delete user {name} default client-id")
+    server.run("quota delete ip 10.0.0.7")
     until(lambda: server.json(f"quota list user {name}") == [])
 
 
@@ -267,7 +267,7 @@ def test_features(server: Secured, admin: headwater.Admin) -> None:
     assert supported[0] <= level <= supported[1]
     assert {"feature": name, "level": level, "supported": list(supported)} in server.json("cluster features")
     admin.update_features({name: level}, validate_only=True)
-    with pytest.raises(headwater.BrokerError, match=str(supported[1] + 1)):
+    with pytest.raises(headwater.errors.BrokerError, match=str(supported[1] + 1)):
         admin.update_features({name: supported[1] + 1})
     if name == "metadata.version":
         assert b"kafka-features.sh" in server.run("cluster upgrade --dry-run", code=1).stderr
@@ -284,21 +284,21 @@ def test_features(server: Secured, admin: headwater.Admin) -> None:
 def test_admin_calls(server: Secured, admin: headwater.Admin, user: str) -> None:
     assert admin.describe_scram_credentials([user, user]) == {user: BOTH}
     assert admin.describe_scram_credentials([]) == {}
-    with pytest.raises(headwater.BrokerError, match="password is empty"):
+    with pytest.raises(headwater.errors.BrokerError, match="password is empty"):
         admin.set_scram_credentials(user, "")
     admin.delete_scram_credentials(user, mechanisms="SCRAM-SHA-256")
     until(lambda: admin.describe_scram_credentials()[user] == {"SCRAM-SHA-512": 4096})
     admin.delete_scram_credentials(user)
     until(lambda: user not in admin.describe_scram_credentials())
-    with pytest.raises(headwater.BrokerError, match="RESOURCE_NOT_FOUND"):
+    with pytest.raises(headwater.errors.BrokerError, match="RESOURCE_NOT_FOUND"):
         admin.delete_scram_credentials(user)
 
     acls = [Acl(f"User:{user}", "write", "topic", "t"), Acl(f"User:{user}", "all", "transactional_id", "t", "prefixed")]
     allow(admin, *acls)
     assert admin.describe_acls(AclFilter(principal=user)) == acls
-    with pytest.raises(headwater.BrokerError, match="INVALID_REQUEST"):
+    with pytest.raises(headwater.errors.BrokerError, match="INVALID_REQUEST"):
         admin.create_acls(Acl(user, "alter", "cluster", "misnamed"))
-    with pytest.raises(headwater.MisuseError, match="unknown operation `fly`"):
+    with pytest.raises(headwater.errors.MisuseError, match="unknown operation `fly`"):
         admin.create_acls(Acl(user, "fly", "topic", "t"))
     assert admin.delete_acls(acls[0]) == acls[:1]
     assert admin.delete_acls([AclFilter(user), AclFilter("stranger")]) == acls[1:]
@@ -343,7 +343,7 @@ def test_denied_admin_calls(server: Secured, user: str, topic: str, tmp_path: Pa
             "TOPIC",
             lambda: admin.create_topic("denied"),
             lambda: admin.describe_topic(topic),
-            lambda: admin.describe_config(topic),
+            lambda: admin.describe_topic_config(topic),
             lambda: admin.create_partitions(topic, 2),
             lambda: admin.delete_topics([topic, "other"]),
             lambda: admin.delete_records({(topic, 0): 1}),
@@ -419,5 +419,5 @@ def test_throttled_clients_wait(server: Secured, admin: headwater.Admin, user: s
 
     create("first", 7)
     create("retried", 30)
-    with pytest.raises(headwater.BrokerError, match="THROTTLING_QUOTA_EXCEEDED"):
+    with pytest.raises(headwater.errors.BrokerError, match="THROTTLING_QUOTA_EXCEEDED"):
         create("rejected", 1, default_api_timeout_ms=10_000)

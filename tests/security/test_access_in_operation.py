@@ -41,7 +41,7 @@ class Node:
 
     def add_user(self, user: str) -> None:
         self.admin.set_scram_credentials(user, PASSWORD)
-        self.admin.create_acls([headwater.Acl(user, "read", kind, user) for kind in ("topic", "group")])
+        self.admin.create_acls([headwater.types.Acl(user, "read", kind, user) for kind in ("topic", "group")])
 
     def log_in(self, user: str, **options: str) -> Connection:
         connection = Connection(self.address, tls=self.tls, **options)
@@ -69,7 +69,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
     node = Node(tmp_path_factory.mktemp("access"))
     with node.server, node.admin:
         node.add_user("other")
-        node.admin.create_acls([headwater.Acl("other", "describe", "group", "*")])
+        node.admin.create_acls([headwater.types.Acl("other", "describe", "group", "*")])
         node.join("other")
         yield node
 
@@ -117,7 +117,7 @@ def test_the_next_coordinator_knows_the_user_of_a_member(node: Node) -> None:
 
 
 def test_a_pattern_follows_the_acls_and_its_member_is_removed_with_its_user(node: Node) -> None:
-    user, acl = "matcher", headwater.Acl("matcher", "describe", "topic", "matched")
+    user, acl = "matcher", headwater.types.Acl("matcher", "describe", "topic", "matched")
     node.add_user(user)
     for topic in (user, "matched"):
         node.admin.create_topic(topic)
@@ -167,7 +167,10 @@ def test_only_the_transaction_of_a_deleted_user_is_aborted(node: Node) -> None:
     users = ["staying", "renewing", "leaving"]
     node.admin.create_topic("shared")
     node.admin.create_acls(
-        [headwater.Acl("*", "write", "topic", "shared"), headwater.Acl("*", "write", "transactional_id", "*")]
+        [
+            headwater.types.Acl("*", "write", "topic", "shared"),
+            headwater.types.Acl("*", "write", "transactional_id", "*"),
+        ]
     )
     for user in users:
         node.add_user(user)
@@ -209,7 +212,7 @@ def test_a_stranger_cannot_log_denials_in_the_name_of_a_user(node: Node, capfd: 
 
 def test_users_can_change_and_delete_themselves(node: Node) -> None:
     node.add_user("self")
-    node.admin.create_acls([headwater.Acl("self", "alter", "cluster", "kafka-cluster")])
+    node.admin.create_acls([headwater.types.Acl("self", "alter", "cluster", "kafka-cluster")])
     # This mechanism is the first to change.
     login = ["-F", node.file, "-Xsasl.mechanism=SCRAM-SHA-256", "-Xsasl.username=self"]
     command("user", "password", "self", "--password-stdin", *login, f"-Xsasl.password={PASSWORD}", stdin="new")
@@ -265,6 +268,8 @@ def test_http_entries_have_the_address_of_the_connection(node: Node, password: s
 def test_the_start_and_the_promotion_of_a_copy_are_audited(node: Node) -> None:
     node.admin.create_topic("original")
     login = {"config_file": node.file}
-    headwater.clone("original", node.address, source=node.address, prefix="new.", config=login, source_config=login)
+    headwater.copies.clone(
+        "original", node.address, source=node.address, prefix="new.", config=login, source_config=login
+    )
     entry = ("mirror changed", "User:admin", 'topic="new.original"')
     until(lambda: all(node.lines(*entry, f'action="{one}"') for one in ("start", "promote")), "the audit entries")

@@ -132,7 +132,7 @@ def test_the_port_of_the_nodes_needs_their_certificate(cluster: Secured) -> None
         {"security_protocol": "SSL", "ssl_cafile": cluster.secrets / "ca.pem"},
     )
     with (
-        pytest.raises(headwater.AuthenticationError, match="client certificate"),
+        pytest.raises(headwater.errors.AuthenticationError, match="client certificate"),
         headwater.Admin(address, **tls) as admin,
     ):
         admin.list_topics()
@@ -216,7 +216,7 @@ def test_a_leaked_key_is_replaced_without_downtime(cluster: Secured) -> None:
 
 def test_every_node_serves_the_subjects_of_a_user_until_it_is_deleted(cluster: Secured) -> None:
     cluster.run("user create erin --password-stdin", stdin="erin-secret")
-    cluster.run("acl allow erin write topic erin --prefix")
+    cluster.run("acl allow erin write topic erin --prefixed")
     login = {"auth": ("erin", "erin-secret"), "verify": str(cluster.secrets / "ca.pem")}
     callers = [Rest(node.http_url, **login) for node in cluster.nodes]
     until(lambda: all(rest.send("GET", "/subjects/erin/versions").status_code == 404 for rest in callers), "the ACL")
@@ -231,7 +231,7 @@ def test_recover_does_not_mistake_secured_nodes_for_lost_ones(cluster: Secured) 
     node.stop()
     recover = ["cluster", "recover", "--data", str(node.data), "--yes"]
     assert b"may be running" in servers.headwater(*recover, check=False).stderr
-    assert b"is not lost" in servers.headwater(*recover, "--config", str(node.config_file), check=False).stderr
+    assert b"is not lost" in servers.headwater(*recover, "--config-file", str(node.config_file), check=False).stderr
     node.start()
 
 

@@ -19,7 +19,10 @@ def test_the_address_needs_a_login_and_the_object_does_not() -> None:
         with headwater.Admin(broker) as owner:
             owner.create_topic("t")
             owner.set_scram_credentials("alice", "secret")
-        with pytest.raises(headwater.AuthenticationError, match="uses TLS"), headwater.Admin(address) as stranger:
+        with (
+            pytest.raises(headwater.errors.AuthenticationError, match="uses TLS"),
+            headwater.Admin(address) as stranger,
+        ):
             stranger.list_topics()
         with headwater.Admin(address, **broker.client_settings("alice", "secret")) as alice:
             assert alice.list_topics() == []
@@ -60,11 +63,11 @@ def test_secured_listeners_are_never_replaced() -> None:
         "headwater.initial.users": "alice:secret",
     }
     with headwater.Broker(config=settings) as broker, headwater.Admin(broker.bootstrap_servers) as stranger:
-        with pytest.raises(headwater.AuthenticationError, match="requires a SASL login"):
+        with pytest.raises(headwater.errors.AuthenticationError, match="requires a SASL login"):
             stranger.list_topics()
-        with pytest.raises(headwater.MisuseError, match="secure=True"):
+        with pytest.raises(headwater.errors.MisuseError, match="secure=True"):
             broker.client_settings("alice", "secret")
-    with pytest.raises(headwater.MisuseError, match="listeners"):
+    with pytest.raises(headwater.errors.MisuseError, match="listeners"):
         headwater.Broker(listen="127.0.0.1:1", config=settings)
-    with pytest.raises(headwater.ConfigError, match="listeners"):
+    with pytest.raises(headwater.errors.ConfigError, match="listeners"):
         headwater.Cluster(config=settings)

@@ -91,7 +91,7 @@ def connect(address: str, settings: Settings) -> None:
 
 
 @contextmanager
-def fails_at_once(message: str, kind: type[Exception] = headwater.AuthenticationError) -> Iterator[None]:
+def fails_at_once(message: str, kind: type[Exception] = headwater.errors.AuthenticationError) -> Iterator[None]:
     """Expects an error without a secret, long before the timeouts of 30 s and more."""
     began = time.monotonic()
     with pytest.raises(kind, match=message) as error:
@@ -205,7 +205,7 @@ def test_fails_at_once(kafka: dict[str, str], listener: str, settings: Settings,
     ],
 )
 def test_unusable_settings(settings: Settings, message: str) -> None:
-    with fails_at_once(message, headwater.ConfigError):
+    with fails_at_once(message, headwater.errors.ConfigError):
         headwater.Admin("127.0.0.1:1", **settings)
 
 
@@ -281,7 +281,7 @@ def test_large_records_tables_and_exports(kafka: dict[str, str], topic: str, tmp
     assert table.to_arrow()["value"].to_pylist() == values
     assert table.tail(1)[0].value == values[-1]
     with headwater.Admin(address, **SCRAM) as admin:
-        assert headwater.export(topic, address, tmp_path / "export", value_format=None, config=SCRAM).records == len(
+        assert headwater.export(topic, address, tmp_path / "export", value_format="bytes", config=SCRAM).records == len(
             values
         )
         assert "hunter2" not in repr([admin, producer, table, table.scan()]) + table._repr_html_()
@@ -350,7 +350,7 @@ def test_clients_report_and_survive_a_time_without_valid_tokens(kafka: dict[str,
 def recovered(call: Callable[[], Any]) -> Any:
     """Calls again after the errors of logins that had already begun."""
     for _ in range(10):
-        with suppress(headwater.AuthenticationError):
+        with suppress(headwater.errors.AuthenticationError):
             return call()
     return call()
 
@@ -396,7 +396,7 @@ def test_a_properties_file(
     connect(kafka["plain"], {"config_file": ""})
     with headwater.Broker() as embedded:
         assert headwater.Admin(embedded).list_topics() == []
-        with pytest.raises(headwater.ConfigError, match="needs no TLS or SASL"):
+        with pytest.raises(headwater.errors.ConfigError, match="needs no TLS or SASL"):
             headwater.Admin(embedded, **TLS)
     properties.write_text(properties.read_text() + "key.serializer=a.B\n")
     with pytest.warns(UserWarning, match="ignoring in .*`key.serializer`"):

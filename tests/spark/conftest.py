@@ -64,5 +64,5 @@ def admin(bootstrap: str) -> Iterator[headwater.Admin]:
 def topic(admin: headwater.Admin, fresh: Callable[[str], str]) -> str:
     """A new topic with three partitions and unlimited retention."""
     name = fresh("topic")
-    admin.create_topic(name, partitions=3, config={"retention.ms": "-1"})
+    admin.create_topic(name, partitions=3, topic_config={"retention.ms": "-1"})
     return name

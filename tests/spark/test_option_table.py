@@ -72,7 +72,7 @@ def names(bootstrap: str, admin: headwater.Admin) -> Iterator[Names]:
     stem = f"table-{secrets.token_hex(3)}"
     names = Names(f"{stem}-whole", f"{stem}-pruned", stem, f"absent-{stem}")
     for topic in (names.topic, names.pruned):
-        admin.create_topic(topic, partitions=PARTITIONS, config={"retention.ms": "-1"})
+        admin.create_topic(topic, partitions=PARTITIONS, topic_config={"retention.ms": "-1"})
         write_events(bootstrap, topic, range(100))
     admin.delete_records({(names.pruned, 0): 10})
     yield names

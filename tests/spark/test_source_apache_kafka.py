@@ -37,7 +37,7 @@ def make(kafka: str, fresh: Callable[[str], str]) -> Callable[[], str]:
     def make() -> str:
         name = fresh("topic")
         with headwater.Admin(kafka) as admin:
-            admin.create_topic(name, partitions=PARTITIONS, config={"retention.ms": "-1"})
+            admin.create_topic(name, partitions=PARTITIONS, topic_config={"retention.ms": "-1"})
         return name
 
     return make

@@ -18,13 +18,13 @@ def save(broker: headwater.Broker, location: Path, numbers: range) -> int:
     with headwater.Producer(broker) as producer:
         for n in numbers:
             producer.produce("t", f'{{"n": {n}}}', partition=n % 2, timestamp=1000 + n)
-    return copies.backup(location, broker).manifest
+    return copies.backup(broker, location).manifest
 
 
 @pytest.fixture
 def own() -> Iterator[headwater.Broker]:
     with headwater.Broker() as broker, headwater.Admin(broker) as admin:
-        admin.create_topic("t", partitions=2, config={"retention.ms": -1})
+        admin.create_topic("t", partitions=2, topic_config={"retention.ms": -1})
         yield broker
 
 
@@ -48,7 +48,7 @@ def test_all_tasks_read_the_manifest_of_the_load(own: headwater.Broker, tmp_path
         producer.flush()
         save(own, tmp_path, range(0))
         producer.abort_transaction()
-    own.stop()
+    own.close()
     assert numbers_of(loaded) == numbers_of(load(tmp_path, backupAt=str(first))) == list(range(6))
     typed = {"valueSchema": "n long"}
     assert numbers_of(load(tmp_path, **typed)) == list(range(10))
@@ -64,7 +64,7 @@ def test_a_gap_is_data_loss(own: headwater.Broker, tmp_path: Path, capsys: pytes
     save(own, tmp_path / "other", range(2, 6))
     with headwater.Admin(own) as admin:
         admin.delete_records({("t", 0): 2})
-    copies.backup(tmp_path / "backup", own, on_data_loss="warn")
+    copies.backup(own, tmp_path / "backup", on_data_loss="warn")
     with pytest.raises(SourceError, match=r"(?s)t-0: offset 1 was deleted.*failOnDataLoss"):
         numbers_of(load(tmp_path / "backup"))
     assert numbers_of(load(tmp_path / "backup", failOnDataLoss="false")) == [0, 1, 3, 4, 5]
@@ -87,5 +87,5 @@ def test_spark_reads_a_backup(spark: SparkSession, own: headwater.Broker, tmp_pa
     save(own, tmp_path, range(6))
     frame = spark.read.format("headwater").options(backup=str(tmp_path), subscribe="t", valueFormat="json").load()
     save(own, tmp_path, range(6, 10))
-    own.stop()
+    own.close()
     assert sorted(row.n for row in frame.collect()) == list(range(6))

@@ -75,7 +75,7 @@ def test_invalid_options_of_a_stream_are_reported_at_its_start(
 
 def create_and_write(bootstrap: str, count: int) -> None:
     with headwater.Admin(bootstrap) as admin:
-        admin.create_topic("gone", partitions=3, config={"retention.ms": "-1"})
+        admin.create_topic("gone", partitions=3, topic_config={"retention.ms": "-1"})
     write_events(bootstrap, "gone", range(count))
 
 

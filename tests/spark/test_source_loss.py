@@ -97,14 +97,14 @@ def test_a_stream_continues_in_a_restored_topic(
     write_events(bootstrap, topic, range(30))
     stream.run()
     write_events(bootstrap, topic, range(30, 36))
-    headwater.backup(tmp_path / "backup", bootstrap, topics=topic)
+    headwater.copies.backup(bootstrap, tmp_path / "backup", topics=topic)
     write_events(bootstrap, topic, range(100, 100 + lost))
     stream.run()
     # As if the query had crashed in its second batch.
     for file in (*stream.checkpoint.glob("commits/*1*"), *stream.sink.glob("_spark_metadata/*1*")):
         file.unlink()
     headwater.Admin(bootstrap).delete_topics(topic)
-    headwater.restore(tmp_path / "backup", bootstrap, topics=topic)
+    headwater.copies.restore(tmp_path / "backup", bootstrap, topics=topic)
     write_events(bootstrap, topic, range(36, 45))
     if lost:
         with pytest.raises(StreamingQueryException, match="read in the source, but not copied"):

@@ -223,7 +223,7 @@ def test_json_in_messages_is_readable() -> None:
 def test_an_unreachable_address_fails_quickly(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cluster, "FIRST_REQUEST_TIMEOUT_MS", 500)
     # The timeout in the settings is longer than that of the test.
-    with pytest.raises(headwater.ConnectionFailedError, match=r"cannot reach 127\.0\.0\.1:1: "):
+    with pytest.raises(headwater.errors.ConnectionFailedError, match=r"cannot reach 127\.0\.0\.1:1: "):
         cluster.Cluster("127.0.0.1:1", {"request_timeout_ms": "600000"})
 
 

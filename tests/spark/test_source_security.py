@@ -75,7 +75,7 @@ def test_avro_needs_only_the_acls_of_the_topic() -> None:
     with headwater.Broker(secure=True) as broker, headwater.Admin(broker) as admin:
         admin.create_topic("t")
         admin.set_scram_credentials("alice", PASSWORD)
-        admin.create_acls([headwater.Acl("alice", operation, "topic", "t") for operation in ("read", "write")])
+        admin.create_acls([headwater.types.Acl("alice", operation, "topic", "t") for operation in ("read", "write")])
         login, address = broker.client_settings("alice", PASSWORD), broker.bootstrap_servers
         options = {f"kafka.{name.replace('_', '.')}": value for name, value in login.items()} | {"valueFormat": "avro"}
         writer = source(address, topic="t", **options).writer(StructType().add("id", "long"), overwrite=False)
@@ -88,7 +88,7 @@ def test_planning_uses_the_security_settings(bootstrap: str, tmp_path: Path) -> 
     options = {"kafka.bootstrap.servers": bootstrap, "subscribe": "t", "kafka.sasl.mechanism": "PLAIN"}
     options |= {"kafka.security.protocol": "SASL_PLAINTEXT", "kafka.config.file": str(tmp_path / "client.properties")}
     read = ReadOptions.parse(options, Use.BATCH)
-    with pytest.raises(headwater.AuthenticationError, match="does not use SASL"):
+    with pytest.raises(headwater.errors.AuthenticationError, match="does not use SASL"):
         Cluster(read.bootstrap, read.settings)
 
 

@@ -30,14 +30,14 @@ def write(bootstrap: str) -> Write:
 
 
 def written(bootstrap: str, topic: str, *columns: str) -> list[dict[str, object]]:
-    return pa.table(headwater.scan(topic, bootstrap, columns=columns)).to_pylist()
+    return pa.table(headwater.scan(topic, bootstrap, value_format="bytes", columns=columns)).to_pylist()
 
 
 @pytest.fixture
 def copy(admin: headwater.Admin, fresh: Callable[[str], str]) -> str:
     """A second topic with three partitions."""
     name = fresh("copy")
-    admin.create_topic(name, partitions=3, config={"retention.ms": "-1"})
+    admin.create_topic(name, partitions=3, topic_config={"retention.ms": "-1"})
     return name
 
 
@@ -209,8 +209,8 @@ def test_columns_beside_an_encoded_value_are_reported(spark: SparkSession, capsy
 def test_a_typed_write_only_uses_the_partition_on_request() -> None:
     schema = StructType().add("n", "long").add("__partition", "integer").add("p", "integer")
     options = {"kafka.bootstrap.servers": "127.0.0.1:1", "topic": "t", "valueFormat": "json"}
-    for name, fields in ((None, ["n", "p"]), ("__partition", ["n", "p"]), ("p", ["n"])):
+    for name in (None, "__partition", "p"):
         columns = Columns.of(schema, WriteOptions.parse(options | ({"partitionColumn": name} if name else {})))
-        assert (columns.partition, [field.name for field in columns.encoded]) == (name, fields)
+        assert (columns.partition, [field.name for field in columns.encoded]) == (name, ["n", "p"])
     with pytest.raises(OptionError, match="there is no column `q`"):
         Columns.of(schema, WriteOptions.parse(options | {"partitionColumn": "q"}))

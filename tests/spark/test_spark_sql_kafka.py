@@ -106,7 +106,7 @@ def test_topics_by_pattern(
     stem = fresh("pattern")
     expected: list[TopicRow] = []
     for name in (f"{stem}.a", f"{stem}.b", f"other-{stem}"):
-        admin.create_topic(name, partitions=3, config={"retention.ms": "-1"})
+        admin.create_topic(name, partitions=3, topic_config={"retention.ms": "-1"})
         rows = write_events(bootstrap, name, range(20))
         expected += rows if name.startswith(stem) else []
     assert spark_rows(reader.option("subscribePattern", rf"{stem}\..*").load()) == expected

@@ -114,7 +114,7 @@ def test_from_topic_to_topic(
     streams: Streams, admin: headwater.Admin, topic: str, fresh: Callable[[str], str], tmp_path: Path
 ) -> None:
     copy = fresh("copy")
-    admin.create_topic(copy, partitions=PARTITIONS, config={"retention.ms": "-1"})
+    admin.create_topic(copy, partitions=PARTITIONS, topic_config={"retention.ms": "-1"})
     written: list[TopicRow] = []
     for numbers in (range(60), range(60, 100)):
         written += write_events(streams.bootstrap, topic, numbers)
@@ -151,7 +151,7 @@ def test_records_deleted_between_two_runs(
 def test_a_server_restarts_under_a_query(spark: SparkSession, own_server: Server, tmp_path: Path) -> None:
     topic = "restarted"
     with headwater.Admin(own_server.bootstrap) as admin:
-        admin.create_topic(topic, partitions=PARTITIONS, config={"retention.ms": "-1"})
+        admin.create_topic(topic, partitions=PARTITIONS, topic_config={"retention.ms": "-1"})
     written = write_events(own_server.bootstrap, topic, range(50))
     query, batches = collected(Streams(spark, own_server.bootstrap).frame(topic), tmp_path / "checkpoint")
     try:

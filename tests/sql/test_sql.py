@@ -26,10 +26,11 @@ import polars as pl
 import pyarrow as pa
 import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
-from headwater import CorruptRecordError, MisuseError, QueryError, Topic
+from headwater import Topic
 from headwater._duckdb import cli, excerpt, tables
 from headwater._duckdb.session import Session
 from headwater._sources.source import TopicSource
+from headwater.errors import CorruptRecordError, MisuseError, QueryError
 from support.apache_kafka import Kafka
 
 pytestmark = pytest.mark.strict_warnings
@@ -53,7 +54,7 @@ def rows(query: str, target: Any, **options: Any) -> list[tuple[Any, ...]]:
 @pytest.fixture(scope="module")
 def ordered(broker: headwater.Broker) -> str:
     """Three partitions with 1,000 records each, one per second."""
-    headwater.Admin(broker).create_topic("ordered", partitions=3, config={"retention.ms": -1})
+    headwater.Admin(broker).create_topic("ordered", partitions=3, topic_config={"retention.ms": -1})
     with headwater.Producer(broker, batch_size=1000) as producer:
         for n in range(3000):
             value = json.dumps({"n": n, "a": n % 7, "b": "x"})
@@ -256,7 +257,7 @@ except KeyboardInterrupt:
 @pytest.mark.usefixtures("_large")
 def test_a_rare_field_is_not_taken_for_one_in_another_case(broker: Any, topic: str) -> None:
     send(broker, topic, [*[{"userId": 1}] * 30, {"userID": 2}, *[{"userId": 1}] * 30])
-    with pytest.raises(headwater.QueryError, match="userID_2"):
+    with pytest.raises(headwater.errors.QueryError, match="userID_2"):
         rows(f'SELECT userID FROM "{topic}" WHERE __offset < 2', broker)
 
 
@@ -319,7 +320,7 @@ def test_a_frame_notices_deleted_records(target: Any, topic: str) -> None:
     frame = Topic(topic, target).lazy(start=0)
     headwater.Admin(target).delete_records({(topic, 0): 1})
     assert frame.filter(OFFSET > 0).collect().height == 1
-    with pytest.raises(headwater.OffsetError, match="offset 0"):
+    with pytest.raises(headwater.errors.OffsetError, match="offset 0"):
         frame.filter(TIME > BEGIN).collect()
 
 
@@ -360,7 +361,7 @@ def test_names(broker: Any, tmp_path: Path) -> None:
         "DELETE FROM orders": "read-only",
         "INSERT INTO orders (id) VALUES (1)": "read-only",
         "FROM orders WHERE __key LIKE 'a%'": "are bytes",
-        "SELECT value FROM orders": "--raw",
+        "SELECT value FROM orders": 'value_format="bytes"',
         "SELECT date_trunc('day', name) FROM orders": "unless all its values are ISO 8601 times",
         "FROM orders EMIT CHANGES": "exist now",
         "BEGIN": "not supported",
@@ -476,7 +477,7 @@ def test_an_ambiguous_topic_asks_for_an_option(broker: Any, topic: str, values: 
     send(broker, topic, values)
     with pytest.raises(MisuseError, match=f"hint: .*`{option}"):
         rows(f'FROM "{topic}"', broker)
-    assert rows(f'SELECT count(value) FROM "{topic}"', broker, value_format=None) == [(len(values),)]
+    assert rows(f'SELECT count(value) FROM "{topic}"', broker, value_format="bytes") == [(len(values),)]
 
 
 def test_scans_and_exports_recognize_the_envelope(broker: Any, topic: str, tmp_path: Path) -> None:
@@ -572,7 +573,7 @@ def test_apache_kafka(tmp_path: Path, request: pytest.FixtureRequest) -> None:
     request.addfinalizer(lambda: kafka.run("stop"))
     target = kafka.start()
     with headwater.Admin(target) as admin:
-        admin.create_topic("Shop.events", partitions=3, config={"retention.ms": -1})
+        admin.create_topic("Shop.events", partitions=3, topic_config={"retention.ms": -1})
         while not admin.list_topics():
             pass
         assert rows('FROM "Shop.events"', target) == []
@@ -589,7 +590,7 @@ def test_the_directory_of_a_stopped_broker(tmp_path: Path) -> None:
 
 def test_a_missing_library_names_the_extra(broker: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "duckdb", None)
-    with pytest.raises(headwater.MissingLibraryError, match="the extra `sql`"):
+    with pytest.raises(headwater.errors.MissingLibraryError, match="the extra `sql`"):
         rows("SELECT 1", broker)
 
 
@@ -608,7 +609,7 @@ def test_no_spelling_answers_for_another(broker: Any, topic: str, capsys: Any) -
     assert rows(query, broker) == [(1, 3)]
     assert "`userId` is `userId_1`, `userID` is `userID_2`" in capsys.readouterr().err
     for name, candidate in {"userID": "userID_2", "userId": "userId_1", "s.A": "a_1"}.items():
-        with pytest.raises(headwater.QueryError, match=candidate):
+        with pytest.raises(headwater.errors.QueryError, match=candidate):
             rows(f'SELECT {name} FROM "{topic}"', broker)
     assert Topic(topic, broker).lazy().select("userId", "userID").collect().row(0) == (1, 2)
 
@@ -616,7 +617,7 @@ def test_no_spelling_answers_for_another(broker: Any, topic: str, capsys: Any) -
 @pytest.mark.usefixtures("_large")
 def test_an_excerpt_does_not_hide_a_spelling(broker: Any, topic: str) -> None:
     send(broker, topic, [{"userID" if n == 50 else "userId": n} for n in range(100)])
-    with pytest.raises(headwater.QueryError, match="userID_2"):
+    with pytest.raises(headwater.errors.QueryError, match="userID_2"):
         rows(f'SELECT sum(userID) FROM "{topic}" WHERE __offset < 20', broker)
 
 
@@ -641,7 +642,7 @@ def test_the_command(broker: Any, topic: str, tmp_path: Path, capfd: Any) -> Non
     assert "│     2 │" in run(query)
     assert run(query, "--format", "csv", "--start", "-1") == "n\n2\n"
     assert run(query, "--format=json", "--topic-option", f"{topic}:value-schema=n string") == '{"n":"1"}\n{"n":"2"}\n'
-    assert run(f'SELECT count(value) n FROM "{topic}"', "--raw", "--format=json") == '{"n":2}\n'
+    assert run(f'SELECT count(value) n FROM "{topic}"', "--value-format=bytes", "--format=json") == '{"n":2}\n'
     assert run(query, "--to", str(file)) == ""
     with pytest.raises(QueryError):
         run("SELECT error('no')", "--to", str(file))

@@ -34,7 +34,7 @@ class Instances:
 
     def ends(self, topics: Sequence[str] = ("delays-changelog",), isolation: str = "read_uncommitted") -> int:
         latest = {(topic, partition): "latest" for topic in topics for partition in range(3)}
-        return sum(end.offset for end in self.admin.find_offsets(latest, isolation_level=isolation).values())
+        return sum(self.admin.list_offsets(latest, isolation_level=isolation).values())
 
     def await_write(self, after: int) -> None:
         """Returns at the next write to the changelog, and thus usually inside a transaction."""

@@ -9,7 +9,8 @@ from typing import Any
 import headwater
 import polars as pl
 import pytest
-from headwater import Admin, Broker, HeadwaterError, MisuseError, Producer, scan, streams
+from headwater import Admin, Broker, HeadwaterError, Producer, scan, streams
+from headwater.errors import MisuseError
 from headwater.streams._runner.changelog import Restoration
 from headwater.streams._runner.topics import make_plan
 from support.cluster import until
@@ -41,7 +42,7 @@ def test_a_result_that_its_topic_rejects(
         stream.with_columns(text=pl.lit("").str.pad_end(pl.col("v"))).to("out", key="k", timestamp="t")
         return job
 
-    Admin(broker).create_topic("out", config={"max.message.bytes": 1000, "cleanup.policy": "compact"})
+    Admin(broker).create_topic("out", topic_config={"max.message.bytes": 1000, "cleanup.policy": "compact"})
     send(broker, "one", events(("b", 0, 0), row, ("c", 0, 0)))
     with pytest.raises(streams.RecordError, match=f"`one`, partition 0, offset 1: .*`out`.*{reason}"):
         job().catch_up()
@@ -49,7 +50,7 @@ def test_a_result_that_its_topic_rejects(
     assert (progress.written, progress.dead_letters) == (5, 1)
     assert read(broker, "out", EVENTS)["k"].to_list() == ["b", "c"]
     assert len(read(broker, "copy", EVENTS)) == 3
-    (letter,) = pl.DataFrame(headwater.scan("dead", broker)).to_dicts()
+    (letter,) = pl.DataFrame(headwater.scan("dead", broker, value_format="bytes")).to_dicts()
     assert {"key": "headwater.offset", "value": b"1"} in letter["headers"]
     assert bool(letter["value"]) == keeps_value
     assert ({"key": "headwater.truncated", "value": b"key,value"} in letter["headers"]) != keeps_value
@@ -57,7 +58,7 @@ def test_a_result_that_its_topic_rejects(
 
 def test_a_topic_that_rejects_everything_stops_the_job(broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("headwater.streams._runner.writer._REJECTED_RECORDS_MAX", 2)
-    Admin(broker).create_topic("out", config={"cleanup.policy": "compact"})
+    Admin(broker).create_topic("out", topic_config={"cleanup.policy": "compact"})
     send(broker, "one", events(*[("a", 0, 0)] * 3))
     job = streams.Job("job", broker, dead_letters="dead")
     job.stream("one", EVENTS).to("out")
@@ -66,7 +67,7 @@ def test_a_topic_that_rejects_everything_stops_the_job(broker: Broker, monkeypat
 
 
 def test_a_dead_letter_topic_that_accepts_nothing(broker: Broker) -> None:
-    Admin(broker).create_topic("dead", config={"max.message.bytes": 80})
+    Admin(broker).create_topic("dead", topic_config={"max.message.bytes": 80})
     send(broker, "one", events(("a", 0, 0)))
     with pytest.raises(streams.RecordError, match=r"offset 0: .*`dead`"):
         totals(broker, dead_letters="dead")[0].catch_up()
@@ -79,7 +80,7 @@ def dead_letters(broker: Broker) -> list[headwater.Record]:
 @pytest.mark.parametrize("gap", [0, 10_000])
 def test_dead_letters_keep_their_headers(broker: Broker, monkeypatch: pytest.MonkeyPatch, gap: int) -> None:
     monkeypatch.setattr("headwater.streams._runner.dead_letters._GAP_OFFSETS_MAX", gap)
-    Admin(broker).create_topic("out", config={"cleanup.policy": "compact"})
+    Admin(broker).create_topic("out", topic_config={"cleanup.policy": "compact"})
     # These fail in the decoder, not at all, after `key_by`, and in the output topic.
     values = ["bad", '{"k":"a","v":1}', '{"k":"a","v":1000}', '{"v":1}'] * 2
     sent = {(p, o): [("trace", bytes([255, p, o])), ("trace", None)] for p in (0, 1) for o in range(len(values))}
@@ -125,7 +126,7 @@ def test_a_dead_letter_says_what_it_lacks(broker: Broker) -> None:
             raise ValueError
         return rows
 
-    Admin(broker).create_topic("dead", config={"max.message.bytes": 1000})
+    Admin(broker).create_topic("dead", topic_config={"max.message.bytes": 1000})
     with Producer(broker) as producer:
         for value in ("{}", "x" * 2000):
             producer.produce("one", value, headers=[("trace", b"1")])
@@ -150,7 +151,7 @@ def test_the_dead_letter_of_an_aggregated_row_names_no_record(broker: Broker) ->
 def test_state_is_never_set_aside(broker: Broker) -> None:
     job, _ = totals(broker, dead_letters="dead")
     job.catch_up()
-    Admin(broker).alter_config("job-changelog", {"max.message.bytes": 1000})
+    Admin(broker).alter_topic_config("job-changelog", {"max.message.bytes": 1000})
     add(broker, 1, ["a" * 2000])
     with pytest.raises(streams.StateError, match="job-changelog"):
         job.catch_up()

@@ -12,7 +12,8 @@ from typing import Any
 import headwater
 import polars as pl
 import pytest
-from headwater import Admin, Broker, MisuseError, Producer, streams
+from headwater import Admin, Broker, Producer, streams
+from headwater.errors import MisuseError
 from support.cluster import until
 from support.server import QUICK_GROUPS
 from support.stream_jobs import EVENTS, check_flights_job, create, events, flights_and_weather, flights_job, read, send
@@ -95,7 +96,7 @@ def test_a_compacted_changelog_and_expired_offsets(broker: Broker) -> None:
     job, result = totals(broker)
     with job:
         eager = {"segment.ms": 1, "min.cleanable.dirty.ratio": 0, "delete.retention.ms": 0, "min.compaction.lag.ms": 0}
-        Admin(broker).alter_config("job-changelog", eager)
+        Admin(broker).alter_topic_config("job-changelog", eager)
         for _ in range(5):
             add(broker, 1)
             job.catch_up()
@@ -224,7 +225,7 @@ def test_a_bad_record_stops_the_job_or_is_set_aside(broker: Broker, key: Any, va
         job().catch_up()
     assert job(dead_letters="dead").catch_up(close_windows=True).dead_letters == 1
     assert read(broker, "out", "v long").rows() == [(5,)]
-    (letter,) = pl.DataFrame(headwater.scan("dead", broker)).to_dicts()
+    (letter,) = pl.DataFrame(headwater.scan("dead", broker, value_format="bytes")).to_dicts()
     assert letter["value"] == value
     assert {"key": "headwater.offset", "value": b"2"} in letter["headers"]
 
@@ -256,13 +257,13 @@ def test_changes_of_topics_are_reported(broker: Broker) -> None:
     job.catch_up()
     add(broker, 1, "aaa")
     admin.delete_records({("one", 0): 2})
-    with pytest.raises(headwater.OffsetError, match="one-0: offsets 0 to 1 were deleted"):
+    with pytest.raises(headwater.errors.OffsetError, match="one-0: offsets 0 to 1 were deleted"):
         job.catch_up()
     assert totals(broker, on_data_loss="warn")[0].catch_up().records == 1
     admin.delete_topics("one")
     create(broker, one=1)
     add(broker, 1, "aaaa")
-    with pytest.raises(headwater.DataLossError, match=r"(?s)recreated.*job\.reset"):
+    with pytest.raises(headwater.errors.DataLossError, match=r"(?s)recreated.*job\.reset"):
         job.catch_up()
     admin.create_partitions("one", 2)
     with pytest.raises(streams.StateError, match=r"stored: .*1 partitions\n  now: .*2 partitions"):
@@ -285,7 +286,7 @@ def test_a_job_without_state_follows_new_partitions(broker: Broker, monkeypatch:
         Admin(broker).create_partitions("one", 2)
         send(broker, "one", events(("a", 0, 0), ("b", 0, 1)), key="k", partition="v")
         until(lambda: job.progress.written == 2)
-    assert sorted(pl.DataFrame(headwater.scan("out", broker))["key"]) == [b"a", b"b"]
+    assert sorted(pl.DataFrame(headwater.scan("out", broker, value_format="bytes"))["key"]) == [b"a", b"b"]
 
 
 def test_catching_up_includes_new_partitions(broker: Broker) -> None:
@@ -323,7 +324,7 @@ def test_a_recreated_table_loses_its_old_rows(broker: Broker) -> None:
 
 def test_avro_keys_and_maps(broker: Broker) -> None:
     send(broker, "two", pl.DataFrame({"k": ["a"]}), value_format="avro")
-    key = pl.DataFrame(headwater.scan("two", broker))["value"].item()
+    key = pl.DataFrame(headwater.scan("two", broker, value_format="bytes"))["value"].item()
     with Producer(broker) as producer:
         producer.produce_many("one", ['{"m":{"x":"2020-01-01"}}', "{}"], [key, b"bad"])
     with pytest.raises(streams.RecordError, match="key_format"):
@@ -333,7 +334,7 @@ def test_avro_keys_and_maps(broker: Broker) -> None:
     result = stream.key_by("k").deduplicate("m", within=None).agg(m=streams.last("m"))
     job.catch_up()
     assert result.state().rows() == [("a", {"x": date(2020, 1, 1)})]
-    assert pl.DataFrame(headwater.scan("dead", broker))["key"].item() == b"bad"
+    assert pl.DataFrame(headwater.scan("dead", broker, value_format="bytes"))["key"].item() == b"bad"
 
 
 def test_both_zeros_are_one_key(broker: Broker) -> None:
@@ -424,5 +425,5 @@ def test_each_client_of_a_job_takes_its_own_settings(broker: Broker) -> None:
     add(broker, 10, keys=["k" * 100_000])
     totals(broker, config={"compression.type": "zstd", "fetch_max_wait_ms": 20})[0].catch_up()
     assert 0 < sum(file.stat().st_size for file in Path(broker.data).glob("out-0/*.log")) < 10_000
-    with pytest.raises(headwater.ConfigError, match=r"acks(.|\n)*hint:.*compression_type"):
+    with pytest.raises(headwater.errors.ConfigError, match=r"acks(.|\n)*hint:.*compression_type"):
         totals(broker, config={"acks": 1})[0].catch_up()

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from headwater import Admin, Broker, OffsetError, Producer, streams
+from headwater import Admin, Broker, Producer, streams
+from headwater.errors import OffsetError
 from support.cluster import all_at_once
 from support.stream_jobs import EVENTS, events, read, send
 from support.totals_job import add

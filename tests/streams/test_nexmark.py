@@ -133,7 +133,7 @@ def test_with_kills(tmp_path: Path) -> None:
 
         def ends(*topics: str, isolation: str = "read_uncommitted") -> int:
             latest = {(topic, partition): "latest" for topic in topics for partition in range(2)}
-            return sum(end.offset for end in admin.find_offsets(latest, isolation_level=isolation).values())
+            return sum(admin.list_offsets(latest, isolation_level=isolation).values())
 
         data, (jobs, queries) = prepare(broker.bootstrap, 1200), NEXMARK["define"](broker.bootstrap)
         create(broker.bootstrap, **dict.fromkeys(queries, 2))

@@ -13,7 +13,8 @@ from xml.etree import ElementTree
 
 import polars as pl
 import pytest
-from headwater import MisuseError, streams
+from headwater import streams
+from headwater.errors import MisuseError
 from headwater.streams._operators.rows import describe_columns, identity
 from support.stream_inputs import DATA, both, keyed, v, with_clock
 from support.stream_jobs import EVENTS, assert_same_rows, events

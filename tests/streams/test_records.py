@@ -14,7 +14,8 @@ import polars as pl
 import pytest
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer
-from headwater import Broker, MisuseError, Producer, connect, streams
+from headwater import Broker, Producer, connect, streams
+from headwater.errors import MisuseError
 from support.stream_jobs import EVENTS, assert_same_rows, events, read, read_current, send
 from support.totals_job import add, changelog
 
@@ -22,7 +23,7 @@ v = pl.col("v")
 
 
 def raw(broker: Broker, topic: str = "out") -> pl.DataFrame:
-    return pl.DataFrame(headwater.scan(topic, broker))
+    return pl.DataFrame(headwater.scan(topic, broker, value_format="bytes"))
 
 
 @pytest.mark.parametrize("time", ["a.b.t", "x.y", pl.col("seconds") * 1000, pl.from_epoch("seconds")])

@@ -9,7 +9,8 @@ from typing import Any
 
 import polars as pl
 import pytest
-from headwater import Broker, MisuseError, Producer, streams
+from headwater import Broker, Producer, streams
+from headwater.errors import MisuseError
 from support.stream_jobs import assert_same_rows, create, read_current
 
 ORDERS, CUSTOMERS = "id long, customer long, price long", "id long, country string, boss long"

@@ -9,7 +9,8 @@ from typing import Any
 
 import polars as pl
 import pytest
-from headwater import Admin, Broker, MisuseError, OffsetError, Producer, streams
+from headwater import Admin, Broker, Producer, streams
+from headwater.errors import MisuseError, OffsetError
 from support.stream_inputs import v
 from support.stream_jobs import assert_same_rows, create, read_current, send
 

@@ -6,7 +6,8 @@ import os
 import threading
 
 import pytest
-from headwater import Admin, Broker, Producer, TimedOutError, streams
+from headwater import Admin, Broker, Producer, streams
+from headwater.errors import TimedOutError
 from support.cluster import until
 from support.server import QUICK_GROUPS
 from support.stream_jobs import EVENTS, create, events, read, send
@@ -89,7 +90,7 @@ def test_a_commit_during_an_outage_is_reported_and_can_be_stopped():
 
         def stop_broker(rows):
             if len(rows):
-                broker.stop()
+                broker.close()
                 is_down.set()
             return rows
 

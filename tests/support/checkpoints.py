@@ -67,7 +67,7 @@ class World:
     def switch(self) -> None:
         """Moves the topic, and those of its readers, to a new cluster with a planned promotion."""
         old, self.cluster, names = self.cluster, self.another_cluster(), f"*{self.topic}*"
-        headwater.Mirror(names, self.cluster, source=old, groups=names).catch_up()
+        headwater.copies.Mirror(names, self.cluster, source=old, groups=names).catch_up()
         copies.promote(names, self.cluster, source=old)
 
     def expect(self, numbers: Iterable[int], kind: str | None = None, message: str | None = None) -> None:
@@ -105,7 +105,7 @@ def on_headwater(folder: Path, readers: Iterable[Reader]) -> Iterator[World]:
 
     @contextmanager
     def stopped(world: World) -> Iterator[Path]:
-        brokers[-1].stop()
+        brokers[-1].close()
         yield folder / "data"
         brokers.append(world.exits.enter_context(headwater.Broker(folder / "data", config=SETTINGS)))
         world.cluster = brokers[-1].bootstrap_servers
@@ -256,7 +256,7 @@ def cloned(world: World) -> None:
     _begin(world, 10)
     world.write([10, 11])
     source, world.cluster = world.cluster, world.another_cluster()
-    headwater.clone(world.topic, world.cluster, source=source)
+    headwater.copies.clone(world.topic, world.cluster, source=source)
     world.expect(range(12))
 
 
@@ -271,14 +271,14 @@ def moved_twice(world: World) -> None:
 
 def missing_in_a_restored_topic(world: World) -> None:
     _begin(world, 2)
-    headwater.backup(world.folder / "backup", world.cluster, topics=world.topic)
+    headwater.copies.backup(world.cluster, world.folder / "backup", topics=world.topic)
     world.write([2, 3])
     world.expect(range(4))
     # Only Headwater can restore a backup.
     source, world.cluster = world.cluster, world.another_cluster()
-    headwater.clone(f"*{world.topic}*", world.cluster, source=source)
+    headwater.copies.clone(f"*{world.topic}*", world.cluster, source=source)
     world.delete()
-    headwater.restore(world.folder / "backup", world.cluster, topics=world.topic)
+    headwater.copies.restore(world.folder / "backup", world.cluster, topics=world.topic)
     world.write(range(4, 9))
     world.expect(range(9), "not-copied", f"{world.topic}-0: offsets 2 to 3 were read in the source")
 

@@ -72,7 +72,7 @@ def run_job(broker: headwater.Broker) -> list[int]:
 
 def run_mirror(broker: headwater.Broker) -> int:
     """Returns the number of records that it has copied."""
-    return headwater.Mirror("orders", broker, source=broker, prefix="copy.").catch_up(progress=False).records
+    return headwater.copies.Mirror("orders", broker, source=broker, prefix="copy.").catch_up(progress=False).records
 
 
 def run_spark(spark: Any, broker: headwater.Broker, folder: Path) -> list[int]:
@@ -86,7 +86,7 @@ def run_spark(spark: Any, broker: headwater.Broker, folder: Path) -> list[int]:
 
 def fill(folder: Path, spark: Any) -> None:
     with headwater.Broker(folder / "data", config=CONFIG) as broker, headwater.Admin(broker) as admin:
-        admin.create_topic("orders", partitions=1, config={"retention.ms": -1})
+        admin.create_topic("orders", partitions=1, topic_config={"retention.ms": -1})
         admin.set_scram_credentials("alice", "secret")
         for price in (1, 2, 4):
             order(broker, price)
@@ -96,7 +96,7 @@ def fill(folder: Path, spark: Any) -> None:
             queue.accept([first, third])
             queue.release(second)
         order(broker, 100, aborts=True)
-        headwater.backup(folder / "backup", broker, topics="orders", progress=False)
+        headwater.copies.backup(broker, folder / "backup", topics="orders", progress=False)
         for table in TABLES:
             headwater.export("orders", broker, folder / table, format=table, progress=False)
         run_mirror(broker)

@@ -72,7 +72,7 @@ class Lake:
     sent: int = 0
 
     def create_topic(self) -> Lake:
-        headwater.Admin(self.target).create_topic(self.topic, partitions=2, config={"retention.ms": -1})
+        headwater.Admin(self.target).create_topic(self.topic, partitions=2, topic_config={"retention.ms": -1})
         return self
 
     def send(self, values: int | Iterable[dict[str, Any]], days: Iterable[int] = (0,)) -> None:

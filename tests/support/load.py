@@ -13,7 +13,8 @@ from functools import partial
 import headwater
 from aiokafka import AIOKafkaProducer
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Producer, TopicPartition
-from headwater import HeadwaterError, RecordMetadata
+from headwater import HeadwaterError
+from headwater.types import RecordMetadata
 from kafka import KafkaProducer
 
 from support.cluster import SECONDS_MAX, until

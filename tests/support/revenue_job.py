@@ -11,7 +11,7 @@ from headwater import streams
 
 def revenue_job(target: Any, name: str, **options: Any) -> streams.Job:
     """Reads the topic of the pipeline `name`. One output subtracts old rows, and the other computes groups again."""
-    job = streams.Job(name, target, timeout="6s", **options)
+    job = streams.Job(name, target, session_timeout="6s", **options)
     schema = "id long, country string, price decimal(10, 2), items long, paid boolean"
     orders = job.table(f"{name}.public.orders", schema, key="id", envelope="debezium")
     groups = orders.filter(pl.col("paid")).with_columns(pl.col("country").fill_null("unknown")).key_by("country")

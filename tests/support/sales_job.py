@@ -11,7 +11,7 @@ from headwater import streams
 
 def sales_job(target: Any, name: str, **options: Any) -> streams.Job:
     """Reads the topics of the pipeline `name`."""
-    job = streams.Job(name, target, timeout="6s", **options)
+    job = streams.Job(name, target, session_timeout="6s", **options)
     orders = job.table(f"{name}.public.orders", "n long, customer long, price decimal(10, 2)", key="n")
     customers = job.table(f"{name}.public.customers", "id long, country string", key="id")
     sales = orders.join_table(customers, on="customer", how="left")

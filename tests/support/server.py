@@ -104,7 +104,7 @@ class Server:
     def start(self) -> Server:
         command = [*self.run_with, *HEADWATER, "start", "--data", str(self.data), *self.http]
         if self.config_file:
-            command += ["--config", str(self.config_file)]
+            command += ["--config-file", str(self.config_file)]
         elif not any(entry.startswith("listeners=") for entry in self.config):
             command += ["--listen", self.listen]
         if self.join:

@@ -23,7 +23,7 @@ def events(*rows: tuple[str | None, int | None, int | None]) -> pl.DataFrame:
 def create(target: Any, **partitions: int) -> None:
     with headwater.Admin(target) as admin:
         for topic, count in partitions.items():
-            admin.create_topic(topic, partitions=count, config={"retention.ms": -1})
+            admin.create_topic(topic, partitions=count, topic_config={"retention.ms": -1})
 
 
 def send(target: Any, topic: str, rows: pl.DataFrame, **columns: Any) -> None:
@@ -66,7 +66,7 @@ def flights_and_weather(days: int) -> tuple[pl.DataFrame, pl.DataFrame]:
 
 
 def flights_job(target: Any, **options: Any) -> streams.Job:
-    job = streams.Job("delays", target, timeout="6s", **options)
+    job = streams.Job("delays", target, session_timeout="6s", **options)
     flights = job.stream("flights", "id long, carrier string, origin string, delay long, t long", time="t")
     weather = job.stream("weather", "temp double, t long", key="origin", time="t")
     flights.key_by("carrier").agg(n=streams.count(), total=streams.sum("delay")).to("totals")

@@ -51,7 +51,7 @@ def filled(request: pytest.FixtureRequest, broker: headwater.Broker, shared_topi
 
 
 def test_all_columns(target: Target, filled: str) -> None:
-    table = pa.table(headwater.scan(filled, target))
+    table = pa.table(headwater.scan(filled, target, value_format="bytes"))
     assert dict(zip(table.schema.names, table.schema.types, strict=True)) == COLUMNS
     assert table.num_rows == 3_000
     rows = sorted(table.to_pylist(), key=lambda row: row["timestamp"])
@@ -67,7 +67,9 @@ def test_all_columns(target: Target, filled: str) -> None:
 
 def test_ranges_partitions_and_columns(target: Target, filled: str) -> None:
     def offsets(**options: object) -> list[tuple[int, int]]:
-        table = pa.table(headwater.scan(filled, target, columns=["partition", "offset"], **options))  # type: ignore[arg-type]
+        table = pa.table(
+            headwater.scan(filled, target, value_format="bytes", columns=["partition", "offset"], **options)
+        )  # type: ignore[arg-type]
         assert table.schema.names == ["partition", "offset"]
         return list(zip(*(column.to_pylist() for column in table.columns), strict=True))
 
@@ -89,17 +91,21 @@ def test_partitions_are_returned_in_the_requested_order(broker: headwater.Broker
             producer.produce_many(topic, [f"{partition}:{n}" for n in range(count)], partition=partition)
     for order in (list(range(8)), list(reversed(range(8))), [6, 3, 5]):
         expected = [f"{p}:{n}".encode() for p in order for n in range(counts[p])]
-        scanned = pa.table(headwater.scan(topic, target, partitions=order, columns=["value"], batch_size=999))
+        scanned = pa.table(
+            headwater.scan(topic, target, value_format="bytes", partitions=order, columns=["value"], batch_size=999)
+        )
         assert scanned["value"].to_pylist() == expected
         bounds = {"start": {p: min(counts[p], 3) for p in order}, "end": {p: min(counts[p], 1_234) for p in order}}
-        ranged = pa.table(headwater.scan(topic, target, partitions=order, columns=["value"], **bounds))
+        ranged = pa.table(
+            headwater.scan(topic, target, value_format="bytes", partitions=order, columns=["value"], **bounds)
+        )
         assert ranged["value"].to_pylist() == [
             f"{p}:{n}".encode() for p in order for n in range(3, min(counts[p], 1_234))
         ]
 
 
 def test_batches_are_bounded(broker: headwater.Broker, filled: str) -> None:
-    reader = pa.RecordBatchReader.from_stream(headwater.scan(filled, broker, batch_size=100))
+    reader = pa.RecordBatchReader.from_stream(headwater.scan(filled, broker, value_format="bytes", batch_size=100))
     sizes = [batch.num_rows for batch in reader]
     assert sum(sizes) == 3_000
     assert max(sizes) <= 100
@@ -108,17 +114,17 @@ def test_batches_are_bounded(broker: headwater.Broker, filled: str) -> None:
 def test_other_libraries_read_the_stream(broker: headwater.Broker, filled: str) -> None:
     import duckdb
 
-    assert pl.DataFrame(headwater.scan(filled, broker, columns=["offset"])).height == 3_000
-    stream = pa.RecordBatchReader.from_stream(headwater.scan(filled, broker))
+    assert pl.DataFrame(headwater.scan(filled, broker, value_format="bytes", columns=["offset"])).height == 3_000
+    stream = pa.RecordBatchReader.from_stream(headwater.scan(filled, broker, value_format="bytes"))
     assert duckdb.from_arrow(stream).aggregate("count(*)").fetchall() == [(3_000,)]
 
 
 def test_requested_view_types(broker: headwater.Broker, filled: str) -> None:
     requested_schema = pa.schema([("key", pa.binary_view()), ("value", pa.binary_view())])
-    scan = headwater.scan(filled, broker, columns=["key", "value"])
+    scan = headwater.scan(filled, broker, value_format="bytes", columns=["key", "value"])
     table = pa.RecordBatchReader.from_stream(scan, schema=requested_schema).read_all()
     assert table.schema.types == [pa.binary_view(), pa.binary_view()]
-    plain = pa.table(headwater.scan(filled, broker, columns=["key", "value"]))
+    plain = pa.table(headwater.scan(filled, broker, value_format="bytes", columns=["key", "value"]))
     assert table.column("value").to_pylist() == plain.column("value").to_pylist()
 
 
@@ -127,11 +133,11 @@ def test_poll_arrow_in_a_group(target: Target, filled: str) -> None:
     rows = 0
     with headwater.Consumer(target, filled, group=group, auto_offset_reset="earliest") as consumer:
         while rows < 3_000:
-            batch = consumer.poll_arrow(timeout=60)
+            batch = consumer.poll_arrow(timeout=60, value_format="bytes")
             assert len(batch) > 0
             rows += pa.table(batch).num_rows
     with headwater.Consumer(target, filled, group=group, auto_offset_reset="earliest") as consumer:
-        batch = consumer.poll_arrow(timeout=0.5)
+        batch = consumer.poll_arrow(timeout=0.5, value_format="bytes")
         assert len(batch) == 0, "the commit was lost"
         assert pa.record_batch(batch).num_rows == 0
 
@@ -141,12 +147,12 @@ def test_a_stopped_brokers_directory(tmp_path: Path) -> None:
         headwater.Admin(broker).create_topic("kept", partitions=2)
         with headwater.Producer(broker) as producer:
             producer.produce_many("kept", [f"{n}" for n in range(500)])
-        with pytest.raises(headwater.StorageError, match="lock"):
-            pa.table(headwater.scan("kept", tmp_path / "data"))
+        with pytest.raises(headwater.errors.StorageError, match="lock"):
+            pa.table(headwater.scan("kept", tmp_path / "data", value_format="bytes"))
     before = {path: path.read_bytes() for path in (tmp_path / "data").rglob("*") if path.is_file()}
-    assert pa.table(headwater.scan("kept", tmp_path / "data")).num_rows == 500
-    with pytest.raises(headwater.StorageError, match="absent"):
-        pa.table(headwater.scan("absent", tmp_path / "data"))
+    assert pa.table(headwater.scan("kept", tmp_path / "data", value_format="bytes")).num_rows == 500
+    with pytest.raises(headwater.errors.StorageError, match="absent"):
+        pa.table(headwater.scan("absent", tmp_path / "data", value_format="bytes"))
     after = {path: path.read_bytes() for path in (tmp_path / "data").rglob("*") if path.is_file()}
     assert {p: b for p, b in after.items() if p.name != ".lock"} == {
         p: b for p, b in before.items() if p.name != ".lock"
@@ -154,16 +160,16 @@ def test_a_stopped_brokers_directory(tmp_path: Path) -> None:
 
 
 def test_wrong_arguments(broker: headwater.Broker, topic: str) -> None:
-    with pytest.raises(headwater.MisuseError, match="batch_size"):
-        headwater.scan(topic, broker, batch_size=0)
-    with pytest.raises(headwater.MisuseError, match="color"):
-        headwater.scan(topic, broker, columns=["color"])
-    with pytest.raises(headwater.MisuseError, match="time zone"):
-        headwater.scan(topic, broker, start=dt.datetime(2013, 1, 1))
+    with pytest.raises(headwater.errors.MisuseError, match="batch_size"):
+        headwater.scan(topic, broker, value_format="bytes", batch_size=0)
+    with pytest.raises(headwater.errors.MisuseError, match="color"):
+        headwater.scan(topic, broker, value_format="bytes", columns=["color"])
+    with pytest.raises(headwater.errors.MisuseError, match="time zone"):
+        headwater.scan(topic, broker, value_format="bytes", start=dt.datetime(2013, 1, 1))
     with pytest.raises(headwater.HeadwaterError, match="7"):
-        pa.table(headwater.scan(topic, broker, partitions=[7]))
+        pa.table(headwater.scan(topic, broker, value_format="bytes", partitions=[7]))
     with pytest.raises(headwater.HeadwaterError) as unknown:
-        pa.table(headwater.scan("no-such-topic", broker))
+        pa.table(headwater.scan("no-such-topic", broker, value_format="bytes"))
     assert unknown.value.code == "UNKNOWN_TOPIC_OR_PARTITION"
 
 
@@ -201,14 +207,14 @@ def test_every_reader_detects_a_damaged_batch(tmp_path: Path) -> None:
         for target in (address, broker):
             # Arrow's C interface does not preserve the exception class.
             with pytest.raises(pa.ArrowInvalid, match=r"damaged-0: the batch at offset 1 is damaged.*: CRC mismatch"):
-                pa.table(headwater.scan("damaged", target))
-        unchecked = pa.table(headwater.scan("damaged", address, config={"check.crcs": False}))
+                pa.table(headwater.scan("damaged", target, value_format="bytes"))
+        unchecked = pa.table(headwater.scan("damaged", address, value_format="bytes", config={"check.crcs": False}))
         assert unchecked["value"].to_pylist() == [b"first" * 10, b"sEcond" + b"second" * 9]
         with headwater.Consumer(address) as consumer:
             consumer.assign([("damaged", 0)])
             consumer.seek(("damaged", 0), 1)
-            with pytest.raises(headwater.CorruptRecordError, match=r"damaged-0.*offset 1"):
-                consumer.poll_arrow(timeout=60)
+            with pytest.raises(headwater.errors.CorruptRecordError, match=r"damaged-0.*offset 1"):
+                consumer.poll_arrow(timeout=60, value_format="bytes")
 
 
 def test_bounds_of_many_partitions(broker: headwater.Broker, topic: str) -> None:
@@ -221,11 +227,13 @@ def test_bounds_of_many_partitions(broker: headwater.Broker, topic: str) -> None
                 producer.produce(name, str(partition).encode(), partition=partition)
     assert broker.bootstrap_servers is not None
     address = broker.bootstrap_servers
-    rows = pa.RecordBatchReader.from_stream(headwater.scan(name, address, partitions=[39, 3, 4, 5, 0])).read_all()
+    rows = pa.RecordBatchReader.from_stream(
+        headwater.scan(name, address, value_format="bytes", partitions=[39, 3, 4, 5, 0])
+    ).read_all()
     assert [tuple(row.values()) for row in rows.select(["partition", "offset", "value"]).to_pylist()] == [
         (4, 0, b"4"),
         (5, 0, b"5"),
         (5, 1, b"5"),
     ]
-    whole = pa.RecordBatchReader.from_stream(headwater.scan(name, address)).read_all()
+    whole = pa.RecordBatchReader.from_stream(headwater.scan(name, address, value_format="bytes")).read_all()
     assert whole.num_rows == sum(partition % 3 for partition in range(40))

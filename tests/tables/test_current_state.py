@@ -14,10 +14,11 @@ import headwater
 import polars as pl
 import pyarrow as pa
 import pytest
-from headwater import MisuseError, Topic
+from headwater import Topic
 from headwater._sources import changes
 from headwater._sources.names import DECODED
 from headwater._sources.source import TopicSource
+from headwater.errors import MisuseError
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -75,7 +76,7 @@ def test_a_condition_does_not_bring_back_old_rows(broker: Any, topic: str) -> No
     assert current(broker, topic, "__offset < 2") == current(broker, topic, "n < 3") == [2]
     assert Topic(topic, broker).lazy(current_state=True).filter(pl.col("__offset") < 2).collect().height == 1
     assert current(broker, topic, end=2) == [1, 2]
-    raw = Topic(topic, broker).to_arrow(value_format=None, current_state=True, columns=["value", "__key"])
+    raw = Topic(topic, broker).to_arrow(value_format="bytes", current_state=True, columns=["value", "__key"])
     assert raw.to_pylist()[-1] == {"value": b"{}", "__key": b'"c"'}
 
 
@@ -139,7 +140,7 @@ def test_a_second_read_notices_compaction(broker: Any, topic: str, monkeypatch: 
     scan, batches = headwater.scan(topic, broker, current_state=True), TopicSource.batches
     assert scan.count() == scan.count() == 2
     monkeypatch.setattr(TopicSource, "batches", lambda part: (pa.record_batch(rows)[1:] for rows in batches(part)))
-    with pytest.raises(headwater.OffsetError, match="compaction has removed"):
+    with pytest.raises(headwater.errors.OffsetError, match="compaction has removed"):
         scan.count()
 
 
@@ -155,5 +156,5 @@ def test_memory_depends_on_the_keys(broker: Any, topic: str, monkeypatch: pytest
     used, batches = list[int](), TopicSource.batches
     monkeypatch.setattr(TopicSource, "batches", measured)
     monkeypatch.setattr(changes, "PENDING_BYTES_MIN", 200_000)
-    assert len(Topic(topic, broker).to_arrow(value_format=None, current_state=True, batch_size=100)) == 20
+    assert len(Topic(topic, broker).to_arrow(value_format="bytes", current_state=True, batch_size=100)) == 20
     assert max(used) - used[0] < 1_000_000

@@ -160,7 +160,7 @@ def test_a_schema_of_exponential_size(read):
     schema = record("R0", a="null")
     for level in range(28):
         schema = record(f"R{level + 1}", a=schema, b=f"R{level}")
-    with pytest.raises(headwater.CorruptRecordError, match="more than 4096"):
+    with pytest.raises(headwater.errors.CorruptRecordError, match="more than 4096"):
         read([b""], "avro", schema)
     assert "too many values" in read([b""], "avro", (schema, "a string"), bad_rows="column")[0]["__value_error"]
 
@@ -284,5 +284,5 @@ def test_large_rows_are_spread_over_batches(broker, topic):
 def test_an_export_limits_the_decoded_size_of_row_groups(broker, topic, tmp_path):
     with headwater.Producer(broker, compression_type="zstd") as producer:
         producer.produce_many(topic, [bytes(500_000)] * 800, partition=0)
-    headwater.export(topic, broker, tmp_path / "out", value_format=None)
+    headwater.export(topic, broker, tmp_path / "out", value_format="bytes")
     assert pq.read_metadata(next(tmp_path.glob("out/*/*.parquet"))).num_row_groups in range(2, 20)

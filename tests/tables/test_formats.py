@@ -95,11 +95,15 @@ def test_the_registry_of_another_cluster(broker, orders, tmp_path):
     with headwater.Broker(tmp_path / "other") as other:
         with headwater.Producer(other) as producer:
             producer.send_arrow(
-                orders, headwater.scan(orders, broker), value="value", headers="headers", partition="partition"
+                orders,
+                headwater.scan(orders, broker, value_format="bytes"),
+                value="value",
+                headers="headers",
+                partition="partition",
             )
         assert rows(orders, other, value_format="avro", schema_registry={"url": broker.schema_registry_url}) == ORDERS
         # An outage must not turn good records into bad rows.
-        with pytest.raises(headwater.ConnectionFailedError, match="cannot get schema"):
+        with pytest.raises(headwater.errors.ConnectionFailedError, match="cannot get schema"):
             rows(
                 orders,
                 other,
@@ -198,7 +202,7 @@ def test_send_arrow_writes_what_confluent_reads(broker, registry, topic):
     with headwater.Producer(broker) as producer:
         producer.send_arrow(topic, table.append_column("p", [[0, 0]]), partition="p", value_format="avro")
         for wrong, reason in [({"n": ["text"]}, f"cannot register.*{topic}-value"), ({"a b": [1]}, "rename `a b`")]:
-            with pytest.raises(headwater.MisuseError, match=reason):
+            with pytest.raises(headwater.errors.MisuseError, match=reason):
                 producer.send_arrow(topic, pa.table(wrong), value_format="avro")
     with headwater.Consumer(broker, [topic], value_deserializer=AvroDeserializer(registry)) as consumer:
         assert [next(consumer).value for _ in range(2)] == table.to_pylist(maps_as_pydicts="strict")
@@ -313,5 +317,8 @@ def test_consume_shows_an_infinite_date_as_it_is_stored(broker, registry, topic)
 
 def test_send_arrow_reports_an_outage_of_the_registry(broker, topic):
     url = f"http://127.0.0.1:{server.free_port()}"
-    with headwater.Producer(broker) as producer, pytest.raises(headwater.ConnectionFailedError, match="register"):
+    with (
+        headwater.Producer(broker) as producer,
+        pytest.raises(headwater.errors.ConnectionFailedError, match="register"),
+    ):
         producer.send_arrow(topic, pa.table({"id": [1]}), value_format="avro", schema_registry=url)

@@ -39,7 +39,7 @@ def test_a_late_surprise(broker: headwater.Broker, topic: str) -> None:
     fill(broker, topic, [late])
     table = broker.topics[topic].to_arrow
     assert table(**JSON).to_pylist()[-1] == late
-    with pytest.raises(headwater.CorruptRecordError, match=f"offset 1500 is bad: {problem}"):
+    with pytest.raises(headwater.errors.CorruptRecordError, match=f"offset 1500 is bad: {problem}"):
         table(**JSON, sample=1_000)
     kept = table(**JSON, sample=1_000, bad_rows="column")
     assert kept["__value_error"].drop_null().to_pylist() == [problem]
@@ -79,7 +79,9 @@ def test_a_sample_only_guards_the_selected_fields(broker: headwater.Broker, topi
     fill(broker, topic, [{"id": 1, "name": "a"}, {"id": 2.0, "name": 7, "new": 1, "none": None}])
     table = broker.topics[topic].to_arrow
     assert table(value_format="json", sample=1, columns=["id"])["id"].to_pylist() == [1, 2]
-    with pytest.raises(headwater.CorruptRecordError, match="field `name`: expected string, got 7\nhint: `bad_rows"):
+    with pytest.raises(
+        headwater.errors.CorruptRecordError, match="field `name`: expected string, got 7\nhint: `bad_rows"
+    ):
         table(value_format="json", sample=1, columns=["name"])
 
 
@@ -92,7 +94,7 @@ def test_values_that_are_not_objects_are_kept(broker: headwater.Broker, target: 
     assert table.schema.names == ["a", "b", "__value_error", "__value_raw"]
     assert table["__value_raw"].to_pylist() == [None, None, *bad]
     assert table["__value_error"].null_count == 2
-    with pytest.raises(headwater.CorruptRecordError, match="offset 2 is bad"):
+    with pytest.raises(headwater.errors.CorruptRecordError, match="offset 2 is bad"):
         headwater.Topic(topic, target).to_arrow(**JSON, bad_rows="fail")
 
 
@@ -192,7 +194,7 @@ def test_a_topic_of_the_same_name_changes_no_export(broker: headwater.Broker, to
     export_day(broker, topic, tmp_path / "run=1", 1)
     before = {file: file.read_bytes() for file in tmp_path.glob("run=1/**/*.parquet")}
     with headwater.Broker(listen=None) as other:
-        headwater.Admin(other).create_topic(topic, config={"retention.ms": -1})
+        headwater.Admin(other).create_topic(topic, topic_config={"retention.ms": -1})
         fill(other, topic, [{"amount": 0.5, "Day": "Friday"}])
         export_day(other, topic, tmp_path / "run=2", 1)
     assert {file: file.read_bytes() for file in tmp_path.glob("run=1/**/*.parquet")} == before
@@ -283,9 +285,9 @@ def test_the_fields_inside_a_fixed_one_do_not_count(broker: headwater.Broker, to
 
 
 def test_a_partial_schema_is_only_for_the_values_of_tables(broker: headwater.Broker, topic: str) -> None:
-    with pytest.raises(headwater.MisuseError, match="not allowed here"):
+    with pytest.raises(headwater.errors.MisuseError, match="not allowed here"):
         headwater.scan(topic, broker, key_format="json", key_schema="struct<id long, ...>")
-    with pytest.raises(headwater.MisuseError, match="a job needs a fixed schema"):
+    with pytest.raises(headwater.errors.MisuseError, match="a job needs a fixed schema"):
         streams.Job("partial", broker).stream(topic, "id long, ...")
 
 

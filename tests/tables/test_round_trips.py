@@ -71,7 +71,10 @@ def test_every_reader_returns_what_was_sent(
 
 def test_avro_rejects_a_number_that_it_cannot_hold(broker: headwater.Broker, topic: str) -> None:
     table = pa.table({"n": pa.array([2**63], pa.uint64())})
-    with headwater.Producer(broker) as producer, pytest.raises(headwater.MisuseError, match=r"`n`: .* out of range"):
+    with (
+        headwater.Producer(broker) as producer,
+        pytest.raises(headwater.errors.MisuseError, match=r"`n`: .* out of range"),
+    ):
         producer.send_arrow(topic, table, value_format="avro")
 
 
@@ -169,7 +172,7 @@ def test_a_type_is_kept_or_rejected(broker: headwater.Broker, topic: str, name: 
     )
     with headwater.Producer(broker) as producer:
         if not kept or (value_format, kept[0]) == ("avro", "duration[us]"):
-            with pytest.raises(headwater.MisuseError):
+            with pytest.raises(headwater.errors.MisuseError):
                 producer.send_arrow(topic, frame, partition="p", value_format=value_format)
             kept = []
         else:

@@ -308,7 +308,7 @@ def test_records_in_a_union_that_is_json_keep_their_names(subject):
 )
 def test_a_column_does_not_change_the_meaning_of_a_registered_field(subject, kind, value):
     subject.frame(record(field("x", kind)))
-    with pytest.raises(headwater.MisuseError, match="`x`: the registered field holds"):
+    with pytest.raises(headwater.errors.MisuseError, match="`x`: the registered field holds"):
         subject.write(pa.table({"x": [value]}))
     assert subject.versions() == 1
 
@@ -449,7 +449,7 @@ def test_rows_are_written_with_the_registered_schema(subject):
     subject.write(pa.Table.from_pylist([row]).append_column("n", pa.array([1], pa.int8())))
     subject.write(table := pa.table(subject.scan()))
     assert subject.versions() == 1
-    for stored in subject.rows(value_format=None):
+    for stored in subject.rows(value_format="bytes"):
         assert fastavro.schemaless_reader(io.BytesIO(stored["value"][5:]), schema) == row | {
             "n": 1,
             "to": BEFORE,
@@ -458,7 +458,7 @@ def test_rows_are_written_with_the_registered_schema(subject):
     table = table.drop_columns("u")
     subject.write(table.append_column(pa.field("more", pa.int64(), nullable=False), [[5]]))
     assert [one["more"] for one in subject.rows()] == [None, None, 5]
-    with pytest.raises(headwater.MisuseError, match="`at`: the value has more digits"):
+    with pytest.raises(headwater.errors.MisuseError, match="`at`: the value has more digits"):
         subject.write(table.drop_columns("at").append_column("at", [[row["at"].replace(microsecond=1)]]))
     assert subject.versions() == 2
 
@@ -491,5 +491,5 @@ def test_values_that_would_change_are_rejected(subject):
     only_avro = [pa.array([1], pa.time64("ns")), pa.array([2**63], pa.uint64()), pa.array([1], pa.duration("s"))]
     for value_format, columns in [("json", [*both, pa.array(["{"], pa.json_())]), ("avro", both + only_avro)]:
         for column in columns:
-            with pytest.raises(headwater.MisuseError):
+            with pytest.raises(headwater.errors.MisuseError):
                 subject.write(pa.table({"x": column}), value_format)

@@ -37,9 +37,10 @@ def send(target: Target, topic: str | None, data: Any, **columns: Any) -> int:
 
 
 def values(target: Target, topic: str, count: int, read_all: Read) -> list[Any]:
-    """Returns the values of a topic as parsed JSON, ordered by key."""
+    """Returns the values of a topic as parsed JSON, ordered by key, and without the key's field `k`."""
     records = sorted(read_all(target, topic, count), key=lambda record: int(record.key))
-    return [record.value if record.value is None else json.loads(record.value) for record in records]
+    parsed = [record.value if record.value is None else json.loads(record.value) for record in records]
+    return [{name: row[name] for name in row if name != "k"} if isinstance(row, dict) else row for row in parsed]
 
 
 def keyed(**columns: pa.Array) -> pa.Table:
@@ -64,7 +65,9 @@ def test_all_columns_are_read_back(target: Target, topic: str) -> None:
     table = every_column()
     roles = {"key": "k", "value": "v", "headers": "h", "partition": "p", "timestamp": "t"}
     assert send(target, topic, table, **roles) == 4
-    back = pa.table(headwater.scan(topic, target)).sort_by([("partition", "ascending"), ("offset", "ascending")])
+    back = pa.table(headwater.scan(topic, target, value_format="bytes")).sort_by(
+        [("partition", "ascending"), ("offset", "ascending")]
+    )
     # By partition, then in the order of the table.
     order = [2, 1, 3, 0]
     for role, name in roles.items():
@@ -72,16 +75,65 @@ def test_all_columns_are_read_back(target: Target, topic: str) -> None:
         assert back.column(role).to_pylist() == [[] if role == "headers" and e is None else e for e in expected], role
 
 
+@pytest.mark.parametrize("value_format", ["json", "avro"])
+def test_columns_with_a_role_stay_in_the_value(broker: headwater.Broker, topic: str, value_format: str) -> None:
+    rows = {
+        "id": [7, 8],
+        "at": pa.array([1_000_001, 2_000_000], pa.timestamp("us", "UTC")),
+        "part": [2, 2],
+        "tags": [[{"key": "a", "value": "1"}], []],
+    }
+    roles = {"key": "id", "timestamp": "at", "partition": "part", "headers": "tags"}
+    send(broker, topic, pa.table(rows), value_format=value_format, **roles)
+    assert broker.topics[topic].to_arrow(columns=["__fields"]) == pa.table(rows)
+    records = [(each.key, each.timestamp, each.partition, each.headers) for each in broker.topics[topic].head()]
+    assert records == [(b"7", 1_000, 2, [("a", b"1")]), (b"8", 2_000, 2, [])]
+
+
+def test_a_key_column_does_not_replace_the_value_of_a_scan(broker: Any, topic: str, read_all: Read) -> None:
+    send(broker, topic, pa.table({"id": [7], "__value": [b"as it was"]}), key="id")
+    assert [(record.key, record.value) for record in read_all(broker, topic, 1)] == [(b"7", b"as it was")]
+
+
+MOMENT = dt.datetime(2026, 1, 2, 3, 4, 5, 600_000, dt.UTC)
+KEYS = [
+    (pa.array([-7], pa.int8()), b"-7"),
+    (pa.array([2**64 - 1], pa.uint64()), b"18446744073709551615"),
+    (pa.array([7]).dictionary_encode(), b"7"),
+    (pa.array([None], pa.int64()), None),
+    (pa.array([True]), b"true"),
+    (pa.array([12_345_678_901.0]), b"12345678901.0"),
+    (pa.array([-0.0]), b"0.0"),
+    (pa.array([0.1], pa.float32()), b"0.1"),
+    (pa.array([decimal.Decimal("1.50")]), b"1.50"),
+    (pa.array([MOMENT.date()]), b"2026-01-02"),
+    (pa.array([MOMENT.time()]), b"03:04:05.600"),
+    (pa.array([MOMENT], pa.timestamp("us")), b"2026-01-02T03:04:05.600"),
+    (pa.array([MOMENT], pa.timestamp("ns", "Asia/Tokyo")), b"2026-01-02T03:04:05.600Z"),
+]
+
+
+def test_scalar_keys_are_the_text_that_jobs_write(broker: headwater.Broker, topic: str, read_all: Read) -> None:
+    from headwater.streams._operators.rows import record_key
+
+    for column, expected in KEYS:
+        table = pa.table({"k": column, "p": [0]})
+        send(broker, topic, table, key="k", partition="p")
+        frame = pl.DataFrame(table)
+        assert frame.select(record_key(frame.schema, ["k"])).item() == expected
+    assert [record.key for record in read_all(broker, topic, len(KEYS))] == [expected for _, expected in KEYS]
+
+
 def test_a_scan_copies_a_topic(broker: headwater.Broker, topic: str) -> None:
     roles = {"key": "k", "value": "v", "headers": "h", "partition": "p", "timestamp": "t"}
     send(broker, topic, every_column(), **roles)
     copy = f"{topic}-copy"
-    headwater.Admin(broker).create_topic(copy, partitions=3, config={"retention.ms": "-1"})
+    headwater.Admin(broker).create_topic(copy, partitions=3, topic_config={"retention.ms": "-1"})
     same = {role: role for role in roles}
-    assert send(broker, copy, headwater.scan(topic, broker), **same) == 4
+    assert send(broker, copy, headwater.scan(topic, broker, value_format="bytes"), **same) == 4
     columns = [*roles, "offset"]
-    assert pa.table(headwater.scan(copy, broker, columns=columns)) == pa.table(
-        headwater.scan(topic, broker, columns=columns)
+    assert pa.table(headwater.scan(copy, broker, value_format="bytes", columns=columns)) == pa.table(
+        headwater.scan(topic, broker, value_format="bytes", columns=columns)
     )
 
 
@@ -253,7 +305,7 @@ def test_rows_as_json(target: Target, topic: str, read_all: Read) -> None:
 def test_json_is_one_line_in_the_order_of_the_columns(broker: headwater.Broker, topic: str, read_all: Read) -> None:
     table = pa.table({"z": [1], "a": ["x"], "p": [0], "m": pa.array([None], pa.int8()), "l": [[1, 2]]})
     send(broker, topic, table, partition="p")
-    assert read_all(broker, topic, 1)[0].value == b'{"z":1,"a":"x","l":[1,2]}'
+    assert read_all(broker, topic, 1)[0].value == b'{"z":1,"a":"x","p":0,"l":[1,2]}'
 
 
 def test_times_decimals_bytes_and_maps_in_json(broker: headwater.Broker, topic: str, read_all: Read) -> None:
@@ -280,7 +332,7 @@ def test_times_decimals_bytes_and_maps_in_json(broker: headwater.Broker, topic: 
     text = read_all(broker, topic, 1)[0].value.decode()
     assert '"decimal":-12345678901234567890.10,"small":0.05' in text
     row = json.loads(text)
-    del row["decimal"], row["small"]
+    del row["k"], row["decimal"], row["small"]
     assert row == {
         "date": "2026-03-04",
         "date64": "2026-03-04",
@@ -367,7 +419,7 @@ def test_rows_name_their_topics(target: Target, broker: headwater.Broker, topic:
     [
         ({"key": "kye"}, r"key: there is no column `kye`\nhint: the data has `k`, `v`, `h`, `p`, `t`"),
         ({"value": "x"}, r"value: there is no column `x`"),
-        ({"key": "p"}, r"key: column `p` has type Int32, expected a string or binary type"),
+        ({"key": "h"}, r"key: column `h` has type List.*, expected a string, binary, number, boolean, date or time"),
         ({"headers": "k"}, r"headers: column `k` has type Binary, expected list<struct<key: string, value: binary>>"),
         ({"partition": "t"}, r"partition: column `t` has type Timestamp.*, expected an integer type"),
         ({"timestamp": "p"}, r"timestamp: column `p` has type Int32, expected a timestamp type, or int64"),
@@ -375,33 +427,39 @@ def test_rows_name_their_topics(target: Target, broker: headwater.Broker, topic:
     ],
 )
 def test_wrong_columns(broker: headwater.Broker, topic: str, columns: dict[str, Any], message: str) -> None:
-    with pytest.raises(headwater.MisuseError, match=message):
+    with pytest.raises(headwater.errors.MisuseError, match=message):
         send(broker, topic, every_column(), **columns)
 
 
 def test_wrong_tables(broker: headwater.Broker, topic: str) -> None:
     twice = pa.Table.from_arrays([pa.array(["a"]), pa.array(["b"])], names=["k", "k"])
-    with pytest.raises(headwater.MisuseError, match="key: the data has more than one column `k`"):
+    with pytest.raises(headwater.errors.MisuseError, match="key: the data has more than one column `k`"):
         send(broker, topic, twice, key="k")
-    with pytest.raises(headwater.MisuseError, match="value: the data has more than one column `k`"):
+    with pytest.raises(headwater.errors.MisuseError, match="value: the data has more than one column `k`"):
         send(broker, topic, twice)
-    with pytest.raises(headwater.MisuseError, match="no column is left for the value\nhint: the data only has `k`"):
-        send(broker, topic, pa.table({"k": ["a"]}), key="k")
     with pytest.raises(
-        headwater.MisuseError, match="topic is None, and the data has no column `__topic`\nhint: it has `k`"
+        headwater.errors.MisuseError, match="no column is left for the value\nhint: the data only has `__key`"
+    ):
+        send(broker, topic, pa.table({"__key": ["a"]}))
+    with pytest.raises(
+        headwater.errors.MisuseError, match="topic is None, and the data has no column `__topic`\nhint: it has `k`"
     ):
         send(broker, None, pa.table({"k": ["a"]}))
-    with pytest.raises(headwater.MisuseError, match="topic: column `__topic` has type Binary, expected a string type"):
+    with pytest.raises(
+        headwater.errors.MisuseError, match="topic: column `__topic` has type Binary, expected a string type"
+    ):
         send(broker, None, pa.table({"__topic": [b"a"]}))
     numbers = pa.array([[(1, "a")]], pa.map_(pa.int32(), pa.string()))
-    with pytest.raises(headwater.MisuseError, match=r"column `m` cannot be written as JSON: the keys of a map must be"):
+    with pytest.raises(
+        headwater.errors.MisuseError, match=r"column `m` cannot be written as JSON: the keys of a map must be"
+    ):
         send(broker, topic, pa.table({"m": numbers}))
     for data, reason in (
         ({"k": ["a"]}, "dict has neither"),
         (pa.array([1]), "Int64"),
         (pl.Series([1]), "Series is not a stream"),
     ):
-        with pytest.raises(headwater.MisuseError, match=f"data expects a table.*{reason}"):
+        with pytest.raises(headwater.errors.MisuseError, match=f"data expects a table.*{reason}"):
             send(broker, topic, data)
 
 
@@ -463,7 +521,7 @@ def test_errors_name_the_row(broker: headwater.Broker, topic: str, read_all: Rea
     # Only the producer knows the partitions and the largest record.
     count, sent = (1, "the row before it was sent") if case in ("partition", "size") else (0, "nothing was sent")
     with headwater.Producer(broker) as producer:
-        with pytest.raises(headwater.MisuseError, match=rf"^row 1: .*{message}.* \({sent}\)(\nhint: |$)"):
+        with pytest.raises(headwater.errors.MisuseError, match=rf"^row 1: .*{message}.* \({sent}\)(\nhint: |$)"):
             producer.send_arrow(None if by_row else topic, table, value="v", **columns)
         producer.produce(topic, "after", partition=0)
     assert headwater.scan(topic, broker).count() == count + 1
@@ -478,7 +536,7 @@ def test_a_table_is_checked_as_a_whole_and_a_stream_by_batch(broker: Any, topic:
         (pl.from_arrow(table, rechunk=False), "nothing was sent", 0),
         (table.to_reader(), "the first 2 rows were sent", 2),
     ):
-        with pytest.raises(headwater.MisuseError, match=rf"^row 3: .*out of range.* \({sent}\)"):
+        with pytest.raises(headwater.errors.MisuseError, match=rf"^row 3: .*out of range.* \({sent}\)"):
             send(broker, topic, data, value_format=value_format)
         assert headwater.scan(topic, broker).count() == count
 
@@ -487,11 +545,11 @@ def test_rows_are_counted_over_batches(broker: headwater.Broker, topic: str) -> 
     table = pa.table({"v": ["x"] * 25_000, "p": pa.array([0] * 24_321 + [9] + [0] * 678)})
     with headwater.Producer(broker) as producer:
         with pytest.raises(
-            headwater.MisuseError, match=r"^row 24321: .*\(the 24321 rows before it were sent\)(\nhint: |$)"
+            headwater.errors.MisuseError, match=r"^row 24321: .*\(the 24321 rows before it were sent\)(\nhint: |$)"
         ):
             producer.send_arrow(topic, table.to_reader(1_000), value="v", partition="p")
         producer.flush()
-    assert pa.table(headwater.scan(topic, broker, columns=["offset"])).num_rows == 24_321
+    assert pa.table(headwater.scan(topic, broker, value_format="bytes", columns=["offset"])).num_rows == 24_321
 
 
 class Stream:
@@ -508,7 +566,7 @@ class Stream:
         (
             OSError("the disk is gone"),
             Stream,
-            headwater.MisuseError,
+            headwater.errors.MisuseError,
             r"^cannot read the data at row 10: .*the disk is gone\. \(the 10 rows before it were sent\)(\nhint: |$)",
         ),
         (KeyboardInterrupt(), Stream, KeyboardInterrupt, "^$"),
@@ -527,7 +585,7 @@ def test_data_that_ends_in_an_error(
     reader = pa.RecordBatchReader.from_batches(table.schema, batches())
     with headwater.Producer(broker) as producer, pytest.raises(raised, match=message):
         producer.send_arrow(topic, wrap(reader), value="v")
-    assert pa.table(headwater.scan(topic, broker, columns=["offset"])).num_rows == 10
+    assert pa.table(headwater.scan(topic, broker, value_format="bytes", columns=["offset"])).num_rows == 10
 
 
 def test_an_unknown_topic(broker: headwater.Broker) -> None:
@@ -536,7 +594,7 @@ def test_an_unknown_topic(broker: headwater.Broker) -> None:
         pytest.raises(headwater.HeadwaterError, match=r"^row 0: .* \(nothing was sent\)(\nhint: |$)"),
     ):
         producer.send_arrow("no such topic", pa.table({"v": ["x"]}), value="v")
-    with pytest.raises(headwater.ClosedError):
+    with pytest.raises(headwater.errors.ClosedError):
         producer.send_arrow("t", pa.table({"v": ["x"]}), value="v")
 
 
@@ -555,7 +613,7 @@ def test_more_than_the_buffer_holds(target: Target, topic: str) -> None:
     with headwater.Producer(target, buffer_memory=65_536, batch_size=8_192) as producer:
         assert producer.send_arrow(topic, table, key="k", value="v") == rows
         assert producer.buffered_bytes <= 65_536
-    keys = pa.table(headwater.scan(topic, target, columns=["key"]))["key"]
+    keys = pa.table(headwater.scan(topic, target, value_format="bytes", columns=["key"]))["key"]
     assert pc.count_distinct(keys).as_py() == rows == len(keys)
 
 
@@ -640,7 +698,7 @@ def test_ctrl_c_while_sending() -> None:
                     print("ready", flush=True)
                 yield batch
         with headwater.Broker(listen=None) as broker:
-            headwater.Admin(broker).create_topic("t", config={"retention.bytes": "1000000"})
+            headwater.Admin(broker).create_topic("t", topic_config={"retention.bytes": "1000000"})
             with headwater.Producer(broker) as producer:
                 try:
                     producer.send_arrow("t", pa.RecordBatchReader.from_batches(batch.schema, endless()), value="v")
@@ -674,7 +732,7 @@ def records(broker: headwater.Broker, topic: str) -> list[tuple[Any, ...]]:
     [
         ('{"n":1}', {}),
         ("text", {}),
-        ('{"n": 1}', {"value_format": None, "key_format": "string"}),
+        ('{"n": 1}', {"value_format": "bytes", "key_format": "string"}),
         ('{"n":1}', {"columns": ["__fields", "__key", "__timestamp", "__headers", "__tombstone"]}),
         ('{"n":1}', {"key_format": "json", "columns": ["n", "__key", "__key_bytes", "__timestamp", "__headers"]}),
     ],
@@ -685,7 +743,7 @@ def test_what_was_read_goes_to_a_topic_with_fewer_partitions(
 ) -> None:
     copy = f"{topic}-copy"
     with headwater.Admin(broker) as admin, headwater.Producer(broker) as producer:
-        admin.create_topic(copy, partitions=1, config={"retention.ms": "-1"})
+        admin.create_topic(copy, partitions=1, topic_config={"retention.ms": "-1"})
         for n in range(3):
             is_tombstone = n == 1 and "__tombstone" in options.get("columns", ())
             producer.produce(
@@ -736,4 +794,5 @@ def test_an_index_is_sent_unless_it_numbers_the_rows(broker: Any, topic: str, in
 def test_an_index_and_a_uuid_can_be_parts_of_the_record(broker: headwater.Broker, topic: str) -> None:
     key = uuid.UUID(int=255)
     send(broker, topic, pd.DataFrame({"id": [key], "n": [1]}, index=DAYS), key="id", timestamp="index")
-    assert records(broker, topic) == [(1_772_323_200_000, str(key).encode(), b'{"n":1}', [])]
+    value = f'{{"id":"{key}","n":1,"index":"2026-03-01T00:00:00"}}'.encode()
+    assert records(broker, topic) == [(1_772_323_200_000, str(key).encode(), value, [])]

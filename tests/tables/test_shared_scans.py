@@ -53,13 +53,13 @@ def test_pickling_fixes_an_unused_scan(broker: Any, topic: str, options: Any) ->
 
 
 def test_mistakes(broker: Any, topic: str) -> None:
-    with pytest.raises(headwater.MisuseError, match="bootstrap_servers"):
+    with pytest.raises(headwater.errors.MisuseError, match="bootstrap_servers"):
         pickle.dumps(headwater.scan(topic, broker))
-    with pytest.raises(headwater.MisuseError, match="cannot be split"):
+    with pytest.raises(headwater.errors.MisuseError, match="cannot be split"):
         headwater.scan(topic, broker, current_state=True).split()
     pickled = pickle.dumps(headwater.scan(topic, broker.bootstrap_servers))
     with headwater.Admin(broker) as admin:
         admin.delete_topics(topic)
         admin.create_topic(topic, partitions=3)
-    with pytest.raises(headwater.OffsetError, match="recreated"):
+    with pytest.raises(headwater.errors.OffsetError, match="recreated"):
         pickle.loads(pickled).count()

@@ -54,7 +54,7 @@ def read(request: pytest.FixtureRequest, target: Target, topic: str, tmp_path: P
 
     def export(**options: Any) -> tuple[list[tuple[int, int]], dict[int, int]]:
         report = headwater.export(
-            topic, target, tmp_path / "out", value_format=None, overwrite=True, progress=False, **options
+            topic, target, tmp_path / "out", value_format="bytes", overwrite=True, progress=False, **options
         )
         return positions(ds.dataset(tmp_path / "out", partitioning="hive").to_table()), report.end_offsets
 
@@ -106,7 +106,7 @@ def test_deleted_offsets_are_reported(broker: headwater.Broker, topic: str, read
     headwater.Admin(broker).delete_records({(topic, 0): 6})
     gap = f"{topic}-0: offsets 3 to 5 were deleted, the partition starts at 6"
     for bounds in ({"start": {0: 3}}, {"start": 3}, {"end": {0: 3}}):
-        with pytest.raises(headwater.OffsetError, match=gap):
+        with pytest.raises(headwater.errors.OffsetError, match=gap):
             read(**bounds)
     with pytest.warns(RuntimeWarning, match=gap):
         assert read(start={0: 3}, on_data_loss="warn")[0] == [(0, 6), (0, 7)]
@@ -118,13 +118,13 @@ def test_offsets_after_the_end_are_reported(broker: headwater.Broker, topic: str
     produce(broker, topic, 2)
     gap = f"{topic}-0: there is no offset 3, the partition ends at 2 .the topic may have been recreated"
     for bounds in ({"start": {0: 3}}, {"start": 3}, {"end": {0: 3}}):
-        with pytest.raises(headwater.OffsetError, match=gap):
+        with pytest.raises(headwater.errors.OffsetError, match=gap):
             read(**bounds)
     with pytest.warns(RuntimeWarning, match=gap):
         assert read(start={0: 3}, on_data_loss="warn")[0] == [(0, 0), (0, 1)]
     with pytest.warns(RuntimeWarning, match="no partition reaches the end offset 3"):
         assert read(end=3) == ([(0, 0), (0, 1)], {0: 2, 1: 0, 2: 0})
-    with pytest.raises(headwater.MisuseError, match=r"does not have the requested partitions \[5\]"):
+    with pytest.raises(headwater.errors.MisuseError, match=r"does not have the requested partitions \[5\]"):
         read(start={5: 0})
 
 
@@ -142,7 +142,7 @@ def test_offsets_after_the_end_are_reported(broker: headwater.Broker, topic: str
     ],
 )
 def test_invalid_bounds(broker: headwater.Broker, topic: str, bounds: dict[str, Any], message: str) -> None:
-    with pytest.raises(headwater.MisuseError, match=message):
+    with pytest.raises(headwater.errors.MisuseError, match=message):
         broker.topics[topic].count(**bounds)
 
 
@@ -162,7 +162,7 @@ def test_a_recreated_topic(broker: headwater.Broker, target: Target, topic: str,
     admin.delete_topics(topic)
     admin.create_topic(topic, partitions=3)
     produce(broker, topic, 2)
-    with pytest.raises(headwater.OffsetError, match="was recreated after the scan began"):
+    with pytest.raises(headwater.errors.OffsetError, match="was recreated after the scan began"):
         scan.count()
     with pytest.warns(RuntimeWarning, match="the topic may have been recreated"):
         assert read(start={0: 1, 1: 1}, on_data_loss="warn")[0] == [(0, 0), (0, 1)]
@@ -171,7 +171,7 @@ def test_a_recreated_topic(broker: headwater.Broker, target: Target, topic: str,
 def test_a_partition_that_the_start_leaves_out(broker: headwater.Broker, topic: str, read: Read) -> None:
     produce(broker, topic, 3, partition=2)
     headwater.Admin(broker).delete_records({(topic, 2): 2})
-    with pytest.raises(headwater.DataLossError, match=f"{topic}-2: offsets 0 to 1 were deleted"):
+    with pytest.raises(headwater.errors.DataLossError, match=f"{topic}-2: offsets 0 to 1 were deleted"):
         read(start={0: 0, 1: 0})
 
 

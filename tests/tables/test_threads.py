@@ -15,8 +15,9 @@ import headwater
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from headwater import CorruptRecordError, MisuseError, Topic
+from headwater import Topic
 from headwater._headwater import forget_inferences
+from headwater.errors import CorruptRecordError, MisuseError
 from support.protos import message_class
 
 THREADS, COUNT = (1, 2, 16), 24_000

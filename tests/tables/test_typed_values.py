@@ -226,7 +226,7 @@ def test_times_without_a_zone_use_the_zone_of_the_column(broker: headwater.Broke
     assert hours(pa.timestamp("s", "Europe/Berlin")) == [10, 12]
     assert hours(pa.timestamp("s", "-05:30")) == [17, 12]
     assert hours(pa.timestamp("s")) == [12, None], "a local time column rejects times with a zone"
-    with pytest.raises(headwater.MisuseError, match="in a known time zone"):
+    with pytest.raises(headwater.errors.MisuseError, match="in a known time zone"):
         hours(pa.timestamp("s", "Mars/Olympus_Mons"))
 
 
@@ -354,7 +354,7 @@ def test_only_selected_fields_are_decoded(broker: headwater.Broker, target: Targ
     errors = pa.table(headwater.scan(topic, target, columns=["__value_error"], bad_rows="column", **options))
     assert [bool(error) for error in errors.column("__value_error").to_pylist()] == [True, True, True]
     with pytest.raises(
-        headwater.MisuseError, match=r"unknown column `c`\nhint: available columns: a, b, __key, __topic"
+        headwater.errors.MisuseError, match=r"unknown column `c`\nhint: available columns: a, b, __key, __topic"
     ):
         headwater.scan(topic, target, columns=["c"], **options)
 
@@ -408,7 +408,7 @@ def test_microseconds_on_request(target: Target, flights: str) -> None:
 def test_requested_types_of_a_poll(target: Target, flights: str) -> None:
     requested_schema = pa.schema([("timestamp", pa.timestamp("us", "UTC")), ("topic", pa.large_string())])
     with headwater.Consumer(target, flights) as consumer:
-        batch = consumer.poll_arrow(max_records=10, timeout=30, columns=["timestamp", "topic"])
+        batch = consumer.poll_arrow(max_records=10, timeout=30, value_format="bytes", columns=["timestamp", "topic"])
         plain = pa.table(batch)
         reader = pa.RecordBatchReader.from_stream(batch, schema=requested_schema)
         assert reader.schema.types == requested_schema.types
@@ -435,7 +435,7 @@ def test_a_failed_poll_returns_the_same_records_again(broker: headwater.Broker, 
     options: dict[str, Any] = {"value_format": "json", "value_schema": "delay long", "columns": ["delay"]}
     with headwater.Consumer(target, topic) as consumer:
         for _ in range(2):
-            with pytest.raises(headwater.CorruptRecordError, match=f"{topic}-0: the value at offset 1 is bad"):
+            with pytest.raises(headwater.errors.CorruptRecordError, match=f"{topic}-0: the value at offset 1 is bad"):
                 consumer.poll_arrow(timeout=30, **options)
         columns = ["delay", "__value_error"]
         batch = consumer.poll_arrow(timeout=30, **{**options, "columns": columns}, bad_rows="column")
@@ -472,7 +472,7 @@ def test_export_of_bad_rows(broker: headwater.Broker, target: Target, topic: str
     fill(broker, topic, [GOOD, "bad", GOOD])
     to = tmp_path / "out.parquet"
     options: dict[str, Any] = {"value_format": "json", "value_schema": "delay long", "progress": False}
-    with pytest.raises(headwater.CorruptRecordError, match=f"{topic}-0: the value at offset 1 is bad"):
+    with pytest.raises(headwater.errors.CorruptRecordError, match=f"{topic}-0: the value at offset 1 is bad"):
         headwater.export(topic, target, to, **options)
     assert list(tmp_path.iterdir()) == []
     headwater.export(topic, target, to, bad_rows="column", **options)
@@ -485,12 +485,12 @@ def test_settings_of_the_consumer(broker: headwater.Broker, flights: str) -> Non
     assert broker.bootstrap_servers is not None
     for config in ({"isolation_level": "read_committed"}, {"isolation.level": "read_committed", "client.id": "s"}):
         for target in (broker, broker.bootstrap_servers):
-            assert pa.table(headwater.scan(flights, target, config=config, columns=["offset"])).num_rows == COUNT
-    with pytest.raises(headwater.ConfigError, match=r"unknown setting isolation\.levle"):
+            assert pa.table(headwater.scan(flights, target, config=config, columns=["__offset"])).num_rows == COUNT
+    with pytest.raises(headwater.errors.ConfigError, match=r"unknown setting isolation\.levle"):
         headwater.scan(flights, broker, config={"isolation.levle": "read_committed"})
-    with pytest.raises(headwater.MisuseError, match="a scan does not use a group"):
+    with pytest.raises(headwater.errors.MisuseError, match="a scan does not use a group"):
         headwater.scan(flights, broker, config={"group_id": "g"})
-    with pytest.raises(headwater.MisuseError, match="`config` expects a mapping"):
+    with pytest.raises(headwater.errors.MisuseError, match="`config` expects a mapping"):
         headwater.scan(flights, broker, config=3)  # type: ignore[arg-type]
 
 
@@ -520,7 +520,7 @@ def test_settings_of_the_consumer(broker: headwater.Broker, flights: str) -> Non
     ],
 )
 def test_invalid_options(broker: headwater.Broker, flights: str, options: dict[str, Any], message: str) -> None:
-    with pytest.raises(headwater.MisuseError, match=message):
+    with pytest.raises(headwater.errors.MisuseError, match=message):
         headwater.scan(flights, broker, **options)
 
 

@@ -30,7 +30,7 @@ def target(request: pytest.FixtureRequest) -> Target:
 def topic(target: Target) -> str:
     """A new topic with three partitions. Its name is also used as transactional id."""
     name = f"transactions-{secrets.token_hex(4)}"
-    headwater.Admin(target).create_topic(name, partitions=3, config={"max.message.bytes": 20_000})
+    headwater.Admin(target).create_topic(name, partitions=3, topic_config={"max.message.bytes": 20_000})
     return name
 
 
@@ -86,7 +86,7 @@ def test_a_block_is_committed_as_a_whole(target: Target, topic: str, committed: 
 def test_all_produce_calls_are_transactional(target: Target, topic: str, committed: Callable[[], list[str]]) -> None:
     table = pa.table({"value": [f"arrow {number}" for number in range(5)]})
 
-    def produce_all(producer: headwater.Producer) -> headwater.Delivery:
+    def produce_all(producer: headwater.Producer) -> headwater.types.Delivery:
         producer.produce(topic, "produce")
         producer.produce_many(topic, ["many 0", "many 1"])
         producer.send_arrow(topic, table, value="value")
@@ -97,7 +97,7 @@ def test_all_produce_calls_are_transactional(target: Target, topic: str, committ
         producer.begin_transaction()
         dropped = produce_all(producer)
         producer.abort_transaction()
-        with pytest.raises(headwater.TransactionError, match="aborted before the record was sent"):
+        with pytest.raises(headwater.errors.TransactionError, match="aborted before the record was sent"):
             dropped.result(90)
         producer.begin_transaction()
         delivered = produce_all(producer)
@@ -150,14 +150,14 @@ def test_offsets_of_a_consumer_in_another_process(target: Target, topic: str) ->
         with producer.transaction():
             producer.send_offsets_to_transaction({partition: 7}, metadata)
         assert consumer.committed([partition])[partition].offset == 7  # type: ignore[union-attr]
-        with pytest.raises(headwater.TransactionError) as error, producer.transaction():
+        with pytest.raises(headwater.errors.TransactionError) as error, producer.transaction():
             producer.send_offsets_to_transaction({partition: 9}, metadata._replace(member_id="another member"))
         assert error.value.code == "UNKNOWN_MEMBER_ID"
         assert consumer.committed([partition])[partition].offset == 7  # type: ignore[union-attr]
     with headwater.Producer(target, transactional_id=topic) as producer, producer.transaction():
-        with pytest.raises(headwater.MisuseError, match="enable_auto_commit=False"):
+        with pytest.raises(headwater.errors.MisuseError, match="enable_auto_commit=False"):
             producer.send_offsets_to_transaction({partition: 9}, headwater.Consumer(target, group=topic))
-        with pytest.raises(headwater.MisuseError, match="needs a group"):
+        with pytest.raises(headwater.errors.MisuseError, match="needs a group"):
             producer.send_offsets_to_transaction({partition: 9}, headwater.Consumer(target))
 
 
@@ -171,7 +171,7 @@ def test_a_newer_producer_takes_over(target: Target, topic: str, committed: Call
         with new.transaction():
             new.produce(topic, "new")
         for call in (old.commit_transaction, old.abort_transaction, old.begin_transaction):
-            with pytest.raises(headwater.BrokerError, match="transactional_id") as fenced:
+            with pytest.raises(headwater.errors.BrokerError, match="transactional_id") as fenced:
                 call()
             assert fenced.value.fatal
             assert fenced.value.code == "PRODUCER_FENCED"
@@ -193,7 +193,7 @@ def test_a_failed_record_aborts_its_transaction(target: Target, topic: str, comm
 
     with headwater.Producer(target, transactional_id=topic) as producer:
         for number in range(3):
-            with pytest.raises(headwater.TransactionError, match="can only be aborted") as failed:
+            with pytest.raises(headwater.errors.TransactionError, match="can only be aborted") as failed:
                 send_too_much(producer)
             assert failed.value.code == "MESSAGE_TOO_LARGE"
             assert not failed.value.fatal
@@ -205,21 +205,24 @@ def test_a_failed_record_aborts_its_transaction(target: Target, topic: str, comm
 
 
 def test_calls_in_the_wrong_order(target: Target, topic: str) -> None:
-    with headwater.Producer(target) as producer, pytest.raises(headwater.MisuseError, match=r"transactional\.id"):
+    with (
+        headwater.Producer(target) as producer,
+        pytest.raises(headwater.errors.MisuseError, match=r"transactional\.id"),
+    ):
         producer.begin_transaction()
-    with pytest.raises(headwater.ConfigError, match=r"transactional\.id needs acks=all"):
+    with pytest.raises(headwater.errors.ConfigError, match=r"transactional\.id needs acks=all"):
         headwater.Producer(target, transactional_id=topic, acks=1)
     producer = headwater.Producer(target, transactional_id=topic)
-    with pytest.raises(headwater.MisuseError, match=r"call init_transactions\(\) first"):
+    with pytest.raises(headwater.errors.MisuseError, match=r"call init_transactions\(\) first"):
         producer.begin_transaction()
     producer.init_transactions()
-    with pytest.raises(headwater.MisuseError, match=r"call begin_transaction\(\) first"):
+    with pytest.raises(headwater.errors.MisuseError, match=r"call begin_transaction\(\) first"):
         producer.produce(topic, "outside")
-    with producer.transaction(), pytest.raises(headwater.MisuseError, match="a transaction is open"):
+    with producer.transaction(), pytest.raises(headwater.errors.MisuseError, match="a transaction is open"):
         producer.begin_transaction()
     producer.begin_transaction()
     producer.produce(topic, "forgotten")
-    with pytest.raises(headwater.MisuseError, match=r"closed before commit_transaction\(\)"):
+    with pytest.raises(headwater.errors.MisuseError, match=r"closed before commit_transaction\(\)"):
         producer.close()
 
 

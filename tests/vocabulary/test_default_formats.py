@@ -40,7 +40,7 @@ def read(request: pytest.FixtureRequest, broker: headwater.Broker, topic: str, t
         if request.param == "export":
             headwater.export(topic, broker, tmp_path, **options)
         else:
-            settings = {"raw": True} if options == {"value_format": None} else {"options": options}
+            settings = {"raw": True} if options == {"value_format": "bytes"} else {"options": options}
             connect.Runner({topic: connect.LakeSink(topic=topic, to=tmp_path, **settings)}, broker).catch_up()
         return pl.read_parquet(tmp_path)
 
@@ -63,7 +63,7 @@ def send(broker: headwater.Broker, topic: str, values: Any) -> None:
         pytest.param(pl.DataFrame({"n": [1]}), {}, {"n": [1]}, id="avro"),
         pytest.param([EVENT], {}, {"n": [1], "__op": ["c"]}, id="debezium"),
         pytest.param(["text"], {}, {"value": [b"text"]}, id="text"),
-        pytest.param([ROW], {"value_format": None}, {"value": [ROW]}, id="raw"),
+        pytest.param([ROW], {"value_format": "bytes"}, {"value": [ROW]}, id="raw"),
         pytest.param([ROW], {"value_schema": "n string"}, {"n": ["1"]}, id="schema"),
         pytest.param([ROW] * 19 + ["{"], {}, {"n": [1] * 19 + [None], "__value_raw": [None] * 19 + [b"{"]}, id="bad"),
         pytest.param([ROW, "{"], {"value_schema": "n long"}, "offset 1 is bad", id="bad with a schema"),
@@ -80,7 +80,8 @@ def test_readers_agree(*, broker: Any, topic: str, read: Read, values: Any, opti
 
 
 @pytest.mark.parametrize(
-    ("flags", "column", "value"), [([], "n", 1), (["--raw"], "value", ROW), (["--value-schema", "n string"], "n", "1")]
+    ("flags", "column", "value"),
+    [([], "n", 1), (["--value-format=bytes"], "value", ROW), (["--value-schema", "n string"], "n", "1")],
 )
 def test_commands_agree(*, broker: Any, topic: str, tmp_path: Path, flags: Any, column: str, value: Any) -> None:
     send(broker, topic, [ROW])
@@ -109,8 +110,8 @@ def test_a_table_keeps_its_format_and_later_bad_records(broker: Any, topic: str,
     send(broker, topic, [ROW])
     headwater.export(topic, broker, tmp_path)
     send(broker, topic, ["text"])
-    with pytest.raises(headwater.MisuseError, match="has decoded values"):
-        headwater.export(topic, broker, tmp_path, value_format=None)
+    with pytest.raises(headwater.errors.MisuseError, match="has decoded values"):
+        headwater.export(topic, broker, tmp_path, value_format="bytes")
     with pytest.warns(RuntimeWarning, match="cannot be decoded"):
         headwater.export(topic, broker, tmp_path)
     assert set(pl.read_parquet(tmp_path).select("n", "__value_raw").rows()) == {(1, None), (None, b"text")}

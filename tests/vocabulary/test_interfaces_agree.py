@@ -71,10 +71,10 @@ def test_offsets_notice_a_recreated_topic_that_holds_them(broker: headwater.Brok
     assert headwater.scan(topic, broker, start=offsets.text).count() == 0
     admin = headwater.Admin(broker)
     admin.delete_topics(topic)
-    admin.create_topic(topic, partitions=3, config={"retention.ms": -1})
+    admin.create_topic(topic, partitions=3, topic_config={"retention.ms": -1})
     fill(broker, topic)
     for start in (offsets, offsets.text, (offsets, "@0")):
-        with pytest.raises(headwater.OffsetError, match="was recreated") as caught:
+        with pytest.raises(headwater.errors.OffsetError, match="was recreated") as caught:
             headwater.scan(topic, broker, start=start).count()
     assert caught.value.describe(as_flag).endswith("\nhint: `--on-data-loss recreated` accepts this loss")
     with pytest.warns(RuntimeWarning, match="was recreated"):
@@ -89,7 +89,7 @@ def test_offsets_notice_a_recreated_topic_that_holds_them(broker: headwater.Brok
 def test_a_number_is_never_a_time(broker: headwater.Broker, topic: str) -> None:
     numbers: list[Any] = [17, "17", "20130701"]
     for number in numbers:
-        with pytest.raises(headwater.MisuseError, match="@MILLISECONDS"):
+        with pytest.raises(headwater.errors.MisuseError, match="@MILLISECONDS"):
             headwater.Admin(broker).list_offsets([(topic, 0)], at=number)
 
 
@@ -101,7 +101,7 @@ def test_durations(broker: headwater.Broker, topic: str) -> None:
         assert consumer.poll(timeout="1ms") == consumer.poll(timeout=timedelta(0)) == []
         invalid: list[Any] = [-1, "-1s", float("nan"), "nan", float("inf"), True, "", "soon", "1mo", timedelta(-1)]
         for duration in invalid:
-            with pytest.raises(headwater.MisuseError, match="`timeout` expects") as caught:
+            with pytest.raises(headwater.errors.MisuseError, match="`timeout` expects") as caught:
                 consumer.poll(timeout=duration)
             assert caught.value.arguments == {"timeout": None}
             assert get(broker, topic, "tail", duration=duration).status_code == 400
@@ -111,7 +111,7 @@ def test_durations(broker: headwater.Broker, topic: str) -> None:
 def test_every_client_takes_config(broker: headwater.Broker, topic: str) -> None:
     for client in (headwater.Producer, headwater.Consumer, headwater.Admin):
         config = MappingProxyType({"request.timeout.ms": "soon"})
-        with pytest.raises(headwater.ConfigError, match="soon"):
+        with pytest.raises(headwater.errors.ConfigError, match="soon"):
             client(broker, config=config)
         client(broker, config=config, request_timeout_ms=20_000).close()
     shared = headwater.Topic(topic, broker, config={"compression_type": "zstd", "fetch.max.wait.ms": 5})
@@ -133,11 +133,11 @@ def test_bad_rows(broker: headwater.Broker, topic: str) -> None:
 
 
 def test_hints_have_their_own_line(broker: headwater.Broker) -> None:
-    with pytest.raises(headwater.ConfigError) as caught:
+    with pytest.raises(headwater.errors.ConfigError) as caught:
         headwater.Producer(broker, config={"linger.sm": 1})
     assert (caught.value.message, caught.value.hint) == ("unknown setting linger.sm", "did you mean linger.ms?")
     assert command(broker, "produce", "t", "-X", "linger.sm=1").stderr == f"error: {caught.value}\n"
-    with pytest.raises(headwater.ConfigError) as caught:
+    with pytest.raises(headwater.errors.ConfigError) as caught:
         headwater.Producer(broker, linger_ms="a; b")
     assert caught.value.hint is None
 

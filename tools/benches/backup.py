@@ -52,7 +52,13 @@ def seconds(*commands: list[str | Path]) -> float:
 def scan_seconds(target: str | Path, records: int) -> float:
     os.sync()
     began = time.perf_counter()
-    assert sum(len(batch) for batch in pa.RecordBatchReader.from_stream(headwater.scan(TOPIC, target))) == records
+    assert (
+        sum(
+            len(batch)
+            for batch in pa.RecordBatchReader.from_stream(headwater.scan(TOPIC, target, value_format="bytes"))
+        )
+        == records
+    )
     return time.perf_counter() - began
 
 
@@ -72,7 +78,7 @@ def measure(binary: Path, source: Headwater, folder: Path, records: int) -> tupl
             BROKER_SCAN: scan_seconds(source.bootstrap, records),
             BACKUP_SCAN: scan_seconds(location, records),
         }
-        (topic,) = headwater.describe_backup(location).topics
+        (topic,) = headwater.copies.describe_backup(location).topics
         assert (len(logs), topic.records) == (PARTITIONS, records)
         return topic.size_bytes / 1e6, times
 

@@ -246,7 +246,9 @@ def reduce_columns(batches: Iterator[object]) -> int:
 
 
 def scan_arrow(target: object, topic: str, config: dict[str, object] | None) -> int:
-    return reduce_columns(iter(pa.RecordBatchReader.from_stream(headwater.scan(topic, target, config=config))))
+    return reduce_columns(
+        iter(pa.RecordBatchReader.from_stream(headwater.scan(topic, target, value_format="bytes", config=config)))
+    )
 
 
 # --- the table -----------------------------------------------------------------------------------------------------
@@ -290,7 +292,7 @@ def bench_produce(server: Server, arguments: argparse.Namespace) -> list[Row]:
 @contextmanager
 def scratch_topic(bootstrap: str, name: str, partitions: int, flush: str) -> Iterator[str]:
     admin = headwater.Admin(bootstrap)
-    admin.create_topic(name, partitions=partitions, config={"headwater.flush": flush})
+    admin.create_topic(name, partitions=partitions, topic_config={"headwater.flush": flush})
     yield name
     admin.delete_topics([name])
 
@@ -326,7 +328,7 @@ def bench_arrow_and_parquet(
     target: str | headwater.Broker, topic: str, record_bytes: int, count: int, transport: str
 ) -> list[Row]:
     with tempfile.TemporaryDirectory() as folder:
-        export = partial(headwater.export, topic, target, Path(folder) / "out", value_format=None, progress=False)
+        export = partial(headwater.export, topic, target, Path(folder) / "out", value_format="bytes", progress=False)
         scan = partial(scan_arrow, target, topic, None)
         return [
             timed(f"arrow {record_bytes} B", f"headwater {transport}, CRC checked", count, record_bytes, scan),

@@ -125,7 +125,7 @@ def values(records: int, value_bytes: int) -> Iterator[list[str]]:
 
 
 def fill(bootstrap: str, topic: str, partitions: int, records: int, value_bytes: int) -> None:
-    headwater.Admin(bootstrap).create_topic(topic, partitions=partitions, config={"retention.ms": "-1"})
+    headwater.Admin(bootstrap).create_topic(topic, partitions=partitions, topic_config={"retention.ms": "-1"})
     with headwater.Producer(bootstrap, linger_ms=5, batch_size=131_072) as producer:
         for number, chosen in enumerate(values(records, value_bytes)):
             producer.produce_many(topic, chosen, partition=number % partitions)
@@ -334,7 +334,7 @@ def export(server: Server, topic: Topic, exported: Path) -> float:
     log = sum(path.stat().st_size for path in server.data.glob(f"{TOPIC}-*/*.log"))
     children, served = resource.getrusage(resource.RUSAGE_CHILDREN), cpu_seconds(server.pid)
     began = time.perf_counter()
-    command = [sys.executable, "-m", "headwater", "export", TOPIC, "--raw", "--to", str(exported)]
+    command = [sys.executable, "-m", "headwater", "export", TOPIC, "--value-format=bytes", "--to", str(exported)]
     subprocess.run([*command, "--bootstrap", topic.bootstrap], check=True, stdout=subprocess.DEVNULL)
     seconds = time.perf_counter() - began
     now = resource.getrusage(resource.RUSAGE_CHILDREN)

@@ -185,7 +185,6 @@ nav:
           - Backups: reference/python/backups.md
           - Streams: reference/python/streams.md
           - Connect: reference/python/connect.md
-          - Query engines: reference/python/integration.md
           - Result types: reference/python/types.md
           - Errors: reference/python/errors.md
       - Command line: reference/cli.md

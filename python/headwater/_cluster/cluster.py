@@ -18,7 +18,7 @@ from headwater._cluster.nodes import Nodes
 from headwater._cluster.status import POLL_SECONDS, ClusterStatus, NodeStatus, changes, read_status
 from headwater._console import ConsoleLink
 from headwater._durations import Duration, milliseconds, seconds
-from headwater._live.view import Picture, View
+from headwater._live.view import LiveView, Picture
 from headwater._mistakes import check_directory
 from headwater._platform import real_clock
 from headwater._secure import client_settings
@@ -132,7 +132,7 @@ class Cluster:
         """
         return read_status(self.nodes, self._nodes.order, topics, self.client_settings(), with_offsets=True)
 
-    def watch(self, *topics: str, interval: Duration = 0.5) -> View:
+    def watch(self, *topics: str, interval: Duration = 0.5) -> LiveView:
         """Shows `status` below a notebook's cell and keeps it up to date, so that you can see a failover.
 
         The last changes of nodes, leaders and in-sync replicas are listed with their times.
@@ -157,7 +157,7 @@ class Cluster:
             lines = "".join(f"<div>{_html.dim(event)}</div>" for event in events)
             return Picture(status._repr_html_() + lines, "\n".join([repr(status), *events]))
 
-        return View(draw, seconds("interval", interval, 0.1), rest_factor=1)._start()
+        return LiveView(draw, seconds("interval", interval, 0.1), rest_factor=1)._start()
 
     def leader(self, topic: str, partition: int = 0, *, timeout: Duration = 60) -> int:
         """Returns the id of a partition's leader. After a failure, waits until a running node leads it.
@@ -252,7 +252,7 @@ class Cluster:
             raise MisuseError(f"cannot {action} node {node}, which is down", hint=f"call restart({node}) first")
         return self._id(node)
 
-    def stop(self) -> None:
+    def close(self) -> None:
         """Stops all nodes, flushes their data and unlocks the directory. Further calls do nothing.
 
         Flush or close your producers first: the nodes do not wait for records that have not been sent.
@@ -299,7 +299,7 @@ def _open(count: int, directory: Path | None, config: dict[str, Any], secure: bo
         else:
             raise StorageError(
                 f"this process already runs a cluster with other arguments in {directory}",
-                hint="call stop() on that Cluster, or use another directory",
+                hint="call close() on that Cluster, or use another directory",
                 retriable=True,
             )
     nodes = _by_directory[directory] = Nodes(count, directory, config, secure)

@@ -139,7 +139,7 @@ class Nodes:
         start = ["-m", "headwater", "start", "--no-http"]
         nodes = [
             {
-                "arguments": [*start, "--data", self._data(node), "--config", self._file(node, ".properties")],
+                "arguments": [*start, "--data", self._data(node), "--config-file", self._file(node, ".properties")],
                 "log_file": self._file(node, ".log"),
                 "delay_file": self._file(node, ".delay"),
                 "relay_port": ports.relay,

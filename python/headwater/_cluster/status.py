@@ -201,8 +201,8 @@ def _high_watermarks(
         led = [(topic.name, p.partition) for topic in topics for p in topic.partitions if p.leader == leader.id]
         if led and real_clock() < deadline:
             with contextlib.suppress(HeadwaterError):
-                found = admin.find_offsets(dict.fromkeys(led, "latest"), timeout=_WATERMARK_SECONDS_MAX)
-                watermarks |= {partition: end.offset for partition, end in found.items() if end}
+                found = admin.list_offsets(led, timeout=_WATERMARK_SECONDS_MAX)
+                watermarks |= {partition: end for partition, end in found.items() if end is not None}
     return watermarks
 
 

@@ -9,16 +9,18 @@ import io
 import re
 import sys
 import time
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Mapping, Sequence
+from os import PathLike
+from typing import Any, Unpack
 
 from headwater import _html, _notebook, _rows
 from headwater._duckdb.mistakes import WORD
 from headwater._duckdb.session import sql
 from headwater._durations import Duration, seconds
 from headwater._headwater import Plan, pinned, topic_names
-from headwater._live.view import TIMEOUT_MS, Picture, View
+from headwater._live.view import TIMEOUT_MS, LiveView, Picture
 from headwater._runtime.clients import Clients
+from headwater._sources.options import TableOptions, accepts
 from headwater._types import ClusterLike
 from headwater.errors import MissingLibraryError, MisuseError, QueryError
 
@@ -28,21 +30,28 @@ OTHER_INPUTS = re.compile(r"\b(now|today|random|\w*current_(date|time\w*)|localt
 NUMBERS = re.compile(r"U?(TINY|SMALL|BIG|HUGE)INT|U?INTEGER|FLOAT|DOUBLE|DECIMAL\([\d, ]*\)")
 
 
+@accepts(TableOptions)
 def watch_sql(
     query: str,
     cluster: ClusterLike,
     *,
     chart: Callable[..., Any] | None = None,
     interval: Duration = 1,
-    **options: Any,
-) -> View:
+    tables: Mapping[str, Any] | None = None,
+    params: Sequence[Any] | Mapping[str, Any] | None = None,
+    lake: str | PathLike[str] | Sequence[str | PathLike[str]] | None = None,
+    sample: int | None = None,
+    **options: Unpack[TableOptions],
+) -> LiveView:
     """Shows the result of a query below a notebook's cell, and runs it again when its topics get new records.
+
+    Experimental: it may change in any release.
 
     Each run reads the topics as `headwater.sql` does. After a run, the view rests at least four times as long as
     that took, so a slow query refreshes less often. It waits for topics that do not exist yet, or are empty.
 
     Args:
-        query, cluster, options: as in `headwater.sql`.
+        query, cluster, tables, params, lake, sample, options: as in `headwater.sql`.
         chart: a function that makes a picture from the result, which is a relation as `headwater.sql` returns it. With
             a second parameter, it gets new axes of Matplotlib to draw on: `lambda rows, axes: rows.df().plot(ax=axes)`.
             Otherwise it returns anything that a notebook displays. Default: a table of the first 20 rows.
@@ -57,7 +66,8 @@ def watch_sql(
         )
     if not isinstance(query, str):
         raise MisuseError(f"`query` expects SQL, got {query!r}", hint="the query comes first, then the cluster")
-    return View(_Query(query, cluster, chart, options).draw, seconds("interval", interval, 0.1))._start()
+    arguments = {"tables": tables, "params": params, "lake": lake, "sample": sample, **options}
+    return LiveView(_Query(query, cluster, chart, arguments).draw, seconds("interval", interval, 0.1))._start()
 
 
 class _Query:

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from functools import cached_property
 from typing import Any
 
 from headwater._duckdb.outline import Outline
 from headwater._duckdb.views import View
-from headwater._headwater import Snapshot, TableColumns, is_backup, pinned, topic_names
+from headwater._headwater import BackupSnapshot, TableColumns, is_backup, pinned, topic_names
 from headwater._notebook import note
-from headwater._scans.scan import Scan, recognized_scan, source_of
+from headwater._scans.scan import Scan, open_scan, source_of
 from headwater._sources.names import DECODED, renamings
+from headwater._sources.options import ReadOptions
 from headwater._sources.source import Source, TopicSource
 from headwater._topic import Topic
 from headwater.errors import MisuseError
@@ -30,34 +32,37 @@ class Catalog:
     """
 
     def __init__(
-        self, cluster: Any, scans: Mapping[str, Scan | Topic], lakes: Sequence[Any], options: dict[str, Any]
+        self, cluster: Any, scans: Mapping[str, Scan | Topic], lakes: Sequence[Any], options: ReadOptions
     ) -> None:
-        if options.get("sample"):
-            raise MisuseError("SQL has no option `sample`", hint="`value_schema` also saves the inference")
-        iceberg_catalog = options.pop("catalog", None)
         # All statements read the same snapshot of a backup.
         self._cluster = self._shared = pinned(cluster) if is_backup(cluster) else cluster
-        self._options = options
+        self._options = replace(options, catalog=None) if lakes else options
         self.scans = scans
         self.topic_options: dict[str, dict[str, Any]] = {}
         for location in lakes:
-            if (topic := open_existing(location, iceberg_catalog)[1].topic) in self.topic_options:
+            if (topic := open_existing(location, options.catalog)[1].topic) in self.topic_options:
                 raise MisuseError(f"`lake` has two tables of the topic `{topic}`", arguments={"lake": None})
-            self.topic_options[topic] = {"lake": location, "catalog": iceberg_catalog}
+            self.topic_options[topic] = {"lake": location, "catalog": options.catalog}
 
     def topics(self) -> list[str]:
         """Returns the names of the topics. The scans of the next statement share the connections of this lookup."""
-        if isinstance(self._cluster, Snapshot):
+        if isinstance(self._cluster, BackupSnapshot):
             return self._cluster.topics
         self._shared = pinned(self._cluster)
-        return topic_names(self._shared, self._options["config"], self._options.get("isolation_level"))
+        return topic_names(self._shared, self._options.config, self._options.isolation_level)
 
     def open(self, name: str, outline: Outline) -> Scan:
-        table = self.scans.get(name)
-        options = ({"batch_size": SMALL_BATCH_ROWS} if outline.may_stop_early else {}) | self._options
+        table, options = self.scans.get(name), self._options
+        if outline.may_stop_early and options.batch_size is None:
+            options = replace(options, batch_size=SMALL_BATCH_ROWS)
         if isinstance(table, Topic):
-            return recognized_scan(table.name, table.cluster, options | {"config": table._config})
-        return table or recognized_scan(name, self._shared, options | self.topic_options.get(name, {}))
+            # The settings of the query belong to its own cluster.
+            return table._scan(replace(options, config=None))
+        own = self.topic_options.get(name, {})
+        if own.get("value_format") in ("bytes", "json") and not own.get("key_format", options.key_format):
+            # The registry is meant for the other topics of the query.
+            options = replace(options, schema_registry=None)
+        return table or open_scan(name, self._shared, replace(options, **own))
 
 
 class Table:

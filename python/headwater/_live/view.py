@@ -1,4 +1,4 @@
-"""`View`: an output of a cell that a background thread redraws."""
+"""`LiveView`: an output of a cell that a background thread redraws."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ STOP_SECONDS = 2.0
 # An outage should show, and not block a view for a minute.
 TIMEOUT_MS = 3000
 
-_running: set[View] = set()
+_running: set[LiveView] = set()
 
 
 class Picture(NamedTuple):
@@ -31,7 +31,7 @@ class Picture(NamedTuple):
     other: dict[str, Any] | None = None
 
 
-class View:
+class LiveView:
     """A picture below a notebook's cell that keeps itself up to date, while you run other cells.
 
     It ends when you call `stop`, run its cell again or delete it, or close the notebook's kernel. The last picture

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, Literal, TypeVar
+from typing import Any, TypeVar
 
 from headwater._headwater import Admin, Consumer
 from headwater.errors import BrokerError
@@ -18,7 +18,7 @@ def ensure_topic(
     """Creates a topic unless it exists, in which case the permission to create topics is not needed."""
     try:
         if topic not in admin.list_topics(internal=True):
-            admin.create_topic(topic, partitions=partitions, replication_factor=replicas, config=config)
+            admin.create_topic(topic, partitions=partitions, replication_factor=replicas, topic_config=config)
     except BrokerError as error:
         if error.code != "TOPIC_ALREADY_EXISTS":
             raise
@@ -34,13 +34,13 @@ def read_to_end(admin: Admin, consumer: Consumer, poll: Callable[..., Batch]) ->
     waits, so that the caller can stop, report the wait, or take part in a rebalance.
     """
     ends = {each: end or 0 for each, end in admin.list_offsets(consumer.assignment()).items()}
-    unstable: dict[tuple[str, int], Literal["latest"]] = dict.fromkeys(ends, "latest")
+    unstable = set(ends)
     while unstable or any(consumer.position(each) < end for each, end in ends.items()):
         batch = poll(timeout=_POLL_SECONDS)
         # Update the ends after the poll. Otherwise the caller could ignore a record that a later end includes.
         if unstable:
-            for each, stable in admin.find_offsets(unstable, isolation_level="read_committed").items():
-                if stable and stable.offset >= ends[each]:
-                    ends[each] = stable.offset
-                    del unstable[each]
+            for each, stable in admin.list_offsets(unstable, isolation_level="read_committed").items():
+                if stable is not None and stable >= ends[each]:
+                    ends[each] = stable
+                    unstable.remove(each)
         yield batch, {each.partition: end for each, end in ends.items()}

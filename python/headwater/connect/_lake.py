@@ -7,19 +7,19 @@ from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass, field, fields
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 from headwater import lake
 from headwater._durations import Duration, seconds
 from headwater._runtime.dead_letters import BadRecord
-from headwater._sources.formats import FORMAT_OPTIONS
+from headwater._sources.options import DataFormat, Envelope, Schema
 from headwater._types import Position
 from headwater.connect._connector import Connector, Context, PipelineError
 from headwater.connect._runner.delivery import await_topic
 from headwater.connect._runner.transfer import Output
 from headwater.connect._runner.worker import PipelineWorker
 from headwater.errors import ConfigError
-from headwater.lake._exporter import option_names
+from headwater.lake._table import Format
 from headwater.lake._transfer import Transfer
 
 
@@ -27,7 +27,8 @@ from headwater.lake._transfer import Transfer
 class LakeSink(Connector):
     """Appends a topic to a Parquet, Iceberg or Delta table, exactly once. The table stores the offsets.
 
-    With `dead_letters`, records that cannot be decoded go to that topic, at least once, and not into the table.
+    With `dead_letters`, records that cannot be decoded go to that topic, at least once, and not into the table. The
+    other settings are the arguments of `headwater.export`, which describes them.
 
     Attributes:
         topic: the topic to read. The sink waits until it exists.
@@ -35,30 +36,43 @@ class LakeSink(Connector):
         start: where a new table starts, as in `headwater.scan`; default: the oldest record.
         on_data_loss: the losses after which the sink warns and continues, as in `headwater.scan`.
         commit_interval: the time between commits once the sink has caught up.
-        raw: keep the values as bytes, instead of recognizing their format.
-        options: more arguments of `headwater.lake.Exporter`, such as `format`, `partition_by` and `current_state`.
     """
 
     topic: str
     to: str | os.PathLike[str]
-    start: Position | None = None
-    on_data_loss: str = "fail"
+    format: Format | None = None
+    catalog: Any = field(default=None, repr=False)
+    partition_by: str | None = None
     commit_interval: Duration = "1m"
-    raw: bool = False
-    options: dict[str, Any] = field(default_factory=dict, repr=False)
+    commit_records: int | None = None
+    merge: bool = False
+    retention: Duration | None = None
+    zstd_level: int = 1
+    columns: list[str] | None = None
+    start: Position | None = None
+    partitions: list[int] | None = None
+    current_state: bool | None = None
+    value_format: DataFormat | None = "auto"
+    value_schema: Schema | None = None
+    key_format: DataFormat | None = None
+    key_schema: Schema | None = None
+    envelope: Envelope | None = "auto"
+    schema_registry: str | dict[str, Any] | None = field(default=None, repr=False)
+    bad_rows: Literal["fail", "column"] | None = None
+    on_data_loss: str | None = "fail"
+    isolation_level: Literal["read_committed", "read_uncommitted"] | None = None
+    batch_size: int | None = None
+    threads: int | None = None
 
     def __post_init__(self) -> None:
-        if self.dead_letters is not None and "bad_rows" in self.options:
-            raise ConfigError("`dead_letters` and the option `bad_rows` both handle bad records", hint="remove one")
-        if self.raw and (formats := self.options.keys() & FORMAT_OPTIONS):
-            raise ConfigError(f"`raw` contradicts the option `{min(formats)}`", hint="remove one")
+        if self.dead_letters is not None and self.bad_rows is not None:
+            raise ConfigError("`dead_letters` and `bad_rows` both handle bad records", hint="remove one")
 
     def identity(self) -> dict[str, Any]:
         to = os.fspath(self.to).rstrip("/")
-        return {"topic": self.topic, "to": to if "://" in to or "catalog" in self.options else Path(to).resolve()}
+        return {"topic": self.topic, "to": to if "://" in to or self.catalog is not None else Path(to).resolve()}
 
     def check(self, context: Context) -> None:
-        _check_options(self.options)
         if (table := self._describe()) and table.topic != self.topic:
             raise PipelineError(f"the table holds the topic `{table.topic}`")
 
@@ -67,20 +81,14 @@ class LakeSink(Connector):
             raise PipelineError("the offsets are part of the table", hint="delete the table, or change `to`")
 
     def _describe(self) -> Any:
-        return lake.describe(self.to, catalog=self.options.get("catalog"))
+        return lake.describe_table(self.to, catalog=self.catalog)
 
-
-def _check_options(options: dict[str, Any]) -> None:
-    settings = {each.name for each in fields(LakeSink)}
-    if misplaced := options.keys() & settings:
-        raise ConfigError(f"`{min(misplaced)}` is a setting of the sink", hint="move it out of `options`")
-    known = option_names() - settings - {"end", "overwrite"}
-    if unknown := options.keys() - known:
-        raise ConfigError(f"unknown option `{min(unknown)}`", hint=f"the options are {', '.join(sorted(known))}")
+    def _exporter_arguments(self) -> dict[str, Any]:
+        of_pipeline = {each.name for each in fields(Connector)}
+        return {each.name: getattr(self, each.name) for each in fields(LakeSink) if each.name not in of_pipeline}
 
 
 def run_lake(sink: LakeSink, worker: PipelineWorker) -> None:
-    _check_options(sink.options)
     if sink.dead_letters is None:
         _export(sink, worker, None)
         return
@@ -107,10 +115,7 @@ def _export(sink: LakeSink, worker: PipelineWorker, set_aside: Callable[[list[Ba
         worker.status.offsets = {str(partition): offset for partition, offset in progress.end_offsets.items()}
         counted = progress
 
-    options: dict[str, Any] = {"config": clients.for_scans, **sink.options}
-    options |= {"start": sink.start, "on_data_loss": sink.on_data_loss}
-    options |= {"value_format": None} if sink.raw else {}
-    settings = lake.Exporter(sink.topic, clients.cluster, sink.to, **options)._settings
+    settings = lake.Exporter(cluster=clients.cluster, config=clients.for_scans, **sink._exporter_arguments())._settings
     settings.feed.warn = worker.warn
     transfer = Transfer(settings, set_aside, report)
     while await_topic(worker, sink.topic):

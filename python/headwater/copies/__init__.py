@@ -4,6 +4,7 @@
 cluster. The target must be Headwater. `backup` and `restore` copy to and from a directory or S3.
 """
 
+from headwater._headwater import BackupSnapshot
 from headwater.copies._backup import (
     Backup,
     BackupCheck,
@@ -16,7 +17,7 @@ from headwater.copies._backup import (
     describe_backup,
     restore,
 )
-from headwater.copies._clusters import Mirror, clone, cloned_broker, promote, status, unlock
+from headwater.copies._clusters import Mirror, clone, cloned_broker, mirror_status, promote, unlock
 from headwater.copies._progress import (
     AbortedTransaction,
     Gap,
@@ -32,6 +33,7 @@ __all__ = [
     "Backup",
     "BackupCheck",
     "BackupDescription",
+    "BackupSnapshot",
     "Gap",
     "Mirror",
     "MirrorPartition",
@@ -47,8 +49,8 @@ __all__ = [
     "clone",
     "cloned_broker",
     "describe_backup",
+    "mirror_status",
     "promote",
     "restore",
-    "status",
     "unlock",
 ]

@@ -76,7 +76,7 @@ class BackupDescription(NamedTuple):
     Attributes:
         location: its directory or URL.
         cluster_id: the id of the cluster that was backed up.
-        manifest: the number of the manifest, for `restore` and `Snapshot`.
+        manifest: the number of the manifest, for `restore` and `BackupSnapshot`.
         time_ms: when the cluster was in this state, in ms since 1970.
         complete: whether the manifest ends a round that has stored everything, so that no partition has stopped.
         recovery_point: the last one that all topics have reached, or None.
@@ -134,14 +134,14 @@ class BackupCheck(NamedTuple):
 
 
 def backup(
-    location: str | PathLike[str],
     cluster: ClusterLike,
+    to: str | PathLike[str],
     *,
     topics: str | Collection[str] = "*",
     exclude: str | Collection[str] = (),
     retention: Duration | None = None,
     schema_registry: str | Mapping[str, Any] | None = None,
-    rate: int | str | None = None,
+    throttle: int | str | None = None,
     on_data_loss: Literal["fail", "warn"] = "fail",
     recopy: bool = False,
     config: Mapping[str, Any] | None = None,
@@ -154,13 +154,13 @@ def backup(
     credentials. After an interruption, the next call continues where this one stopped.
 
     Args:
-        location: a directory, or `s3://BUCKET/PREFIX`. S3 uses the variables `AWS_*` and the files in `~/.aws`.
         cluster: the cluster to back up, which can also be Apache Kafka. It is never changed.
+        to: a directory, or `s3://BUCKET/PREFIX`. S3 uses the variables `AWS_*` and the files in `~/.aws`.
         topics: names, or patterns in which `*` stands for any text.
         exclude: names or patterns of topics to leave out.
         retention: how long records stay after their upload; default: forever. Compacted topics keep all keys.
         schema_registry: the cluster's registry, as in `scan`; default: its topic `_schemas`.
-        rate: the limit in bytes per second, such as `"50MB"`; default: none.
+        throttle: the limit in bytes per second, such as `"50MB"`; default: none.
         on_data_loss: if the cluster has removed records before their backup, "fail" stops the partition, and "warn"
             records the gap and continues.
         recopy: copy topics with a stopped partition or a missing object again. Earlier manifests keep the old copies.
@@ -174,7 +174,7 @@ def backup(
         BrokerError: a topic does not exist.
         MisuseError: an argument is invalid, or the location belongs to another cluster.
     """
-    job = Copier("backup", partial(start_backup, dict(locals())))
+    job = Copier("backup", partial(start_backup, dict(locals(), location=to)))
     job.catch_up(timeout=timeout, progress=progress)
     return _description(job)
 
@@ -187,20 +187,20 @@ class Backup(Copier):
 
     def __init__(
         self,
-        location: str | PathLike[str],
         cluster: ClusterLike,
+        to: str | PathLike[str],
         *,
         topics: str | Collection[str] = "*",
         exclude: str | Collection[str] = (),
         interval: Duration = "1m",
         retention: Duration | None = None,
         schema_registry: str | Mapping[str, Any] | None = None,
-        rate: int | str | None = None,
+        throttle: int | str | None = None,
         on_data_loss: Literal["fail", "warn"] = "fail",
         recopy: bool = False,
         config: Mapping[str, Any] | None = None,
     ) -> None:
-        arguments = dict(locals())
+        arguments = dict(locals(), location=to)
         del arguments["self"]
         super().__init__("backup", partial(start_backup, arguments))
 
@@ -221,7 +221,7 @@ def restore(
     prefix: str = "",
     topic_config: Mapping[str, Any] | None = None,
     replication_factor: int | None = None,
-    rate: int | str | None = None,
+    throttle: int | str | None = None,
     on_data_loss: Literal["fail", "warn"] = "fail",
     recopy: bool = False,
     read_only: bool = False,

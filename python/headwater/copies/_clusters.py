@@ -8,8 +8,9 @@ from functools import partial
 from os import PathLike
 from typing import Any, Literal
 
+from headwater import _headwater
 from headwater._durations import Duration
-from headwater._headwater import Broker, mirror_status, start_copy, start_promotion, unlock_topics
+from headwater._headwater import Broker, start_copy, start_promotion, unlock_topics
 from headwater._types import ClusterLike, Position
 from headwater.copies._job import Copier
 from headwater.copies._progress import MirrorStatus, Progress, read_status
@@ -31,7 +32,7 @@ def clone(
     prefix: str = "",
     topic_config: Mapping[str, Any] | None = None,
     replication_factor: int | None = None,
-    rate: int | str | None = None,
+    throttle: int | str | None = None,
     on_data_loss: Literal["fail", "warn"] = "fail",
     recopy: bool = False,
     read_only: bool = False,
@@ -60,7 +61,7 @@ def clone(
         prefix: text to put before the names of all other topics.
         topic_config: settings that replace the source's, such as `{"retention.ms": -1}`.
         replication_factor: of new topics; default: that of the target cluster.
-        rate: the limit in bytes per second, such as `"50MB"`; default: none.
+        throttle: the limit in bytes per second, such as `"50MB"`; default: none.
         on_data_loss: if the source removes records or tombstones before they are copied, "fail" stops the partition,
             and "warn" records the gap and continues.
         recopy: empty the partitions that an earlier run has stopped, and copy them again.
@@ -97,7 +98,7 @@ def cloned_broker(
     try:
         clone(topics, broker, source=source, **options)
     except BaseException:
-        # Unlike `stop`, this leaves a broker running that other objects share.
+        # Unlike `close`, this leaves a broker running that other objects share.
         with broker:
             raise
     return broker
@@ -128,7 +129,7 @@ class Mirror(Copier):
         prefix: str = "",
         topic_config: Mapping[str, Any] | None = None,
         replication_factor: int | None = None,
-        rate: int | str | None = None,
+        throttle: int | str | None = None,
         on_data_loss: Literal["fail", "warn"] = "fail",
         recopy: bool = False,
         source_config: Mapping[str, Any] | None = None,
@@ -189,7 +190,7 @@ def promote(
     return Copier("promote", lambda _: start_promotion(arguments)).catch_up(timeout=timeout, progress=progress)
 
 
-def status(
+def mirror_status(
     topics: str | Collection[str], cluster: ClusterLike, *, config: Mapping[str, Any] | None = None
 ) -> dict[str, MirrorStatus]:
     """Returns the state of the copies with these names or patterns, by name.
@@ -197,7 +198,8 @@ def status(
     Raises:
         MisuseError: a name is that of an ordinary topic, or of none.
     """
-    return {one["topic"]: read_status(one) for one in json.loads(mirror_status(_arguments(locals())))}
+    found = json.loads(_headwater.mirror_status(_arguments(locals())))
+    return {one["topic"]: read_status(one) for one in found}
 
 
 def unlock(

@@ -63,7 +63,7 @@ class _Membership(NamedTuple):
 class ConsumerGroupMetadata(_Membership):
     """A consumer's membership in its group; `generation_id` is -1 if it is unknown."""
 
-    # See `headwater.GroupMetadata`. It is not a field, because programs unpack kafka-python's five.
+    # See `headwater.types.GroupMetadata`. It is not a field, because programs unpack kafka-python's five.
     _topic_ids: tuple[tuple[str, int, str], ...] = ()
 
 

@@ -3,16 +3,16 @@
     import headwater
     from headwater import lake
 
-    headwater.export("flights", broker, "lake/flights", value_format="json")  # the records that exist now
-    lake.Exporter("flights", broker, "lake/flights").run()                    # all later ones, until Ctrl-C
+    headwater.export("flights", broker, "lake/flights")     # the records that exist now
+    lake.Exporter("flights", broker, "lake/flights").run()  # all later ones, until Ctrl-C
 
 A table stores its offsets in the same commit as its files, so each record is added exactly once. A local Parquet
 directory needs no other package.
 """
 
 from headwater.lake._exporter import Exporter
-from headwater.lake._formats import TableDescription, describe
+from headwater.lake._formats import TableDescription, describe_table
 from headwater.lake._merge import merge
 from headwater.lake._progress import Progress
 
-__all__ = ["Exporter", "Progress", "TableDescription", "describe", "merge"]
+__all__ = ["Exporter", "Progress", "TableDescription", "describe_table", "merge"]

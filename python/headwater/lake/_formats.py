@@ -28,7 +28,7 @@ class TableDescription(NamedTuple):
     columns: list[str]
 
 
-def describe(table: Location, *, catalog: Any = None) -> TableDescription | None:
+def describe_table(table: Location, *, catalog: Any = None) -> TableDescription | None:
     """Returns what a table holds, or None if it does not exist. Needs no broker.
 
     Args:

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Literal
+from dataclasses import replace
+from typing import Any, Literal, Unpack
 
 import polars as pl
 
 from headwater._durations import Duration, milliseconds
-from headwater._headwater import InferredSchema
+from headwater._headwater import InferredSchema, Plan
 from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.worker import Goal
-from headwater._scans.scan import scan, source_of
-from headwater._sources.names import OPERATION
+from headwater._sources.names import EVENT_FIELDS
+from headwater._sources.options import FormatOptions, ReadOptions, Schema, accepts
 from headwater._types import ClusterLike, Position
 from headwater.errors import MisuseError
 from headwater.streams._mistakes import warn_of_unwritten_input
@@ -48,7 +49,7 @@ class Job(Runnable[Instance, Progress]):
             move event time.
         state_bytes_max: the limit for the estimated size of the state of this instance, including tables.
         batch_size: the most records of a topic in one transaction, up to 65,536. The job never waits for a full batch.
-        timeout: how long until others replace an instance that has failed, and the limit for writing a transaction.
+        session_timeout: how long until others replace a failed instance, and the limit for writing a transaction.
         batch_timeout: how long until others replace an instance that is alive, but does not finish its batch.
         on_data_loss: the losses of input after which the job warns and continues, as in `headwater.scan`.
         on_topic_change: whether to stop or to continue if the last job with this name had other inputs or outputs.
@@ -65,7 +66,7 @@ class Job(Runnable[Instance, Progress]):
         idle: Duration | None = None,
         state_bytes_max: int = 1 << 30,
         batch_size: int = _BATCH_SIZE_MAX,
-        timeout: Duration = "15s",
+        session_timeout: Duration = "15s",
         batch_timeout: Duration = "5m",
         on_data_loss: str = "fail",
         on_topic_change: Literal["fail", "warn"] = "fail",
@@ -86,7 +87,7 @@ class Job(Runnable[Instance, Progress]):
             config=dict(config or {}),
             dead_letters=dead_letters,
             idle_ms=None if idle is None else milliseconds("idle", idle, 1),
-            timeout_ms=milliseconds("timeout", timeout, 1000),
+            timeout_ms=milliseconds("session_timeout", session_timeout, 1000),
             batch_timeout_ms=milliseconds("batch_timeout", batch_timeout, 1000),
             batch_size=batch_size,
             state_bytes_max=state_bytes_max,
@@ -95,22 +96,23 @@ class Job(Runnable[Instance, Progress]):
         )
         self._nodes: list[Node] = []
 
+    @accepts(FormatOptions)
     def stream(
         self,
         topic: str,
-        schema: Any,
+        value_schema: Schema,
         *,
         key: str | Sequence[str] | None = None,
         time: str | pl.Expr | None = None,
         start: Position = "earliest",
         future: Duration | None = "1h",
         changes: Literal["inserts", "all"] | None = None,
-        **decoding: Any,
+        **options: Unpack[FormatOptions],
     ) -> Stream:
         """Reads the committed records of a topic as events. Tombstones are counted and skipped.
 
         Args:
-            schema: the fields of the values, like `"origin string, delay long"`; see `value_schema` of `scan`.
+            value_schema: the fields of the values, like `"origin string, delay long"`, as in `scan`.
                 `__type string` adds the full name of each value's Avro or Protobuf type. `__topic`, `__partition`,
                 `__offset` and `__timestamp` are those of the record, unless the value has such a field.
             key: the name of a column for the record's key, which makes `key_by` unnecessary. Keys are text, or JSON
@@ -123,14 +125,19 @@ class Job(Runnable[Instance, Progress]):
                 offsets, and ignores this argument until `reset`.
             future: in a stream that feeds windows, a record is invalid if its `time` is further ahead of its
                 timestamp, because it would make other records late. None allows any time.
-            changes: which database changes are events; required with `envelope="debezium"`. "inserts" includes the
+            changes: which changes are events; required for a topic with Debezium's events. "inserts" includes the
                 rows of a snapshot. With "all", `__op string` in the schema tells them apart. No event takes back an
                 earlier one, so use `table` for results that follow the database.
-            decoding: `value_format` (default: "json"), `key_format`, `envelope` and `schema_registry`, as in `scan`.
+            options: `value_format`, `key_format`, `envelope` and `schema_registry`, as in `scan`.
         """
         key = column_names(key)
-        fields, decoding = self._fields(topic, schema, key, decoding)
-        _check_changes(topic, changes, decoding.get("envelope"))
+        read = ReadOptions.of(options)
+        envelope = read.envelope
+        if envelope == "auto":
+            # A job has fixed columns before it reads a record. `EnvelopeCheck` notices change events later.
+            envelope = "debezium" if changes else "connect"
+        _check_changes(topic, changes, envelope)
+        fields, decoding = self._fields(topic, key, replace(read, value_schema=value_schema, envelope=envelope))
         future_ms = None if future is None else milliseconds("future", future)
         source = Source(
             f"stream {topic}",
@@ -142,15 +149,19 @@ class Job(Runnable[Instance, Progress]):
             future_ms=future_ms,
             start=start,
             only_inserts=changes == "inserts",
+            may_have_changes=read.envelope == "auto" and not changes,
         )
         return Stream(self, source)
 
-    def table(self, topic: str, schema: Any, *, key: str | Sequence[str], **decoding: Any) -> Table:
+    @accepts(FormatOptions)
+    def table(
+        self, topic: str, value_schema: Schema, *, key: str | Sequence[str], **options: Unpack[FormatOptions]
+    ) -> Table:
         """Reads a compacted topic as the latest value of each key. A tombstone deletes a key.
 
         You can filter, project, aggregate and join the table, or look up its rows with `Stream.join_table`. Debezium's
         change events are recognized, so it follows the inserts, updates and deletions of a database table. Change
-        events of other formats are invalid records, unless `envelope="connect"` makes them rows. Arguments as in
+        events of other formats are invalid records, unless `envelope="none"` makes them rows. Arguments as in
         `stream`.
 
         Args:
@@ -159,9 +170,9 @@ class Job(Runnable[Instance, Progress]):
         if not key:
             raise MisuseError("a table needs a `key`")
         key = column_names(key)
-        if decoding.get("envelope") in (None, "auto"):
-            decoding["envelope"] = "changes"
-        fields, decoding = self._fields(topic, schema, key, decoding)
+        read = ReadOptions.of(options)
+        envelope = "changes" if read.envelope == "auto" else read.envelope
+        fields, decoding = self._fields(topic, key, replace(read, value_schema=value_schema, envelope=envelope))
         return TopicTable(self, TableSource(f"table {topic}", topic, fields, decoding, key=key))
 
     def catch_up(
@@ -238,39 +249,40 @@ class Job(Runnable[Instance, Progress]):
     def _next_name(self, kind: str) -> str:
         return f"{kind}-{1 + sum(node.name.startswith(kind) for node in self._nodes)}"
 
-    def _fields(
-        self, topic: str, schema: Any, key: Sequence[str], decoding: Mapping[str, Any]
-    ) -> tuple[pl.Schema, dict[str, Any]]:
+    def _fields(self, topic: str, key: Sequence[str], read: ReadOptions) -> tuple[pl.Schema, dict[str, Any]]:
         """Returns the types of the fields, and the arguments with which the client decodes them."""
-        if unknown := decoding.keys() - {"value_format", "key_format", "envelope", "schema_registry"}:
-            raise MisuseError(f"unknown argument `{min(unknown)}`")
         if topic == self._settings.dead_letters:
             raise MisuseError(f"the job would read its own dead letters from `{topic}`", hint="use another topic")
-        if decoding.get("envelope") == "auto":
-            raise MisuseError("a job needs a fixed envelope", hint='pass `envelope="debezium"` for database changes')
+        schema = read.value_schema
         if schema is None:
             raise MisuseError("a job needs a fixed schema", hint="`headwater.infer_schema` finds that of a topic")
         if isinstance(schema, InferredSchema) and len(schema.record_types) > 1 and "__type" not in schema.names:
             schema = f"{schema}, __type string"
-        options = {"value_format": "json", "value_schema": schema, "bad_rows": "column", **decoding}
-        if decoding.get("key_format"):
-            options["key_schema"] = "string"
-        # A scan with a schema does not connect.
-        records = scan(topic, self._settings.cluster or "localhost:9092", **options)
-        if not source_of(records).plan.has_columns:
+        has_changes = read.envelope in ("debezium", "changes")
+        if isinstance(schema, InferredSchema) and has_changes and not {*EVENT_FIELDS} <= {*schema.names}:
+            # The decoder adds these fields only to a schema of the user's own.
+            schema = str(schema)
+        decodes_keys = read.key_format not in (None, "bytes")
+        options = {
+            "value_format": read.value_format,
+            "value_schema": schema,
+            "key_format": read.key_format if decodes_keys else None,
+            "key_schema": "string" if decodes_keys else None,
+            "envelope": read.envelope,
+            "schema_registry": read.schema_registry,
+            "bad_rows": "column",
+        }
+        # A plan with a schema does not connect.
+        plan = Plan(topic, self._settings.cluster or "localhost:9092", is_schema_exact=True, **options)
+        if not plan.has_columns:
             raise MisuseError("a job needs a fixed schema", hint="pass the `value_schema` of a scan with this one")
-        parsed = records.value_schema
-        fields = pl.Schema(parsed)
+        fields = pl.Schema(plan.value_schema)
         for name in key:
             if name in fields and not is_key_type(fields[name]):
                 raise MisuseError(
                     f"the key `{name}` must be a string, an integer, a boolean, a date or a timestamp",
                     hint="`key_by` accepts more types",
                 )
-        if decoding.get("envelope") in ("debezium", "changes") and OPERATION not in fields:
-            # The text of the schema has encodings, such as `[base64]`, which the types of Polars lack.
-            columns = f"{parsed}, {OPERATION} string"
-            options["value_schema"] = (schema[0], columns) if isinstance(schema, tuple) else columns
         return fields, options
 
 
@@ -279,7 +291,7 @@ def _check_changes(topic: str, changes: str | None, envelope: str | None) -> Non
     if changes not in (None, "inserts", "all"):
         raise MisuseError(f"`changes` expects `inserts` or `all`, got {changes!r}")
     if changes and envelope != "debezium":
-        raise MisuseError('`changes` needs `envelope="debezium"`')
+        raise MisuseError(f'`changes` has no effect with `envelope="{envelope}"`', hint="remove one of them")
     if envelope == "debezium" and not changes:
         raise MisuseError(
             f"`{topic}` has the changes of a table, but a stream cannot take back a row that is updated or deleted",

@@ -52,7 +52,7 @@ pub(crate) struct CopyFlags {
     replication_factor: Option<i16>,
     /// Limit in bytes per second, such as `50MB`
     #[arg(long, value_name = "RATE", value_parser = parse_rate)]
-    rate: Option<u64>,
+    throttle: Option<u64>,
     /// What to do if the source has lost records before they were copied: `fail` stops the partition, and `warn` records
     /// the gap and continues
     #[arg(long, value_name = "HOW", default_value = "fail", help_heading = "Lost records")]
@@ -73,7 +73,7 @@ impl CopyFlags {
             start: copy_bound(self.start.clone().unwrap_or_default()),
             topic_config: self.topic_config.iter().cloned().collect(),
             replication_factor: self.replication_factor,
-            rate: self.rate,
+            rate: self.throttle,
             accepts_loss: self.on_data_loss.accepts(LossKind::Deleted),
             recopies: self.recopy,
             ..Options::default()

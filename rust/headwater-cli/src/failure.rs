@@ -157,7 +157,7 @@ fn hint(error: &ClientError) -> Option<&'static str> {
             ErrorCode::ThrottlingQuotaExceeded => "try again later; `headwater quota list` shows the quotas",
             ErrorCode::GroupIdNotFound => "`headwater group list` shows the groups",
             ErrorCode::MessageTooLarge => {
-                "`headwater topic alter TOPIC -c max.message.bytes=BYTES` allows more"
+                "`headwater config alter --topic TOPIC -c max.message.bytes=BYTES` allows more"
             }
             _ => return None,
         },

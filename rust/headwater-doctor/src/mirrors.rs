@@ -84,7 +84,7 @@ fn delay(described: &MirrorDescription, now_ms: i64) -> Option<Finding> {
         Warning.finding(
             "mirror_behind",
             format!("the mirror {topic} lacks up to {}, and has been behind for {} s", counted(lag, "record"), behind.as_secs()),
-            "raise the copier's `--rate`, or give it a faster connection, before the source deletes these records",
+            "raise the copier's `--throttle`, or give it a faster connection, before the source deletes these records",
         )
     })
 }

@@ -103,13 +103,13 @@ async fn dead_letter_problem(
         let remedy = format!("change `{DEAD_LETTER_TOPIC}` with `headwater config alter --group`");
         return Ok(Some((format!("does not start with `{prefix}`"), remedy)));
     }
-    let problem = |reason: &str, verb: &str| {
-        (reason.to_owned(), format!("run `headwater topic {verb} {topic} --config {ENABLE}=true`"))
+    let problem = |reason: &str, command: &str| {
+        (reason.to_owned(), format!("run `headwater {command} {topic} --config {ENABLE}=true`"))
     };
     let answers = admin.describe_configs(&[ConfigResource::Topic(topic.to_owned())]).await?;
     match answers.into_values().next().transpose() {
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-            Ok(is_never_created.then(|| problem("does not exist", "create")))
+            Ok(is_never_created.then(|| problem("does not exist", "topic create")))
         }
         outcome => {
             let entries = outcome?.unwrap_or_default();
@@ -119,10 +119,12 @@ async fn dead_letter_problem(
                 })
             };
             if has("cleanup.policy", "compact") {
-                let remedy = format!("run `headwater topic alter {topic} --config cleanup.policy=delete`");
+                let remedy =
+                    format!("run `headwater config alter --topic {topic} --config cleanup.policy=delete`");
                 return Ok(Some(("is compacted, and so rejects letters without a key".into(), remedy)));
             }
-            Ok((!has(ENABLE, "true")).then(|| problem("does not accept dead letters", "alter")))
+            Ok((!has(ENABLE, "true"))
+                .then(|| problem("does not accept dead letters", "config alter --topic")))
         }
     }
 }

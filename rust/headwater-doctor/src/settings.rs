@@ -67,7 +67,7 @@ async fn check_min_isr(admin: &Admin, findings: &mut Findings) -> Result<(), Cli
                  writes with `acks=all` there, including those of groups; newer ones keep fewer copies than it asks for",
                 named(short.iter().map(|(topic, _)| topic))
             ),
-            format!("lower it for each topic, as in `headwater topic alter {topic} --config min.insync.replicas={replicas}`"),
+            format!("lower it for each topic, as in `headwater config alter --topic {topic} --config min.insync.replicas={replicas}`"),
         )
     }));
     Ok(())

@@ -182,7 +182,7 @@ pub(crate) fn options(arguments: &Bound<'_, PyDict>) -> PyResult<Options> {
                 let count = value.extract::<i16>().ok().filter(|count| *count > 0);
                 options.replication_factor = Some(count.ok_or_else(|| expects("a positive number"))?);
             }
-            "rate" => {
+            "throttle" => {
                 let rate = parse_rate(&value.to_string());
                 options.rate = Some(rate.map_err(|_| expects("bytes per second, such as \"50MB\""))?);
             }

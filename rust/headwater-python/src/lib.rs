@@ -69,7 +69,7 @@ mod _headwater {
     #[pymodule_export]
     use super::errors::error_codes;
     #[pymodule_export]
-    use super::platform::{FileLock, exchange_paths, is_linux, local_time_zone, sync_path};
+    use super::platform::{FileLock, exchange_paths, is_held_code, is_linux, local_time_zone, sync_path};
     #[pymodule_export]
     use super::producer::delivery::{Delivery, RecordMetadata};
     #[pymodule_export]
@@ -103,7 +103,7 @@ mod _headwater {
     #[pymodule_export]
     use super::tables::s3::S3Client;
     #[pymodule_export]
-    use super::tables::snapshot::{Snapshot, is_backup, pinned};
+    use super::tables::snapshot::{BackupSnapshot, is_backup, pinned};
     #[pymodule_export]
     use super::tables::values::InferredSchema;
     use super::*;

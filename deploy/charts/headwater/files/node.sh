@@ -48,4 +48,4 @@ if [ ! -e /var/lib/kafka/data/headwater/meta.properties ]; then
   until getent hosts "$POD_HOST." >/dev/null || ((SECONDS >= 35)); do sleep 1; done
 fi
 
-exec headwater start --config /etc/headwater/config/server.properties --from-env "$@"
+exec headwater start --config-file /etc/headwater/config/server.properties --from-env "$@"

@@ -132,7 +132,7 @@ class Output:
         wanted = {name: str(value) for name, value in (defaults | self._topic_config).items()}
         try:
             config = {
-                name: each.value or "" for name, each in self._worker.cluster.admin.describe_config(topic).items()
+                name: each.value or "" for name, each in self._worker.cluster.admin.describe_topic_config(topic).items()
             }
         except AuthorizationError:
             self._worker.warn(f"cannot check that `{topic}` keeps old rows without the permission DescribeConfigs")

@@ -17,7 +17,7 @@ from headwater.kafka.structs import expect_type, parse_enum
 Resources: TypeAlias = Sequence["ConfigResource"]
 Results: TypeAlias = dict[str, dict[str, Any]]
 Changes: TypeAlias = dict[str, dict[str, Any]]
-"""Keyword arguments of `alter_config`: `changes` (None resets a setting), `append` and `subtract`, each by setting."""
+"""Arguments of `alter_topic_config`: `changes` (None resets a setting), `append` and `subtract`, each by setting."""
 
 AlterConfigOp = IntEnum("AlterConfigOp", {"SET": 0, "DELETE": 1, "APPEND": 2, "SUBTRACT": 3})
 ConfigFilterType = IntEnum("ConfigFilterType", {"ALL": 0, "DYNAMIC": 1, "MODIFIED": 2, "DEFAULT": 3, "STATIC": 4})
@@ -147,7 +147,7 @@ def _calls(admin: Admin, resource: ConfigResource) -> tuple[Callable[[], dict[st
     name = str(resource.name)
     match resource.resource_type:
         case ConfigResourceType.TOPIC:
-            return partial(admin.describe_config, name), partial(admin.alter_config, name)
+            return partial(admin.describe_topic_config, name), partial(admin.alter_topic_config, name)
         case ConfigResourceType.GROUP:
             return partial(admin.describe_group_config, name), partial(admin.alter_group_config, name)
         case ConfigResourceType.BROKER if name.isdecimal():

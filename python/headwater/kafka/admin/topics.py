@@ -100,7 +100,7 @@ def _create(admin: Admin, topic: NewTopic, validate_only: bool) -> dict[str, Any
         partitions=None if partitions == -1 else partitions,
         replication_factor=None if replicas == -1 else replicas,
         assignment=topic.replica_assignments,
-        config=topic.topic_configs,
+        topic_config=topic.topic_configs,
         validate_only=validate_only,
     )
     if validate_only:
@@ -108,7 +108,7 @@ def _create(admin: Admin, topic: NewTopic, validate_only: bool) -> dict[str, Any
     deadline = time.monotonic() + _PROPAGATION_SECONDS_MAX
     while True:
         try:
-            found, configs = admin.describe_topic(name), admin.describe_config(name)
+            found, configs = admin.describe_topic(name), admin.describe_topic_config(name)
             return {
                 "topic_id": found.topic_id,
                 "num_partitions": len(found.partitions),
@@ -202,7 +202,7 @@ def list_partition_offsets(
     isolation: Any = parse_enum(IsolationLevel, isolation_level).name.lower()
     specs = {partition: to_lookup(partition, spec) for partition, spec in topic_partition_specs.items()}
     _expect_known(self._admin, specs)
-    found = self._admin.find_offsets(specs, isolation_level=isolation, timeout=seconds(timeout_ms))
+    found = self._admin._offsets_with_times(specs, isolation_level=isolation, timeout=seconds(timeout_ms))
     return {partition: OffsetAndTimestamp(*(at or (-1, -1, None))) for partition, at in found.items()}
 
 

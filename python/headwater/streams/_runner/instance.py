@@ -61,7 +61,7 @@ def _hints_for_jobs() -> Iterator[None]:
     except errors.HeadwaterError as error:
         if error.code not in _FENCED_CODES and error.kind != "polled_too_late":
             raise
-        hint = "nothing is lost; if this repeats, raise `timeout` or `batch_timeout` of the job, or lower `batch_size`"
+        hint = "nothing is lost; if this repeats, raise `session_timeout` or `batch_timeout`, or lower `batch_size`"
         raise error.reworded(hint=hint) from None
 
 
@@ -309,6 +309,6 @@ class Instance(Worker):
 
     def _describe_rebalance(self) -> str:
         return (
-            f"the group `{self._settings.name}` to assign the partitions, which takes up to `timeout` if an instance "
-            "was killed, and up to `batch_timeout` if one is busy"
+            f"the group `{self._settings.name}` to assign the partitions, which takes up to `session_timeout` "
+            "if an instance was killed, and up to `batch_timeout` if one is busy"
         )

@@ -112,16 +112,16 @@ def has_expired_records(admin: Admin, topic: str) -> bool:
     """Returns whether a topic has lost its first records, other than by compaction."""
     if any(offsets(admin, topic, range(len(admin.describe_topic(topic).partitions)), "earliest").values()):
         with suppress(AuthorizationError):
-            return admin.describe_config(topic)["cleanup.policy"].value != "compact"
+            return admin.describe_topic_config(topic)["cleanup.policy"].value != "compact"
     return False
 
 
 def describe_read(admin: Admin, topic: str, ends: Mapping[int, int]) -> str:
     """Returns what keeps a consumer of committed records from reaching these offsets."""
-    latest: dict[tuple[str, int], Literal["latest"]] = {(topic, partition): "latest" for partition in ends}
-    for (_, partition), stable in sorted(admin.find_offsets(latest, isolation_level="read_committed").items()):
-        if stable and stable.offset < ends[partition]:
-            return f"the open transaction at offset {stable.offset} of `{topic}-{partition}` to end or time out"
+    partitions = [(topic, partition) for partition in ends]
+    for (_, partition), stable in sorted(admin.list_offsets(partitions, isolation_level="read_committed").items()):
+        if stable is not None and stable < ends[partition]:
+            return f"the open transaction at offset {stable} of `{topic}-{partition}` to end or time out"
     return f"records of `{topic}`"
 
 
@@ -157,7 +157,7 @@ def create_definition_topic(admin: Admin, settings: Settings, plan: JobPlan) -> 
 
 
 def check_changelog(admin: Admin, settings: Settings) -> None:
-    if admin.describe_config(settings.changelog)["cleanup.policy"].value != "compact":
+    if admin.describe_topic_config(settings.changelog)["cleanup.policy"].value != "compact":
         raise StateError(
             f"the topic `{settings.changelog}` would lose state", hint="set its `cleanup.policy` to `compact`"
         )
@@ -192,7 +192,8 @@ def delete_state(admin: Admin, settings: Settings, operators: Iterable[str]) -> 
         if error.code != "NON_EMPTY_GROUP":
             raise
         raise MisuseError(
-            f"the job `{settings.name}` is running", hint="stop all instances; a killed one counts until `timeout`"
+            f"the job `{settings.name}` is running",
+            hint="stop all instances; a killed one counts until `session_timeout`",
         ) from None
     existing = admin.list_topics()
     # If this is interrupted, the topic ids in the changelog make the next run stop, and the definition lets the next

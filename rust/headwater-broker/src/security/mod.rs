@@ -75,7 +75,9 @@ impl Security {
                 );
             }
         } else if !config.has_secured_listener() {
-            tracing::warn!("the cluster has users, but this node requires no login; is `--config` missing?");
+            tracing::warn!(
+                "the cluster has users, but this node requires no login; is `--config-file` missing?"
+            );
         }
         if access.acls.iter().next().is_some() && !config.has_authorizer() {
             tracing::warn!(

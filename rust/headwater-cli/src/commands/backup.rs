@@ -70,7 +70,7 @@ pub(crate) struct Backup {
     metrics: Option<String>,
     /// Limit in bytes per second, such as `50MB`
     #[arg(long, value_name = "RATE", value_parser = parse_rate)]
-    rate: Option<u64>,
+    throttle: Option<u64>,
     /// What to do if the cluster has removed records before their backup: `fail` stops the partition, and `warn` records
     /// the gap and continues
     #[arg(long, value_name = "HOW", default_value = "fail", help_heading = "Lost records")]
@@ -118,7 +118,7 @@ impl Backup {
             topics: Selection { include: self.topics.clone(), exclude: self.exclude.clone() },
             interval: self.interval,
             retention: self.retention,
-            rate: self.rate,
+            rate: self.throttle,
             accepts_loss: self.on_data_loss.accepts(LossKind::Deleted),
             recopies: self.recopy,
         };

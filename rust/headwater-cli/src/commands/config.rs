@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use headwater_client::Admin;
 use headwater_client::admin::{ConfigChange, ConfigEntry, ConfigResource};
 use serde::Serialize;
 
@@ -30,59 +29,37 @@ enum Action {
     Alter(Alter),
 }
 
-/// Change settings of running brokers or of a group
+/// Change settings of a topic, a group or running brokers
 ///
-/// The cluster stores these settings, and they take precedence over those that a node is started with. To change the
-/// settings of a topic, use `headwater topic alter`.
+/// The cluster stores these settings, and they take precedence over those that a node is started with.
 #[derive(Debug, Args)]
 #[command(
     group = clap::ArgGroup::new("change").required(true).multiple(true).args(["config", "reset"]),
     after_help = examples!(
+        "headwater config alter --topic flights -c retention.ms=-1",
         "headwater config alter -c headwater.quorum.voters=5",
         "headwater config alter --broker 2 --reset max.connections.per.ip",
         "headwater config alter --group workers -c share.delivery.count.limit=3",
     )
 )]
 struct Alter {
-    /// Node id of a broker [default: all brokers]
-    #[arg(long, value_name = "ID")]
-    broker: Option<i32>,
+    /// Name of a topic
+    #[arg(short, long, value_name = "TOPIC", conflicts_with_all = ["group", "broker"])]
+    topic: Option<String>,
     /// Name of a group; it does not have to exist yet
     #[arg(short, long, value_name = "GROUP", conflicts_with = "broker")]
     group: Option<String>,
-    #[command(flatten)]
-    changes: Changes,
-    #[command(flatten)]
-    client: ClientFlags,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Changes {
+    /// Node id of a broker [default: all brokers]
+    #[arg(long, value_name = "ID")]
+    broker: Option<i32>,
     /// Setting to change; may be repeated
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
     config: Vec<(String, String)>,
     /// Setting to reset to its default; may be repeated
     #[arg(long, value_name = "KEY")]
     reset: Vec<String>,
-}
-
-impl Changes {
-    /// Changes the settings of `resource`, which messages call `name`, if there are any to change.
-    pub(crate) async fn apply(
-        &self,
-        admin: &Admin,
-        resource: ConfigResource,
-        name: &str,
-    ) -> Result<(), Failure> {
-        let sets = self.config.iter().map(|(key, value)| ConfigChange::Set(key.clone(), value.clone()));
-        let resets = self.reset.iter().map(|key| ConfigChange::Delete(key.clone()));
-        if let count @ 1.. = self.config.len() + self.reset.len() {
-            let changes = BTreeMap::from([(resource, sets.chain(resets).collect())]);
-            admin.alter_configs(&changes, false).await?.into_values().collect::<Result<(), _>>()?;
-            print_to_stderr(&format!("changed {} of {name}", counted(count, "setting")));
-        }
-        Ok(())
-    }
+    #[command(flatten)]
+    client: ClientFlags,
 }
 
 /// Show every setting of a topic, a group or a broker, its value and where the value comes from
@@ -138,14 +115,19 @@ impl Config {
 impl Alter {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
         let admin = self.client.admin(session).await?;
-        if let Some(group) = &self.group {
-            return self
-                .changes
-                .apply(&admin, ConfigResource::Group(group.clone()), &format!("group {group}"))
-                .await;
-        }
-        let brokers = self.broker.map_or("all brokers".to_owned(), |id| format!("broker {id}"));
-        self.changes.apply(&admin, ConfigResource::Broker(self.broker), &brokers).await
+        let (resource, name) = match (&self.topic, &self.group, self.broker) {
+            (Some(topic), ..) => (ConfigResource::Topic(topic.clone()), format!("`{topic}`")),
+            (_, Some(group), _) => (ConfigResource::Group(group.clone()), format!("group {group}")),
+            (.., Some(id)) => (ConfigResource::Broker(Some(id)), format!("broker {id}")),
+            _ => (ConfigResource::Broker(None), "all brokers".to_owned()),
+        };
+        let sets = self.config.iter().map(|(key, value)| ConfigChange::Set(key.clone(), value.clone()));
+        let resets = self.reset.iter().map(|key| ConfigChange::Delete(key.clone()));
+        let changes = BTreeMap::from([(resource, sets.chain(resets).collect())]);
+        admin.alter_configs(&changes, false).await?.into_values().collect::<Result<(), _>>()?;
+        let count = self.config.len() + self.reset.len();
+        print_to_stderr(&format!("changed {} of {name}", counted(count, "setting")));
+        Ok(())
     }
 }
 

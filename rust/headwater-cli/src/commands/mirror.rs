@@ -26,7 +26,7 @@ use crate::values::RegistryFlags;
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, after_help = examples!(
     "headwater mirror '*' --source kafka.example:9092 --groups '*'",
-    "headwater mirror 'shop.*' --source-config-file east.properties -F west.properties --rate 50MB",
+    "headwater mirror 'shop.*' --source-config-file east.properties -F west.properties --throttle 50MB",
     "headwater mirror status",
     "headwater mirror promote '*' --source kafka.example:9092",
 ))]

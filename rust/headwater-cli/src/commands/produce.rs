@@ -76,7 +76,7 @@ pub(crate) struct Produce {
     #[arg(short = 'D', long, value_name = "BYTE", default_value = "\\n", value_parser = escape::delimiter, help_heading = "Input")]
     delimiter: u8,
     /// Read each line as a JSON object
-    #[arg(short, long, help_heading = "Input")]
+    #[arg(long, help_heading = "Input")]
     json: bool,
     /// Do not print a summary
     #[arg(short, long)]

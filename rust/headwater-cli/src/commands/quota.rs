@@ -33,7 +33,7 @@ const KINDS: [(&str, &str, &str); 5] = [
     after_help = examples!(
         "headwater quota set user alice produce 10MB/s",
         "headwater quota list",
-        "headwater quota remove user alice",
+        "headwater quota delete user alice",
     )
 )]
 pub(crate) struct Quota {
@@ -45,7 +45,7 @@ pub(crate) struct Quota {
 enum Action {
     Set(Set),
     List(List),
-    Remove(Remove),
+    Delete(Delete),
 }
 
 impl Quota {
@@ -53,7 +53,7 @@ impl Quota {
         match &self.action {
             Action::Set(set) => set.run(session).await,
             Action::List(list) => list.run(session).await,
-            Action::Remove(remove) => remove.run(session).await,
+            Action::Delete(delete) => delete.run(session).await,
         }
     }
 }
@@ -139,10 +139,10 @@ impl List {
     }
 }
 
-/// Remove quotas
+/// Delete quotas
 #[derive(Debug, Args)]
-#[command(after_help = examples!("headwater quota remove user alice produce", "headwater quota remove default user"))]
-struct Remove {
+#[command(after_help = examples!("headwater quota delete user alice produce", "headwater quota delete default user"))]
+struct Delete {
     /// Whom the quotas apply to, as in `headwater quota set`, then the quotas [default: all]
     #[arg(required = true, value_name = "WORD")]
     words: Vec<String>,
@@ -153,7 +153,7 @@ struct Remove {
     client: ClientFlags,
 }
 
-impl Remove {
+impl Delete {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
         let (entity, rest) = required_entity(&self.words)?;
         let keys = rest.iter().map(|word| Ok(kind(word)?.0)).collect::<Result<Vec<_>, Failure>>()?;
@@ -169,7 +169,7 @@ impl Remove {
             };
         }
         alter(&admin, &entity, quotas.keys().map(|key| (key.clone(), None)).collect()).await?;
-        report("removed", &entity, &quotas);
+        report("deleted", &entity, &quotas);
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! `headwater start`: runs a server in the foreground.
 //!
 //! The configuration is assembled and checked before the runtime starts, because it sets the number of runtime threads.
-//! Later sources override earlier ones: `--config FILE`, `--from-env`, each `-c`, and then the other options.
+//! Later sources override earlier ones: `--config-file`, `--from-env`, each `-c`, and then the other options.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -38,7 +38,7 @@ const CONFIG_BYTES_MAX: u64 = 1 << 20;
 #[command(after_help = examples!(
     "headwater start --data ./data",
     "headwater start --listen 127.0.0.1:0",
-    "headwater start --config server.properties -c log.retention.hours=24",
+    "headwater start --config-file server.properties -c log.retention.hours=24",
     "headwater start --listen :9092 --advertise events.example:9092",
     "headwater start --data ./node1 --listen 127.0.0.1:9092 --join 127.0.0.1:9092,127.0.0.1:9093,127.0.0.1:9094",
 ))]
@@ -55,21 +55,21 @@ pub(crate) struct Start {
     advertise: Option<String>,
     /// Addresses of the cluster's nodes, separated by commas. Start every node of a new cluster with the same list,
     /// which includes its own address. To join a running cluster, one address is enough
-    #[arg(short, long, value_name = "HOST:PORT,...", help_heading = "Cluster")]
+    #[arg(long, value_name = "HOST:PORT,...", help_heading = "Cluster")]
     join: Option<String>,
     /// Id of this node in its cluster [default: assigned when it joins]
     #[arg(long, value_name = "N", help_heading = "Cluster")]
     node_id: Option<i32>,
     /// Settings file, in the syntax of Kafka's server.properties. Relative paths of key and trust stores can also be
     /// relative to this file
-    #[arg(long = "config", value_name = "FILE", help_heading = "Settings")]
+    #[arg(long = "config-file", value_name = "FILE", help_heading = "Settings")]
     file: Option<PathBuf>,
     /// Read settings from environment variables, which override the file: `KAFKA_NUM_PARTITIONS` sets `num.partitions`.
     /// A variable that ends in `_FILE` names a file with the value
     #[arg(long, help_heading = "Settings")]
     from_env: bool,
     /// Setting by its Kafka name; may be repeated, overrides the file and the environment
-    #[arg(short, value_name = "KEY=VALUE", value_parser = key_value, help_heading = "Settings")]
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = setting, help_heading = "Settings")]
     config: Vec<(String, String)>,
     #[command(flatten)]
     http: HttpOptions,
@@ -79,6 +79,11 @@ pub(crate) struct Start {
     /// Open no HTTP port
     #[arg(long, conflicts_with_all = ["http", "http_host", "http_prefix", "http_insecure", "http_listener"], help_heading = "HTTP")]
     no_http: bool,
+}
+
+/// Parses the value of `--config`, which is easily mistaken for `--config-file`.
+fn setting(text: &str) -> Result<(String, String), String> {
+    key_value(text).map_err(|why| format!("{why}; to read a file, use `--config-file`"))
 }
 
 /// A server with a valid configuration, ready to start.
@@ -347,6 +352,6 @@ mod tests {
     fn bad_addresses_and_files_are_usage_errors() {
         assert_eq!(reason(&["--listen", "9092"]), "`--listen` expects HOST:PORT, got `9092`");
         assert_eq!(reason(&["--advertise", "a:b"]), "`--advertise` expects HOST:PORT, got `a:b`");
-        assert!(reason(&["--config", "/does/not/exist"]).starts_with("cannot read `/does/not/exist`"));
+        assert!(reason(&["--config-file", "/does/not/exist"]).starts_with("cannot read `/does/not/exist`"));
     }
 }

@@ -78,7 +78,7 @@ fn start_warns_about_public_addresses_and_unknown_settings() {
             "localhost:19092",
             "--log",
             "warn",
-            "--config",
+            "--config-file",
         ])
         .arg(&file)
         .arg("--data")

@@ -29,8 +29,9 @@ fn topics_are_created_changed_and_deleted() {
     let table = server.run(&["topic", "describe", "flights"]).ok();
     assert!(table.text().contains("retention.ms=-1\nPARTITION  LEADER"), "{}", table.text());
 
-    server.run(&["topic", "alter", "flights", "--partitions", "5", "--reset", "retention.ms"]).ok();
-    server.run(&["topic", "alter", "flights", "-c", "segment.bytes=2000000"]).ok();
+    server.run(&["topic", "alter", "flights", "--partitions", "5"]).ok();
+    server.run(&["config", "alter", "--topic", "flights", "--reset", "retention.ms"]).ok();
+    server.run(&["config", "alter", "--topic", "flights", "-c", "segment.bytes=2000000"]).ok();
     let described = server.run(&["topic", "describe", "flights", "--json"]).ok().json();
     assert_eq!(described[0]["configs"], json!({"segment.bytes": "2000000"}));
     assert_eq!(described[0]["partitions"].as_array().unwrap().len(), 5);

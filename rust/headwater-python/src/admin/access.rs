@@ -132,7 +132,8 @@ pub(crate) fn read_upgrade_type(py: Python<'_>, downgrade: Option<&str>) -> PyRe
 pub(crate) fn features(py: Python<'_>, features: Features) -> PyResult<Bound<'_, PyDict>> {
     let by_name = PyDict::new(py);
     for (name, feature) in features.by_name {
-        by_name.set_item(name, make(py, "Feature", (feature.level, feature.supported, features.epoch))?)?;
+        by_name
+            .set_item(name, make(py, "FeatureLevel", (feature.level, feature.supported, features.epoch))?)?;
     }
     Ok(by_name)
 }

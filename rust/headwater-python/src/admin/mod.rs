@@ -9,9 +9,7 @@ use headwater_client::admin::{
     AclFilter, ConfigChange, ConfigResource, GroupDescription, ItemResults, MemberName, NewPartitions,
     NewTopic, OffsetSpec, QuotaChanges, QuotaEntity, ScramMechanism, ScramPassword, TopicDescription,
 };
-use headwater_client::{
-    AdminConfig, ClientError, IsolationLevel, Node, OffsetAndMetadata, PartitionMetadata,
-};
+use headwater_client::{AdminConfig, ClientError, Node, OffsetAndMetadata, PartitionMetadata};
 use headwater_error::Explain;
 use headwater_macros::from_stub;
 use headwater_protocol::ErrorCode;
@@ -66,24 +64,24 @@ impl Admin {
     }
 
     #[pyo3(signature = (
-        name, *, partitions=None, replication_factor=None, assignment=None, config=None, validate_only=false
+        topic, *, partitions=None, replication_factor=None, assignment=None, topic_config=None, validate_only=false
     ))]
     fn create_topic(
         slf: &Bound<'_, Self>,
 
-        name: String,
+        topic: String,
         partitions: Option<i32>,
         replication_factor: Option<i16>,
         assignment: Option<BTreeMap<i32, Vec<i32>>>,
-        config: Option<&Bound<'_, PyDict>>,
+        topic_config: Option<&Bound<'_, PyDict>>,
         validate_only: bool,
     ) -> Outcome {
         let topic = NewTopic {
-            name,
+            name: topic,
             partitions,
             replication_factor,
             assignment: assignment.unwrap_or_default(),
-            configs: text_map(config)?,
+            configs: text_map(topic_config)?,
         };
         call(slf, async move |py, this| {
             let created = this.style.wait(py, this.inner.create_topics(&[topic], validate_only)).await?;
@@ -91,8 +89,8 @@ impl Admin {
         })
     }
 
-    fn delete_topics(slf: &Bound<'_, Self>, names: &Bound<'_, PyAny>) -> Outcome {
-        let names = one_or_many(names)?;
+    fn delete_topics(slf: &Bound<'_, Self>, topics: &Bound<'_, PyAny>) -> Outcome {
+        let names = one_or_many(topics)?;
         call(slf, async move |py, this| {
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
             all_or_error(py, this.style.wait(py, this.inner.delete_topics(&names)).await?).map(|_| ())
@@ -107,10 +105,10 @@ impl Admin {
         })
     }
 
-    fn describe_topic(slf: &Bound<'_, Self>, name: String) -> Outcome {
+    fn describe_topic(slf: &Bound<'_, Self>, topic: String) -> Outcome {
         call(slf, async move |py, this| {
             let described =
-                all_or_error(py, this.style.wait(py, this.inner.describe_topics(&[&name])).await?)?;
+                all_or_error(py, this.style.wait(py, this.inner.describe_topics(&[&topic])).await?)?;
             topic_description(py, only(py, described)?)
         })
     }
@@ -145,7 +143,7 @@ impl Admin {
         })
     }
 
-    fn describe_config(slf: &Bound<'_, Self>, topic: String) -> Outcome {
+    fn describe_topic_config(slf: &Bound<'_, Self>, topic: String) -> Outcome {
         call(slf, async move |py, this| this.describe(py, ConfigResource::Topic(topic)).await)
     }
 
@@ -165,7 +163,7 @@ impl Admin {
     }
 
     #[pyo3(signature = (topic, changes=None, *, append=None, subtract=None, validate_only=false))]
-    fn alter_config(
+    fn alter_topic_config(
         slf: &Bound<'_, Self>,
 
         topic: String,
@@ -230,7 +228,7 @@ impl Admin {
                     make(py, "GroupListing", fields)
                 })
                 .collect::<PyResult<Vec<_>>>()?;
-            make(py, "Groups", (groups,))
+            make(py, "GroupListings", (groups,))
         })
     }
 
@@ -244,9 +242,9 @@ impl Admin {
                 rows.push(make(py, "PartitionLag", fields)?);
             }
             let total = group.total();
-            let given_up = group
-                .given_up()
-                .map(|counts| make(py, "GivenUp", (counts.dead_letters, counts.dropped, counts.removed)));
+            let given_up = group.given_up().map(|counts| {
+                make(py, "GivenUpCounts", (counts.dead_letters, counts.dropped, counts.removed))
+            });
             let lag = make(py, "GroupLag", (&group.id, group.state(), rows, total.lag, total.is_exact))?;
             lag.setattr("given_up", given_up.transpose()?)?;
             Ok(lag)
@@ -256,7 +254,7 @@ impl Admin {
     fn redrive(slf: &Bound<'_, Self>, group: String) -> Outcome {
         call(slf, async move |py, this| {
             let outcome = this.style.wait(py, this.inner.redrive(&group)).await?;
-            make(py, "Redriven", (outcome.records, outcome.missing, outcome.remaining))
+            make(py, "RedriveResult", (outcome.records, outcome.missing, outcome.remaining))
         })
     }
 
@@ -354,20 +352,23 @@ impl Admin {
         })
     }
 
-    #[pyo3(signature = (partitions, *, at=None))]
+    #[pyo3(signature = (partitions, *, at=None, isolation_level="read_uncommitted", timeout=None))]
     fn list_offsets(
         slf: &Bound<'_, Self>,
 
         partitions: &Bound<'_, PyAny>,
         at: Option<&Bound<'_, PyAny>>,
+        isolation_level: &str,
+        timeout: Option<Timeout>,
     ) -> Outcome {
+        let isolation = choice(slf.py(), "isolation_level", isolation_level)?;
         let spec = at.map_or(Ok(OffsetSpec::Latest), |at| read_offset_spec("at", at))?;
         let specs = read_partitions(partitions)?.into_iter().map(|partition| (partition, spec)).collect();
         call(slf, async move |py, this| {
-            let offsets = all_or_error(
-                py,
-                this.style.wait(py, this.inner.list_offsets(&specs, IsolationLevel::ReadUncommitted)).await?,
-            )?;
+            let limited = timeout.map(|Timeout(limit)| this.inner.within(limit));
+            let admin = limited.as_ref().unwrap_or(&this.inner);
+            let offsets =
+                all_or_error(py, this.style.wait(py, admin.list_offsets(&specs, isolation)).await?)?;
             by_partition(py, offsets, |found| {
                 Ok(found.map(|found| found.offset).into_pyobject(py)?.into_any())
             })
@@ -375,7 +376,7 @@ impl Admin {
     }
 
     #[pyo3(signature = (specs, *, isolation_level="read_uncommitted", timeout=None))]
-    fn find_offsets(
+    fn _offsets_with_times(
         slf: &Bound<'_, Self>,
 
         specs: &Bound<'_, PyDict>,
@@ -659,7 +660,7 @@ fn only<K, T>(py: Python<'_>, outcomes: BTreeMap<K, T>) -> PyResult<T> {
 }
 
 fn node<'py>(py: Python<'py>, node: &Node) -> PyResult<Bound<'py, PyAny>> {
-    make(py, "Node", (node.id, &node.host, node.port, node.rack.as_deref()))
+    make(py, "NodeDescription", (node.id, &node.host, node.port, node.rack.as_deref()))
 }
 
 fn partition_description<'py>(py: Python<'py>, of: PartitionMetadata) -> PyResult<Bound<'py, PyAny>> {

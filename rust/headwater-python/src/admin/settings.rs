@@ -36,7 +36,7 @@ fn parts_of_lists(
     Ok(pairs(given)?.into_iter().map(|(key, parts)| change(key, parts)).collect())
 }
 
-/// Creates a `ConfigValue` tuple.
+/// Creates a `ConfigValue`.
 pub(crate) fn config_value(py: Python<'_>, entry: ConfigEntry) -> PyResult<Bound<'_, PyAny>> {
     let synonyms = entry
         .synonyms

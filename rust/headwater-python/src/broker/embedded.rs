@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Weak};
 
-use headwater_broker::BrokerHandle;
+use headwater_broker::{BrokerHandle, METADATA_DIRECTORY};
 use headwater_env::net::MemoryNetwork;
 use headwater_env::real::FileId;
 use headwater_env::sync::Mutex;
@@ -50,9 +50,9 @@ pub(crate) struct Embedded {
     pub(crate) owner: OwnerProcess,
 }
 
-/// Identifies the lock file of a data directory.
+/// Identifies a data directory by the lock file of its metadata. The directory's own is hidden, so it survives `rm -r *`.
 pub(crate) fn lock_file(directory: &Path) -> Option<FileId> {
-    FileId::of(&directory.join(LOCK_FILE)).ok()
+    FileId::of(&directory.join(METADATA_DIRECTORY).join(LOCK_FILE)).ok()
 }
 
 /// Remembers a new broker until it is dropped.
@@ -83,7 +83,7 @@ pub(crate) fn temporary_at(listen: &str) -> Option<PathBuf> {
 
 /// Returns the broker that runs on `directory`. Fails if it has other arguments.
 ///
-/// A broker that has failed, or whose directory was removed or replaced, is of no use to anybody and is stopped.
+/// A broker that has failed, or whose directory was removed, emptied or replaced, is of no use to anybody and is stopped.
 pub(crate) fn find(
     py: Python<'_>,
     directory: &Path,
@@ -107,7 +107,7 @@ pub(crate) fn find(
             "a broker in this process already uses {} with another listen or config",
             directory.display()
         )
-        .with_hint("call stop() on that Broker first, or use another directory");
+        .with_hint("call close() on that Broker first, or use another directory");
         return Err(ExceptionClass::Storage.error(py, &message, None, true, true));
     }
     Ok(Some(broker))

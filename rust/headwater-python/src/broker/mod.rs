@@ -254,7 +254,7 @@ impl Broker {
         self.console(py, None, false)?.getattr("schema_registry_url")
     }
 
-    fn stop(&self, py: Python<'_>) -> PyResult<()> {
+    fn close(&self, py: Python<'_>) -> PyResult<()> {
         self.inner.owner.check("Broker")?;
         self.release();
         embedded::stop(py, &self.inner)
@@ -356,7 +356,7 @@ impl Drop for Broker {
             return;
         }
         let Some(handle) = self.release().then(|| self.inner.take()).flatten() else { return };
-        // A script that ends without `stop` still leaves a cleanly closed directory. Waiting with the GIL held cannot
+        // A script that ends without `close` still leaves a cleanly closed directory. Waiting with the GIL held cannot
         // deadlock, because runtime threads never need it.
         if let Ok(runtime) = runtime() {
             let cluster_id = handle.cluster_id().to_string();
@@ -404,7 +404,7 @@ impl IntoPyErr for StartError {
                 });
                 let hint = match source.kind() {
                     ErrorKind::AddrInUse if is_own => {
-                        "a Broker of this process has that port; use it, or call its stop()".to_owned()
+                        "a Broker of this process has that port; use it, or call its close()".to_owned()
                     }
                     ErrorKind::AddrInUse => format!(
                         "if a broker runs there, as in another notebook, pass its address in place of a Broker, as in \
@@ -430,7 +430,7 @@ impl IntoPyErr for StartError {
             Self::Directory(OpenDirError::Lock(ref error @ LockError::Held { ref holder, .. })) => {
                 let hint = match hints::connect_to_holder(error) {
                     _ if holder.pid == std::process::id() => {
-                        "call stop() on the Broker that uses it".to_owned()
+                        "call close() on the Broker that uses it".to_owned()
                     }
                     Some(connect) => format!("{connect}; or stop that process"),
                     None => "stop that process".to_owned(),

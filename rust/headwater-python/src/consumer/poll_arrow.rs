@@ -7,8 +7,7 @@ use arrow_ipc::reader::StreamReader;
 use arrow_ipc::writer::StreamWriter;
 use arrow_schema::SchemaRef;
 use headwater_arrow::{
-    BatchLimits, Coverage, Inferred, Projection, ScanError, TableOptions, as_requested, cast_batch,
-    decode_fetched,
+    BatchLimits, Coverage, Inferred, Part, ScanError, TableOptions, as_requested, cast_batch, decode_fetched,
 };
 use headwater_client::{FetchedPartition, FirstOffsets, PollLimits};
 use headwater_error::Explain;
@@ -18,6 +17,7 @@ use pyo3::types::{PyCapsule, PyTuple, PyType};
 use tokio::task::JoinHandle;
 
 use crate::consumer::Consumer;
+use crate::consumer::formats::{RecognitionError, TopicFormats};
 use crate::consumer::poll::{Turn, deadline};
 use crate::convert::duration::Timeout;
 use crate::errors::{IntoPyErr, misuse};
@@ -32,7 +32,7 @@ const POLL_BYTES: usize = 32 << 20;
 
 /// Records as Arrow batches with the columns of a scan.
 #[from_stub]
-#[pyclass(frozen, module = "headwater")]
+#[pyclass(frozen, module = "headwater.types")]
 pub(crate) struct ArrowBatch {
     schema: SchemaRef,
     batches: Vec<RecordBatch>,
@@ -135,6 +135,8 @@ pub(super) struct Decoding {
 }
 
 struct Decoded {
+    /// The options with the recognized format.
+    table: TableOptions,
     schema: SchemaRef,
     batches: Result<Vec<RecordBatch>, ScanError>,
     /// The topic, and the inferred schema that includes its new records.
@@ -150,6 +152,15 @@ fn failure(error: impl IntoPyErr + Send + 'static) -> Failure {
     Box::new(|py| error.into_py_err(py))
 }
 
+impl IntoPyErr for RecognitionError {
+    fn into_py_err(self, py: Python<'_>) -> PyErr {
+        match self {
+            Self::Decode(error) => ScanError::from(error).into_py_err(py),
+            Self::Ambiguous(explanation) => misuse(py, &explanation),
+        }
+    }
+}
+
 /// Implements `Consumer.poll_arrow`.
 pub(super) async fn poll_arrow(
     consumer: &Consumer,
@@ -163,15 +174,20 @@ pub(super) async fn poll_arrow(
     if rows == 0 || rows > ROWS {
         return Err(misuse(py, &format!("max_records expects a number from 1 to {ROWS}, got {rows}")));
     }
-    let known = table.known().map_err(|error| error.into_py_err(py))?;
+    if table.open_choices().is_none() {
+        // Reports an unknown column before the wait for records.
+        table.known().map_err(|error| error.into_py_err(py))?;
+    }
     let decoder = |fetched| {
-        let (table, known) = (table.clone(), known.clone());
-        let inferred = if known.is_none() { consumer.state().inferred.clone() } else { Inferred::default() };
-        move || decode(&table, known, inferred, rows, fetched)
+        let (table, state) = (table.clone(), consumer.state());
+        let infers = table.infers(Part::Value) || table.infers(Part::Key);
+        let inferred = if infers { state.inferred.clone() } else { Inferred::default() };
+        let formats = state.formats.clone();
+        move || decode(table, &formats, inferred, rows, fetched)
     };
     let deadline = deadline(timeout);
     let Some(Turn(mut turn)) = consumer.turn(py, deadline).await? else {
-        return report(py, consumer, &table, decoder(Vec::new())());
+        return report(py, consumer, decoder(Vec::new())());
     };
     loop {
         let (first, mut decoded) = match turn.as_deref_mut() {
@@ -200,7 +216,7 @@ pub(super) async fn poll_arrow(
             *slot = None;
         }
         let unread = decoded.as_mut().map(|decoded| std::mem::take(&mut decoded.unread)).unwrap_or_default();
-        let batch = report(py, consumer, &table, decoded);
+        let batch = report(py, consumer, decoded);
         let ended =
             consumer.ahead.end_decoding(first, batch.as_ref()).map_err(|error| error.into_py_err(py))?;
         if !matches!(ended, Ok(None)) {
@@ -215,21 +231,29 @@ pub(super) async fn poll_arrow(
     }
 }
 
-/// Decodes the records of a poll, without Python. Unless the columns are `known`, widens `inferred` for them first.
+/// Decodes the records of a poll, without Python. Recognizes their format and widens `inferred` first, if necessary.
 fn decode(
-    table: &TableOptions,
-    known: Option<Projection>,
+    table: TableOptions,
+    formats: &TopicFormats,
     mut inferred: Inferred,
     rows: usize,
     mut fetched: Vec<FetchedPartition>,
 ) -> Result<Decoded, Failure> {
-    let mut unread = Vec::new();
-    let (projection, widened) = match known {
+    let limits = BatchLimits { rows, decompressed: table.decoding.limit.0, ..BatchLimits::default() };
+    let (mut table, count) = formats.resolve(table, limits, &fetched).map_err(failure)?;
+    let mut unread = fetched.split_off(count);
+    let mut known = table.known();
+    if known.is_err() && fetched.is_empty() {
+        // Selected columns may only be unknown because no record has shown its format yet.
+        table.columns = None;
+        known = table.known();
+    }
+    let (projection, widened) = match known.map_err(failure)? {
         Some(projection) => (projection, None),
         None => {
-            let end = inferred.add_fetched(table, fetched.iter().cloned());
+            let end = inferred.add_fetched(&table, fetched.iter().cloned());
             let end = end.map_err(|error| failure(ScanError::from(error)))?;
-            unread.extend(end.into_iter().flat_map(|end| end.split_off(&mut fetched)));
+            unread.splice(..0, end.into_iter().flat_map(|end| end.split_off(&mut fetched)));
             let mut projection = table.inferred(&inferred, Coverage::SoFar);
             if projection.is_err() && fetched.is_empty() {
                 // Selected fields may only be unknown because no record has arrived yet.
@@ -239,13 +263,13 @@ fn decode(
             (projection.map_err(failure)?, fetched.first().map(|first| (Arc::clone(&first.topic), inferred)))
         }
     };
-    let limits = BatchLimits { rows, decompressed: table.decoding.limit.0, ..BatchLimits::default() };
     let decoded = decode_fetched(&projection, limits, fetched.iter().cloned()).map_err(ScanError::from);
     let batches = decoded.map(|(batches, end)| {
         unread.splice(..0, end.into_iter().flat_map(|end| end.split_off(&mut fetched)));
         batches
     });
     Ok(Decoded {
+        table,
         schema: projection.schema().clone(),
         batches,
         widened,
@@ -254,13 +278,10 @@ fn decode(
 }
 
 /// Reports changes of the inferred schema, warnings and errors, and keeps the schema for later polls.
-fn report(
-    py: Python<'_>,
-    consumer: &Consumer,
-    table: &TableOptions,
-    decoded: Result<Decoded, Failure>,
-) -> PyResult<ArrowBatch> {
-    let Decoded { schema, batches, widened, .. } = decoded.map_err(|failure| failure(py))?;
+fn report(py: Python<'_>, consumer: &Consumer, decoded: Result<Decoded, Failure>) -> PyResult<ArrowBatch> {
+    let Decoded { table, schema, batches, widened, .. } = decoded.map_err(|failure| failure(py))?;
+    let notes = consumer.state().formats.take_notes();
+    notes.iter().try_for_each(|note| values::print_note(py, note))?;
     if let Some((topic, after)) = widened {
         let before = consumer.state().inferred.clone();
         if after.schema(Coverage::SoFar).fields() != before.schema(Coverage::SoFar).fields() {

@@ -1,4 +1,4 @@
-//! Converts between Rust types and the named tuples of `headwater._types`.
+//! Converts between Rust types and the types of `headwater._types`.
 
 use std::collections::BTreeMap;
 
@@ -55,12 +55,21 @@ pub(crate) fn group_metadata(py: Python<'_>, of: GroupMetadata) -> PyResult<Boun
     make(py, "GroupMetadata", (of.group_id, of.generation, of.member_id, of.instance_id, topic_ids))
 }
 
-/// Reads a `GroupMetadata` tuple.
+#[derive(FromPyObject)]
+struct GroupMetadataFields {
+    group: String,
+    generation: i32,
+    member_id: String,
+    instance_id: Option<String>,
+    topic_ids: Vec<(String, i32, String)>,
+}
+
+/// Reads a `GroupMetadata`.
 pub(crate) fn read_group_metadata(value: &Bound<'_, PyAny>) -> PyResult<GroupMetadata> {
     let invalid = || {
         misuse(value.py(), &format!("expected a Consumer with a group, or its group_metadata, got {value}"))
     };
-    let (group_id, generation, member_id, instance_id, ids): (_, _, _, _, Vec<(String, i32, String)>) =
+    let GroupMetadataFields { group: group_id, generation, member_id, instance_id, topic_ids: ids } =
         value.extract().map_err(|_| invalid())?;
     let mut topic_ids = BTreeMap::new();
     for (topic, partition, id) in ids {
@@ -74,7 +83,7 @@ pub(crate) fn records(py: Python<'_>, records: Vec<Py<Record>>) -> PyResult<Boun
     RECORDS.import(py, "headwater._types", "Records")?.call1((PyList::new(py, records)?,))
 }
 
-/// Creates a tuple of `headwater._types` by class name. Looks the class up on every call, so not for hot paths.
+/// Creates an object of `headwater._types` by class name. Looks the class up on every call, so not for hot paths.
 pub(crate) fn make<'py>(
     py: Python<'py>,
     class: &str,

@@ -23,7 +23,7 @@ use crate::runtime::OwnerProcess;
 
 /// Topic, partition, offset and timestamp of a delivered record.
 #[from_stub]
-#[pyclass(frozen, get_all, eq, hash, module = "headwater")]
+#[pyclass(frozen, get_all, eq, hash, module = "headwater.types")]
 #[derive(PartialEq, Eq, Hash)]
 pub(crate) struct RecordMetadata {
     topic: String,
@@ -327,7 +327,7 @@ fn reject_coroutine(result: Bound<'_, PyAny>) -> PyResult<()> {
 
 /// The pending delivery of a record sent with `Producer.send`.
 #[from_stub]
-#[pyclass(frozen, module = "headwater")]
+#[pyclass(frozen, module = "headwater.types")]
 pub(crate) struct Delivery {
     handle: DeliveryHandle,
     reports: Arc<Reports>,

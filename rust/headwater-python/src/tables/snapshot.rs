@@ -1,4 +1,4 @@
-//! `Snapshot`: a backup at one manifest, as the cluster of scans.
+//! `BackupSnapshot`: a backup at one manifest, as the cluster of scans.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -28,8 +28,8 @@ const FIRST_RETRIES_FOR: Duration = Duration::from_secs(5);
 
 /// A backup at one manifest.
 #[from_stub]
-#[pyclass(frozen, module = "headwater")]
-pub(crate) struct Snapshot {
+#[pyclass(frozen, module = "headwater.copies")]
+pub(crate) struct BackupSnapshot {
     #[pyo3(get)]
     location: String,
     backup: Backup,
@@ -46,7 +46,7 @@ pub(crate) fn is_backup(cluster: &Bound<'_, PyAny>) -> bool {
             || text.starts_with("file://")
             || (!text.is_empty() && Disk::REAL.exists(&path.join(IDENTITY_KEY)).unwrap_or(false))
     };
-    cluster.is_instance_of::<Snapshot>() || cluster.extract::<PathBuf>().is_ok_and(has_backup)
+    cluster.is_instance_of::<BackupSnapshot>() || cluster.extract::<PathBuf>().is_ok_and(has_backup)
 }
 
 /// Returns what all steps of one query use as their cluster: the latest snapshot for the location of a backup, and
@@ -54,8 +54,8 @@ pub(crate) fn is_backup(cluster: &Bound<'_, PyAny>) -> bool {
 #[pyfunction]
 pub(crate) fn pinned<'py>(cluster: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
     let py = cluster.py();
-    if is_backup(cluster) && !cluster.is_instance_of::<Snapshot>() {
-        Ok(Bound::new(py, Snapshot::new(py, cluster.extract()?, None)?)?.into_any())
+    if is_backup(cluster) && !cluster.is_instance_of::<BackupSnapshot>() {
+        Ok(Bound::new(py, BackupSnapshot::new(py, cluster.extract()?, None)?)?.into_any())
     } else if cluster.is_instance_of::<PyString>() || cluster.extract::<Vec<String>>().is_ok() {
         Ok(Bound::new(py, Connections::new(cluster.clone().unbind()))?.into_any())
     } else {
@@ -65,15 +65,15 @@ pub(crate) fn pinned<'py>(cluster: &Bound<'py, PyAny>) -> PyResult<Bound<'py, Py
 
 #[from_stub]
 #[pymethods]
-impl Snapshot {
+impl BackupSnapshot {
     #[new]
     #[pyo3(signature = (location, *, at=None))]
-    fn new(py: Python<'_>, location: PathBuf, at: Option<&Bound<'_, PyAny>>) -> PyResult<Snapshot> {
+    fn new(py: Python<'_>, location: PathBuf, at: Option<&Bound<'_, PyAny>>) -> PyResult<BackupSnapshot> {
         let at = at.map_or(Ok(At::Latest), read_at)?;
         let location = absolute(&location)?;
         let state = wait(py, open(py, &location, FIRST_RETRIES_FOR)?.state(at))?;
         let backup = open(py, &location, headwater_bucket::RETRY_FOR)?;
-        Ok(Snapshot { location, backup, state, owner: OwnerProcess::current() })
+        Ok(BackupSnapshot { location, backup, state, owner: OwnerProcess::current() })
     }
 
     #[getter]
@@ -99,11 +99,11 @@ impl Snapshot {
     }
 
     fn __repr__(&self) -> String {
-        format!("Snapshot({:?}, at={})", self.location, self.state.number)
+        format!("BackupSnapshot({:?}, at={})", self.location, self.state.number)
     }
 }
 
-impl Snapshot {
+impl BackupSnapshot {
     pub(crate) fn source(&self, py: Python<'_>, topic: &str, isolation: IsolationLevel) -> PyResult<Source> {
         let backup = match self.owner.is_current() {
             true => self.backup.clone(),

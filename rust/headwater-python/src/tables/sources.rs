@@ -18,7 +18,7 @@ use crate::hints;
 use crate::runtime::{Owned, env, runtime};
 use crate::tables::connections::{Connection, Connections};
 use crate::tables::schema_registry;
-use crate::tables::snapshot::{Snapshot, pinned};
+use crate::tables::snapshot::{BackupSnapshot, pinned};
 use crate::wait::without_gil;
 
 /// The arguments `cluster`, `config` and `isolation_level` of a scan.
@@ -73,7 +73,7 @@ impl Origin {
         let place =
             if cluster.is_instance_of::<Broker>() { String::new() } else { cluster.repr()?.to_string() };
         // A new backup in the same place numbers its manifests from the start again.
-        let time = cluster.is_instance_of::<Snapshot>().then(|| cluster.getattr("time")).transpose()?;
+        let time = cluster.is_instance_of::<BackupSnapshot>().then(|| cluster.getattr("time")).transpose()?;
         Ok(format!("{place} {time:?} {:?} {:?}", self.config.isolation_level, self.limit()))
     }
 
@@ -105,7 +105,7 @@ impl Origin {
             let cluster = self.connected(py, |connection| Ok(connection.cluster.clone()))?;
             return Ok(Box::new(LogSource::new(topic, logs, isolation).in_cluster(cluster)));
         }
-        if let Ok(snapshot) = cluster.cast::<Snapshot>() {
+        if let Ok(snapshot) = cluster.cast::<BackupSnapshot>() {
             return snapshot.get().source(py, topic, isolation);
         }
         if let Some(directory) = directory(cluster)? {
@@ -136,7 +136,7 @@ impl Origin {
         if given.is_some() {
             return given.map(schema_registry::at_url).transpose();
         }
-        if let Ok(snapshot) = cluster.cast::<Snapshot>() {
+        if let Ok(snapshot) = cluster.cast::<BackupSnapshot>() {
             return snapshot.get().schemas().map(Some);
         }
         let Some(directory) = directory(cluster)? else {

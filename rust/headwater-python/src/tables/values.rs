@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use arrow_schema::Field;
 use headwater_arrow::{
-    BadRows, Coverage, Decoding, Definition, Encoding, FieldSource, Format, Inferred, Part, PartialSchema,
-    ProjectionError, Schemas, TableOptions, ValueSchema, ValueSchemaError,
+    BadRows, Coverage, Decoding, Definition, Encoding, Envelope, FieldSource, Format, Inferred, Part,
+    PartialSchema, ProjectionError, ReadAs, Schemas, TableOptions, ValueSchema, ValueSchemaError,
 };
 use headwater_error::Explain;
 use headwater_macros::from_stub;
@@ -23,7 +23,7 @@ use crate::tables::capsule;
 
 type Object<'a, 'py> = Option<&'a Bound<'py, PyAny>>;
 
-/// The arguments that choose the columns. See `scan` in the stub.
+/// The arguments that choose the columns, as in `scan`. Keys and values that none of them mentions stay bytes.
 #[derive(Default)]
 pub(crate) struct TableArguments<'a, 'py> {
     pub(crate) columns: Option<Vec<String>>,
@@ -44,14 +44,21 @@ impl<'a, 'py> TableArguments<'a, 'py> {
         registry: impl FnOnce(Object<'a, 'py>) -> PyResult<Option<Schemas>>,
     ) -> PyResult<TableOptions> {
         let bad_rows = self.bad_rows.map(|given| choice(py, "bad_rows", given)).transpose()?;
-        let envelope = self.envelope.map(|given| choice(py, "envelope", given)).transpose()?;
-        let value_format = self.value.0.or(envelope.and(Some(Format::Auto.name())));
+        let envelope = self.envelope.map_or(Ok(None), Envelope::parse);
+        let envelope = envelope.map_err(|expects| invalid_argument(py, "envelope", &expects))?;
+        let opens_envelope = envelope.is_some_and(Envelope::is_opened);
+        let value_format = self.value.0.or(opens_envelope.then_some(Format::Auto.name()));
         let (value, fields) = encoding(py, Part::Value, (value_format, self.value.1))?;
+        if opens_envelope && value.is_none() {
+            return Err(needs_format(py, "envelope", Part::Value));
+        }
         let (key, key_type) = encoding(py, Part::Key, self.key)?;
+        // Values that were only recognized as bytes leave the options for decoded values unused.
+        let has_format = self.value.0.is_some();
         let fields = match (&value, fields, self.sample) {
             (_, _, Some(0)) => return Err(misuse(py, "sample expects a number of records ≥ 1, got 0")),
-            (None, _, Some(_)) => return Err(needs_format(py, "sample", Part::Value)),
-            (None, ..) if bad_rows == Some(BadRows::Column) && key.is_none() => {
+            (None, _, Some(_)) if has_format => return Err(needs_format(py, "sample", Part::Value)),
+            (None, ..) if has_format && bad_rows == Some(BadRows::Column) && key.is_none() => {
                 return Err(needs_format(py, "bad_rows", Part::Value));
             }
             (None, ..) => None,
@@ -77,7 +84,7 @@ impl<'a, 'py> TableArguments<'a, 'py> {
             Decoding { value: value.unwrap_or_default(), key, envelope, ..Decoding::default() };
         if decoding.uses_registry() {
             decoding.registry = registry(self.schema_registry)?;
-        } else if self.schema_registry.is_some() {
+        } else if has_format && self.schema_registry.is_some() {
             return Err(misuse(
                 py,
                 &"`schema_registry` needs a format with schemas, such as `value_format=\"auto\"`"
@@ -92,8 +99,8 @@ impl<'a, 'py> TableArguments<'a, 'py> {
 
 fn needs_format(py: Python<'_>, argument: &str, part: Part) -> PyErr {
     let format = format!("{}_format", part.name());
-    let problem = format!("needs `{format}=\"json\"` or another format");
-    invalid_argument(py, argument, &problem.explain().mentions(&format, Some("json")))
+    let problem = format!("has no effect with `{format}=\"bytes\"`").with_hint("remove one of them");
+    invalid_argument(py, argument, &problem.mentions(&format, Some("bytes")))
 }
 
 /// Reads a format and a schema: an `.avsc` or `.proto`, column types, or a pair of both. Returns the types unread.
@@ -103,10 +110,14 @@ fn encoding<'py>(
     (format, schema): (Option<&str>, Object<'_, 'py>),
 ) -> PyResult<(Option<Encoding>, Option<Bound<'py, PyAny>>)> {
     let name = part.name();
-    let Some(format) = format else {
+    let read_as = match format {
+        Some(given) => choice(py, &format!("{name}_format"), given)?,
+        None if schema.is_some() => ReadAs::Decoded(Format::Auto),
+        None => ReadAs::Bytes,
+    };
+    let Some(format) = read_as.format() else {
         return schema.map_or(Ok((None, None)), |_| Err(needs_format(py, &format!("{name}_schema"), part)));
     };
-    let format: Format = choice(py, &format!("{name}_format"), format)?;
     let Some(schema) = schema else { return Ok((Some(format.into()), None)) };
     let (mut source, types) = schema.extract().unwrap_or_else(|_| (schema.clone(), None));
     if source.get_item("type").is_ok_and(|kind| kind.eq("record").unwrap_or(false)) {
@@ -193,7 +204,7 @@ fn field(name: &str, given: &Bound<'_, PyAny>) -> PyResult<Field> {
 
 /// The schema of values. Can be passed as `value_schema` or to anything that reads Arrow schemas.
 #[from_stub]
-#[pyclass(frozen, module = "headwater", eq)]
+#[pyclass(frozen, module = "headwater.types", eq)]
 pub(crate) struct InferredSchema {
     schema: ValueSchema,
     /// `None` if the user has chosen the schema.

@@ -18,7 +18,7 @@ use crate::options::examples;
 use crate::session::Session;
 use crate::table::{self, Table};
 
-/// Allow and deny operations, and list and remove these rules (ACLs)
+/// Allow and deny operations, and list and delete these rules (ACLs)
 ///
 /// A producer needs `write` on its topics, and on its transactional id if it has one. A consumer needs `read` on its
 /// topics and on its group. `deny` wins over `allow`. Allowing `read`, `write`, `delete` or `alter` includes `describe`.
@@ -38,7 +38,7 @@ use crate::table::{self, Table};
         "headwater acl allow alice write topic flights",
         "headwater acl allow bob read topic flights group dashboard",
         "headwater acl list alice",
-        "headwater acl remove alice write topic flights",
+        "headwater acl delete alice write topic flights",
     )
 )]
 pub(crate) struct Acls {
@@ -54,7 +54,7 @@ enum Action {
     #[command(after_help = examples!(
         "headwater acl allow alice read topic flights",
         "headwater acl allow alice read write topic flights --host 10.0.0.7",
-        "headwater acl allow etl all topic etl- group etl- transactional-id etl- --prefix",
+        "headwater acl allow etl all topic etl- group etl- transactional-id etl- --prefixed",
         "headwater acl allow '*' describe topic '*'",
         "headwater acl allow operator describe alter cluster",
     ))]
@@ -68,7 +68,7 @@ enum Action {
     ))]
     Deny(Add),
     List(List),
-    Remove(Remove),
+    Delete(Delete),
 }
 
 impl Acls {
@@ -77,7 +77,7 @@ impl Acls {
             Action::Allow(add) => add.run(session, Permission::Allow).await,
             Action::Deny(add) => add.run(session, Permission::Deny).await,
             Action::List(list) => list.run(session).await,
-            Action::Remove(remove) => remove.run(session).await,
+            Action::Delete(delete) => delete.run(session).await,
         }
     }
 }
@@ -91,7 +91,7 @@ struct Add {
     #[arg(required = true, value_name = "WORD")]
     words: Vec<String>,
     /// Apply to all resources whose names start with NAME
-    #[arg(long)]
+    #[arg(long = "prefixed")]
     prefix: bool,
     /// Apply only to clients with this IP address; may be repeated
     #[arg(long, value_name = "IP", value_parser = host, default_value = "*", hide_default_value = true)]
@@ -148,7 +148,7 @@ struct List {
     #[arg(value_name = "WORD")]
     words: Vec<String>,
     /// List only ACLs for a prefix
-    #[arg(long)]
+    #[arg(long = "prefixed")]
     prefix: bool,
     /// List only ACLs for this IP address
     #[arg(long, value_name = "IP")]
@@ -177,53 +177,53 @@ async fn matching(admin: &Admin, filters: &[AclFilter]) -> Result<Vec<Acl>, Fail
     Ok(acls.into_iter().collect())
 }
 
-/// Remove ACLs
+/// Delete ACLs
 ///
-/// Takes the words of `headwater acl allow`, and removes every ACL that has all of them. A user or a resource is
-/// required. Without `allow` or `deny`, removes both kinds.
+/// Takes the words of `headwater acl allow`, and deletes every ACL that has all of them. A user or a resource is
+/// required. Without `allow` or `deny`, deletes both kinds.
 #[derive(Debug, Args)]
 #[command(after_help = examples!(
-    "headwater acl remove alice read topic flights",
-    "headwater acl remove deny bob read topic salaries",
-    "headwater acl remove topic etl- --prefix",
-    "headwater acl remove alice --dry-run",
+    "headwater acl delete alice read topic flights",
+    "headwater acl delete deny bob read topic salaries",
+    "headwater acl delete topic etl- --prefixed",
+    "headwater acl delete alice --dry-run",
 ))]
-struct Remove {
+struct Delete {
     /// `allow` or `deny`, a user, operations, resources; write `User:topic` for a user whose name is one of these words
     #[arg(required = true, value_name = "WORD")]
     words: Vec<String>,
-    /// Remove the ACLs for the prefix NAME instead of those for the name
-    #[arg(long)]
+    /// Delete the ACLs for the prefix NAME instead of those for the name
+    #[arg(long = "prefixed")]
     prefix: bool,
-    /// Remove only ACLs for this IP address
+    /// Delete only ACLs for this IP address
     #[arg(long, value_name = "IP")]
     host: Option<String>,
     /// Do not fail if no ACL matches
     #[arg(long)]
     if_exists: bool,
-    /// Only show what would be removed
+    /// Only show what would be deleted
     #[arg(long)]
     dry_run: bool,
-    /// Print the removed ACLs as JSON
+    /// Print the deleted ACLs as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     client: ClientFlags,
 }
 
-impl Remove {
+impl Delete {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let filters = Sentence::parse(&self.words)?.filters_to_remove(self.prefix, self.host.as_deref())?;
+        let filters = Sentence::parse(&self.words)?.filters_to_delete(self.prefix, self.host.as_deref())?;
         let admin = self.client.admin(session).await?;
         let (event, outcomes) = match self.dry_run {
-            true => ("would remove", vec![Ok(matching(&admin, &filters).await?)]),
-            false => ("removed", admin.delete_acls(&filters).await?),
+            true => ("would delete", vec![Ok(matching(&admin, &filters).await?)]),
+            false => ("deleted", admin.delete_acls(&filters).await?),
         };
         outcomes.iter().flatten().flatten().for_each(|acl| report(event, acl));
         let outcomes = outcomes.into_iter().map(|outcome| outcome.map_err(Failure::from));
         let acls = all_or_failure(outcomes.collect())?.concat();
         if acls.is_empty() && !self.if_exists {
-            let hint = "`headwater acl list` shows the ACLs; those for a prefix need `--prefix`";
+            let hint = "`headwater acl list` shows the ACLs; those for a prefix need `--prefixed`";
             return Err(Failure::new(format!("no ACL matches `{}`", self.words.join(" "))).hint(hint));
         }
         if self.json { session.print(json(&acls)).await } else { Ok(()) }

@@ -68,13 +68,13 @@ impl Sentence {
     }
 
     /// Returns filters for the ACLs that have exactly the names of the resources.
-    pub(super) fn filters_to_remove(
+    pub(super) fn filters_to_delete(
         &self,
         is_prefix: bool,
         host: Option<&str>,
     ) -> Result<Vec<AclFilter>, Failure> {
         if self.named_resources()?.is_empty() && self.principal.is_none() {
-            let hint = "for example: `headwater acl remove alice read topic flights`";
+            let hint = "for example: `headwater acl delete alice read topic flights`";
             return Err(Failure::usage("expected a user or a resource").hint(hint));
         }
         Ok(self.filters(PatternType::Literal, is_prefix, host))
@@ -154,7 +154,7 @@ pub(super) fn acls(
 
 fn check_name(kind: ResourceType, name: &str, is_prefix: bool) -> Result<(), Failure> {
     if name.ends_with('*') && (is_prefix || name != "*") {
-        let hint = "`*` alone means all; for names that start with `logs-`, write `logs- --prefix`";
+        let hint = "`*` alone means all; for names that start with `logs-`, write `logs- --prefixed`";
         return Err(Failure::usage(format!("the `*` in `{name}` would not be a wildcard")).hint(hint));
     }
     // The subjects of imported Protobuf files have slashes, and the ACLs of the topic with their name.
@@ -243,20 +243,20 @@ mod tests {
             principal: Some("User:alice".into()),
             ..AclFilter::default()
         };
-        assert_eq!(parse("deny alice").filters_to_remove(false, None).unwrap(), [of_user]);
+        assert_eq!(parse("deny alice").filters_to_delete(false, None).unwrap(), [of_user]);
         let pattern = |filters: Vec<AclFilter>| filters[0].pattern_type;
         assert_eq!(pattern(parse("topic").filters_to_list(false, None)), None);
         assert_eq!(pattern(parse("topic t").filters_to_list(false, None)), Some(PatternType::Match));
         assert_eq!(
-            pattern(parse("topic t").filters_to_remove(false, None).unwrap()),
+            pattern(parse("topic t").filters_to_delete(false, None).unwrap()),
             Some(PatternType::Literal)
         );
         assert_eq!(
-            pattern(parse("topic t").filters_to_remove(true, None).unwrap()),
+            pattern(parse("topic t").filters_to_delete(true, None).unwrap()),
             Some(PatternType::Prefixed)
         );
         for too_wide in ["deny", "read", "topic", "alice read topic"] {
-            assert!(parse(too_wide).filters_to_remove(false, None).is_err(), "{too_wide}");
+            assert!(parse(too_wide).filters_to_delete(false, None).is_err(), "{too_wide}");
         }
     }
 }

@@ -37,7 +37,7 @@ pub(crate) struct Recover {
     #[arg(short, long, value_name = "DIR")]
     data: PathBuf,
     /// Settings file of the node; needed if it has other listeners than PLAINTEXT, to ask the other nodes
-    #[arg(long = "config", value_name = "FILE")]
+    #[arg(long = "config-file", value_name = "FILE")]
     file: Option<PathBuf>,
     /// Only show how new the metadata is, and whether a recovery is possible
     #[arg(long)]
@@ -127,7 +127,7 @@ fn failure(error: RecoveryError) -> Failure {
             "use the data directory of a node that has survived"
         }
         RecoveryError::Config(_) | RecoveryError::Rejected { .. } => {
-            "pass the settings file of this node with `--config`, or stop the other node"
+            "pass the settings file of this node with `--config-file`, or stop the other node"
         }
         RecoveryError::NotLost(_) => "start this node as usual; `headwater cluster status` shows the voters",
         RecoveryError::AlreadyRecovered(_) => "start this node as usual: it joins the new quorum",

@@ -117,7 +117,7 @@ pub(crate) struct Consume {
     #[arg(short = 'Z', long, value_name = "TEXT", default_value = "", value_parser = escape::argument, help_heading = "Output")]
     null: Unescaped,
     /// Print one JSON object per line
-    #[arg(short, long, conflicts_with_all = ["format", "null"], help_heading = "Output")]
+    #[arg(long, conflicts_with_all = ["format", "null"], help_heading = "Output")]
     json: bool,
     #[command(flatten)]
     formats: FormatFlags,

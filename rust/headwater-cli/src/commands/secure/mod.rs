@@ -158,7 +158,7 @@ impl Secure {
 
     fn start_command(&self, index: usize) -> String {
         let config = quoted(&self.dir.join(folder(index)).join(SERVER_FILE));
-        format!("headwater start --config {config} --data headwater-data-{}", index + 1)
+        format!("headwater start --config-file {config} --data headwater-data-{}", index + 1)
     }
 
     /// Returns the next steps, in a form that can be pasted into a shell.

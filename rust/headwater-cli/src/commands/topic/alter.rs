@@ -3,36 +3,25 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use headwater_client::admin::ConfigResource;
 
 use crate::client_flags::ClientFlags;
-use crate::commands::config::Changes;
 use crate::failure::{Failure, print_to_stderr};
 use crate::options::examples;
 use crate::session::Session;
 use crate::table::counted;
 
-/// Change settings of a topic, or add partitions
+/// Add partitions; `config alter --topic` changes settings
 ///
 /// Partitions can be added but not removed. Adding partitions changes which partition a key maps to, so new records may
 /// go to another partition than earlier ones with the same key.
 #[derive(Debug, Args)]
-#[command(
-    group = clap::ArgGroup::new("change").required(true).multiple(true).args(["partitions", "config", "reset"]),
-    after_help = examples!(
-        "headwater topic alter flights -c retention.ms=-1",
-        "headwater topic alter flights --reset retention.ms",
-        "headwater topic alter flights --partitions 12",
-    )
-)]
+#[command(after_help = examples!("headwater topic alter flights --partitions 12"))]
 pub(crate) struct Alter {
     /// Name of the topic
     topic: String,
     /// New number of partitions
     #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
-    partitions: Option<i32>,
-    #[command(flatten)]
-    changes: Changes,
+    partitions: i32,
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -40,13 +29,9 @@ pub(crate) struct Alter {
 impl Alter {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let admin = self.client.admin(session).await?;
-        let (resource, name) = (ConfigResource::Topic(self.topic.clone()), format!("`{}`", self.topic));
-        self.changes.apply(&admin, resource, &name).await?;
-        if let Some(partitions) = self.partitions {
-            let counts = BTreeMap::from([(self.topic.clone(), partitions.into())]);
-            admin.create_partitions(&counts, false).await?.into_values().collect::<Result<(), _>>()?;
-            print_to_stderr(&format!("`{}` now has {}", self.topic, counted(partitions, "partition")));
-        }
+        let counts = BTreeMap::from([(self.topic.clone(), self.partitions.into())]);
+        admin.create_partitions(&counts, false).await?.into_values().collect::<Result<(), _>>()?;
+        print_to_stderr(&format!("`{}` now has {}", self.topic, counted(self.partitions, "partition")));
         Ok(())
     }
 }

@@ -277,7 +277,7 @@ async fn report_remaining(admin: &Admin, user: &str) {
         Ok(acls) if acls.is_empty() => {}
         Ok(acls) => {
             acls.iter().for_each(|one| acl::report("remaining ACL", one));
-            print_to_stderr(&format!("hint: `headwater acl remove {principal}` removes the ACLs"));
+            print_to_stderr(&format!("hint: `headwater acl delete {principal}` removes the ACLs"));
         }
         Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => {}
         Err(error) => print_to_stderr(&format!("warning: ACLs may remain: {error}")),
@@ -286,7 +286,7 @@ async fn report_remaining(admin: &Admin, user: &str) {
         Ok(found) if found.is_empty() => {}
         Ok(found) => {
             found.iter().for_each(|(entity, quotas)| quota::report("remaining quota", entity, quotas));
-            print_to_stderr("hint: `headwater quota remove` removes quotas");
+            print_to_stderr("hint: `headwater quota delete` removes quotas");
         }
         Err(error) => print_to_stderr(&format!("warning: quotas may remain: {error}")),
     }

@@ -1,4 +1,4 @@
-"""For packages that connect Headwater to a query engine, such as `headwater-spark`.
+"""What `headwater-spark` needs beyond the public API. Both packages must have the same minor version.
 
 An engine plans its reads in one process, runs them in others, and reports problems in its own way.
 """
@@ -48,11 +48,13 @@ class ReadPlan:
 
     Args:
         check_compaction: whether records that compaction has removed after `start` count as a loss.
-        options: those of `headwater.scan` for a topic alone, without `lake` and `current_state`.
+        options: those of `headwater.scan` for a topic alone, without `lake` and `current_state`. Nothing is
+            recognized, so values are bytes by default, and a `value_schema` gets no further fields.
     """
 
     def __init__(self, topic: str, cluster: ClusterOrFiles, *, check_compaction: bool = False, **options: Any) -> None:
-        self._plan = Plan(topic, cluster, **options, **({"needs": "history"} if check_compaction else {}))
+        needs = "history" if check_compaction else None
+        self._plan = Plan(topic, cluster, needs=needs, is_schema_exact=True, **options)
 
     @property
     def ranges(self) -> dict[int, tuple[int, int]]:
