@@ -253,10 +253,11 @@ freeze-formats: .venv/dev.stamp .venv/spark.stamp spark-jars ## save a sample of
 	@PYTHONPATH=tests $(PY) -m support.frozen
 
 .PHONY: fix
-fix: tools ## format, apply lint fixes, regenerate committed files
+fix: tools .venv/dev.stamp ## format, apply lint fixes, regenerate committed files
 	$(RUSTFMT)
 	cargo xtask codegen
 	HEADWATER_WRITE_DOCS=1 cargo test $(RUST_TESTS) -q --test it -- the_reference_page_is_current
+	PYTHONPATH=tests $(PY) -m support.public_api
 	ruff check --fix .
 	ruff format .
 

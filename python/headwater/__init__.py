@@ -16,6 +16,8 @@ The other examples in the help use a running `broker` with the topic "orders", w
     {"id": 2, "shop": "south", "amount": 20.0}
     {"id": 3, "shop": "north", "amount": 4.25}
 
+Notes say what a call has guessed. `logging.getLogger("headwater.notes").setLevel("WARNING")` turns them off.
+
 These modules need no import of their own:
 
     aio       the clients for asyncio

@@ -112,6 +112,7 @@ __version__: str
 _BytesLike = bytes | bytearray | memoryview | str
 _Headers = Sequence[tuple[str, _BytesLike | None]] | Mapping[str, _BytesLike | None]
 _Partition = TopicPartition | tuple[str, int]
+_Partitions = _Partition | Iterable[_Partition]
 # Keys of a `Mapping` are invariant: `Mapping[_Partition, int]` would reject a `dict[TopicPartition, int]`.
 _PartitionKey = TypeVar("_PartitionKey", bound=_Partition)
 _Listener = Callable[[list[TopicPartition]], object]
@@ -132,13 +133,18 @@ _ArrowData: TypeAlias = _ArrowStream | _ArrowArray
 class Broker:
     """A broker inside this process.
 
+    >>> with headwater.Broker("data") as own:
+    ...     headwater.Admin(own).create_topic("flights")
+    ...     own.topics
+    ['flights']
+
     Args:
         data: data directory; None creates a temporary one that is removed when the broker stops. If the process is
             killed, the next broker with a temporary directory removes it, unless you renamed it or passed its path
             to a `Broker`. Your own files in the directory stay as they are. A new directory keeps its records until
             you set a retention, such as `retention.ms` of a topic or `log.retention.hours` in `config`.
-        listen: address for other processes. A host name means all its addresses, and port 0 picks a free port. None
-            opens no port, so only clients in this process can connect.
+        listen: address for other processes, or a port of localhost. A host name means all its addresses, and port 0
+            picks a free port. None opens no port, so only clients in this process can connect.
         config: settings by their Kafka names, such as `{"num.partitions": 3}`. `listeners` replaces `listen`.
         secure: require TLS and a password at the address, and enforce ACLs. A certificate authority and the
             administrator `admin` are created in the folder `.headwater-security` of the data directory; see
@@ -165,7 +171,7 @@ class Broker:
         cls,
         data: str | PathLike[str] | None = None,
         *,
-        listen: str | None = "127.0.0.1:0",
+        listen: str | int | None = "127.0.0.1:0",
         config: Mapping[str, Any] | None = None,
         secure: bool = False,
     ) -> Self: ...
@@ -262,6 +268,11 @@ def deliver_on_sigterm() -> None:
 class Producer:
     """Sends records. Idempotent and with `acks=all` by default. Safe to use from several threads.
 
+    >>> with headwater.Producer(broker) as producer:
+    ...     producer.produce("greetings", "hello")
+    >>> broker.topics["greetings"].count()
+    1
+
     Args:
         cluster: a `Broker`, or the address of any Kafka-compatible cluster: `"host:port,host:port"`.
         key_serializer, value_serializer: functions that convert your objects to bytes.
@@ -304,6 +315,11 @@ class Producer:
     ) -> None:
         """Adds one record to a batch and returns without waiting for delivery.
 
+        >>> with headwater.Producer(broker) as producer:
+        ...     producer.produce("visits", '{"page": "/home"}', key="ann")
+        >>> broker.topics["visits"].head()[0].key
+        b'ann'
+
         Blocks (up to `max_block_ms`) only while the topic's partitions are unknown or `buffer_memory` is full.
 
         Args:
@@ -331,6 +347,10 @@ class Producer:
     ) -> Delivery:
         """Like `produce`, but returns a `Delivery` to wait for with `result()`, or in `headwater.aio` with `await`.
 
+        >>> with headwater.Producer(broker) as producer:
+        ...     producer.send("orders", '{"id": 4}').result().offset
+        3
+
         If you drop the `Delivery` without doing so, `flush` and `close` report the failure of the record.
         """
     def produce_many(
@@ -342,7 +362,12 @@ class Producer:
         partition: int | None = None,
         timestamps: Iterable[int | datetime | None] | None = None,
     ) -> int:
-        """Produces one record per value and returns their number. Much faster than one call per record."""
+        """Produces one record per value and returns their number. Much faster than one call per record.
+
+        >>> with headwater.Producer(broker) as producer:
+        ...     producer.produce_many("letters", ["a", "b", "c"])
+        3
+        """
     def send_arrow(
         self,
         topic: str | None,
@@ -358,6 +383,12 @@ class Producer:
         threads: int | None = None,
     ) -> int:
         """Produces one record per row of a table and returns their number, without creating Python objects per row.
+
+        >>> import pandas
+        >>> frame = pandas.DataFrame({"carrier": ["UA", "DL"], "delay": [4, 12]})
+        >>> with headwater.Producer(broker) as producer:
+        ...     producer.send_arrow("flights", frame, key="carrier")
+        2
 
         `send_arrow("flights", table, key="carrier")` sends every row as JSON, keyed by its carrier.
         `send_arrow("copy", headwater.scan("events", broker), key="key", value="value", headers="headers")` copies a
@@ -415,6 +446,12 @@ class Producer:
         """
     def transaction(self) -> AbstractContextManager[Producer]:
         """Runs a `with` block as a transaction; needs a `transactional_id`.
+
+        >>> with headwater.Producer(broker, transactional_id="payments-1") as producer, producer.transaction():
+        ...     producer.produce("debits", "ann -5")
+        ...     producer.produce("credits", "bob +5")
+        >>> broker.topics["credits"].count()
+        1
 
         The transaction is committed at the end of the block, and aborted if the block raises. Consumers with
         `isolation_level="read_committed"` only see records of committed transactions. To process each record exactly
@@ -618,6 +655,12 @@ class Record:
 class Consumer:
     """Reads records, alone or as a member of a group. Only one thread may poll; other calls are thread-safe.
 
+    >>> with headwater.Consumer(broker, "orders", group="billing", auto_offset_reset="earliest") as consumer:
+    ...     for record in consumer:
+    ...         print(record.offset, record.value)
+    ...         break
+    0 b'{"id": 1, "shop": "north", "amount": 9.5}'
+
     Args:
         cluster: a `Broker`, or the address of any Kafka-compatible cluster.
         topics: one topic or several.
@@ -667,7 +710,7 @@ class Consumer:
         """
     def unsubscribe(self) -> None:
         """Leaves the group and clears the assignment."""
-    def assign(self, partitions: Iterable[_Partition]) -> None:
+    def assign(self, partitions: _Partitions) -> None:
         """Reads exactly these partitions, without group assignment."""
     def assignment(self) -> list[TopicPartition]:
         """The currently assigned partitions, sorted."""
@@ -675,8 +718,12 @@ class Consumer:
         """Stops `poll_arrow` from warning of misspelled fields. Internal, for `headwater.streams`."""
     def subscription(self) -> list[str]:
         """The subscribed topics, sorted."""
-    def poll(self, *, max_records: int = 500, timeout: Duration | None = None) -> Records:
+    def poll(self, timeout: Duration | None = None, *, max_records: int = 500) -> Records:
         """Returns up to `max_records` records, immediately if some are available.
+
+        >>> with headwater.Consumer(broker, "orders") as consumer:
+        ...     [record.offset for record in consumer.poll(timeout="1m")]
+        [0, 1, 2]
 
         Otherwise waits up to `timeout` for the first one (None: forever) and then returns an empty list. Warns
         if there are no records because no broker is reachable or a topic does not exist, or because a new group has
@@ -687,9 +734,9 @@ class Consumer:
         """
     def poll_arrow(
         self,
+        timeout: Duration | None = None,
         *,
         max_records: int | None = None,
-        timeout: Duration | None = None,
         columns: Sequence[str] | None = None,
         value_format: DataFormat | None = "auto",
         value_schema: Schema | None = None,
@@ -750,13 +797,13 @@ class Consumer:
         """The number of reconnects, and the last batch of each partition of the only topic."""
     def seek(self, partition: _Partition, offset: int) -> None:
         """Continues reading at `offset`."""
-    def seek_to_beginning(self, partitions: Iterable[_Partition] | None = None) -> None:
+    def seek_to_beginning(self, partitions: _Partitions | None = None) -> None:
         """Continues at the first retained record; by default in all assigned partitions."""
-    def seek_to_end(self, partitions: Iterable[_Partition] | None = None) -> None:
+    def seek_to_end(self, partitions: _Partitions | None = None) -> None:
         """Continues after the last record; by default in all assigned partitions."""
-    def pause(self, partitions: Iterable[_Partition]) -> None:
+    def pause(self, partitions: _Partitions) -> None:
         """Stops returning records of these partitions until `resume`. The consumer stays in its group."""
-    def resume(self, partitions: Iterable[_Partition]) -> None:
+    def resume(self, partitions: _Partitions) -> None:
         """Resumes paused partitions."""
     def paused(self) -> list[TopicPartition]:
         """The paused partitions, sorted."""
@@ -765,11 +812,16 @@ class Consumer:
     ) -> dict[TopicPartition, OffsetAndMetadata]:
         """Commits these offsets, by default those after the last returned records. Returns the committed offsets.
 
+        >>> with headwater.Consumer(broker, "orders", group="billing", auto_offset_reset="earliest") as consumer:
+        ...     records = consumer.poll(max_records=2)
+        ...     consumer.commit()["orders", 0].offset
+        2
+
         Raises:
             OffsetError: an offset belongs to a topic that was recreated since. The other offsets are committed.
         """
     def committed(
-        self, partitions: Iterable[_Partition], *, timeout: Duration | None = None
+        self, partitions: _Partitions, *, timeout: Duration | None = None
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
         """The committed offsets of the group; None for partitions without one."""
     def offsets_for_times(
@@ -777,12 +829,10 @@ class Consumer:
     ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
         """For each partition, the first record at or after a time (a datetime, or ms); None if there is none."""
     def beginning_offsets(
-        self, partitions: Iterable[_Partition], *, timeout: Duration | None = None
+        self, partitions: _Partitions, *, timeout: Duration | None = None
     ) -> dict[TopicPartition, int]:
         """The first retained offset of each partition."""
-    def end_offsets(
-        self, partitions: Iterable[_Partition], *, timeout: Duration | None = None
-    ) -> dict[TopicPartition, int]:
+    def end_offsets(self, partitions: _Partitions, *, timeout: Duration | None = None) -> dict[TopicPartition, int]:
         """The offset after the last visible record of each partition."""
     def lag(self, partition: _Partition) -> int | None:
         """The number of records between the position and the last known end; None while either is unknown."""
@@ -819,10 +869,11 @@ class Consumer:
 class ShareConsumer:
     """Takes records from a queue: a share group (KIP-932) gives each record to one worker at a time.
 
-        with headwater.ShareConsumer("localhost:9092", "tasks", group="workers") as queue:
-            for record in queue:
-                work(record.value)
-                queue.accept(record)
+    >>> with headwater.ShareConsumer(broker, "orders", group="workers") as queue:
+    ...     for record in queue:
+    ...         print(record.offset, queue.accept(record))
+    ...         break
+    0 True
 
     A record is finished only by `accept` or `reject`. Until then, its lock is renewed in the background (KIP-1222). It
     is released if its loop ends, the consumer closes, the process dies, or the program drops the record. After
@@ -855,7 +906,7 @@ class ShareConsumer:
         config: Mapping[str, Any] | None = None,
         **settings: Any,
     ) -> Self: ...
-    def poll(self, *, max_records: int = 1, timeout: Duration | None = None) -> Records:
+    def poll(self, timeout: Duration | None = None, *, max_records: int = 1) -> Records:
         """Locks and returns up to `max_records` records (KIP-1206). Ask only for as many as you can start.
 
         Waits up to `timeout` for the first one (None: forever), but long enough to ask each broker once, and then
@@ -906,6 +957,10 @@ class ShareConsumer:
 class Admin:
     """Manages topics, settings, groups, offsets, users, ACLs and quotas of a cluster.
 
+    >>> with headwater.Admin(broker) as admin:
+    ...     admin.list_topics()
+    ['orders']
+
     Args:
         cluster: a `Broker`, or the address of any Kafka-compatible cluster.
         config: Kafka's admin settings by name, with dots or underscores.
@@ -926,6 +981,11 @@ class Admin:
         validate_only: bool = False,
     ) -> None:
         """Creates a topic and waits until its partitions have leaders. Counts default to the broker's settings.
+
+        >>> admin = headwater.Admin(broker)
+        >>> admin.create_topic("prices", partitions=3, topic_config={"cleanup.policy": "compact"})
+        >>> len(admin.describe_topic("prices").partitions)
+        3
 
         Args:
             assignment: node ids of the replicas of each partition, the preferred leader first; replaces `partitions`
@@ -1003,7 +1063,13 @@ class Admin:
     def list_groups(self) -> GroupListings:
         """All groups."""
     def lag(self, group: str) -> GroupLag:
-        """The lag of a group: one row per partition with a committed offset or an assigned member."""
+        """The lag of a group: one row per partition with a committed offset or an assigned member.
+
+        >>> admin = headwater.Admin(broker)
+        >>> admin.alter_group_offsets("billing", {("orders", 0): 1})
+        >>> admin.lag("billing").total
+        2
+        """
     def redrive(self, group: str) -> RedriveResult:
         """Sends the dead letters of a share group back to that group, which delivers their records again.
 
@@ -1036,7 +1102,7 @@ class Admin:
             BrokerError: some are not members (`UNKNOWN_MEMBER_ID`); the others were removed.
         """
     def list_group_offsets(
-        self, group: str, partitions: Iterable[_Partition] | None = None
+        self, group: str, partitions: _Partitions | None = None
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
         """The committed offsets of a group, by default for all partitions. For a share group, its start offsets."""
     def alter_group_offsets(self, group: str, offsets: Mapping[_PartitionKey, int | OffsetAndMetadata]) -> None:
@@ -1044,20 +1110,23 @@ class Admin:
 
         A share group gets them as start offsets, and delivers all later records again.
         """
-    def delete_group_offsets(self, group: str, partitions: Iterable[_Partition]) -> None:
+    def delete_group_offsets(self, group: str, partitions: _Partitions) -> None:
         """Deletes committed offsets of a group. Its members must not be subscribed to these topics.
 
         A share group must have no members, and `partitions` must contain all partitions of their topics.
         """
     def list_offsets(
         self,
-        partitions: Iterable[_Partition],
+        partitions: _Partitions,
         *,
         at: _OffsetSpec = "latest",
         isolation_level: _Isolation = "read_uncommitted",
         timeout: Duration | None = None,
     ) -> dict[TopicPartition, int | None]:
         """Looks up offsets of partitions; None if there is no such record.
+
+        >>> headwater.Admin(broker).list_offsets([("orders", 0)])
+        {TopicPartition(topic='orders', partition=0): 3}
 
         Args:
             at: "earliest" or "latest" for the ends of the partition, "max_timestamp" for the record with the largest
@@ -1426,7 +1495,7 @@ def duration_seconds(name: str, duration: Duration) -> float:
 def error_codes() -> list[tuple[int, str, bool, str]]:
     """Returns number, name, whether it is retriable and meaning of each error code. Internal, for `headwater.kafka`."""
 
-_DecodedRow: TypeAlias = tuple[dict[str, Any], dict[str, str], str | None, tuple[str, ...], str | None, str | None]
+_DecodedRow: TypeAlias = tuple[dict[str, Any], dict[str, str], str | None, tuple[str, ...], str | None]
 
 @final
 class RowDecoder:

@@ -1,7 +1,11 @@
-"""Finds out whether this code runs in a notebook, and shows notes there without the red box of a problem."""
+"""Finds out whether this code runs in a notebook, and shows notes there without the red box of a problem.
+
+Notes are records of the logger `headwater.notes`. Unlike other records of the level INFO, they are shown by default.
+"""
 
 from __future__ import annotations
 
+import logging
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -21,21 +25,44 @@ def shell() -> Any:
     return found if getattr(found, "kernel", None) is not None else None
 
 
+class _NoteHandler(logging.Handler):
+    """Shows a note in small gray text in a notebook, and otherwise on stderr."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        text = record.getMessage()
+        if (notebook := shell()) is not None:
+            import html
+
+            markup = f'<div style="opacity:.6;font-size:85%;overflow-wrap:anywhere">{html.escape(text)}</div>'
+            # Without this class, JupyterLab would take the text between two dollar signs for a formula.
+            markup = f'<div class="mathjax_ignore tex2jax_ignore">{markup}</div>'
+            notebook.display_pub.publish({"text/plain": f"headwater: {text}", "text/html": markup})
+        elif sys.stderr is not None:
+            print(f"headwater: {text}", file=sys.stderr)
+
+
+def _notes_logger() -> logging.Logger:
+    """Sets up the logger of notes. It keeps a level or a handler that the program has already given it."""
+    logger = logging.getLogger("headwater.notes")
+    logger.setLevel(logger.level or logging.INFO)
+    # A logger with its own level would ignore that of its parent.
+    logger.addFilter(lambda record: record.levelno >= logging.getLogger("headwater").level)
+    if not logger.handlers:
+        logger.addHandler(_NoteHandler())
+        logger.propagate = False
+    return logger
+
+
+_notes = _notes_logger()
+
+
 def note(text: str) -> None:
-    """Tells the user what was guessed or is going on. It is no problem, so a notebook shows it in small gray text."""
+    """Tells the user what was guessed or is going on. A problem needs a warning instead."""
     if _is_quiet.get():
         return
     if (more := len(text) - NOTE_CHARACTERS_MAX) > 0:
         text = f"{text[:NOTE_CHARACTERS_MAX]}… ({more:,} more characters)"
-    if (notebook := shell()) is not None:
-        import html
-
-        markup = f'<div style="opacity:.6;font-size:85%;overflow-wrap:anywhere">{html.escape(text)}</div>'
-        # Without this class, JupyterLab would take the text between two dollar signs for a formula.
-        markup = f'<div class="mathjax_ignore tex2jax_ignore">{markup}</div>'
-        notebook.display_pub.publish({"text/plain": f"headwater: {text}", "text/html": markup})
-    elif sys.stderr is not None:
-        print(f"headwater: {text}", file=sys.stderr)
+    _notes.info(text)
 
 
 @contextmanager

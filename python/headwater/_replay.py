@@ -9,16 +9,16 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 from itertools import accumulate
-from typing import Any
+from typing import Any, Literal
 
 from headwater import _frames, _html, _notebook
 from headwater._durations import Duration, seconds
 from headwater._extras import require
 from headwater._headwater import Producer
 from headwater._live.view import STOP_SECONDS, TIMEOUT_MS, LiveView, Picture
+from headwater._mistakes import explained
 from headwater._runtime.progress import Display
 from headwater._runtime.waits import Stopped
-from headwater._scans.scan import check_topic_name
 from headwater._types import ClusterLike
 from headwater.errors import HeadwaterError, MisuseError, TimedOutError
 
@@ -29,6 +29,7 @@ STEP_ROWS_MAX = 50_000
 PICTURE_SECONDS = 0.25
 
 
+@explained
 def replay(
     data: Any,
     cluster: ClusterLike,
@@ -37,10 +38,22 @@ def replay(
     rate: float | None = None,
     time: str | None = None,
     speed: float | None = None,
+    key: str | None = None,
+    value: str | None = None,
+    headers: str | None = None,
+    partition: str | None = None,
+    timestamp: str | None = None,
+    value_format: Literal["json", "avro"] | None = None,
+    schema_registry: str | Mapping[str, Any] | None = None,
     config: Mapping[str, Any] | None = None,
-    **options: Any,
 ) -> Replay:
     """Sends the rows of a table in their order and at a given pace, in the background. Returns after the first one.
+
+    >>> frame = headwater.scan("orders", broker).to_polars()
+    >>> headwater.replay(frame, broker, "live", rate=50, key="shop").wait()
+    3
+
+    Experimental: it may change in any release.
 
     A notebook shows the progress below the cell. Running that cell again stops this replay, and starts a new one at the
     first row. A script must call `wait`, because a replay ends with its process.
@@ -53,14 +66,18 @@ def replay(
         time: a column with timestamps, dates, durations or ISO 8601 text. The rows are as far apart as their times.
             A row whose time is null, or earlier than one before it, follows at once, as a late event does.
         speed: how many times faster than `time` says; 3600 sends an hour each second. Default: 1.
+        key, value, headers, partition, value_format, schema_registry: as in `Producer.send_arrow`.
+        timestamp: the column with the timestamps of the records; default: the current time.
         config: settings of the `Producer`.
-        options: those of `Producer.send_arrow`, such as `key` and `value_format`. The records get the current time,
-            unless `timestamp` names a column.
 
     Raises:
         MisuseError: an argument is invalid, or the first row cannot be sent.
     """
-    check_topic_name("topic", topic, 'replay(frame, broker, "flights")')
+    if not isinstance(topic, str):
+        raise MisuseError(
+            f"`topic` expects the name of a topic, got {type(topic).__name__}",
+            hint='the rows come first, then the cluster, then the topic: `replay(frame, broker, "flights")`',
+        )
     if time is not None and rate is not None:
         raise MisuseError("`rate` and `time` both set the pace", hint="use `speed` to make `time` pass faster")
     if time is None and speed is not None:
@@ -73,11 +90,15 @@ def replay(
         due = (1 / _positive("rate", DEFAULT_RATE if rate is None else rate)).__mul__
     else:
         due = _schedule(table, time, _positive("speed", 1 if speed is None else speed)).__getitem__
+    columns = {"key": key, "value": value, "headers": headers, "partition": partition, "timestamp": timestamp}
+    options = {**columns, "value_format": value_format, "schema_registry": schema_registry}
     return Replay(topic, Producer(cluster, config=config), table, due, options)._start(only_in_notebook=False)
 
 
 class Replay(LiveView):
     """A running `headwater.replay`. `stop` ends it after the rows that are on their way.
+
+    Experimental: it may change in any release.
 
     If sending fails, it ends, and shows the error; `wait` raises it.
     """
@@ -226,9 +247,9 @@ def _table(data: Any) -> Any:
     if not hasattr(table, "__arrow_c_stream__"):
         raise MisuseError(
             f"`data` expects a DataFrame or an Arrow table, got {type(data).__name__}",
-            hint="the rows come first, then the cluster, then the topic; `pandas.DataFrame(rows)` converts a list",
+            hint="`pandas.DataFrame(rows)` converts a list",
         )
-    return require("pyarrow", "lake").table(table)
+    return require("pyarrow", "arrow").table(table)
 
 
 def _schedule(table: Any, column: str, speed: float) -> list[float]:

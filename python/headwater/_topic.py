@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Unpack
 from headwater import _html
 from headwater._durations import Duration, seconds
 from headwater._headwater import BackupSnapshot, Record, is_backup, partition_bounds, read_records
+from headwater._mistakes import explained
 from headwater._runtime.clients import Clients
 from headwater._scans.scan import Scan, check_topic_name, open_scan
 from headwater._sources.options import ReadOptions, ScanOptions, accepts
@@ -52,6 +53,7 @@ class Topic:
         MisuseError: `name` is a cluster or an address.
     """
 
+    @explained
     def __init__(self, name: str, cluster: ClusterOrFiles, *, config: Mapping[str, Any] | None = None) -> None:
         check_topic_name("name", name, 'Topic("flights", broker)')
         self.name = name
@@ -75,6 +77,7 @@ class Topic:
         """
         return self.scan(**options).count()
 
+    @explained
     def head(self, n: int = 10) -> Records:
         """Returns the first `n` committed records.
 
@@ -85,6 +88,7 @@ class Topic:
         found = self._read(ranges, _at_least_zero(n))
         return self._records(list(heapq.merge(*found, key=_TIMESTAMP))[:n])
 
+    @explained
     def tail(self, n: int = 10) -> Records:
         """Returns the last `n` committed records, oldest first.
 
@@ -101,10 +105,13 @@ class Topic:
         records._decode = partial(decoded_fields, self.cluster, self._config)
         return records
 
+    @explained
     def watch(
         self, *, partitions: Sequence[int] | None = None, groups: Sequence[str] | None = None, interval: Duration = 0.5
     ) -> LiveView:
         """Shows a live picture of the topic below a notebook's cell, while you run other cells.
+
+        Experimental: it may change in any release.
 
         Each partition is a row of records with their offsets and keys. Each group has a marker at its committed offset,
         with its lag and the member that reads the partition. The picture also has the rate, the newest records as
@@ -221,7 +228,7 @@ class Topic:
         title = _html.heading(
             "Topic", self.name, f"{_html.counted(len(partitions), 'partition')}, {_html.counted(count, 'record')}"
         )
-        rows = [(*partition, partition.length) for partition in partitions]
+        rows = [(each.partition, each.start, each.end, each.length) for each in partitions]
         note = "counted by offsets; after transactions or compaction, count() has the exact number"
         return _html.table(title, ["partition", "start", "end", "records"], rows, note)
 
@@ -235,6 +242,7 @@ class Topics(Mapping[str, Topic]):
         config: settings of the connections, as for `Topic`.
     """
 
+    @explained
     def __init__(
         self,
         cluster: ClusterLike,
@@ -298,6 +306,6 @@ def _summary(topic: Topic) -> Sequence[object]:
 
 
 def _at_least_zero(n: int) -> int:
-    if n < 0:
-        raise MisuseError(f"n expects a number of records ≥ 0, got {n}")
+    if not hasattr(n, "__index__") or n < 0:
+        raise MisuseError(f"n expects a number of records ≥ 0, got {n!r}")
     return n

@@ -1,8 +1,9 @@
-"""Named tuples and lists used as arguments and results."""
+"""Arguments and results of the clients. `headwater.types` makes them public."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from datetime import date
 from os import PathLike
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
@@ -12,38 +13,6 @@ from headwater._headwater import BackupSnapshot, Broker, Record
 
 if TYPE_CHECKING:
     from headwater._rows import Fields
-
-__all__ = [
-    "Acl",
-    "AclFilter",
-    "ClientQuotas",
-    "ClusterDescription",
-    "ClusterLike",
-    "ConfigSynonym",
-    "ConfigValue",
-    "ConfigValues",
-    "FeatureLevel",
-    "GivenUpCounts",
-    "GroupDescription",
-    "GroupLag",
-    "GroupListing",
-    "GroupListings",
-    "GroupMembership",
-    "GroupMetadata",
-    "MemberDescription",
-    "NodeDescription",
-    "OffsetAndMetadata",
-    "OffsetAndTimestamp",
-    "Offsets",
-    "PartitionDescription",
-    "PartitionLag",
-    "PartitionOffsets",
-    "Position",
-    "Records",
-    "RedriveResult",
-    "TopicDescription",
-    "TopicPartition",
-]
 
 
 class TopicPartition(NamedTuple):
@@ -114,14 +83,16 @@ class OffsetAndTimestamp(NamedTuple):
     leader_epoch: int | None = None
 
 
-class GroupMembership(NamedTuple):
+@dataclass(frozen=True)
+class GroupMembership:
     """A consumer's member id, and the generation of its group."""
 
     member_id: str
     generation: int
 
 
-class GroupMetadata(NamedTuple):
+@dataclass(frozen=True)
+class GroupMetadata:
     """Identifies a consumer in its group, for a producer that commits its offsets.
 
     Without a membership, `generation` is -1 and `member_id` is empty. `instance_id` is set for static members.
@@ -136,7 +107,8 @@ class GroupMetadata(NamedTuple):
     topic_ids: tuple[tuple[str, int, str], ...] = ()
 
 
-class NodeDescription(NamedTuple):
+@dataclass(frozen=True)
+class NodeDescription:
     """A broker."""
 
     id: int
@@ -145,7 +117,8 @@ class NodeDescription(NamedTuple):
     rack: str | None = None
 
 
-class PartitionDescription(NamedTuple):
+@dataclass(frozen=True)
+class PartitionDescription:
     """A partition with the node ids of its leader (None while there is none), replicas and in-sync replicas."""
 
     partition: int
@@ -155,7 +128,8 @@ class PartitionDescription(NamedTuple):
     isr: list[int]
 
 
-class TopicDescription(NamedTuple):
+@dataclass(frozen=True)
+class TopicDescription:
     """A topic and its partitions."""
 
     name: str
@@ -173,7 +147,8 @@ class TopicDescription(NamedTuple):
         return _html.table(title, ["partition", "leader", "epoch", "replicas", "in sync"], rows, f"id {self.topic_id}")
 
 
-class PartitionOffsets(NamedTuple):
+@dataclass(frozen=True)
+class PartitionOffsets:
     """A partition with its first retained offset and the offset after its last record."""
 
     partition: int
@@ -186,7 +161,8 @@ class PartitionOffsets(NamedTuple):
         return self.end - self.start
 
 
-class ConfigSynonym(NamedTuple):
+@dataclass(frozen=True)
+class ConfigSynonym:
     """One of the values defined for a setting, and where it is defined."""
 
     name: str
@@ -194,7 +170,8 @@ class ConfigSynonym(NamedTuple):
     source: str
 
 
-class ConfigValue(NamedTuple):
+@dataclass(frozen=True)
+class ConfigValue:
     """One setting. `source` says where the value is defined, in Kafka's terms, such as `DEFAULT_CONFIG`.
 
     `type` is Kafka's name of the type, such as `LONG`. `synonyms` lists all values defined for the setting; the first
@@ -228,7 +205,8 @@ class ConfigValues(dict[str, ConfigValue]):
         )
 
 
-class ClusterDescription(NamedTuple):
+@dataclass(frozen=True)
+class ClusterDescription:
     """The brokers of a cluster."""
 
     cluster_id: str
@@ -241,7 +219,8 @@ class ClusterDescription(NamedTuple):
         return _html.table(_html.heading("Cluster", self.cluster_id, rest), ["broker", "address", "rack"], rows)
 
 
-class GroupListing(NamedTuple):
+@dataclass(frozen=True)
+class GroupListing:
     """A group, as returned by `Admin.list_groups`."""
 
     group: str
@@ -263,7 +242,8 @@ class GroupListings(list[GroupListing]):
         return _html.table(_html.heading("", _html.counted(len(rows), "group")), ["group", "state", "type"], rows)
 
 
-class MemberDescription(NamedTuple):
+@dataclass(frozen=True)
+class MemberDescription:
     """A member of a group and the partitions assigned to it.
 
     Attributes:
@@ -293,7 +273,8 @@ def _member_row(member: MemberDescription) -> Sequence[object]:
     return name, member.client_id, member.host, _html.joined(f"{p.topic}-{p.partition}" for p in member.assignment)
 
 
-class GroupDescription(NamedTuple):
+@dataclass(frozen=True)
+class GroupDescription:
     """A group and its members.
 
     Attributes:
@@ -318,7 +299,8 @@ class GroupDescription(NamedTuple):
         )
 
 
-class PartitionLag(NamedTuple):
+@dataclass(frozen=True)
+class PartitionLag:
     """The lag of a group in one partition.
 
     `committed` is None without a committed offset, `end` is None if the leader does not answer, `lag` is None if either
@@ -336,7 +318,8 @@ class PartitionLag(NamedTuple):
     member: str | None
 
 
-class GivenUpCounts(NamedTuple):
+@dataclass(frozen=True)
+class GivenUpCounts:
     """The records that a share group has finished without accepting them, since its offsets were last reset.
 
     `dead_letters` were written to the dead-letter topic and not sent back, `dropped` got no dead letter, and `removed`
@@ -348,7 +331,8 @@ class GivenUpCounts(NamedTuple):
     removed: int
 
 
-class RedriveResult(NamedTuple):
+@dataclass(frozen=True)
+class RedriveResult:
     """What `Admin.redrive` did with the dead letters that no earlier call had handled.
 
     The group delivers `records` again. The records of `missing` letters are no longer in their topics. `remaining`
@@ -401,7 +385,8 @@ class GroupLag(list[PartitionLag]):
         return _html.table(_html.heading("Group", self.group, f"{self.state}, {behind}"), head, rows, note)
 
 
-class Acl(NamedTuple):
+@dataclass(frozen=True)
+class Acl:
     """A rule that allows or denies one operation, such as `Acl("alice", "read", "topic", "flights")`.
 
     Attributes:
@@ -424,7 +409,8 @@ class Acl(NamedTuple):
     permission: str = "allow"
 
 
-class AclFilter(NamedTuple):
+@dataclass(frozen=True)
+class AclFilter:
     """Selects the ACLs that have all the given values; see `Acl`.
 
     With `pattern_type="match"`, it selects those that apply to `resource_name`, also by a prefix or "*".
@@ -439,14 +425,16 @@ class AclFilter(NamedTuple):
     permission: str | None = None
 
 
-class ClientQuotas(NamedTuple):
+@dataclass(frozen=True)
+class ClientQuotas:
     """The quotas of one entity; see `Admin.alter_client_quotas`."""
 
     entity: dict[str, str | None]
     quotas: dict[str, float]
 
 
-class FeatureLevel(NamedTuple):
+@dataclass(frozen=True)
+class FeatureLevel:
     """A feature that all nodes must agree on.
 
     Attributes:

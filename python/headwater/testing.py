@@ -13,6 +13,7 @@ from typing import Any
 
 from headwater._durations import Duration, seconds
 from headwater._headwater import Admin, Consumer, Record
+from headwater._mistakes import explained
 from headwater._platform import real_clock
 from headwater._runtime.clients import Clients
 from headwater._scans.scan import check_topic_name
@@ -26,6 +27,7 @@ _POLL_SECONDS = 0.01
 _REQUEST_SECONDS_MIN = 5
 
 
+@explained
 @contextmanager
 def fresh_topic(
     cluster: ClusterLike,
@@ -35,6 +37,10 @@ def fresh_topic(
     config: Mapping[str, Any] | None = None,
 ) -> Iterator[str]:
     """Creates a topic with a random name for a `with` block, and deletes it afterwards.
+
+    >>> with headwater.testing.fresh_topic(broker, partitions=2) as topic:
+    ...     len(broker.topics[topic].partitions)
+    2
 
     Args:
         cluster: a `Broker`, or the address of any Kafka-compatible cluster.
@@ -53,6 +59,7 @@ def fresh_topic(
             admin.delete_topics(name)
 
 
+@explained
 def wait_for_records(
     topic: str,
     cluster: ClusterLike,
@@ -63,6 +70,10 @@ def wait_for_records(
     config: Mapping[str, Any] | None = None,
 ) -> Records:
     """Waits until a topic has at least `count` records, and returns all that it has then, by partition and offset.
+
+    >>> records = headwater.testing.wait_for_records("orders", broker, 3)
+    >>> [record.offset for record in records]
+    [0, 1, 2]
 
     So a comparison with the expected records also finds duplicates. Reads from the beginning, without a group, and
     leaves out the records of open and aborted transactions.

@@ -12,6 +12,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from dataclasses import astuple
 from pathlib import Path
 from typing import Any
 
@@ -109,13 +110,17 @@ def test_rounds_and_an_earlier_time(
     assert (second.topics[0].records, second.warnings) == (180, ())
     assert second.objects >= 3
     assert headwater.copies.describe_backup(location, at=first.manifest) == first
-    assert headwater.copies.check_backup(location, full=True) == ((), 0, second)
+    assert headwater.copies.check_backup(location, full=True) == headwater.copies.BackupCheck((), 0, second)
 
     assert headwater.copies.restore(location, target).records == 180
     assert log(target) == log(source)
     point = headwater.copies.restore(location, source, topics="t", at=first.time, prefix="early-").recovery_point
     assert point
-    assert ((point.time_ms, point.exact), point.records_beyond, point.kept) == (first.recovery_point, 90, False)
+    assert ((point.time_ms, point.exact), point.records_beyond, point.kept) == (
+        astuple(first.recovery_point),
+        90,
+        False,
+    )
     assert log(source, "early-t") == early
 
 
@@ -220,7 +225,7 @@ def test_a_backup_in_the_background(source: headwater.Broker, tmp_path: Path) ->
     with headwater.copies.Backup(source, tmp_path, interval="1h").start() as backup:
         backup.catch_up()
         write(source, "t")
-        assert backup.catch_up()[:2] == ("running", 90)
+        assert astuple(backup.catch_up())[:2] == ("running", 90)
     assert (backup.progress.state, stored_records(tmp_path)) == ("stopped", 90)
 
 
@@ -351,7 +356,7 @@ def test_a_cluster_is_deleted_and_restored_after_random_kills(s3: str, tmp_path:
         stored = headwater.copies.backup(old.bootstrap, location)
         expected = log(old.bootstrap), current(old.bootstrap, "keys")
     shutil.rmtree(tmp_path / "old")
-    assert headwater.copies.check_backup(location, full=True)[:2] == ((), 0)
+    assert astuple(headwater.copies.check_backup(location, full=True))[:2] == ((), 0)
 
     with Server(tmp_path / "new") as new:
         disturb([new], "restore", location, "--throttle", str(stored.size_bytes // 20), "-b", new.bootstrap)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import builtins
 import sys
 from collections.abc import Callable, Iterator
+from dataclasses import astuple
 from pathlib import Path
 from typing import Any
 
@@ -62,7 +63,7 @@ def test_order_of_equal_and_unordered_timestamps(target: Target, broker: headwat
 
 def test_partitions_and_count(target: Target, broker: headwater.Broker, filled: str) -> None:
     topic = headwater.Topic(filled, target)
-    assert topic.partitions == [(0, 0, 10), (1, 0, 10), (2, 0, 10)]
+    assert [*map(astuple, topic.partitions)] == [(0, 0, 10), (1, 0, 10), (2, 0, 10)]
     assert topic.count() == 30
     headwater.Admin(broker).delete_records({(filled, 0): 4})
     assert topic.partitions[0] == headwater.types.PartitionOffsets(0, 4, 10)
@@ -137,10 +138,10 @@ def test_tables_of_other_libraries(target: Target, filled: str) -> None:
 @pytest.mark.parametrize(
     ("hidden", "call", "command"),
     [
-        ("pyarrow", headwater.Topic.to_arrow, "pip install pyarrow"),
-        ("pandas", headwater.Topic.to_pandas, "pip install pandas pyarrow"),
-        ("pyarrow", headwater.Topic.to_pandas, "pip install pandas pyarrow"),
-        ("polars", headwater.Topic.to_polars, "pip install polars"),
+        ("pyarrow", headwater.Topic.to_arrow, 'pip install "pyarrow>='),
+        ("pandas", headwater.Topic.to_pandas, 'pip install "pandas>=.* "pyarrow>='),
+        ("pyarrow", headwater.Topic.to_pandas, 'pip install "pandas>=.* "pyarrow>='),
+        ("polars", headwater.Topic.to_polars, 'pip install "polars>='),
     ],
 )
 def test_missing_libraries_are_named_with_the_install_command(
@@ -229,7 +230,7 @@ def test_lag(target: Target, filled: str) -> None:
         consumer.commit({(filled, 0): 4, (filled, 1): 10})
     lag = admin.lag(group)
     assert lag.group == group
-    assert lag == [(filled, 0, 4, 10, 6, None), (filled, 1, 10, 10, 0, None)]
+    assert [*map(astuple, lag)] == [(filled, 0, 4, 10, 6, None), (filled, 1, 10, 10, 0, None)]
     assert lag.total == 6
     assert "total=6" in repr(lag)
     with headwater.Consumer(target, filled, group=group, enable_auto_commit=False) as consumer:

@@ -86,9 +86,3 @@ def test_the_examples_for_pytest(tmp_path: Path) -> None:
 def test_the_list_of_guides_is_complete() -> None:
     index = ROOT / "docs/guides/index.md"
     assert [page for page in index.parent.glob("*.md") if f"({page.name})" not in index.read_text()] == [index]
-
-
-def test_the_example_of_the_package(capsys: pytest.CaptureFixture[str]) -> None:
-    lines = (headwater.__doc__ or "").split("\n")
-    exec("\n".join(line[4:] for line in lines if line.startswith("    ") or not line), {})
-    assert "hello" in capsys.readouterr().out

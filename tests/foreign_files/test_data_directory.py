@@ -170,7 +170,7 @@ def test_a_saved_partition_that_replaces_the_one_of_a_newer_topic_is_kept(tmp_pa
     shutil.rmtree(data / "orders-0")
     (tmp_path / "saved").rename(data / "orders-0")
     for _ in range(2):
-        headwater.Broker(data).stop()
+        headwater.Broker(data).close()
     assert [content_of(folder) for folder in data.glob("orders-0.*-stray")] == [expected]
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+from dataclasses import astuple
 
 import headwater as hw
 import headwater.aio
@@ -152,7 +153,7 @@ def test_a_member_that_does_not_give_up_its_partitions(address, admin, connectio
 @pytest.mark.usefixtures("worker")
 def test_the_lag_of_a_share_group_counts_unfinished_records(address, admin, rest, name):
     assert_shown(address, admin, rest, name, "share", lag=3)
-    assert admin.lag(name)[0] == (name, 0, 2, 10, 3, None)
+    assert astuple(admin.lag(name)[0]) == (name, 0, 2, 10, 3, None)
     assert admin.list_group_offsets(name, [(name, 0)])[name, 0].offset == 2
     assert rest.get(f"groups/{name}")["lag_seconds"] > 1e9
     text = command("group", "describe", name, "-b", address).stdout.decode()
@@ -164,7 +165,7 @@ def test_the_offsets_of_a_share_group_change_once_it_is_empty(address, admin, wo
         admin.alter_group_offsets(name, {(name, 0): 0})
     worker.leave()
     command("group", "reset", name, "--to", "0:5", "-y", "-b", address)
-    assert admin.lag(name)[0] == (name, 0, 5, 10, 5, None)
+    assert astuple(admin.lag(name)[0]) == (name, 0, 5, 10, 5, None)
     admin.alter_group_offsets(name, {(name, 1): 0})
     with pytest.raises(hw.errors.BrokerError, match="whole topics"):
         admin.delete_group_offsets(name, [(name, 0)])
@@ -199,7 +200,7 @@ def test_group_settings(address, admin, rest, connection, fresh):
     until(lambda: changed() == {limit: "3"})
     rows = headwater_json("config", "describe", "--group", group, "-b", address)
     assert (limit, "3", "group") in [(row["name"], row["value"], row["source"]) for row in rows]
-    assert admin.describe_group_config(group)[limit].synonyms[-1] == (f"group.{limit}", "5", "DEFAULT_CONFIG")
+    assert astuple(admin.describe_group_config(group)[limit].synonyms[-1]) == (f"group.{limit}", "5", "DEFAULT_CONFIG")
     assert group in str(connection.call("ListConfigResources", 1, resource_types=[32]))
     rest.call("PATCH", f"groups/{group}/configs", {limit: None, "share.auto.offset.reset": "by_duration:PT1H"})
     until(lambda: changed() == {"share.auto.offset.reset": "by_duration:PT1H"})
@@ -230,7 +231,7 @@ def test_group_settings_follow_the_bounds_of_the_broker(tmp_path):
             admin.alter_group_config("g", {timeout: 5000})
         admin.alter_group_config("g", {timeout: 6000})
     with hw.Broker(tmp_path) as broker, hw.Admin(broker) as admin:
-        assert admin.describe_group_config("g")[timeout][:2] == ("45000", "DYNAMIC_GROUP_CONFIG")
+        assert astuple(admin.describe_group_config("g")[timeout])[:2] == ("45000", "DYNAMIC_GROUP_CONFIG")
 
 
 def test_group_settings_count_against_the_budget():

@@ -25,7 +25,8 @@ def test_runs_continue_widen_and_merge(anywhere: Lake) -> None:
     assert lake.describe_table(anywhere.to) is None
     assert anywhere.export().records == 0
     anywhere.send([{"amount": 20}] * 5)
-    assert anywhere.export(commit_records=3)[:2] == (5, 2)
+    progress = anywhere.export(commit_records=3)
+    assert (progress.records, progress.commits) == (5, 2)
     assert anywhere.export().commits == 0
     anywhere.send([{"amount": 19.99}])
     assert anywhere.scan()["amount"].to_pylist() == [20] * 5 + [19.99]
@@ -34,7 +35,9 @@ def test_runs_continue_widen_and_merge(anywhere: Lake) -> None:
     assert (done.records, done.lag, done.end_offsets) == (1, 0, {0: 3, 1: 3})
     # A directory also has the empty file of the first run.
     assert lake.merge(anywhere.to) == 3 + (anywhere.format == "parquet")
-    assert lake.describe_table(anywhere.to)[:5] == (anywhere.topic, anywhere.format, {0: 3, 1: 3}, 6, 1)
+    table = lake.describe_table(anywhere.to)
+    assert (table.topic, table.format) == (anywhere.topic, anywhere.format)
+    assert (table.end_offsets, table.records, table.files) == ({0: 3, 1: 3}, 6, 1)
     assert anywhere.column("amount") == [20] * 5 + [19.99]
 
 

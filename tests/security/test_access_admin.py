@@ -10,7 +10,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import asdict, astuple, dataclass
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +18,7 @@ import headwater
 import pytest
 from headwater.kafka import KafkaAdminClient, errors
 from headwater.kafka import admin as mirrored
-from headwater.types import Acl, AclFilter
+from headwater.types import Acl, AclFilter, ClientQuotas
 from support import server as servers
 from support.secured_kafka import PASSWORD, kafka_with_acls
 from support.secured_server import SERVERS
@@ -237,7 +237,7 @@ def test_acl_commands(server: Secured, admin: headwater.Admin, fresh: Fresh) -> 
 
     assert b"--prefixed" in server.run(f"acl delete {name} read topic {stem}", code=1).stderr
     assert len(server.json(f"acl delete {name} --dry-run")) == 6
-    assert server.json(f"acl delete {name} read topic {stem} --prefixed") == [prefixed._asdict()]
+    assert server.json(f"acl delete {name} read topic {stem} --prefixed") == [asdict(prefixed)]
     assert len(server.json(f"acl delete {name}")) == 5
     server.run(f"acl delete {name} --if-exists")
 
@@ -262,7 +262,7 @@ def test_quota_commands(server: Secured, fresh: Fresh) -> None:
 def test_features(server: Secured, admin: headwater.Admin) -> None:
     features = admin.describe_features()
     name = "headwater.metadata.version" if "headwater.metadata.version" in features else "metadata.version"
-    level, supported, epoch = features[name]
+    level, supported, epoch = astuple(features[name])
     assert supported is not None
     assert supported[0] <= level <= supported[1]
     assert {"feature": name, "level": level, "supported": list(supported)} in server.json("cluster features")
@@ -306,7 +306,7 @@ def test_admin_calls(server: Secured, admin: headwater.Admin, user: str) -> None
     entity = {"user": user, "client-id": "app"}
     admin.alter_client_quotas(entity, {"request_percentage": 10}, validate_only=True)
     admin.alter_client_quotas(entity, {"producer_byte_rate": 1000})
-    until(lambda: admin.describe_client_quotas({"user": user}) == [(entity, {"producer_byte_rate": 1000})])
+    until(lambda: admin.describe_client_quotas({"user": user}) == [ClientQuotas(entity, {"producer_byte_rate": 1000})])
     admin.alter_client_quotas(entity, {"producer_byte_rate": None})
     until(lambda: admin.describe_client_quotas(entity) == [])
 

@@ -8,6 +8,7 @@ import re
 import ssl
 from collections.abc import Iterator
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 import headwater
@@ -127,7 +128,7 @@ def test_a_pattern_follows_the_acls_and_its_member_is_removed_with_its_user(node
         assert len(values(response, "topic_id")) == 1
         node.admin.create_acls([acl])
         until(lambda: len(member.heartbeat()) == 2, "the topic is assigned")
-        node.admin.create_acls([acl._replace(permission="deny")])
+        node.admin.create_acls([replace(acl, permission="deny")])
         until(lambda: len(member.heartbeat()) == 1, "the topic is revoked")
     node.server.stop()
     node.server.start()

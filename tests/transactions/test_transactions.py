@@ -6,6 +6,7 @@ import os
 import secrets
 import time
 from collections.abc import Callable
+from dataclasses import astuple, replace
 
 import headwater
 import pyarrow as pa
@@ -146,12 +147,12 @@ def test_offsets_of_a_consumer_in_another_process(target: Target, topic: str) ->
         while not consumer.assignment():
             consumer.poll(timeout=0.1)
         metadata = consumer.group_metadata
-        assert metadata[:4] == (topic, consumer.membership.generation, consumer.member_id, None)  # type: ignore[union-attr]
+        assert astuple(metadata)[:4] == (topic, consumer.membership.generation, consumer.member_id, None)  # type: ignore[union-attr]
         with producer.transaction():
             producer.send_offsets_to_transaction({partition: 7}, metadata)
         assert consumer.committed([partition])[partition].offset == 7  # type: ignore[union-attr]
         with pytest.raises(headwater.errors.TransactionError) as error, producer.transaction():
-            producer.send_offsets_to_transaction({partition: 9}, metadata._replace(member_id="another member"))
+            producer.send_offsets_to_transaction({partition: 9}, replace(metadata, member_id="another member"))
         assert error.value.code == "UNKNOWN_MEMBER_ID"
         assert consumer.committed([partition])[partition].offset == 7  # type: ignore[union-attr]
     with headwater.Producer(target, transactional_id=topic) as producer, producer.transaction():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import pickle
 import subprocess
 from datetime import timedelta
@@ -130,6 +131,10 @@ def test_bad_rows(broker: headwater.Broker, topic: str) -> None:
         answers = [get(broker, topic, path, bad_rows=bad_rows, **options) for bad_rows in ("fail", "column")]
         assert [answer.status_code for answer in answers] == [422, 200]
         assert all("unknown schema id 9" in answer.text for answer in answers)
+
+
+def test_a_query_prints_json_like_other_commands(broker: headwater.Broker) -> None:
+    assert json.loads(command(broker, "sql", "SELECT 1 AS n", "--json").stdout) == {"n": 1}
 
 
 def test_hints_have_their_own_line(broker: headwater.Broker) -> None:

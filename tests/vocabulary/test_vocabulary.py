@@ -10,6 +10,7 @@ import builtins
 import inspect
 import re
 from collections.abc import Iterator
+from dataclasses import is_dataclass
 from pathlib import Path
 from typing import Any
 
@@ -17,13 +18,14 @@ import headwater
 import pytest
 import yaml
 from headwater import _headwater, connect, copies, lake, streams
+from support.public_api import NOT_CONSTRUCTED
 
 pytestmark = pytest.mark.strict_warnings
 
 ROOT = Path(__file__).parents[2]
 CLIENTS = ("Producer", "Consumer", "ShareConsumer", "Admin")
 RUNNABLES = (streams.Job, connect.Runner, lake.Exporter, copies.Mirror, copies.Backup)
-WITHOUT_SUBJECT = {*CLIENTS, "Topics", "connect.status"}
+WITHOUT_SUBJECT = {*CLIENTS, "Topics", "connect.status", "copies.backup", "copies.Backup"}
 DURATION = re.compile(r"(.*_)?(timeout|interval|duration|age|delay|grace|gap|within|every|stable_for|observe|watch)")
 # Other names for things that the table has a name for.
 SYNONYMS = re.compile(
@@ -49,7 +51,7 @@ TABLE = table()
 def native_calls() -> Iterator[tuple[str, dict[str, str]]]:
     stub = ast.parse(Path(headwater.__file__).with_name("_headwater.pyi").read_text())
     for item in stub.body:
-        if getattr(item, "name", None) not in headwater.__all__:
+        if getattr(item, "name", None) not in {*headwater.__all__, *headwater.types.__all__, *copies.__all__}:
             continue
         for call in ast.walk(item):
             if isinstance(call, ast.FunctionDef) and (call.name == "__new__" or not call.name.startswith("_")):
@@ -68,14 +70,16 @@ def public_functions() -> Iterator[tuple[str, Any]]:
         "connect.": connect,
         "lake.": lake,
         "copies.": copies,
+        "types.": headwater.types,
     }.items():
         for name in module.__all__:
             item = getattr(module, name)
             if inspect.isfunction(item):
                 yield prefix + name, item
             elif inspect.isclass(item):
+                is_result = name in NOT_CONSTRUCTED or (is_dataclass(item) and item.__dataclass_params__.frozen)
                 for member, function in inspect.getmembers(item, inspect.isfunction):
-                    if member == "__init__" or not member.startswith("_"):
+                    if (member == "__init__" and not is_result) or not member.startswith("_"):
                         yield f"{prefix}{name}.{member}".removesuffix(".__init__"), function
 
 
@@ -166,7 +170,7 @@ def test_every_call_to_a_cluster_takes_client_settings(python: Calls, cli: Calls
 
 
 def test_the_source_of_a_copy_has_its_own_settings(python: Calls, cli: Calls) -> None:
-    for call in ("clone", "Mirror", "copies.promote"):
+    for call in ("copies.clone", "copies.Mirror", "copies.promote"):
         assert words("A second cluster", "Python") <= python[call].keys()
     assert lacking(cli, "source", words("A second cluster", "Command line")) == []
 

@@ -171,6 +171,7 @@ nav:
       - Glossary: reference/glossary.md
       - Stability and compatibility: reference/stability.md
       - Python API:
+          - Conventions: reference/python/index.md
           - Broker and Cluster: reference/python/broker.md
           - Producer: reference/python/producer.md
           - Consumer: reference/python/consumer.md
@@ -191,6 +192,7 @@ nav:
       - Records in the console and REST: reference/records.md
       - REST API: reference/rest.md
       - Column names: reference/columns.md
+      - Options of readers: reference/read-options.md
       - Types and schemas: reference/types.md
       - Checkpoints and data loss: reference/checkpoints.md
       - From changes to rows: reference/changes.md

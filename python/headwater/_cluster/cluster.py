@@ -19,7 +19,7 @@ from headwater._cluster.status import POLL_SECONDS, ClusterStatus, NodeStatus, c
 from headwater._console import ConsoleLink
 from headwater._durations import Duration, milliseconds, seconds
 from headwater._live.view import LiveView, Picture
-from headwater._mistakes import check_directory
+from headwater._mistakes import check_directory, explained, unknown_attribute
 from headwater._platform import real_clock
 from headwater._secure import client_settings
 from headwater.errors import ClosedError, MisuseError, StorageError, TimedOutError
@@ -63,6 +63,7 @@ class Cluster:
     `data`, as when a notebook cell runs again, the new object shares its nodes and undoes all their failures.
     """
 
+    @explained
     def __init__(
         self,
         nodes: int = 3,
@@ -72,7 +73,8 @@ class Cluster:
         secure: bool = False,
     ) -> None:
         if not isinstance(nodes, int) or nodes < 1:
-            raise MisuseError(f"nodes expects a number ≥ 1, got {nodes!r}")
+            hint = "the directory comes second: `Cluster(3, data)`" if isinstance(nodes, str | PathLike) else None
+            raise MisuseError(f"nodes expects a number ≥ 1, got {nodes!r}", hint=hint)
         check_directory("Cluster", data)
         with _opening:
             self._nodes = _open(nodes, None if data is None else Path(data).resolve(), dict(config or {}), secure)
@@ -134,6 +136,8 @@ class Cluster:
 
     def watch(self, *topics: str, interval: Duration = 0.5) -> LiveView:
         """Shows `status` below a notebook's cell and keeps it up to date, so that you can see a failover.
+
+        Experimental: it may change in any release.
 
         The last changes of nodes, leaders and in-sync replicas are listed with their times.
 
@@ -263,6 +267,11 @@ class Cluster:
         self._nodes.users.discard(self)
         if not self._nodes.users:
             self._nodes.close()
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name):
+            raise unknown_attribute(Cluster, name)
 
     def __enter__(self) -> Self:
         return self

@@ -5,8 +5,9 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal
 
 from headwater import _html
 from headwater._headwater import Admin, replica_end_offset
@@ -23,7 +24,8 @@ _NEW_TOPIC_SECONDS_MAX = 2
 _ROUND_SECONDS_MAX = 2
 
 
-class NodeStatus(NamedTuple):
+@dataclass(frozen=True)
+class NodeStatus:
     """A node of a `Cluster`.
 
     Attributes:
@@ -43,7 +45,8 @@ class NodeStatus(NamedTuple):
     log_file: Path
 
 
-class PartitionStatus(NamedTuple):
+@dataclass(frozen=True)
+class PartitionStatus:
     """A partition of a `Cluster`.
 
     Attributes:
@@ -72,7 +75,8 @@ class PartitionStatus(NamedTuple):
         return "leader" if node == self.leader else "in sync" if node in self.isr else "out of sync"
 
 
-class ClusterStatus(NamedTuple):
+@dataclass(frozen=True)
+class ClusterStatus:
     """The result of `Cluster.status`. It prints as a table, and a notebook displays it as a picture.
 
     Attributes:
@@ -158,19 +162,19 @@ def read_status(
         partitions = [
             PartitionStatus(
                 topic.name,
-                number,
-                leader,
-                replicas,
-                sorted(isr),
-                watermarks.get(TopicPartition(topic.name, number)),
+                each.partition,
+                each.leader,
+                each.replicas,
+                sorted(each.isr),
+                watermarks.get(TopicPartition(topic.name, each.partition)),
                 {
-                    node: replica_end_offset(nodes[node].data / f"{topic.name}-{number}")
-                    for node in replicas
+                    node: replica_end_offset(nodes[node].data / f"{topic.name}-{each.partition}")
+                    for node in each.replicas
                     if with_offsets
                 },
             )
             for topic in described
-            for number, leader, _, replicas, isr in topic.partitions
+            for each in topic.partitions
         ]
         warning = None
         if 2 * len(running) <= len(nodes):

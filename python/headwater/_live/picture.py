@@ -92,7 +92,7 @@ def _partition_line(partition: Partition) -> str:
 
 def _boxes(partition: Partition) -> Iterator[tuple[range, str]]:
     """Yields the offsets of each box from left to right, and its HTML."""
-    _, start, end = partition.offsets
+    start, end = partition.offsets.start, partition.offsets.end
     if start:
         hatched = f"background:repeating-linear-gradient(135deg,rgba({_GRAY},.3) 0 2px,transparent 2px 6px)"
         yield range(start), _box(f"&lt; {_offset(start)}", "deleted", hatched, f"offsets 0 to {start - 1} were deleted")

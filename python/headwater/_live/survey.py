@@ -143,7 +143,8 @@ class Survey:
     def _shown(self, offsets: list[PartitionOffsets]) -> list[PartitionOffsets]:
         if self._chosen_partitions is None:
             # In a large topic, those with records come first.
-            return sorted(sorted(offsets, key=lambda each: not each.end)[:PARTITIONS_MAX])
+            shown = sorted(offsets, key=lambda each: not each.end)[:PARTITIONS_MAX]
+            return sorted(shown, key=lambda each: each.partition)
         if missing := set(self._chosen_partitions) - {each.partition for each in offsets}:
             raise MisuseError(f"the topic `{self._topic}` has no partition {min(missing, key=str)!r}")
         return [each for each in offsets if each.partition in self._chosen_partitions]
@@ -215,7 +216,7 @@ class Survey:
 
 
 def _windows(offsets: PartitionOffsets) -> list[range]:
-    _, start, end = offsets
+    start, end = offsets.start, offsets.end
     if end - start <= FIRST_OFFSETS + LAST_OFFSETS + 1:
         return [range(start, end)]
     return [range(start, start + FIRST_OFFSETS), range(end - LAST_OFFSETS, end)]

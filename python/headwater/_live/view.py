@@ -34,6 +34,8 @@ class Picture(NamedTuple):
 class LiveView:
     """A picture below a notebook's cell that keeps itself up to date, while you run other cells.
 
+    Experimental: it may change in any release.
+
     It ends when you call `stop`, run its cell again or delete it, or close the notebook's kernel. The last picture
     stays, also in the saved notebook. If a refresh fails, the picture shows the error, and the view keeps trying.
 

@@ -66,13 +66,13 @@ class Consumer(Client):
                 keywords[name] = functools.partial(self._callbacks.start, keywords[name])
         self._native.subscribe(*args, **keywords)
 
-    async def _poll(self, **keywords: Any) -> Any:
+    async def _poll(self, *args: Any, **keywords: Any) -> Any:
         self._callbacks.forbid_poll()
-        return await run(self._native.poll(**keywords))
+        return await run(self._native.poll(*args, **keywords))
 
-    async def _poll_arrow(self, **keywords: Any) -> Any:
+    async def _poll_arrow(self, *args: Any, **keywords: Any) -> Any:
         self._callbacks.forbid_poll()
-        return await run(self._native.poll_arrow(**keywords))
+        return await run(self._native.poll_arrow(*args, **keywords))
 
     # Not a coroutine function: `wait_for` or `shield` would run that in another task, without the caller's exception.
     def _close(self, timeout: Duration | None = CLOSE_SECONDS) -> Coroutine[Any, Any, None]:

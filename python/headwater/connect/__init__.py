@@ -6,6 +6,8 @@ A pipeline is a connector with a name, under which its position is stored:
 
     orders = connect.SqlSource(url="sqlite:///shop.db", table="orders", increasing="id", topic="orders")
     connect.Runner({"orders": orders}, "localhost:9092").catch_up()
+
+Experimental: this module may change in any release.
 """
 
 from headwater.connect._config import load

@@ -112,7 +112,7 @@ def _export(sink: LakeSink, worker: PipelineWorker, set_aside: Callable[[list[Ba
         progress = transfer.progress
         worker.count_bad_rows(progress.bad_rows - counted.bad_rows)
         worker.progress(progress.records - counted.records)
-        worker.status.offsets = {str(partition): offset for partition, offset in progress.end_offsets.items()}
+        worker.update(offsets={str(partition): offset for partition, offset in progress.end_offsets.items()})
         counted = progress
 
     settings = lake.Exporter(cluster=clients.cluster, config=clients.for_scans, **sink._exporter_arguments())._settings

@@ -2,6 +2,8 @@
 
 `clone` copies once, `Mirror` keeps following, and `promote` makes a mirror writable. The source can be any Kafka
 cluster. The target must be Headwater. `backup` and `restore` copy to and from a directory or S3.
+
+Mirrors are experimental: they may change in any release.
 """
 
 from headwater._headwater import BackupSnapshot

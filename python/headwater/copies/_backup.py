@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass, replace
 from datetime import UTC, date, datetime
 from functools import partial
 from os import PathLike
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal
 
 from headwater import _html
 from headwater._durations import Duration
 from headwater._headwater import start_backup, start_backup_check, start_backup_description, start_restore
+from headwater._mistakes import explained
 from headwater._types import ClusterLike, Position
 from headwater.copies._job import Copier
 from headwater.copies._progress import Progress
+from headwater.errors import MisuseError
 
 
-class StoredPartition(NamedTuple):
+@dataclass(frozen=True)
+class StoredPartition:
     """A partition in a backup.
 
     Attributes:
@@ -36,7 +40,8 @@ class StoredPartition(NamedTuple):
     stopped: str | None
 
 
-class StoredTopic(NamedTuple):
+@dataclass(frozen=True)
+class StoredTopic:
     """A topic in a backup.
 
     Attributes:
@@ -58,7 +63,8 @@ class StoredTopic(NamedTuple):
     partitions: tuple[StoredPartition, ...]
 
 
-class StoredPoint(NamedTuple):
+@dataclass(frozen=True)
+class StoredPoint:
     """A recovery point in a backup.
 
     Attributes:
@@ -70,7 +76,8 @@ class StoredPoint(NamedTuple):
     exact: bool
 
 
-class BackupDescription(NamedTuple):
+@dataclass(frozen=True)
+class BackupDescription:
     """What a backup holds at one manifest.
 
     Attributes:
@@ -116,7 +123,8 @@ class BackupDescription(NamedTuple):
         return _html.table(title, ["topic", "partitions", "records", "size"], rows)
 
 
-class BackupCheck(NamedTuple):
+@dataclass(frozen=True)
+class BackupCheck:
     """The result of `check_backup`. It is true if there are no problems.
 
     Attributes:
@@ -133,6 +141,7 @@ class BackupCheck(NamedTuple):
         return not self.problems
 
 
+@explained
 def backup(
     cluster: ClusterLike,
     to: str | PathLike[str],
@@ -149,6 +158,10 @@ def backup(
     progress: bool | Callable[[Progress], object] = True,
 ) -> BackupDescription:
     """Adds what is new in a running cluster to its backup, and returns what the backup now holds.
+
+    >>> stored = headwater.copies.backup(broker, "backup")
+    >>> [(each.topic, each.records) for each in stored.topics]
+    [('orders', 3)]
 
     It stores topics with their offsets and transactions, settings, group offsets, schemas, ACLs and quotas, but no
     credentials. After an interruption, the next call continues where this one stopped.
@@ -174,7 +187,7 @@ def backup(
         BrokerError: a topic does not exist.
         MisuseError: an argument is invalid, or the location belongs to another cluster.
     """
-    job = Copier("backup", partial(start_backup, dict(locals(), location=to)))
+    job = Copier("backup", partial(start_backup, _backup_arguments(locals())))
     job.catch_up(timeout=timeout, progress=progress)
     return _description(job)
 
@@ -185,6 +198,7 @@ class Backup(Copier):
     The other arguments are those of `backup`. After `start`, `catch_up` runs a round at once and waits for it.
     """
 
+    @explained
     def __init__(
         self,
         cluster: ClusterLike,
@@ -200,11 +214,19 @@ class Backup(Copier):
         recopy: bool = False,
         config: Mapping[str, Any] | None = None,
     ) -> None:
-        arguments = dict(locals(), location=to)
-        del arguments["self"]
-        super().__init__("backup", partial(start_backup, arguments))
+        super().__init__("backup", partial(start_backup, _backup_arguments(locals())))
 
 
+def _backup_arguments(given: Mapping[str, Any]) -> dict[str, Any]:
+    if isinstance(given["cluster"], PathLike) or not isinstance(given["to"], str | PathLike):
+        raise MisuseError(
+            f"expected a running cluster and a directory or URL, got {given['cluster']!r} and {given['to']!r}",
+            hint='the cluster comes first: `backup(broker, "backups")`',
+        )
+    return {name: value for name, value in given.items() if name != "self"} | {"location": given["to"]}
+
+
+@explained
 def restore(
     location: str | PathLike[str],
     cluster: ClusterLike,
@@ -230,6 +252,11 @@ def restore(
     progress: bool | Callable[[Progress], object] = True,
 ) -> Progress:
     """Restores topics with their old offsets, or a whole cluster except its users.
+
+    >>> stored = headwater.copies.backup(broker, "backup")
+    >>> with headwater.Broker() as target:
+    ...     headwater.copies.restore("backup", target).records
+    3
 
     Topics are read-only until the end. Open transactions are then aborted, and listed in `topics` of the result. After
     an interruption, the same call continues where it stopped. The other arguments are those of `clone`.
@@ -258,6 +285,7 @@ def restore(
     return Copier("restore", lambda _: start_restore(arguments)).catch_up(timeout=timeout, progress=progress)
 
 
+@explained
 def describe_backup(location: str | PathLike[str], *, at: date | str | int | None = None) -> BackupDescription:
     """Returns what a backup holds now, or at the manifest with the number `at`, or at the last one before that time.
 
@@ -271,6 +299,7 @@ def describe_backup(location: str | PathLike[str], *, at: date | str | int | Non
     return _description(job)
 
 
+@explained
 def check_backup(
     location: str | PathLike[str],
     *,
@@ -306,13 +335,14 @@ def check_backup(
 
 def _description(job: Copier) -> BackupDescription:
     def partition(one: dict[str, Any]) -> StoredPartition:
-        return StoredPartition(**one)._replace(gaps=tuple(range(gap["start"], gap["end"]) for gap in one["gaps"]))
+        return replace(StoredPartition(**one), gaps=tuple(range(gap["start"], gap["end"]) for gap in one["gaps"]))
 
     def topic(one: dict[str, Any]) -> StoredTopic:
-        return StoredTopic(**one)._replace(partitions=tuple(map(partition, one["partitions"])))
+        return replace(StoredTopic(**one), partitions=tuple(map(partition, one["partitions"])))
 
     stored = job._result["backup"]
-    return BackupDescription(**stored)._replace(
+    return replace(
+        BackupDescription(**stored),
         recovery_point=stored["recovery_point"] and StoredPoint(**stored["recovery_point"]),
         topics=tuple(map(topic, stored["topics"])),
         groups=tuple(stored["groups"]),

@@ -11,12 +11,14 @@ from typing import Any, Literal
 from headwater import _headwater
 from headwater._durations import Duration
 from headwater._headwater import Broker, start_copy, start_promotion, unlock_topics
+from headwater._mistakes import explained
 from headwater._types import ClusterLike, Position
 from headwater.copies._job import Copier
 from headwater.copies._progress import MirrorStatus, Progress, read_status
 from headwater.errors import MisuseError
 
 
+@explained
 def clone(
     topics: str | Collection[str],
     cluster: ClusterLike,
@@ -42,6 +44,10 @@ def clone(
     progress: bool | Callable[[Progress], object] = True,
 ) -> Progress:
     """Copies topics from `source` to `cluster` with the same offsets, and makes the copies writable.
+
+    >>> with headwater.Broker() as target:
+    ...     headwater.copies.clone("orders", target, source=broker).records
+    3
 
     Timestamps, transactions, settings and schema ids also stay the same. Transactions that are open at the end are
     aborted in the copy, with a warning. After an interruption, the same call continues where it stopped. A topic that
@@ -80,23 +86,47 @@ def clone(
     return Copier("clone", partial(start_copy, _arguments(locals()))).catch_up(timeout=timeout, progress=progress)
 
 
+@explained
 def cloned_broker(
-    topics: str | Collection[str], *, source: ClusterLike, data: str | PathLike[str] | None = None, **options: Any
+    topics: str | Collection[str],
+    *,
+    source: ClusterLike,
+    data: str | PathLike[str] | None = None,
+    start: Position | None = None,
+    end: Position | None = None,
+    exclude: str | Collection[str] = (),
+    groups: str | Collection[str] = (),
+    schemas: bool = True,
+    schema_registry: str | Mapping[str, Any] | None = None,
+    rename: Mapping[str, str] | None = None,
+    prefix: str = "",
+    topic_config: Mapping[str, Any] | None = None,
+    throttle: int | str | None = None,
+    on_data_loss: Literal["fail", "warn"] = "fail",
+    recopy: bool = False,
+    read_only: bool = False,
+    source_config: Mapping[str, Any] | None = None,
+    timeout: Duration | None = None,
+    progress: bool | Callable[[Progress], object] = True,
 ) -> Broker:
     """Returns a new embedded broker with a clone of `topics`, for a notebook or a test.
 
-    Retention is turned off, so old records stay.
+    >>> with headwater.copies.cloned_broker("orders", source=broker) as copy:
+    ...     copy.topics["orders"].count()
+    3
+
+    Retention is turned off, so old records stay. The other arguments are those of `clone`.
 
     Args:
         topics: names or patterns.
         source: any Kafka cluster.
         data: the broker's data directory; default: a temporary one.
-        **options: those of `clone`, such as `start`, `end`, `groups` and `source_config`.
     """
-    options["topic_config"] = {"retention.ms": -1, "retention.bytes": -1, **(options.get("topic_config") or {})}
-    broker = Broker(data)
+    options = dict(locals())
+    options["topic_config"] = {"retention.ms": -1, "retention.bytes": -1, **(topic_config or {})}
+    broker = Broker(options.pop("data"))
     try:
-        clone(topics, broker, source=source, **options)
+        clone(cluster=broker, **options)
     except BaseException:
         # Unlike `close`, this leaves a broker running that other objects share.
         with broker:
@@ -107,6 +137,8 @@ def cloned_broker(
 class Mirror(Copier):
     """Keeps read-only copies of topics up to date, until it is stopped or they are promoted.
 
+    Experimental: it may change in any release.
+
     It follows records at once. Every 5 seconds, it copies new topics that match a pattern, new partitions, settings,
     schemas and group offsets. A second mirror of the same topics ends this one with a `BrokerError`.
 
@@ -114,6 +146,7 @@ class Mirror(Copier):
     `cluster` swapped reverses the direction.
     """
 
+    @explained
     def __init__(
         self,
         topics: str | Collection[str],
@@ -138,6 +171,7 @@ class Mirror(Copier):
         super().__init__("mirror", partial(start_copy, _arguments(locals()) | {"read_only": True}))
 
 
+@explained
 def promote(
     topics: str | Collection[str],
     cluster: ClusterLike,
@@ -154,6 +188,8 @@ def promote(
     progress: bool | Callable[[Progress], object] = True,
 ) -> Progress:
     """Makes mirrors writable. Retention begins then. The call is safe to repeat.
+
+    Experimental: it may change in any release.
 
     Args:
         topics: their names in `cluster`, or patterns.
@@ -190,10 +226,13 @@ def promote(
     return Copier("promote", lambda _: start_promotion(arguments)).catch_up(timeout=timeout, progress=progress)
 
 
+@explained
 def mirror_status(
     topics: str | Collection[str], cluster: ClusterLike, *, config: Mapping[str, Any] | None = None
 ) -> dict[str, MirrorStatus]:
     """Returns the state of the copies with these names or patterns, by name.
+
+    Experimental: it may change in any release.
 
     Raises:
         MisuseError: a name is that of an ordinary topic, or of none.
@@ -202,10 +241,13 @@ def mirror_status(
     return {one["topic"]: read_status(one) for one in found}
 
 
+@explained
 def unlock(
     topics: str | Collection[str], cluster: ClusterLike, *, config: Mapping[str, Any] | None = None
 ) -> list[str]:
     """Makes topics writable again that a planned promotion has made read-only, and returns their names.
+
+    Experimental: it may change in any release.
 
     `cluster` is the old source. Once both sides have new records, the direction cannot be reversed without a new copy.
     """

@@ -6,6 +6,7 @@ import json
 import logging
 from collections import deque
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 from headwater._durations import Duration
@@ -98,12 +99,13 @@ class Copier(Runnable[_Watcher, Progress]):
         if not self._workers or not (job := self._workers[0].job):
             return Progress()
         watcher, progress = self._workers[0], Progress(**json.loads(job.progress()))
-        progress = progress._replace(stopped=tuple(progress.stopped), warnings=tuple(watcher.warnings))
-        return self._with_result(progress._replace(state=watcher.state)) if watcher.ended.is_set() else progress
+        progress = replace(progress, stopped=tuple(progress.stopped), warnings=tuple(watcher.warnings))
+        return self._with_result(replace(progress, state=watcher.state)) if watcher.ended.is_set() else progress
 
     def _with_result(self, progress: Progress) -> Progress:
         point = self._result.get("recovery_point")
-        return progress._replace(
+        return replace(
+            progress,
             recovery_point=RestoredPoint(**point) if point else None,
             topics=tuple(map(read_status, self._result.get("topics", ()))),
             groups=tuple(self._result.get("groups", ())),

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from dataclasses import dataclass, replace
+from typing import Any
 
 from headwater import _html
 
 
-class Gap(NamedTuple):
+@dataclass(frozen=True)
+class Gap:
     """Offsets from `start` to before `end` in which a copy may lack records, accepted with `on_data_loss="warn"`."""
 
     start: int
@@ -15,14 +17,16 @@ class Gap(NamedTuple):
     reason: str
 
 
-class AbortedTransaction(NamedTuple):
+@dataclass(frozen=True)
+class AbortedTransaction:
     """A transaction that was open in a partition when it was promoted."""
 
     producer_id: int
     first_offset: int
 
 
-class RecoveryPoint(NamedTuple):
+@dataclass(frozen=True)
+class RecoveryPoint:
     """Log ends and group offsets of the source that belong together.
 
     Attributes:
@@ -36,7 +40,8 @@ class RecoveryPoint(NamedTuple):
     beyond: int | None
 
 
-class MirrorPartition(NamedTuple):
+@dataclass(frozen=True)
+class MirrorPartition:
     """A partition of a copy. A value is None if the leader does not answer, or no copier has reported it.
 
     Attributes:
@@ -66,7 +71,8 @@ class MirrorPartition(NamedTuple):
     aborted_count: int
 
 
-class MirrorStatus(NamedTuple):
+@dataclass(frozen=True)
+class MirrorStatus:
     """A topic that is or was a copy, or that a planned promotion has made read-only.
 
     Attributes:
@@ -101,14 +107,16 @@ class MirrorStatus(NamedTuple):
 
 def read_status(topic: dict[str, Any]) -> MirrorStatus:
     partitions = tuple(
-        MirrorPartition(**one)._replace(
+        replace(
+            MirrorPartition(**one),
             gaps=tuple(Gap(**gap) for gap in one["gaps"]),
             aborted=tuple(AbortedTransaction(**transaction) for transaction in one["aborted"]),
         )
         for one in topic["partitions"]
     )
     point = topic["recovery_point"] and RecoveryPoint(**topic["recovery_point"])
-    return MirrorStatus(**topic)._replace(
+    return replace(
+        MirrorStatus(**topic),
         recovery_point=point,
         stopped_groups=tuple(topic["stopped_groups"]),
         stopped_topics=tuple(topic["stopped_topics"]),
@@ -117,7 +125,8 @@ def read_status(topic: dict[str, Any]) -> MirrorStatus:
     )
 
 
-class RestoredPoint(NamedTuple):
+@dataclass(frozen=True)
+class RestoredPoint:
     """The recovery point to which a restore has returned.
 
     Attributes:
@@ -137,7 +146,8 @@ class RestoredPoint(NamedTuple):
     may_repeat: bool
 
 
-class Progress(NamedTuple):
+@dataclass(frozen=True)
+class Progress:
     """What a copy has done in its current or last run.
 
     Attributes:

@@ -50,7 +50,6 @@ def main(
     follow: bool,
     json: bool,
     quiet: bool,
-    raw: bool = False,
     data: str | None = None,
     backup: str | None = None,
     at: str | None = None,
@@ -61,9 +60,6 @@ def main(
     log.setLevel(logging.WARNING if quiet else logging.INFO)
     # Kafka's default of one minute is too long at a terminal.
     config = {"default.api.timeout.ms": 15_000} | config
-    options |= {"value_format": None} if raw else {}
-    # Without the flag, an existing table keeps its kind.
-    options["current_state"] = options.get("current_state") or None
     exporter = Exporter(cluster=cluster_to_read(cluster, data, backup, at), config=config, **options)
     try:
         if follow:
@@ -75,7 +71,7 @@ def main(
             raise BrokerError(error.message, hint="`headwater topic list` shows the topics") from None
         raise
     if json:
-        summary = {"to": options["to"], **progress._asdict(), "end_offsets": progress.end_offsets.text}
+        summary = {"to": options["to"], **vars(progress), "end_offsets": progress.end_offsets.text}
         del summary["uncommitted"], summary["state"], summary["blocked_by"]
         print(dumps(summary | {"warnings": notes.warnings}, indent=2))
     else:

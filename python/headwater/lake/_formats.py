@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from typing import Any, NamedTuple, get_args
+from dataclasses import dataclass
+from typing import Any, get_args
 
 from headwater._extras import require
 from headwater._platform import is_litter
@@ -16,7 +17,8 @@ from headwater.lake._table import Format, State, Table
 Location = str | os.PathLike[str]
 
 
-class TableDescription(NamedTuple):
+@dataclass(frozen=True)
+class TableDescription:
     """What a table holds. `end_offsets` has the next offset of each partition, and `size` is in bytes."""
 
     topic: str

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from dataclasses import dataclass, field
 
 from headwater import _html
 from headwater._types import Offsets
 
 
-class Progress(NamedTuple):
+@dataclass(frozen=True)
+class Progress:
     """What an exporter has done in its current or last run.
 
     Attributes:
@@ -31,7 +32,7 @@ class Progress(NamedTuple):
     files: int = 0
     bytes_written: int = 0
     lag: int | None = None
-    end_offsets: Offsets = Offsets({}, None)
+    end_offsets: Offsets = field(default_factory=Offsets)
     uncommitted: int = 0
     dead_letters: int = 0
     bad_rows: int = 0

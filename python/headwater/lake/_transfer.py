@@ -77,6 +77,7 @@ class Transfer:
     ) -> None:
         self.progress = Progress()
         self._settings, self._feed, self._set_aside, self._on_commit = settings, settings.feed, set_aside, on_commit
+        self._feed.sets_bad_aside = set_aside is not None
         self._commit_records = int(settings.commit_records or COMMIT_RECORDS)
         self._table: Table | None = None
         # The state of a new table. It is looked up once, because positions such as "latest" move.
@@ -180,7 +181,7 @@ class Transfer:
             )
         state, ends = self._feed.resume(state, table.gap, self._wanted, checks_compaction=checks_compaction)
         lag = sum(max(end - state.offsets[partition], 0) for partition, end in ends.items())
-        self.progress = self.progress._replace(lag=lag, end_offsets=self._feed.end_offsets(state), uncommitted=0)
+        self.progress = replace(self.progress, lag=lag, end_offsets=self._feed.end_offsets(state), uncommitted=0)
         return state, ends
 
     def _wanted(self, partition: int) -> range:
@@ -198,7 +199,7 @@ class Transfer:
         return ends
 
     def _commit(self, table: Table, before: State, ends: dict[int, int]) -> None:
-        records, state = self._feed.read(table, before, ends, sets_bad_aside=self._set_aside is not None)
+        records, state = self._feed.read(table, before, ends)
         check_partitioning(state, is_new=not table.state)
         warn_about_new_names(before, state)
         old = before.columns.types()
@@ -226,7 +227,8 @@ class Transfer:
                     commit.rewrite([file])
                 commit.append(self._good_rows(records))
         added, done = [file for file in commit.files if not file.replaces], self.progress
-        self.progress = done._replace(
+        self.progress = replace(
+            done,
             records=done.records + done.uncommitted - commit.expired_rows,
             bad_rows=done.bad_rows + commit.bad_rows,
             commits=done.commits + 1,
@@ -257,8 +259,8 @@ class Transfer:
             done = self.progress
             if bad and self._set_aside:
                 self._set_aside([BadRecord(topic, *record) for record in bad])
-            self.progress = done._replace(
-                uncommitted=done.uncommitted + len(rows), dead_letters=done.dead_letters + len(bad)
+            self.progress = replace(
+                done, uncommitted=done.uncommitted + len(rows), dead_letters=done.dead_letters + len(bad)
             )
             if rows:
                 yield rows

@@ -6,6 +6,8 @@
     job.run()
 
 Needs Polars, which the extra `streams` installs.
+
+Experimental: this module may change in any release.
 """
 
 # ruff: noqa: E402

@@ -11,6 +11,7 @@ import polars as pl
 
 from headwater._durations import Duration, milliseconds
 from headwater._headwater import InferredSchema, Plan
+from headwater._mistakes import explained
 from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.worker import Goal
@@ -35,6 +36,15 @@ _BATCH_SIZE_MAX = 65_536
 class Job(Runnable[Instance, Progress]):
     """Reads topics, transforms their rows, and writes topics, exactly once.
 
+    >>> from headwater import streams
+    >>> job = streams.Job("revenue", broker)
+    >>> orders = job.stream("orders", "shop string, amount double")
+    >>> orders.key_by("shop").agg(total=streams.sum("amount")).to("totals")
+    >>> job.catch_up().records
+    3
+
+    Experimental: it may change in any release.
+
     Jobs with the same name are instances of one job: they share its partitions and continue where it stopped. In a
     notebook, a job shows its graph and its progress. Warnings go to the logger `headwater.streams`.
 
@@ -57,6 +67,7 @@ class Job(Runnable[Instance, Progress]):
             only affect speed, such as `compression_type`. Only the connection settings of a file are used.
     """
 
+    @explained
     def __init__(
         self,
         name: str,

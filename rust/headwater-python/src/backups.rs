@@ -85,7 +85,12 @@ pub(crate) fn start_backup_description(arguments: &Bound<'_, PyDict>) -> PyResul
 fn bucket(arguments: &Bound<'_, PyDict>) -> PyResult<Arc<dyn Bucket>> {
     let (py, value) = (arguments.py(), arguments.as_any().get_item("location")?);
     let invalid = |_| {
-        invalid_argument(py, "location", &format!("expects a directory or an `s3://` URL, got {value:?}"))
+        let message = format!("expects a directory or an `s3://` URL, got {value:?}");
+        invalid_argument(
+            py,
+            "location",
+            &message.with_hint("the backup that is read comes first, before any cluster"),
+        )
     };
     snapshot::bucket(py, &snapshot::absolute(&value.extract::<PathBuf>().map_err(invalid)?)?)
 }

@@ -23,6 +23,7 @@ mod display;
 mod dropped;
 mod errors;
 mod hints;
+mod mistakes;
 mod outage;
 mod platform;
 mod producer;

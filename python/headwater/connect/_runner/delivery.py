@@ -30,11 +30,11 @@ _SLOW_ROUND_SECONDS = 60
 
 def await_topic(worker: PipelineWorker, topic: str) -> bool:
     """Waits until the topic of a sink exists. Returns False if the pipeline stops first."""
-    worker.status.topic = worker.redact(topic)
+    worker.update(topic=worker.redact(topic))
     note = worker.redact(f"waiting for the topic `{topic}`, which does not exist")
     while not worker.stopping.is_set():
         if worker.cluster.has(topic):
-            worker.status.warnings = [warning for warning in worker.status.warnings if warning != note]
+            worker.update(warnings=[warning for warning in worker.status.warnings if warning != note])
             return True
         # No warning in the first round, because a source of the same runner may be creating the topic.
         if worker.rounds:
@@ -114,7 +114,7 @@ class _Delivery:
             # Stored at once: after a restart, "earliest" and "latest" would mean other offsets.
             self._origin = {"cluster": self._cluster_id, "topic": sink.topic, "topic id": resumed.topic_id}
             self._write([], {str(partition): offset for partition, offset in resumed.items()})
-        worker.status.offsets = self._offsets
+        worker.update(offsets=self._offsets)
         with waiting(CLUSTER):
             self._merge = Merge(worker.cluster.admin, self._consumer, self._history)
         return has_changed
@@ -170,6 +170,7 @@ class _Delivery:
         if not self._sink_stores_position:
             self._output.send((), position)
             self._output.commit()
-        self._worker.status.offsets = self._offsets = offsets
+        self._offsets = offsets
+        self._worker.update(offsets=offsets)
         self._last_batches = batches
         self._worker.progress(len(parsed))

@@ -9,6 +9,7 @@ from contextlib import closing
 from functools import partial
 from typing import Any
 
+from headwater._mistakes import explained
 from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.waits import watched
@@ -60,6 +61,12 @@ def _validated(pipelines: Mapping[str, Connector]) -> dict[str, Connector]:
 class Runner(Runnable[PipelineWorker, Statuses]):
     """Runs pipelines, each in its own thread, and takes them over from any other runner.
 
+    >>> sink = headwater.connect.SqlSink(topic="orders", url="sqlite:///shop.db", table="orders")
+    >>> headwater.connect.Runner({"orders": sink}, broker).catch_up()["orders"].records
+    3
+
+    Experimental: it may change in any release.
+
     `catch_up` waits for the sources first, and then for the sinks. A pipeline that fails or is taken over does not stop
     the others. `catch_up`, `run` and `stop` raise a `PipelineError` for it when they end.
 
@@ -73,6 +80,7 @@ class Runner(Runnable[PipelineWorker, Statuses]):
         ConfigError: a name or a setting is invalid.
     """
 
+    @explained
     def __init__(
         self, pipelines: Mapping[str, Connector], cluster: ClusterLike, *, config: Mapping[str, Any] | None = None
     ) -> None:

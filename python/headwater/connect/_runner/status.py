@@ -6,7 +6,7 @@ import logging
 import time
 from collections.abc import Mapping
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, get_type_hints
 
 from headwater import _html
@@ -23,7 +23,7 @@ _LOST_SECONDS = 3 * HEARTBEAT_SECONDS
 _HEAD = ("pipeline", "connector", "state", "records", "dead letters", "lag", "runner")
 
 
-@dataclass
+@dataclass(frozen=True)
 class Status:
     """The progress of a pipeline.
 
@@ -109,7 +109,7 @@ def read_status(entries: Mapping[str, Any]) -> Status | None:
         return None
     found = Status(**{name: entry.get(name) for name in kinds})  # type: ignore[arg-type]
     if found._is_alive and time.time() * 1000 - _LOST_SECONDS * 1000 > found.updated_ms:
-        found.state = "lost"
+        return replace(found, state="lost")
     return found
 
 
@@ -136,7 +136,7 @@ def _last_report(cluster: Cluster, name: str) -> Status | None:
         for warning in warnings:
             log.warning("%s: %s", name, warning)
         return None
-    found.name, found.warnings = name, list(dict.fromkeys(found.warnings + warnings))
+    found = replace(found, name=name, warnings=list(dict.fromkeys(found.warnings + warnings)))
     if found.topic and found.offsets is not None:
-        found.lag = cluster.lag(found.topic, found.offsets)
+        return replace(found, lag=cluster.lag(found.topic, found.offsets))
     return found

@@ -198,7 +198,7 @@ class Output:
             with waiting(CLUSTER):
                 self._producer.commit_transaction()
             self._worker.has_position = True
-        self._worker.status.dead_letters += self._dead_letters
+        self._worker.update(dead_letters=self._worker.status.dead_letters + self._dead_letters)
         self._worker.progress(self.records)
         self._is_open, self._dead_letters, self.records = False, 0, 0
 
@@ -220,7 +220,7 @@ def run_source(source: Source, worker: PipelineWorker) -> None:
                 return
             with waiting(CLUSTER):
                 output.send(batch.messages, batch.position)
-            worker.status.lag = 0 if batch.caught_up and batch.lag is None else batch.lag
+            worker.update(lag=0 if batch.caught_up and batch.lag is None else batch.lag)
             if batch.commit:
                 output.commit()
                 if batch.caught_up:

@@ -16,6 +16,7 @@ import uuid
 from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import asdict, replace
+from typing import Any
 
 from headwater._headwater import Producer
 from headwater._runtime.waits import interruptible
@@ -50,6 +51,7 @@ class PipelineWorker(Worker):
         self.identity = Identity(name, connector)
         runner = f"{socket.gethostname()}:{os.getpid()}"
         self.status = Status(name, type(connector).__name__, runner, lag_unit=connector.lag_unit)
+        self._updating = threading.Lock()
         self.rounds = 0
         self.has_position = self.has_run = self._is_fenced = self._is_finished = False
         self._goals_of_round: list[Goal] = []
@@ -77,7 +79,8 @@ class PipelineWorker(Worker):
             self.cluster.create(self._topic)
             self.identity.check_status(stored := self.cluster.read(self._topic, self.warn))
             self.has_run = self.identity.has_settings(stored.get(IDENTITY))
-            claim, self.status.updated_ms = uuid.uuid4().hex, int(time.time() * 1000)
+            claim = uuid.uuid4().hex
+            self.update(updated_ms=int(time.time() * 1000))
             entries = {"owner": claim, "owner identity": self.identity.complete(), "status": asdict(self.status)}
             self.cluster.write(self._topic, entries)
             self._claim = claim
@@ -104,11 +107,15 @@ class PipelineWorker(Worker):
         self.pause(pause_seconds)
         self._goals_of_round = self.open_goals()
 
+    def update(self, **fields: Any) -> None:
+        """Changes fields of the status. Both threads call this."""
+        with self._updating:
+            self.status = replace(self.status, **fields)
+
     def progress(self, records: int) -> None:
         if self.status.state != "running":
             log.info("%s: running", self.name)
-        self.status.state, self.status.error = "running", None
-        self.status.records += records
+        self.update(state="running", error=None, records=self.status.records + records)
         if records:
             # A sink may have created its file just now.
             self.identity.complete()
@@ -116,13 +123,13 @@ class PipelineWorker(Worker):
             self.succeeded()
 
     def count_bad_rows(self, rows: int) -> None:
-        self.status.bad_rows += rows
+        self.update(bad_rows=self.status.bad_rows + rows)
 
     def warn(self, text: str) -> None:
         text = self.redact(text)[:TEXT_LENGTH_MAX]
         if text not in self.status.warnings:
             log.warning("%s: %s", self.name, text)
-            self.status.warnings = [*self.status.warnings, text][-WARNINGS_MAX:]
+            self.update(warnings=[*self.status.warnings, text][-WARNINGS_MAX:])
 
     def current_status(self) -> Status:
         return replace(self.status, blocked_by=self.waits.describe())
@@ -134,20 +141,20 @@ class PipelineWorker(Worker):
         return self.redact.error(error)[:TEXT_LENGTH_MAX]
 
     def on_retry(self, error: Exception) -> None:
-        self.status.state, self.status.error = "retrying", self.describe(error)
+        self.update(state="retrying", error=self.describe(error))
 
     def close(self) -> None:
-        status = self.status
         if self._is_fenced:
             self.error = PipelineError("another runner has taken over this pipeline")
         if self.error:
-            status.state, status.error = "fenced" if self._is_fenced else "failed", self.describe(self.error)
+            self.update(state="fenced" if self._is_fenced else "failed", error=self.describe(self.error))
             is_outage = isinstance(self.error, Exception) and self.is_temporary(self.error)
             if not is_outage and not isinstance(self.error, HeadwaterError | ImportError):
                 log.error("%s: %s", self.name, self.redact("".join(traceback.format_exception(self.error))))
         else:
-            status.state = "stopped"
-            log.info("%s: stopped after %d record%s", self.name, status.records, "" if status.records == 1 else "s")
+            self.update(state="stopped")
+            records = self.status.records
+            log.info("%s: stopped after %d record%s", self.name, records, "" if records == 1 else "s")
         self._closing.set()
         self._reporter.join(HEARTBEAT_SECONDS)
 
@@ -179,11 +186,12 @@ class PipelineWorker(Worker):
 
     def _publish(self, producer: Producer) -> None:
         if self.status.offsets is not None:
-            self.status.lag = self.cluster.lag(getattr(self.connector, "topic", ""), self.status.offsets)
+            self.update(lag=self.cluster.lag(getattr(self.connector, "topic", ""), self.status.offsets))
         status = self.current_status()
         if status == self._published and time.time() - status.updated_ms / 1000 < HEARTBEAT_SECONDS:
             return
-        status.updated_ms = self.status.updated_ms = int(time.time() * 1000)
+        self.update(updated_ms=int(time.time() * 1000))
+        status = self.current_status()
         entries = {"status": asdict(status)}
         if self.has_position and self.identity.digests != self._published_identity:
             entries[IDENTITY] = self.identity.digests

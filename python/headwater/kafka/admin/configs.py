@@ -4,6 +4,7 @@ Not supported: settings of loggers and of client metrics, and changes that reset
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from enum import IntEnum
 from functools import partial
 from typing import Any, TypeAlias
@@ -74,7 +75,7 @@ def describe_configs(
 
     def describe(resource: ConfigResource) -> dict[str, dict[str, Any]]:
         return {
-            name: as_dict(value._replace(documentation=None, synonyms=value.synonyms if include_synonyms else []))
+            name: as_dict(replace(value, documentation=None, synonyms=value.synonyms if include_synonyms else []))
             for name, value in _settings(self._admin, resource, selection).items()
             if resource.configs is None or name in resource.configs
         }

@@ -19,10 +19,10 @@ def describe_features(self: Client, send_request_to_controller: bool = False) ->
     """Returns the ranges `supported` and `finalized`, and `finalized_epoch`, by feature."""
     node = self._admin.describe_cluster().controller_id if send_request_to_controller else None
     found: dict[str, dict[str, Any]] = {}
-    for name, (level, supported, epoch) in self._admin.describe_features(node).items():
-        found[name] = {"supported": supported} if supported else {}
-        if level:
-            found[name] |= {"finalized": (level, level), "finalized_epoch": epoch}
+    for name, feature in self._admin.describe_features(node).items():
+        found[name] = {"supported": feature.supported} if feature.supported else {}
+        if feature.level:
+            found[name] |= {"finalized": (feature.level, feature.level), "finalized_epoch": feature.epoch}
     return found
 
 

@@ -11,7 +11,7 @@ T = TypeVar("T")
 
 FIELDS: dict[type, str] = {
     _types.ClusterDescription: "cluster_id controller_id brokers",
-    _types.Node: "broker_id host port rack",
+    _types.NodeDescription: "broker_id host port rack",
     _types.TopicDescription: "name topic_id is_internal partitions",
     _types.PartitionDescription: "partition_index leader_id leader_epoch replica_nodes isr_nodes",
     _types.ConfigValue: "value config_source read_only is_sensitive documentation config_type synonyms",
@@ -23,11 +23,11 @@ FIELDS: dict[type, str] = {
 """kafka-python's names for the fields of Headwater's results, in their order. It lacks any further fields."""
 
 
-def as_dict(result: tuple[Any, ...]) -> dict[str, Any]:
+def as_dict(result: object) -> dict[str, Any]:
     """Converts one of the types in `FIELDS`, including those inside it."""
     fields = {
         name: [as_dict(one) if type(one) in FIELDS else one for one in value] if isinstance(value, list) else value
-        for name, value in zip(FIELDS[type(result)].split(), result, strict=False)
+        for name, value in zip(FIELDS[type(result)].split(), vars(result).values(), strict=False)
     }
     match result:
         case _types.PartitionDescription(leader=None):

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 from typing import Any, NamedTuple
 from uuid import UUID
 
@@ -113,7 +113,9 @@ def _create(admin: Admin, topic: NewTopic, validate_only: bool) -> dict[str, Any
                 "topic_id": found.topic_id,
                 "num_partitions": len(found.partitions),
                 "replication_factor": len(found.partitions[0].replicas),
-                "configs": {name: dict(zip(_CONFIG_SUMMARY, one, strict=False)) for name, one in configs.items()},
+                "configs": {
+                    name: dict(zip(_CONFIG_SUMMARY, astuple(one), strict=False)) for name, one in configs.items()
+                },
             }
         except errors.UnknownTopicOrPartitionError:
             if time.monotonic() >= deadline:

@@ -11,6 +11,7 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 
 import polars as pl
 
@@ -212,7 +213,7 @@ class Session:
             for node in task.inputs
             if (topic_id := task.checkpoint.topic_ids[node.name])
         ]
-        self._writer.commit(output, positions, member._replace(topic_ids=(*member.topic_ids, *ids)))
+        self._writer.commit(output, positions, replace(member, topic_ids=(*member.topic_ids, *ids)))
 
     def _align(self) -> None:
         """Pauses partitions that are ahead of one with a backlog. This changes no result, but keeps the state small."""

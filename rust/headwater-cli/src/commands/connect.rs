@@ -8,7 +8,7 @@ use crate::failure::Failure;
 use crate::options::examples;
 use crate::python::PythonCommand;
 
-/// Move data between topics and databases, files, MQTT and lake tables
+/// Move data between topics and databases, files, MQTT and lake tables (experimental)
 #[derive(Debug, Args)]
 #[command(
     arg_required_else_help = true,

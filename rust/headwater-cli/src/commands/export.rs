@@ -1,18 +1,16 @@
 //! The arguments of `headwater export`, with the names of `headwater.lake.Exporter`, which does the work.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use headwater_arrow::{OnDataLoss, ScanBound, parse_duration};
-use headwater_client::IsolationLevel;
+use headwater_arrow::parse_duration;
 use serde::Serialize;
 
 use crate::client_flags::ClientFlags;
 use crate::failure::Failure;
 use crate::options::examples;
 use crate::python::PythonCommand;
-use crate::values::ValueFlags;
+use crate::values::TableFlags;
 
 /// Write a topic to Parquet files, an Iceberg table or a Delta table
 ///
@@ -20,10 +18,10 @@ use crate::values::ValueFlags;
 /// next export to it adds only the new records, each exactly once, also after a crash.
 ///
 /// Each field of the values becomes a column, and the record's own columns begin with `__`. The format is recognized as
-/// in `headwater sql`, unless you give `--value-format`, `--envelope` or `--raw`. DuckDB, Polars, pandas and Spark read
+/// in `headwater sql`, and `--value-format bytes` leaves the values as they are. DuckDB, Polars, pandas and Spark read
 /// the directory.
 ///
-/// Iceberg and Delta need the wheel's extra `iceberg` or `delta`.
+/// Iceberg and Delta need the wheel's extra `iceberg` or `delta`. An export with `--current-state` is experimental.
 #[derive(Debug, Args, Serialize)]
 #[command(after_help = examples!(
     "headwater export flights --to flights",
@@ -50,9 +48,6 @@ pub(crate) struct Export {
     /// raw table
     #[arg(long, value_name = "COLUMN", help_heading = "Target table")]
     partition_by: Option<String>,
-    /// Keep only the last row of each key, and remove deleted keys; needs the extra `lake`
-    #[arg(long, conflicts_with = "retention", help_heading = "Target table")]
-    current_state: bool,
     /// Replace an existing local Parquet export instead of continuing it
     #[arg(long, help_heading = "Target table")]
     overwrite: bool,
@@ -70,64 +65,15 @@ pub(crate) struct Export {
     #[arg(long, help_heading = "Commits and maintenance")]
     merge: bool,
     /// Delete a day of `--partition-by` from the table when all of it is older than this [default: never]
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration, help_heading = "Commits and maintenance")]
+    #[arg(long, value_name = "DURATION", conflicts_with = "current_state", value_parser = parse_duration, help_heading = "Commits and maintenance")]
     #[serde(serialize_with = "crate::python::seconds")]
     retention: Option<Duration>,
-    /// Partitions to export [default: all]
-    #[arg(
-        short,
-        long,
-        value_name = "N[,N…]",
-        value_delimiter = ',',
-        value_parser = clap::value_parser!(i32).range(0..),
-        help_heading = "Records to read"
-    )]
-    partitions: Option<Vec<i32>>,
-    /// Columns to write, in this order; `__fields` selects all fields of typed values [default: all]
-    #[arg(long, value_name = "NAME[,NAME…]", value_delimiter = ',', help_heading = "Records to read")]
-    columns: Option<Vec<String>>,
-    /// Where a new table starts: `earliest`, `latest`, an offset, `-5` for five before the end, offsets by partition
-    /// (`0:17,1:4`, or the `end_offsets` of `--json`), a date and time (UTC by default), or `@MILLISECONDS`
-    /// [default: earliest]
-    #[arg(long, value_name = "WHERE", allow_negative_numbers = true, help_heading = "Records to read")]
-    start: Option<ScanBound>,
-    /// Where to stop (exclusive), in the forms of `--start` [default: latest]
-    #[arg(long, value_name = "WHERE", allow_negative_numbers = true, help_heading = "Records to read")]
-    end: Option<ScanBound>,
-    /// What to do if requested records no longer exist: `fail`, `warn` and continue, or a list of the causes to accept:
-    /// `deleted,truncated,recreated,not-copied`
-    #[arg(long, value_name = "HOW", default_value = "fail", help_heading = "Records to read")]
-    on_data_loss: OnDataLoss,
     /// Send the records that cannot be decoded to this topic, instead of the table
     #[arg(long, value_name = "TOPIC", help_heading = "Typed values")]
     dead_letters: Option<String>,
-    /// `read_committed`, or `read_uncommitted` to include records of open and aborted transactions [default:
-    /// read_committed]
-    #[arg(long, value_name = "LEVEL", help_heading = "Records to read")]
-    isolation_level: Option<IsolationLevel>,
-    /// Threads that decode the records and encode the files [default: one for each core]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256), help_heading = "Records to read")]
-    threads: Option<u16>,
-    /// Leave the values as bytes, in the column `value`
-    #[arg(long, conflicts_with = "decoded", help_heading = "Typed values")]
-    raw: bool,
     /// zstd compression level
     #[arg(long, value_name = "LEVEL", default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=22), help_heading = "Target table")]
     zstd_level: i32,
-    /// Read the data directory of a stopped server instead of connecting to a running one
-    #[arg(short, long, value_name = "DIR", help_heading = "Reading without a server")]
-    data: Option<PathBuf>,
-    /// Read a backup in a directory or at `s3://BUCKET/PREFIX` instead of connecting to a server
-    #[arg(long, value_name = "LOCATION", conflicts_with = "data", help_heading = "Reading without a server")]
-    backup: Option<String>,
-    /// Read the backup as it was at a time, such as 2026-07-01T10:15Z, or at the manifest with this number
-    #[arg(
-        long,
-        value_name = "TIME|MANIFEST",
-        requires = "backup",
-        help_heading = "Reading without a server"
-    )]
-    at: Option<String>,
     /// Print the summary as JSON
     #[arg(long)]
     json: bool,
@@ -136,7 +82,7 @@ pub(crate) struct Export {
     quiet: bool,
     #[command(flatten)]
     #[serde(flatten)]
-    values: ValueFlags,
+    table: TableFlags,
     #[command(flatten)]
     #[serde(flatten)]
     client: ClientFlags,

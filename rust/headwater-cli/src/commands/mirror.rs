@@ -16,7 +16,7 @@ use crate::session::Session;
 use crate::table::{self, Table, counted, or_dash, text_or_dash};
 use crate::values::RegistryFlags;
 
-/// Keep read-only copies of another cluster's topics up to date
+/// Keep read-only copies of another cluster's topics up to date (experimental)
 ///
 /// Copies like `clone`, and then follows the source until Ctrl-C or the promotion: records, new partitions, new topics
 /// that match a pattern, settings, schemas and group offsets. Outages of either side are retried. The command keeps no

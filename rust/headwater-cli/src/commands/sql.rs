@@ -38,7 +38,7 @@ pub(crate) struct Sql {
     /// Write the result of the last statement to this file, replacing it
     #[arg(short = 'o', long, value_name = "FILE", help_heading = "Output")]
     to: Option<PathBuf>,
-    /// An exported table that holds the history of its topic; may be repeated
+    /// An exported table that holds the history of its topic; may be repeated (experimental)
     #[arg(long, value_name = "DIR", help_heading = "Records to read")]
     lake: Vec<String>,
     /// Iceberg catalog from `.pyiceberg.yaml`; `--lake` is then `NAMESPACE.TABLE`

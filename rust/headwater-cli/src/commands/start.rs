@@ -352,6 +352,7 @@ mod tests {
     fn bad_addresses_and_files_are_usage_errors() {
         assert_eq!(reason(&["--listen", "9092"]), "`--listen` expects HOST:PORT, got `9092`");
         assert_eq!(reason(&["--advertise", "a:b"]), "`--advertise` expects HOST:PORT, got `a:b`");
+        assert!(setting("server.properties").is_err_and(|why| why.contains("`--config-file`")));
         assert!(reason(&["--config-file", "/does/not/exist"]).starts_with("cannot read `/does/not/exist`"));
     }
 }

@@ -15,7 +15,7 @@ use headwater_macros::from_stub;
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 use pyo3::prelude::*;
-use pyo3::types::{PyDict, PyString};
+use pyo3::types::{PyDict, PyString, PyTuple};
 
 use crate::admin::settings::{config_value, read_changes};
 use crate::call::{Client, Outcome, Style, call};
@@ -27,6 +27,7 @@ use crate::convert::offset_spec::read_offset_spec;
 use crate::convert::tuples::{self, by_partition, make, read_partition, read_partitions};
 use crate::errors::{ExceptionClass, IntoPyErr, choice, misuse};
 use crate::hints;
+use crate::mistakes;
 use crate::runtime::{OwnerProcess, env};
 
 /// Administers a cluster.
@@ -43,13 +44,15 @@ pub(crate) struct Admin {
 #[pymethods]
 impl Admin {
     #[new]
-    #[pyo3(signature = (cluster, *, config=None, **settings))]
+    #[pyo3(signature = (cluster=None, *extra, config=None, **settings))]
     fn new(
-        cluster: &Bound<'_, PyAny>,
+        cluster: Option<&Bound<'_, PyAny>>,
+        extra: &Bound<'_, PyTuple>,
         config: Option<&Bound<'_, PyAny>>,
         settings: Option<&Bound<'_, PyDict>>,
     ) -> PyResult<Self> {
-        let py = cluster.py();
+        let py = extra.py();
+        let cluster = mistakes::check_client(&py.get_type::<Self>(), cluster, None, extra, settings)?;
         let config = Some(&merged(py, config, settings)?);
         let settings = ClientSettings::read(cluster, config, &AdminConfig::keys())?.parse(py, &[])?;
         let inner = headwater_client::Admin::new(env()?, cluster::bootstrap(cluster)?, settings)
@@ -64,18 +67,23 @@ impl Admin {
     }
 
     #[pyo3(signature = (
-        topic, *, partitions=None, replication_factor=None, assignment=None, topic_config=None, validate_only=false
+        topic, *extra, partitions=None, replication_factor=None, assignment=None, topic_config=None,
+        validate_only=false, **unknown
     ))]
+    #[expect(clippy::too_many_arguments, reason = "the options of a topic")]
     fn create_topic(
         slf: &Bound<'_, Self>,
 
         topic: String,
+        extra: &Bound<'_, PyTuple>,
         partitions: Option<i32>,
         replication_factor: Option<i16>,
         assignment: Option<BTreeMap<i32, Vec<i32>>>,
         topic_config: Option<&Bound<'_, PyDict>>,
         validate_only: bool,
+        unknown: Option<&Bound<'_, PyDict>>,
     ) -> Outcome {
+        mistakes::check_arguments(&slf.get_type().getattr("create_topic")?, 2, extra, unknown)?;
         let topic = NewTopic {
             name: topic,
             partitions,

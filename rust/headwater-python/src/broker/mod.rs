@@ -21,14 +21,16 @@ use headwater_error::Explain;
 use headwater_log::{Log, OpenDirError, StorageError};
 use headwater_macros::from_stub;
 use pyo3::prelude::*;
-use pyo3::types::PyDict;
+use pyo3::types::{PyDict, PyTuple};
 
 use crate::broker::console::ConsoleServer;
 use crate::broker::embedded::{Arguments, Embedded, Handle};
 use crate::broker::temporary::Temporary;
+use crate::convert::client_settings::merged;
 use crate::convert::config::pairs;
 use crate::errors::{ExceptionClass, IntoPyErr, misuse, with_kind};
 use crate::hints;
+use crate::mistakes;
 use crate::producer::open_producers;
 use crate::runtime::{OwnerProcess, env, runtime};
 use crate::wait::{wait, without_gil};
@@ -57,6 +59,18 @@ pub(crate) struct Broker {
     secrets: Option<Py<PyAny>>,
 }
 
+/// The argument `listen`: an address, or a port of localhost.
+struct Listen(String);
+
+impl<'py> FromPyObject<'_, 'py> for Listen {
+    type Error = PyErr;
+
+    fn extract(given: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
+        let text = given.str()?.to_string();
+        Ok(Self(if text.parse::<u16>().is_ok() { format!("localhost:{text}") } else { text }))
+    }
+}
+
 /// A broker that is configured but not started yet, unless this process already runs it.
 struct Prepared {
     settings: BrokerConfig,
@@ -77,8 +91,6 @@ impl Prepared {
         secure: bool,
     ) -> PyResult<Self> {
         descriptors::raise_limit();
-        py.import("headwater._mistakes")?
-            .call_method1("check_directory", ("Broker", data.as_ref().map(|data| data.as_os_str())))?;
         let listener = listen.map(|listen| listener(py, listen)).transpose()?;
         let mut config = pairs(config)?;
         let has_listeners = |config: &[(String, String)]| config.iter().any(|(key, _)| key == "listeners");
@@ -190,16 +202,23 @@ fn start(py: Python<'_>, mut prepared: Prepared) -> PyResult<Broker> {
 #[pymethods]
 impl Broker {
     #[new]
-    #[pyo3(
-        signature = (data=None, *, listen=Some(DEFAULT_LISTEN), config=None, secure=false))]
+    #[pyo3(signature = (
+        data=None, *extra, listen=Some(Listen(DEFAULT_LISTEN.to_owned())), config=None, secure=false, **unknown
+    ))]
     fn new(
-        py: Python<'_>,
-        data: Option<PathBuf>,
-        listen: Option<&str>,
-        config: Option<&Bound<'_, PyDict>>,
+        data: Option<&Bound<'_, PyAny>>,
+        extra: &Bound<'_, PyTuple>,
+        listen: Option<Listen>,
+        config: Option<&Bound<'_, PyAny>>,
         secure: bool,
+        unknown: Option<&Bound<'_, PyDict>>,
     ) -> PyResult<Self> {
-        start(py, Prepared::new(py, data, listen, config, secure)?)
+        let py = extra.py();
+        mistakes::check_arguments(py.get_type::<Self>().as_any(), 1, extra, unknown)?;
+        mistakes::module(py)?.call_method1("check_directory", ("Broker", data.map(Bound::as_unbound)))?;
+        let data = data.map(|data| data.extract::<PathBuf>()).transpose()?;
+        let listen = listen.as_ref().map(|Listen(address)| address.as_str());
+        start(py, Prepared::new(py, data, listen, Some(&merged(py, config, None)?), secure)?)
     }
 
     #[getter]
@@ -290,6 +309,11 @@ impl Broker {
 
     fn _repr_html_<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
         crate::display::html(slf.as_any(), "broker")
+    }
+
+    fn __getattr__(&self, py: Python<'_>, name: &str) -> PyResult<Py<PyAny>> {
+        let error = mistakes::module(py)?.call_method1("unknown_attribute", (py.get_type::<Self>(), name))?;
+        Err(PyErr::from_value(error))
     }
 
     fn __repr__(&self) -> String {

@@ -4,6 +4,7 @@
 //! of them the program has received. `headwater.kafka` iterates with `_read_ahead` and `_take_ahead`.
 
 mod close;
+mod formats;
 pub(crate) mod listener;
 mod poll;
 pub(crate) mod poll_arrow;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use headwater_arrow::{DecodeLimit, Inferred};
+use headwater_arrow::{DecodeLimit, Format, Inferred};
 use headwater_client::{
     ClientError, ConsumerConfig, GroupMetadata, ReadAhead, RebalanceEvent, RebalanceKind,
 };
@@ -27,7 +28,7 @@ use headwater_error::Explain;
 use headwater_macros::from_stub;
 use headwater_record::TopicPartition;
 use pyo3::prelude::*;
-use pyo3::types::{PyDict, PyString};
+use pyo3::types::{PyDict, PyString, PyTuple};
 use pyo3::{IntoPyObjectExt, PyTraverseError, PyVisit};
 use tokio::sync::Notify;
 
@@ -45,6 +46,7 @@ use crate::convert::serializer::Serializer;
 use crate::convert::tuples::{self, by_partition, read_offsets, read_partition, read_partitions};
 use crate::dropped;
 use crate::errors::{IntoPyErr, misuse};
+use crate::mistakes;
 use crate::runtime::{OwnerProcess, env};
 use crate::tables::schema_registry::LastRegistry;
 use crate::tables::values::TableArguments;
@@ -89,6 +91,7 @@ struct State {
     announced: BTreeSet<TopicPartition>,
     /// What `poll_arrow` has inferred from the values so far.
     inferred: Inferred,
+    formats: formats::TopicFormats,
 }
 
 impl State {
@@ -115,15 +118,17 @@ impl State {
 #[pymethods]
 impl Consumer {
     #[new]
-    #[pyo3(signature = (cluster, topics=None, *, group=None, config=None, **settings))]
+    #[pyo3(signature = (cluster=None, topics=None, *extra, group=None, config=None, **settings))]
     fn new(
-        cluster: &Bound<'_, PyAny>,
+        cluster: Option<&Bound<'_, PyAny>>,
         topics: Option<&Bound<'_, PyAny>>,
+        extra: &Bound<'_, PyTuple>,
         group: Option<String>,
         config: Option<&Bound<'_, PyAny>>,
         settings: Option<&Bound<'_, PyDict>>,
     ) -> PyResult<Self> {
-        let py = cluster.py();
+        let py = extra.py();
+        let cluster = mistakes::check_client(&py.get_type::<Self>(), cluster, topics, extra, settings)?;
         let config = Some(&merged(py, config, settings)?);
         let deserializers = Deserializers {
             key: Serializer::take(config, "key_deserializer")?,
@@ -224,8 +229,8 @@ impl Consumer {
         self.inner.subscription().iter().map(ToString::to_string).collect()
     }
 
-    #[pyo3(signature = (*, max_records=500, timeout=None))]
-    fn poll(slf: &Bound<'_, Self>, max_records: usize, timeout: Option<Timeout>) -> Outcome {
+    #[pyo3(signature = (timeout=None, *, max_records=500))]
+    fn poll(slf: &Bound<'_, Self>, timeout: Option<Timeout>, max_records: usize) -> Outcome {
         call(slf, async move |py, this| {
             this.check_open(py)?;
             if max_records == 0 {
@@ -242,16 +247,16 @@ impl Consumer {
     }
 
     #[pyo3(signature = (
-        *, max_records=None, timeout=None, columns=None,
-        value_format=None, value_schema=None, bad_rows=None,
-        key_format=None, key_schema=None, envelope=None, schema_registry=None
+        timeout=None, *, max_records=None, columns=None,
+        value_format="auto", value_schema=None, bad_rows=None,
+        key_format=None, key_schema=None, envelope="auto", schema_registry=None
     ))]
     #[expect(clippy::too_many_arguments, reason = "the options of a poll")]
     fn poll_arrow(
         slf: &Bound<'_, Self>,
         py: Python<'_>,
-        max_records: Option<usize>,
         timeout: Option<Timeout>,
+        max_records: Option<usize>,
         columns: Option<Vec<String>>,
         value_format: Option<&str>,
         value_schema: Option<&Bound<'_, PyAny>>,
@@ -263,11 +268,13 @@ impl Consumer {
     ) -> Outcome {
         let this = slf.get();
         this.check_open(py)?;
-        let (key, value) = ((key_format, key_schema), (value_format, value_schema));
+        let key = (key_format, key_schema);
+        let value = (value_format.or(Some(Format::Auto.name())), value_schema);
         let arguments =
             (max_records, &columns, key, value, envelope, schema_registry, bad_rows).into_py_any(py)?;
         let table = TableArguments { columns, value, key, envelope, schema_registry, bad_rows, sample: None };
-        let mut table = table.read(py, |given| this.registry.get(given, this.inner.client()).map(Some))?;
+        let table = table.read(py, |given| this.registry.get(given, this.inner.client()).map(Some))?;
+        let mut table = table.with_event_fields();
         table.decoding.warnings = this.decoding_warnings.clone();
         table.decoding.limit = this.limit();
         call(slf, async move |py, this| poll_arrow(this, py, max_records, timeout, table, arguments).await)
@@ -714,6 +721,7 @@ fn names_of(topics: &Bound<'_, PyAny>) -> PyResult<Vec<String>> {
     if let Ok(one) = topics.cast::<PyString>() {
         return Ok(vec![one.to_str()?.to_owned()]);
     }
-    let names = topics.extract::<Vec<String>>();
-    names.map_err(|_| misuse(topics.py(), "topics expects a str or a list of str"))
+    let names: PyResult<Vec<String>> =
+        topics.try_iter().and_then(|names| names.map(|name| name?.extract::<String>()).collect());
+    names.map_err(|_| misuse(topics.py(), &format!("topics expects a str or a list of str, got {topics:?}")))
 }

@@ -14,7 +14,7 @@ use headwater_error::Explain;
 use headwater_macros::from_stub;
 use pyo3::exceptions::{PyException, PyRuntimeWarning};
 use pyo3::prelude::*;
-use pyo3::types::PyDict;
+use pyo3::types::{PyDict, PyTuple};
 use pyo3::{PyTraverseError, PyVisit};
 
 use super::poll::deadline;
@@ -28,6 +28,7 @@ use crate::convert::serializer::Serializer;
 use crate::convert::{cluster, tuples};
 use crate::dropped;
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
+use crate::mistakes;
 use crate::runtime::{OwnerProcess, env};
 
 /// Takes records from a share group.
@@ -67,15 +68,18 @@ impl Drop for Lock {
 #[pymethods]
 impl ShareConsumer {
     #[new]
-    #[pyo3(signature = (cluster, topics, *, group=None, config=None, **settings))]
+    #[pyo3(signature = (cluster=None, topics=None, *extra, group=None, config=None, **settings))]
     fn new(
-        cluster: &Bound<'_, PyAny>,
-        topics: &Bound<'_, PyAny>,
+        cluster: Option<&Bound<'_, PyAny>>,
+        topics: Option<&Bound<'_, PyAny>>,
+        extra: &Bound<'_, PyTuple>,
         group: Option<String>,
         config: Option<&Bound<'_, PyAny>>,
         settings: Option<&Bound<'_, PyDict>>,
     ) -> PyResult<Self> {
-        let py = cluster.py();
+        let py = extra.py();
+        let cluster = mistakes::check_client(&py.get_type::<Self>(), cluster, topics, extra, settings)?;
+        let topics = topics.ok_or_else(|| misuse(py, "a ShareConsumer needs the argument `topics`"))?;
         let config = Some(&merged(py, config, settings)?);
         let deserializers = Deserializers {
             key: Serializer::take(config, "key_deserializer")?,
@@ -101,8 +105,8 @@ impl ShareConsumer {
         })
     }
 
-    #[pyo3(signature = (*, max_records=1, timeout=None))]
-    fn poll(slf: &Bound<'_, Self>, max_records: usize, timeout: Option<Timeout>) -> Outcome {
+    #[pyo3(signature = (timeout=None, *, max_records=1))]
+    fn poll(slf: &Bound<'_, Self>, timeout: Option<Timeout>, max_records: usize) -> Outcome {
         call(slf, async move |py, this| {
             this.check_open(py)?;
             if max_records == 0 {

@@ -81,11 +81,7 @@ pub(crate) fn merged<'py>(
         && all.call_method1("update", (config.as_unbound(),)).is_err()
     {
         let kind = config.get_type().name()?;
-        return Err(invalid_argument(
-            py,
-            "config",
-            &format!("expects a mapping of client settings, got {kind}"),
-        ));
+        return Err(invalid_argument(py, "config", &format!("expects a mapping of settings, got {kind}")));
     }
     for (name, value) in keywords.into_iter().flatten() {
         take_dotted(Some(&all), &name.to_string().replace('_', "."))?;

@@ -24,10 +24,15 @@ pub(crate) fn bootstrap(cluster: &Bound<'_, PyAny>) -> PyResult<Bootstrap> {
     if kind.to_str()? == "Cluster" {
         return Err(misuse(py, &"cluster cannot be a Cluster".with_hint("pass `cluster.bootstrap_servers`")));
     }
-    Err(misuse(
-        py,
-        &format!("cluster expects a Broker, \"host:port,…\" or a list of \"host:port\", got {kind}"),
-    ))
+    let message = format!("cluster expects a Broker, \"host:port,…\" or a list of \"host:port\", got {kind}");
+    let hint = match cluster.extract::<u16>() {
+        Ok(port) => format!("write \"localhost:{port}\""),
+        Err(_) if cluster.hasattr("__fspath__")? => {
+            "`headwater.Broker(directory)` opens a data directory".to_owned()
+        }
+        Err(_) => return Err(misuse(py, &message)),
+    };
+    Err(misuse(py, &message.with_hint(&hint)))
 }
 
 fn parse(py: Python<'_>, servers: &str) -> PyResult<Bootstrap> {

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use headwater_client::{GroupMetadata, OffsetAndMetadata, OffsetAndTimestamp};
+use headwater_error::Explain;
 use headwater_record::TopicPartition;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
-use pyo3::types::{PyDict, PyList, PyTuple, PyType};
+use pyo3::types::{PyDict, PyList, PyString, PyTuple, PyType};
 
 use crate::consumer::record::Record;
 use crate::errors::misuse;
@@ -100,8 +101,16 @@ pub(crate) fn read_partition(value: &Bound<'_, PyAny>) -> PyResult<TopicPartitio
     Ok(TopicPartition { topic: topic.into(), partition })
 }
 
-/// Reads an iterable of `(topic, partition)` tuples.
+/// Reads one `(topic, partition)` tuple, or an iterable of them.
 pub(crate) fn read_partitions(values: &Bound<'_, PyAny>) -> PyResult<Vec<TopicPartition>> {
+    if let Ok((topic, partition)) = values.extract::<(String, i32)>() {
+        return Ok(vec![TopicPartition::new(topic, partition)]);
+    }
+    if values.is_instance_of::<PyString>() {
+        let message = format!("expected partitions, got the name {values:?}");
+        let hint = format!("list them with their numbers, as in `[({values:?}, 0), ({values:?}, 1)]`");
+        return Err(misuse(values.py(), &message.with_hint(&hint)));
+    }
     values.try_iter()?.map(|value| read_partition(&value?)).collect()
 }
 

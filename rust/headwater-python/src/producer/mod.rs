@@ -20,7 +20,7 @@ use headwater_macros::from_stub;
 use headwater_record::RecordHeader;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
-use pyo3::types::{PyDict, PyList, PyString};
+use pyo3::types::{PyDict, PyList, PyString, PyTuple};
 
 use crate::call::{Client, Outcome, Style, call, now};
 use crate::consumer::Consumer;
@@ -34,6 +34,7 @@ use crate::convert::tuples::{read_group_metadata, read_offsets};
 use crate::dropped;
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::hints;
+use crate::mistakes;
 use crate::producer::delivery::{Delivery, Reports};
 use crate::producer::queue::{Place, SendQueue};
 use crate::runtime::{OwnerProcess, env, runtime};
@@ -94,13 +95,15 @@ enum Receipt {
 #[pymethods]
 impl Producer {
     #[new]
-    #[pyo3(signature = (cluster, *, config=None, **settings))]
+    #[pyo3(signature = (cluster=None, *extra, config=None, **settings))]
     fn new(
-        cluster: &Bound<'_, PyAny>,
+        cluster: Option<&Bound<'_, PyAny>>,
+        extra: &Bound<'_, PyTuple>,
         config: Option<&Bound<'_, PyAny>>,
         settings: Option<&Bound<'_, PyDict>>,
     ) -> PyResult<Self> {
-        let py = cluster.py();
+        let py = extra.py();
+        let cluster = mistakes::check_client(&py.get_type::<Self>(), cluster, None, extra, settings)?;
         let config = Some(&merged(py, config, settings)?);
         let key_serializer = Serializer::take(config, "key_serializer")?;
         let value_serializer = Serializer::take(config, "value_serializer")?;
@@ -203,6 +206,16 @@ impl Producer {
         partition: Option<i32>,
         timestamps: Option<Py<PyAny>>,
     ) -> Outcome {
+        // Each character would become a record or a key.
+        for (name, given) in [("values", Some(&values)), ("keys", keys.as_ref())] {
+            if given.is_some_and(|given| given.bind(slf.py()).is_instance_of::<PyString>()) {
+                let message = format!("`{name}` expects one item for each record, got a str");
+                return Err(misuse(
+                    slf.py(),
+                    &message.with_hint("pass a list, or send one record with `produce`"),
+                ));
+            }
+        }
         call(slf, async move |py, this| {
             this.check_open(py)?;
             let (name, topic) = (topic.bind(py), this.topic(topic.bind(py))?);
@@ -248,7 +261,7 @@ impl Producer {
     fn send_arrow(
         slf: &Bound<'_, Self>,
         py: Python<'_>,
-        topic: Option<String>,
+        topic: &Bound<'_, PyAny>,
         data: Py<PyAny>,
         key: Option<String>,
         value: Option<String>,
@@ -261,6 +274,10 @@ impl Producer {
     ) -> Outcome {
         let this = slf.get();
         this.check_open(py)?;
+        let topic = topic.extract::<Option<String>>().map_err(|_| {
+            let hint = "the topic comes first, then the rows: `send_arrow(\"flights\", frame)`";
+            misuse(py, &"`topic` expects the name of a topic, or None".with_hint(hint))
+        })?;
         let pool = engine::pool(py, threads)?;
         let value_format = send_arrow::value_format(py, value_format, schema_registry.is_some(), || {
             this.registry.get(schema_registry, this.inner.client())

@@ -1,0 +1,165 @@
+"""The options of all readers of tables. `headwater.scan` documents them.
+
+`ReadOptions` has their names and defaults, and carries them through the package. A public function declares the ones
+that it takes with one of the typed dicts, for type checkers, and with `accepts`, for help texts and Tab completion.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, fields
+from difflib import get_close_matches
+from os import PathLike
+from types import EllipsisType
+from typing import Any, Literal, ParamSpec, Protocol, TypeAlias, TypedDict, TypeVar
+
+from headwater._mistakes import explained
+from headwater._types import Position
+from headwater.errors import MisuseError
+
+_Parameters = ParamSpec("_Parameters")
+_Result = TypeVar("_Result")
+
+
+class ArrowSchema(Protocol):
+    def __arrow_c_schema__(self) -> object: ...
+
+
+DataFormat: TypeAlias = Literal[
+    "auto", "bytes", "json", "avro", "protobuf", "json-schema", "string", "short", "int", "long", "float", "double"
+]
+Envelope: TypeAlias = Literal["auto", "none", "connect", "debezium"]
+_Fields: TypeAlias = str | ArrowSchema | Mapping[Any, str | ArrowSchema | EllipsisType]
+_SchemaFile: TypeAlias = str | PathLike[str] | dict[str, Any]
+Schema: TypeAlias = _Fields | _SchemaFile | tuple[_SchemaFile, _Fields]
+
+
+class FormatOptions(TypedDict, total=False):
+    """How records are encoded. Jobs take these."""
+
+    value_format: DataFormat | None
+    key_format: DataFormat | None
+    envelope: Envelope | None
+    schema_registry: str | Mapping[str, Any] | None
+
+
+class TableOptions(FormatOptions, total=False):
+    """Also which records and columns to read. Exports and SQL take these."""
+
+    value_schema: Schema | None
+    key_schema: Schema | None
+    bad_rows: Literal["fail", "column"] | None
+    columns: Sequence[str] | None
+    start: Position | None
+    end: Position | None
+    partitions: Sequence[int] | None
+    current_state: bool | None
+    on_data_loss: str | None
+    isolation_level: Literal["read_committed", "read_uncommitted"] | None
+    catalog: Any
+    batch_size: int | None
+    threads: int | None
+    config: Mapping[str, Any] | None
+
+
+class ScanOptions(TableOptions, total=False):
+    """All options."""
+
+    sample: int | None
+    lake: str | PathLike[str] | None
+
+
+@dataclass(frozen=True, kw_only=True, repr=False)
+class ReadOptions:
+    """What the user has asked for, in the order of the signatures. Rust checks the values when a `Plan` is created."""
+
+    columns: Sequence[str] | None = None
+    start: Position | None = None
+    end: Position | None = None
+    partitions: Sequence[int] | None = None
+    current_state: bool | None = None
+    value_format: str = "auto"
+    value_schema: Any = None
+    key_format: str | None = None
+    key_schema: Any = None
+    envelope: str = "auto"
+    schema_registry: Any = None
+    bad_rows: str | None = None
+    sample: int | None = None
+    on_data_loss: str = "fail"
+    isolation_level: str | None = None
+    lake: Any = None
+    catalog: Any = None
+    batch_size: int | None = None
+    threads: int | None = None
+    config: Mapping[str, Any] | None = None
+
+    def __post_init__(self) -> None:
+        if not isinstance(self.current_state, bool | None):
+            raise MisuseError("`current_state` must be True or False", arguments={"current_state": None})
+        if isinstance(self.columns, str):
+            raise MisuseError(f"`columns` expects a list of names, got {self.columns!r}", hint="write `[NAME, …]`")
+
+    @classmethod
+    def of(cls, keywords: Mapping[str, Any]) -> ReadOptions:
+        """Reads the keyword arguments of a public function, where None means the default."""
+        return cls(**{name: value for name, value in keywords.items() if value is not None})
+
+    def for_plan(self) -> dict[str, Any]:
+        """Returns the options that a `Plan` takes: those that are set, without the ones that need more than a topic."""
+        beyond_topic = ("current_state", "lake", "catalog")
+        return {name: value for name, value in vars(self).items() if value is not None and name not in beyond_topic}
+
+
+def accepts(options: Any) -> Callable[[Callable[_Parameters, _Result]], Callable[_Parameters, _Result]]:
+    """Shows the keys of the typed dict `options` in place of a function's `**options`, and rejects other names."""
+
+    def decorate(function: Callable[_Parameters, _Result]) -> Callable[_Parameters, _Result]:
+        signature = inspect.signature(function)
+        *own, _ = signature.parameters.values()
+        parameters = [*own, *_parameters(options)]
+        names = {parameter.name for parameter in parameters}
+
+        @functools.wraps(function)
+        def checked(*args: _Parameters.args, **keywords: _Parameters.kwargs) -> _Result:
+            if unknown := keywords.keys() - names:
+                raise _unknown_option(min(unknown), names, function.__qualname__.removesuffix(".__init__"))
+            return function(*args, **keywords)
+
+        checked.__signature__ = signature.replace(parameters=parameters)  # type: ignore[attr-defined]
+        return explained(checked)
+
+    return decorate
+
+
+def _parameters(options: Any) -> list[inspect.Parameter]:
+    types = {name: hint.__forward_arg__ for name, hint in options.__annotations__.items()}
+    return [
+        inspect.Parameter(each.name, inspect.Parameter.KEYWORD_ONLY, default=each.default, annotation=types[each.name])
+        for each in fields(ReadOptions)
+        if each.name in types
+    ]
+
+
+# What people expect from other libraries.
+_GUESSES = {
+    "schema": "write `value_schema`",
+    "format": "write `value_format`",
+    "raw": 'write `value_format="bytes"`',
+    "limit": "`end=10` reads the first 10 offsets of each partition, and `start=-10` the last 10",
+    "follow": "`headwater.lake.Exporter(...).run()`, a `Consumer` and `headwater.streams` follow a topic",
+}
+
+
+def _unknown_option(name: str, known: set[str], function: str) -> MisuseError:
+    if name in _GUESSES:
+        hint = _GUESSES[name]
+    elif name in ScanOptions.__annotations__:
+        hint = "it only applies to other readers, such as `headwater.scan`"
+    elif similar := get_close_matches(name, known, 1):
+        hint = f"did you mean `{similar[0]}`?"
+    else:
+        hint = f"the help of `{function}` lists the options"
+    return MisuseError(f"unknown option `{name}`", hint=hint)
