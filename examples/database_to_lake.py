@@ -42,7 +42,7 @@ with (
         till.flush()
         connect.Runner({"shop": changes}, broker).catch_up()
         job.catch_up(close_windows=is_closing_time)
-        headwater.export("paid", broker, f"{folder}/paid", value_format="json")
+        headwater.export("paid", broker, f"{folder}/paid")
         table = pl.read_parquet(f"{folder}/paid/**/*.parquet")
         return table.select("id", "item", "euros").sort("id").rows()
 

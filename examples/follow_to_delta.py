@@ -14,9 +14,7 @@ from headwater import lake
 
 with headwater.Broker() as broker, tempfile.TemporaryDirectory() as table:
     headwater.Admin(broker).create_topic("flights", partitions=2)
-    exporter = lake.Exporter(
-        "flights", broker, table, format="delta", value_format="json"
-    )
+    exporter = lake.Exporter("flights", broker, table, format="delta")
     # The exporter follows in the background. `catch_up` makes it commit now.
     with exporter, headwater.Producer(broker) as producer:
         producer.send_arrow("flights", pl.DataFrame({"distance": range(1000)}))

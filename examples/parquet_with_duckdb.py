@@ -20,7 +20,6 @@ with headwater.Broker() as broker:
         "flights",
         broker,
         "flights.parquet",
-        value_format="json",
         value_schema="carrier string, distance long",
         overwrite=True,
     )

@@ -28,11 +28,7 @@ with headwater.Broker() as broker:
     # Instead of the broker, the address of a cluster works too.
     flights = headwater.Topic("flights", broker)
     schema = "carrier string, delay long"
-    print(
-        flights.to_pandas(
-            value_format="json", value_schema=schema, columns=["carrier", "delay"]
-        )
-    )
+    print(flights.to_pandas(value_schema=schema, columns=["carrier", "delay"]))
 
-    frame = flights.to_polars(value_format="json", value_schema=schema)
+    frame = flights.to_polars(value_schema=schema)
     print(frame.group_by("carrier").agg(pl.col("delay").mean()).sort("carrier").rows())

@@ -34,7 +34,7 @@ def exercise_2(report, target, january):
     check(
         "the values have types",
         "dep_delay" in pl.scan_parquet(target).collect_schema(),
-        "value_format and value_schema",
+        "value_schema=SCHEMA",
     )
 
 

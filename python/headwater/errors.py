@@ -99,11 +99,10 @@ class HeadwaterError(Exception):
         `spell` gets the name and the suggested value of each of `arguments`, and returns what to print instead.
         """
         text = str(self)
-        for name, value in self.arguments.items():
-            if value is not None:
-                text = text.replace(f'`{name}="{value}"`', f"`{spell(name, value)}`")
-            text = text.replace(f"`{name}`", f"`{spell(name, None)}`")
-        return text
+        if not self.arguments:
+            return text
+        names = "|".join(map(re.escape, self.arguments))
+        return re.sub(f'`({names})(?:="([^"`]*)")?`', lambda found: f"`{spell(found[1], found[2])}`", text)
 
 
 def _users_frames(traceback: TracebackType | None) -> TracebackType | None:

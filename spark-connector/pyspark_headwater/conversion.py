@@ -72,8 +72,10 @@ def _supported(column: pa.Field) -> pa.Field:
         kind = pa.list_(_supported(kind.value_field))
     elif pa.types.is_unsigned_integer(kind):
         kind = _SIGNED[kind.bit_width]
-    elif str(kind) in ("string_view", "binary_view"):  # pyarrow 15 has no predicates for them
-        kind = pa.string() if str(kind) == "string_view" else pa.binary()
+    elif pa.types.is_string_view(kind):
+        kind = pa.string()
+    elif pa.types.is_binary_view(kind):
+        kind = pa.binary()
     elif pa.types.is_time(kind) or (pa.types.is_decimal(kind) and kind.precision > 38):
         kind = pa.string()
     return column.with_type(kind)

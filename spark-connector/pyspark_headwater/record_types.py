@@ -10,7 +10,8 @@ from functools import lru_cache
 
 import pyarrow as pa
 
-from pyspark_headwater.errors import SourceError, import_headwater, warn
+from pyspark_headwater.cluster import plan_of
+from pyspark_headwater.errors import SourceError, warn
 from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.schema import Layout
 
@@ -42,8 +43,8 @@ def _seen(_plan_id: object, _topic: str) -> set[str]:
 
 def _first_types(topic: str, read: ReadOptions) -> set[str]:
     options = {"columns": ["__type"], "bad_rows": "column", **read.decoding.arguments(read.value_format)}
-    scan = import_headwater().scan(topic, read.cluster, batch_size=1000, config=read.scan_settings, **options)
-    return next(filter(None, map(_types, pa.RecordBatchReader.from_stream(scan))), set())
+    batches = plan_of(topic, read, batch_size=1000, **options).batches()
+    return next(filter(None, map(_types, batches)), set())
 
 
 def _types(batch: pa.RecordBatch) -> set[str]:

@@ -77,9 +77,9 @@ class Columns:
 def _encoded(schema: StructType, value_format: str, partition: str | None) -> tuple[pa.Field, ...]:
     if twice := [name for name, count in Counter(schema.names).items() if count > 1]:
         raise OptionError(f"there are several columns called `{twice[0]}`", hint="rename or drop all but one")
-    record = {f"__{name}" for name in fixed_schema(headers=True).names} | {partition}
+    record = {f"__{name}" for name in fixed_schema(headers=True).names}
     if "__value" in schema.names:
-        if ignored := sorted(name for name in set(schema.names) if name not in record):
+        if ignored := sorted(set(schema.names) - record - {partition}):
             warn(
                 f"the column `__value` is the whole value, so these columns are not written: {', '.join(ignored)}",
                 hint="to write them, drop `__value` or make it a struct of all fields",

@@ -97,7 +97,7 @@ def test_errors_name_the_flags(directory: Lake) -> None:
 def test_a_missing_package_names_its_extra(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "pyiceberg", None)
     with pytest.raises(
-        headwater.errors.MissingLibraryError, match=r'extra `iceberg`\nhint: pip install "pyarrow>=21" "pyiceberg'
+        headwater.errors.MissingLibraryError, match=r'extra `iceberg`\nhint: pip install "pyarrow>=\d+" "pyiceberg'
     ):
         directory.export(format="iceberg")
 

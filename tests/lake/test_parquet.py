@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import math
 import os
 import subprocess
 import sys
@@ -10,6 +11,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 from unittest.mock import patch
+from urllib.request import urlopen
 
 import duckdb
 import headwater
@@ -65,6 +67,21 @@ def test_statistics_and_compression(broker: headwater.Broker, filled: str, tmp_p
     assert columns["offset"].statistics.max == group.num_rows - 1
     assert columns["timestamp"].statistics.has_min_max
     assert columns["value"].compression == "ZSTD"
+
+
+def test_old_readers_get_floats_right(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
+    with headwater.Producer(broker) as producer:
+        producer.send_arrow(topic, pl.DataFrame({"x": [1.0, math.nan], "list": [[0.5], []]}), value_format="avro")
+    headwater.export(topic, broker, tmp_path / "table")
+    with urlopen(f"{broker.console().url}/api/v1/topics/{topic}/records.parquet?value_format=avro") as response:
+        (tmp_path / "download.parquet").write_bytes(response.read())
+    files = list(tmp_path.rglob("*.parquet"))
+    for file in files:
+        # Each column has the default order in the footer, because Polars 1.35 rejects any other.
+        assert file.read_bytes()[:-9].endswith(b"\x1c\0\0" * pq.read_metadata(file).num_columns)
+    # DuckDB 1.5 would trust bounds, which leave out NaN.
+    assert [duckdb.sql(f"SELECT count(*) FROM '{file}' WHERE x > 5").fetchall() for file in files].count([(1,)]) == 2
+    assert pl.read_parquet(tmp_path / "download.parquet").height == 2
 
 
 def test_overwrite_replaces_only_an_export(broker: headwater.Broker, filled: str, tmp_path: Path) -> None:

@@ -67,7 +67,7 @@ def record_workloads(address: str, records: int, record_bytes: int) -> Workloads
         "consume": partial(clients.consume_headwater, address, topic, PARTITIONS, count, local=False),
         "arrow, local": partial(clients.scan_arrow, address, topic, None),
         "arrow over TCP": partial(clients.scan_arrow, address, topic, {"headwater.local.reads": False}),
-        "parquet": partial(export, topic, address, value_format=None),
+        "parquet": partial(export, topic, address, value_format="bytes"),
     }
     return {f"{name}, {record_bytes} B": run for name, run in workloads.items()}
 

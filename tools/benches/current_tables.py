@@ -30,13 +30,13 @@ def send_orders(producer: headwater.Producer, topic: str, ids: Any) -> None:
     rows = pl.DataFrame(
         {"id": ids, "customer": random.integers(CUSTOMERS, size=len(ids)), "price": random.random(len(ids))}
     )
-    rows = rows.with_columns(key=pl.col("id").cast(pl.String), note=pl.format("order of customer {}", "customer"))
-    producer.send_arrow(topic, rows, key="key")
+    rows = rows.with_columns(note=pl.format("order of customer {}", "customer"))
+    producer.send_arrow(topic, rows, key="id")
 
 
 def send_customers(producer: headwater.Producer, ids: Any) -> None:
     rows = pl.DataFrame({"id": ids, "country": random.integers(200, size=len(ids))})
-    producer.send_arrow("customers", rows.with_columns(key=pl.col("id").cast(pl.String)), key="key")
+    producer.send_arrow("customers", rows, key="id")
 
 
 def fill(producer: headwater.Producer, topic: str, rows: int) -> None:

@@ -17,9 +17,11 @@ from headwater._duckdb.session import RESULT, Session, split_script, statements
 from headwater._notebook import note
 from headwater._platform import END_OF_INPUT, sync
 from headwater._sources.names import DECODED, RAW
+from headwater._sources.options import ReadOptions
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 
 SUFFIXES = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json", ".parquet": "parquet"}
+# The options of a scan that are given as text.
 TOPIC_OPTIONS = (
     *("value_format", "value_schema", "key_format", "key_schema", "envelope"),
     *("schema_registry", "bad_rows", "start", "end"),
@@ -42,7 +44,6 @@ def main(
     config: dict[str, Any],
     lake: list[str],
     topic_option: list[tuple[str, str]],
-    raw: bool,
     query: str | None = None,
     format: str | None = None,
     to: str | None = None,
@@ -63,8 +64,8 @@ def main(
     if format == "parquet" and not to and sys.stdout.isatty():
         raise MisuseError("Parquet cannot be shown in a terminal", hint="add `--to FILE`")
     # Kafka's default of one minute is too long at a terminal.
-    options |= {"config": {"default.api.timeout.ms": 15_000} | config} | ({"value_format": None} if raw else {})
-    session = Session(cluster_to_read(cluster, data, backup, at), {}, lake, options)
+    options |= {"config": {"default.api.timeout.ms": 15_000} | config}
+    session = Session(cluster_to_read(cluster, data, backup, at), {}, lake, ReadOptions.of(options))
     for name, value in topic_option:
         _set_topic_option(session, name, value)
     if has_prompt:
@@ -88,15 +89,15 @@ def main(
 
 def _set_topic_option(session: Session, given: str, value: str) -> None:
     topic, _, name = given.partition(":")
-    is_raw, name = (name, value) == ("raw", "true"), name.replace("-", "_")
-    if not is_raw and name not in TOPIC_OPTIONS:
+    name = name.replace("-", "_")
+    if name not in TOPIC_OPTIONS:
         raise MisuseError(
             f"`--topic-option` expects TOPIC:OPTION=VALUE, got `{given}`",
-            hint=f"the options are {', '.join(TOPIC_OPTIONS).replace('_', '-')} and raw=true",
+            hint=f"the options are {', '.join(TOPIC_OPTIONS).replace('_', '-')}",
         )
     if topic not in session.catalog.topics():
         raise MisuseError(f"`--topic-option` names the topic `{topic}`, which does not exist")
-    session.catalog.topic_options.setdefault(topic, {}).update({"value_format": None} if is_raw else {name: value})
+    session.catalog.topic_options.setdefault(topic, {})[name] = value
 
 
 def _write(session: Session, result: Any, format: str, to: str | None = None) -> None:

@@ -81,7 +81,7 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
         """Returns the source of these columns, and of the rows that can meet the condition."""
         source, where = self.table.source, ALL
         if condition is not None:
-            compared, record = _compared(condition, [], list(in_sql.values())), source.record
+            compared, record = _compared(condition, [], list(map(_comparable, in_sql.values()))), source.record
             columns = [*columns, *(field.name for field in compared)]
             # DuckDB's times have microseconds, and pyarrow skips nothing if it has to cast the column.
             fields = [each.with_type(MICROSECONDS) if each.name == record.timestamp else each for each in compared]
@@ -101,7 +101,7 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
                 if rows.schema != schema:
                     rows = pa.record_batch([*map(self._cast, rows.columns, schema)], schema)
                 rows = _renamed(rows, in_sql) if is_renamed else rows
-                for each in [rows] if condition is None else _filtered(pa.table(rows), condition).to_batches():
+                for each in [rows] if condition is None else _filtered(rows, condition):
                     yield each.append_column(COUNTED, pa.nulls(len(each))).select(wanted.names)
                 # DuckDB may ask for the next batch from another thread.
                 self._interruption.watch()
@@ -174,10 +174,23 @@ def _renamed(rows: pa.RecordBatch, fields: dict[str, pa.Field]) -> pa.RecordBatc
     return pa.record_batch(columns) if columns else rows
 
 
-def _filtered(rows: pa.Table, condition: ds.Expression) -> pa.Table:
+def _comparable(field: pa.Field) -> pa.Field:
+    """Turns JSON into text. DuckDB 1.5 passes on conditions on JSON, and pyarrow cannot compare extension types."""
+    return _with_types(field, lambda kind: getattr(kind, "storage_type", kind))
+
+
+def _viewed(rows: pa.RecordBatch, schema: pa.Schema) -> pa.RecordBatch:
+    if rows.schema == schema:
+        return rows
+    return pa.record_batch([rows[at].view(field.type) for at, field in enumerate(schema)], schema)
+
+
+def _filtered(rows: pa.RecordBatch, condition: ds.Expression) -> list[pa.RecordBatch]:
+    comparable = _viewed(rows, pa.schema(map(_comparable, rows.schema)))
     # A dataset's scanner would add columns such as `__filename`, which conflict with fields of the same name.
-    source = acero.Declaration("table_source", acero.TableSourceNodeOptions(rows))
-    return acero.Declaration("filter", acero.FilterNodeOptions(condition), [source]).to_table(use_threads=False)
+    source = acero.Declaration("table_source", acero.TableSourceNodeOptions(pa.table(comparable)))
+    kept = acero.Declaration("filter", acero.FilterNodeOptions(condition), [source]).to_table(use_threads=False)
+    return [_viewed(batch, rows.schema) for batch in kept.to_batches()]
 
 
 def _compared(condition: ds.Expression, others: list[pa.Field], candidates: list[pa.Field]) -> list[pa.Field]:

@@ -12,7 +12,7 @@ WORD = re.compile(r"[\w.-]+")
 _HINTS = {
     r"is not an? table|Can only \w+ (from )?base table|is of type View": "topics and views are read-only",
     r"argument types '[^']*BLOB|STRING -> BLOB": "keys and undecoded values are bytes; `decode(…)` gives the text",
-    r'column "value" not found': "each field of the values is a column; `value_format=None` or `--raw` reads bytes",
+    r'column "value" not found': 'each field of the values is a column; `value_format="bytes"` decodes nothing',
     r'column "(key|topic|partition|offset|timestamp|headers)" not found': (
         "in a decoded topic, the columns of the record begin with `__`, as in `__key` and `__offset`"
     ),
@@ -27,7 +27,8 @@ def explained(message: str, text: str, topics: list[str]) -> QueryError:
     """Returns the error for DuckDB's `message` about the statement `text`."""
     # DuckDB does not know all topics, so it suggests its system tables.
     message = re.sub(r'\nDid you mean "(pg_|pragma_|duckdb_|sqlite_|information_schema).*', "", message)
-    return QueryError(message.strip(), hint=_syntax_hint(message, text, topics) or _hint(message, text, topics))
+    hint = _syntax_hint(message, text, topics) or _hint(message, text, topics)
+    return QueryError(message.strip(), hint=hint, arguments={"value_format": "bytes"})
 
 
 def _syntax_hint(message: str, text: str, topics: list[str]) -> str | None:

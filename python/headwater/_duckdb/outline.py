@@ -103,6 +103,9 @@ class Outline:
         match query["modifiers"]:
             case [{"limit_type": "ROW_COUNT", "limit": {"literal": {"kind": "INTEGER", "text": str(rows)}}}]:
                 return int(rows) if rows.isdecimal() else None
+            # The form of DuckDB 1.5.
+            case [{"type": "LIMIT_MODIFIER", "limit": {"value": {"type": {"id": "INTEGER"}, "value": int(count)}}}]:
+                return count if count >= 0 else None
         return None
 
     def selecting(self, conditions: list[Any], params: Any) -> tuple[str, dict[str, Any]]:

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
 from os import PathLike
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Unpack
 
 from headwater._duckdb.excerpt import excerpt, record_bytes_if_large
 from headwater._duckdb.interruption import Interruption
@@ -27,6 +27,7 @@ from headwater._extras import require
 from headwater._headwater import Plan
 from headwater._notebook import note
 from headwater._scans.scan import Scan
+from headwater._sources.options import ReadOptions, TableOptions, accepts
 from headwater._topic import Topic
 from headwater._types import ClusterOrFiles
 from headwater.errors import CorruptRecordError, MisuseError, QueryError
@@ -41,6 +42,7 @@ RESULT = "headwater_result.rows"
 THREADS_MAX = 256
 
 
+@accepts(TableOptions)
 def sql(
     query: str,
     cluster: ClusterOrFiles,
@@ -48,14 +50,17 @@ def sql(
     tables: Mapping[str, Any] | None = None,
     params: Sequence[Any] | Mapping[str, Any] | None = None,
     lake: str | PathLike[str] | Sequence[str | PathLike[str]] | None = None,
-    config: Mapping[str, Any] | None = None,
-    **options: Any,
+    sample: int | None = None,
+    **options: Unpack[TableOptions],
 ) -> duckdb.DuckDBPyRelation:
     """Runs a query with DuckDB in this process. Each topic is a table. Needs the extra `sql`.
 
-    The formats of the topics are recognized and printed to stderr. `current_state('TOPIC')` has the last row of each
-    key. A statement sees one fixed range of each topic, and reads only the columns, partitions, offsets and times that
-    it needs. Times without a zone are UTC.
+    >>> headwater.sql("SELECT count(*), max(id) FROM orders", broker).fetchall()
+    [(3, 3)]
+
+    A topic has the columns of `headwater.scan`, whose options apply to all topics of the query.
+    `current_state('TOPIC')` has the last row of each key. A statement sees one fixed range of each topic, and reads
+    only the columns, partitions, offsets and times that it needs. Times without a zone are UTC.
 
     Args:
         query: statements in DuckDB's SQL, separated by `;`. Write names with dots or dashes in double quotes.
@@ -64,9 +69,8 @@ def sql(
             cluster, or a `Scan` with its own options.
         params: the values of `?` or `$name` in the last statement.
         lake: one or more exported tables. Each adds the history of its topic, as in `scan`.
-        config: settings of the connections, such as those for TLS and SASL, or `config_file`.
-        options: options of `scan` for all topics. `value_format` or `envelope` turns off the recognition, and
-            `value_format=None` reads bytes. `threads` also sets the threads of DuckDB.
+        options: those of `scan`, such as `start`, `value_format="bytes"` and `config`. `threads` also sets the threads
+            of DuckDB.
 
     Returns:
         The complete result of the last statement, which is empty if it returns no rows. Print it, or call `fetchall()`,
@@ -88,7 +92,7 @@ def sql(
     if not isinstance(params, Iterable | None) or isinstance(params, str | bytes):
         raise MisuseError(f"`params` expects a list or a dict, got {params!r}", hint=f"write `[{params!r}]`")
     lakes = [lake] if isinstance(lake, str | PathLike) else lake or []
-    session = Session(cluster, tables or {}, lakes, {"config": config, **options})
+    session = Session(cluster, tables or {}, lakes, ReadOptions.of({**options, "sample": sample}))
     *earlier, last = statements(query) or [""]
     for statement in earlier:
         session.run(statement)
@@ -118,12 +122,12 @@ def statements(text: str) -> list[str]:
 class Session:
     """A DuckDB database in memory. The user's tables and views last, and each statement opens its topics again."""
 
-    def __init__(self, cluster: Any, tables: Mapping[str, Any], lakes: Sequence[Any], options: dict[str, Any]) -> None:
+    def __init__(self, cluster: Any, tables: Mapping[str, Any], lakes: Sequence[Any], options: ReadOptions) -> None:
         self.engine = require("duckdb", "sql")
         require("pyarrow.dataset", "sql")
         scans = {name: table for name, table in tables.items() if isinstance(table, Scan | Topic)}
         self.catalog = Catalog(cluster, scans, lakes, options)
-        self.connection = _connect(self.engine, options.get("threads"))
+        self.connection = _connect(self.engine, options.threads)
         self._views = Views(self.connection)
         self._hidden_topics = {name.lower() for name in tables}
         for name in tables.keys() - scans.keys():

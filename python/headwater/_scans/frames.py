@@ -17,7 +17,7 @@ from headwater._sources.names import RecordColumns
 from headwater._sources.pushdown import ALL, Condition, where_of
 from headwater._sources.source import Source
 
-pl = require("polars", "streams")
+pl = require("polars", "polars")
 
 # The comparisons of `is_between` with its two limits.
 BETWEEN = {
@@ -54,8 +54,8 @@ def data_frame(source: Source) -> Any:
 
 
 def lazy_frame(source: Source) -> Any:
-    schema, plugins = _schema(source), require("polars.io.plugins", "streams")
-    return plugins.register_io_source(partial(_read, source, schema), schema=schema, explain_name=source.plan.topic)
+    schema, plugins = _schema(source), require("polars.io.plugins", "polars")
+    return plugins.register_io_source(partial(_read, source, schema), schema=schema)
 
 
 def _read(

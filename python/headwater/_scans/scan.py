@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -15,7 +14,7 @@ from headwater._sources.formats import open_topic
 from headwater._sources.options import ReadOptions, ScanOptions, accepts
 from headwater._sources.source import Source, TopicSource, converted
 from headwater._types import ClusterOrFiles, Offsets
-from headwater.errors import HeadwaterError, MissingLibraryError, MisuseError
+from headwater.errors import HeadwaterError, MisuseError
 
 if TYPE_CHECKING:
     import pandas
@@ -53,7 +52,7 @@ class Scan:
         Raises:
             MissingLibraryError: pyarrow is not installed.
         """
-        table: pyarrow.Table = converted(self._source, _library("to_arrow", "pyarrow").table)
+        table: pyarrow.Table = converted(self._source, require("pyarrow", "arrow").table)
         return table
 
     def to_pandas(self) -> pandas.DataFrame:
@@ -69,7 +68,8 @@ class Scan:
         Raises:
             MissingLibraryError: pandas or pyarrow is not installed.
         """
-        _library("to_pandas", "pandas", "pyarrow")
+        require("pandas", "pandas")
+        require("pyarrow", "pandas")
         return _frames.to_pandas(self.to_arrow())
 
     def to_polars(self) -> polars.DataFrame:
@@ -84,7 +84,7 @@ class Scan:
         Raises:
             MissingLibraryError: polars is not installed.
         """
-        _library("to_polars", "polars")
+        require("polars", "polars")
         from headwater._scans.frames import data_frame
 
         frame: polars.DataFrame = data_frame(self._source)
@@ -106,7 +106,7 @@ class Scan:
         Raises:
             MissingLibraryError: polars is not installed.
         """
-        _library("lazy", "polars")
+        require("polars", "polars")
         from headwater._scans.frames import lazy_frame
 
         frame: polars.LazyFrame = lazy_frame(self._source)
@@ -318,15 +318,3 @@ def check_topic_name(argument: str, given: object, example: str) -> None:
             f"`{argument}` expects the name of a topic, got {given!r}",
             hint=f"the topic comes first, then the cluster: `{example}`",
         )
-
-
-def _library(call: str, *names: str) -> Any:
-    """Imports all modules and returns the first; raises if one is missing."""
-    for name in names:
-        try:
-            importlib.import_module(name)
-        except ImportError as error:
-            needed = " and ".join(names)
-            message = f"{call}() needs {needed}, but {name} cannot be imported"
-            raise MissingLibraryError(message, hint=f"pip install {' '.join(names)}") from error
-    return importlib.import_module(names[0])

@@ -17,11 +17,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from headwater._headwater import Plan, TableColumns
-from headwater._sources.changes import IS_DELETED, Changes, check_columns, check_format, has_key_schemas
+from headwater._sources.changes import IS_DELETED, Changes, check_columns, check_format
+from headwater._sources.formats import unknown_changes
 from headwater._sources.names import MARKERS, OPERATION, SOURCE_TIME, TOMBSTONE
 from headwater._sources.projection import ProjectedSource, Projection, selected
 from headwater._sources.pushdown import ALL, Where
-from headwater._sources.source import Source
+from headwater._sources.source import BATCH_ROWS_MAX, Source
 from headwater._types import Offsets
 from headwater.errors import MisuseError, OffsetError
 
@@ -31,8 +32,9 @@ def current_state(history: Source) -> Source:
 
 
 class CurrentState(ProjectedSource):
-    def __init__(self, history: Source, columns: Sequence[str] | None = None, batch_size: int = 65_536) -> None:
-        self._history, self._columns, self._batch_size = history, columns, batch_size
+    def __init__(self, history: Source, columns: Sequence[str] | None = None, batch_size: int | None = None) -> None:
+        self._history, self._columns = history, columns
+        self._batch_size = batch_size or BATCH_ROWS_MAX
         # The number of rows and the sum of their offsets in the first read. Narrowed copies share the list.
         self._first_read: list[int] = []
 
@@ -72,6 +74,8 @@ class CurrentState(ProjectedSource):
         return self._history.end_offsets()
 
     def _check_format(self) -> None:
+        if name := self._history.change_format:
+            raise unknown_changes(self._topic, name)
         if not self.plan.options.get("envelope"):
             check_format(self._topic, TableColumns(self._history))
 
@@ -108,7 +112,7 @@ class CurrentState(ProjectedSource):
         check_columns(self._topic, available, needed)
         self._history.check_history()
         part = self._part([*needed, *(name for name in (*MARKERS, SOURCE_TIME) if name in available.names), *columns])
-        changes = Changes(self._topic, record, has_schemas=has_key_schemas(self.plan.options, self.plan.inference))
+        changes = Changes(self._topic, self.plan.options, self.plan.inference)
         changes.add(pa.Table.from_batches([], pa.schema(part)), pa.chunked_array([], pa.bool_()))
         for batch in part.batches():
             rows = pa.table(pa.record_batch(batch))

@@ -5,5 +5,7 @@
 - `projection.py`: the base of the sources that build their rows with pyarrow.
 - `pushdown.py`: turns the condition of a query into partitions, offsets and times.
 - `preview.py`: decodes a few records for a notebook.
-- `formats.py`: recognizes the format of a topic from a few records.
+- `options.py`: the options that all readers share.
+- `formats.py`: resolves the formats that those options leave open, and opens a topic.
+- `changes.py`: reduces records to the last change of each key.
 """

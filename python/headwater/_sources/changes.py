@@ -23,7 +23,7 @@ from headwater._headwater import (
     unchanged_fields,
 )
 from headwater._sources.formats import unknown_changes
-from headwater._sources.names import MARKERS, OPERATION, SOURCE_TIME, TOMBSTONE, RecordColumns
+from headwater._sources.names import MARKERS, OPERATION, SOURCE_TIME, TOMBSTONE, record_columns
 from headwater.errors import MisuseError
 
 # New rows are collected until they are as large as the state, but at least this large.
@@ -56,7 +56,12 @@ def check_format(topic: str, columns: TableColumns) -> None:
         raise unknown_changes(topic, name)
 
 
-def has_key_schemas(options: Mapping[str, Any], inference: Inference | None) -> bool:
+def _markers(options: Mapping[str, Any]) -> tuple[str, ...]:
+    """Returns the fields that say what a row does. They are ordinary fields if the envelope rules out change events."""
+    return () if options.get("envelope") in ("none", "connect") else MARKERS
+
+
+def _has_key_schemas(options: Mapping[str, Any], inference: Inference | None) -> bool:
     """Returns whether keys that begin with a zero name a schema: those of change events in Avro or Protobuf do."""
     is_binary = options.get("value_format") in ("avro", "protobuf") or bool(inference and inference.has_schemas)
     return options.get("envelope") == "debezium" and is_binary
@@ -70,9 +75,16 @@ class Changes:
     """
 
     def __init__(
-        self, topic: str, record: RecordColumns, *, has_schemas: bool, truncations: Iterable[Truncation] = ()
+        self,
+        topic: str,
+        options: Mapping[str, Any],
+        inference: Inference | None,
+        truncations: Iterable[Truncation] = (),
     ) -> None:
-        self._topic, self._record, self._has_schemas = topic, record, has_schemas
+        self._topic = topic
+        self._record = record_columns(options)
+        self._markers = _markers(options)
+        self._has_schemas = _has_key_schemas(options, inference)
         self.truncations = {each.partition: each for each in truncations}
         self._reduced: list[pa.Table] = []
         self._pending: list[pa.Table] = []
@@ -85,7 +97,7 @@ class Changes:
 
     def add(self, rows: pa.Table, is_tombstone: pa.ChunkedArray) -> None:
         record = self._record
-        markers = {name: rows[name] for name in MARKERS if name in rows.column_names}
+        markers = {name: rows[name] for name in self._markers if name in rows.column_names}
         actions = pa.record_batch(change_actions(pa.table({**markers, TOMBSTONE: is_tombstone})))[0]
         if actions.null_count:
             at = pc.index(actions.is_null(), True).as_py()
@@ -134,7 +146,7 @@ class Changes:
     def without_placeholders(self, rows: pa.Table) -> pa.Table:
         """Replaces the values that no change had with null, and warns of them."""
         for name, is_unknown in self.unchanged(rows).items():
-            known = pc.if_else(is_unknown, None, pa.arange(0, len(rows)))
+            known = pc.if_else(is_unknown, None, row_numbers(len(rows)))
             rows = rows.set_column(rows.column_names.index(name), rows.field(name), rows[name].take(known))
             warnings.warn(
                 f"`{name}` of `{self._topic}` is null where an update left out a large value, and no earlier record "
@@ -200,7 +212,8 @@ class Changes:
 
         Under `KEY` is that of all rows. Under each field with placeholders is that of the rows that have its value.
         """
-        rank = pc.rank(rows[self._record.offset], tiebreaker="first")
+        # pyarrow 18 cannot rank a column without chunks.
+        rank = pc.rank(rows[self._record.offset].combine_chunks(), tiebreaker="first")
         known = {name: pc.and_not(marks, rows[IS_DELETED]) for name, marks in self.unchanged(rows).items()}
         ranks = {KEY: rank} | {name: pc.if_else(marks, None, rank) for name, marks in known.items()}
         numbered = {str(at): column for at, column in enumerate(ranks.values())}
@@ -226,12 +239,17 @@ class Changes:
         partitions = changes[self._record.partition]
         if len(pc.unique(partitions)) < 2:
             return
-        rows = {"key": changes[KEY], "gone": changes[IS_DELETED], "at": partitions, "row": pa.arange(0, len(changes))}
+        rows = {"key": changes[KEY], "gone": changes[IS_DELETED], "at": partitions, "row": row_numbers(len(changes))}
         groups = (
             pa.table(rows).group_by("key").aggregate([("gone", "all"), ("at", "min"), ("at", "max"), ("row", "min")])
         )
         for moved in groups.filter(~pc.field("gone_all") & (pc.field("at_min") != pc.field("at_max")))[:1].to_pylist():
             raise self.moved(changes[self._record.key][moved["row_min"]].as_py(), (moved["at_min"], moved["at_max"]))
+
+
+def row_numbers(count: int) -> pa.Array:
+    """Returns the integers from 0 to `count - 1`. pyarrow has `arange` only from version 21."""
+    return pc.indices_nonzero(pa.repeat(True, count)).view(pa.int64())
 
 
 def _is_deleted(rows: pa.Table) -> pc.Expression:

@@ -11,6 +11,8 @@ from headwater._headwater import TableColumns
 ALL_FIELDS = "__fields"
 VALUE_ERRORS, KEY_ERRORS = ("__value_error", "__value_raw"), ("__key_error", "__key_raw")
 OPERATION, SOURCE_TIME, TOMBSTONE = "__op", "__source_ts_ms", "__tombstone"
+# A table of change events has these fields, also if its schema does not name them.
+EVENT_FIELDS = (OPERATION, SOURCE_TIME)
 # Either of these fields makes a row a flattened change event.
 MARKERS = (OPERATION, "__deleted")
 

@@ -15,6 +15,9 @@ from headwater._sources.names import ALL_FIELDS, OPTIONAL_COLUMNS, VALUE_ERRORS,
 from headwater._sources.pushdown import ALL, Where
 from headwater._types import Offsets
 
+# Also the default of `batch_size`.
+BATCH_ROWS_MAX = 65_536
+
 _Table = TypeVar("_Table")
 
 
@@ -39,6 +42,11 @@ class Source(ABC):
     def optional_columns(self) -> Sequence[str]:
         """The columns that `narrow` can add."""
         return ()
+
+    @property
+    def change_format(self) -> str | None:
+        """The name of their format, if the values were recognized as change events that cannot be applied."""
+        return None
 
     @property
     def record(self) -> RecordColumns:
@@ -95,32 +103,43 @@ class Source(ABC):
 class TopicSource(Source):
     """The records of a plan."""
 
-    def __init__(self, plan: Plan) -> None:
-        self._plan, self._has_warned = plan, False
+    def __init__(self, plan: Plan, change_format: str | None = None) -> None:
+        # A subclass may read the same records with other formats. Counting and pinning them does not need those.
+        self._records = plan
+        self._change_format = change_format
+        self._has_warned = False
 
     @property
     def plan(self) -> Plan:
-        return self._plan
+        return self._records
+
+    @property
+    def change_format(self) -> str | None:
+        return self._change_format
+
+    def _pinned_records(self) -> Plan:
+        if not self._has_warned:
+            warn_of_missing_records(self._records)
+            self._has_warned = True
+        return self._records
 
     def _pinned(self) -> Plan:
-        if not self._has_warned:
-            warn_of_missing_records(self._plan)
-            self._has_warned = True
-        return self._plan
+        self._pinned_records()
+        return self.plan
 
     def pin(self) -> list[int]:
-        return list(self._pinned().ranges)
+        return list(self._pinned_records().ranges)
 
     @property
     def columns(self) -> list[str]:
-        return self._plan.columns
+        return self.plan.columns
 
     @property
     def optional_columns(self) -> Sequence[str]:
         return OPTIONAL_COLUMNS
 
     def __arrow_c_schema__(self) -> object:
-        return self._plan.__arrow_c_schema__()
+        return self.plan.__arrow_c_schema__()
 
     def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> TopicSource:
         first, end = where.offsets
@@ -140,7 +159,7 @@ class TopicSource(Source):
 
     def _to_decode(self, columns: list[str]) -> list[str] | None:
         """Returns the selection that gives these columns the same content as they have in the whole source."""
-        own: list[str] | None = self._plan.options["columns"]
+        own: list[str] | None = self.plan.options["columns"]
         # A row's errors are those of all its fields.
         if {*VALUE_ERRORS} & {*columns}:
             return own
@@ -158,22 +177,22 @@ class TopicSource(Source):
         elif ranges:
             partition, (first, end) = next(iter(ranges.items()))
             middle = min(first + expected_rows, end)
-            yield from self._plan.narrow({partition: (first, middle)}).batches()
+            yield from self.plan.narrow({partition: (first, middle)}).batches()
             ranges[partition] = middle, end
         if ranges:
-            yield from self._plan.narrow(ranges).batches()
+            yield from self.plan.narrow(ranges).batches()
 
     def stream(self, requested_schema: object | None, failures: list[Exception]) -> object:
         return self._pinned().stream(requested_schema, failures)
 
     def count(self) -> int:
-        return sum(map(len, self._pinned().select([]).batches()))
+        return sum(map(len, self._pinned_records().select([]).batches()))
 
     def end_offsets(self) -> Offsets:
-        return self._pinned().end_offsets
+        return self._pinned_records().end_offsets
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return TopicSource, (self._pinned(),)
+        return TopicSource, (self._pinned(), self.change_format)
 
 
 def converted(source: Source, convert: Callable[[Any], _Table]) -> _Table:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from headwater._headwater import Consumer, Record, RowDecoder
+from headwater._sources.options import Envelope
 from headwater.connect._connector import BadRecordError, Sink
 
 Format = Literal["auto", "json", "avro", "protobuf", "json-schema"]
@@ -26,7 +27,6 @@ class Row:
             fields. Other records have None.
         unchanged: the fields that are None only because the event leaves out their large, unchanged values.
         record_type: the full name of the record type, as in the column `__type` of a scan.
-        unopened_envelope: "connect" or "debezium" if the sink has no `envelope`, but the fields look like one.
     """
 
     record: Record
@@ -35,7 +35,6 @@ class Row:
     op: str | None = None
     unchanged: tuple[str, ...] = ()
     record_type: str | None = None
-    unopened_envelope: str | None = None
 
     @property
     def is_tombstone(self) -> bool:
@@ -53,15 +52,14 @@ class RowSink(Sink, ABC):
         value_format: as in `headwater.scan`. "auto" uses the schema that a record names or contains, and else JSON.
         key_format: the same for keys. With "auto", a key without a schema is a JSON object, a JSON string or plain
             text. With "string", quotes and braces belong to the text.
-        envelope: "debezium" reads every value as a change event, and "connect" none. By default, a value is a change
-            event only if its schema is that of Debezium's envelope, or if it is a row with `__op` or `__deleted`.
-            A sink that upserts also recognizes Debezium's events without a schema, and rejects other change formats.
+        envelope: as in `headwater.scan`. "auto" opens the envelope that each value has. A sink that upserts also
+            rejects change events of other formats than Debezium's.
         schema_registry: as in `headwater.scan`; None is the registry of the cluster.
     """
 
-    value_format: Format = "auto"
-    key_format: Format | Literal["string"] = "auto"
-    envelope: Literal["connect", "debezium"] | None = None
+    value_format: Format | None = "auto"
+    key_format: Format | Literal["string"] | None = "auto"
+    envelope: Envelope | None = "auto"
     schema_registry: str | dict[str, Any] | None = field(default=None, repr=False)
 
     @property
@@ -72,8 +70,10 @@ class RowSink(Sink, ABC):
     def _create_decoder(self, consumer: Consumer, warn: Callable[[str], None]) -> None:
         """The runner calls this before `open`."""
         self._warn = warn
-        envelope = self.envelope or ("changes" if self._keeps_table else None)
-        formats = self.value_format, self.key_format
+        envelope: str | None = self.envelope
+        if self._keeps_table and envelope in (None, "auto"):
+            envelope = "changes"
+        formats = self.value_format or "auto", self.key_format or "auto"
         self._decoder = RowDecoder(consumer, self.topic, *formats, envelope, self.schema_registry)
 
     def parse(self, record: Record) -> Any:

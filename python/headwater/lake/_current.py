@@ -24,7 +24,7 @@ from headwater._sources.changes import (
     Truncation,
     check_columns,
     check_format,
-    has_key_schemas,
+    row_numbers,
 )
 from headwater._sources.names import OPERATION, SOURCE_TIME, TOMBSTONE
 from headwater.lake._files import Commit, read_listed
@@ -52,9 +52,8 @@ class Upsert:
         has_events = state.options.get("envelope") == "debezium"
         if not state.options.get("envelope"):
             check_format(state.topic, state.fields)
-        has_schemas = has_key_schemas(state.options, state.inference)
         earlier = {each[0]: Truncation(*each) for each in state.truncations}
-        changes = self._changes = Changes(state.topic, record, has_schemas=has_schemas, truncations=earlier.values())
+        changes = self._changes = Changes(state.topic, state.options, state.inference, earlier.values())
         schema, records, self.bad_rows, self.has_values = pa.schema(state.fields), 0, 0, False
         changes.add(pa.Table.from_batches([], schema), pa.chunked_array([], pa.bool_()))
         for batch in batches:
@@ -121,7 +120,7 @@ class Upsert:
     def _survive_truncations(self, rows: pa.Table) -> pa.Array:
         if not self._truncated:
             return pa.repeat(True, len(rows))
-        numbers = pa.arange(0, len(rows))
+        numbers = row_numbers(len(rows))
         others = rows.append_column(_ROW, numbers).filter(~pc.field(self.state.record.partition).isin(self._truncated))
         return pc.is_in(numbers, self._changes.after_truncations(others)[_ROW].combine_chunks())
 

@@ -13,13 +13,14 @@ import pyarrow as pa
 from headwater._headwater import Loss, Plan, TableColumns
 from headwater._runtime.checkpoints import accept
 from headwater._sources.names import OPTIONAL_COLUMNS
+from headwater._sources.options import ReadOptions
 from headwater._sources.projection import ProjectedSource, Projection, selected
 from headwater._sources.pushdown import ALL, Where, intersect
-from headwater._sources.source import TopicSource
+from headwater._sources.source import BATCH_ROWS_MAX, TopicSource
 from headwater._types import Offsets
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._files import read
-from headwater.lake._formats import Location, open_existing
+from headwater.lake._formats import open_existing
 from headwater.lake._retention import report_missing
 from headwater.lake._selection import Bound, Selection
 from headwater.lake._source import ERROR_COLUMNS, Feed
@@ -37,19 +38,15 @@ class _Rows(NamedTuple):
 
 
 class TableSource(ProjectedSource):
-    """Takes the options of `scan`."""
-
-    def __init__(self, topic: str, cluster: Any, location: Location, catalog: Any, **options: Any) -> None:
-        self._location, self._catalog = location, catalog
-        self._columns: list[str] | None = options.pop("columns")
-        self._batch_size: int = options["batch_size"]
-        self._partitions: Sequence[int] | None = options.pop("partitions")
+    def __init__(self, topic: str, cluster: Any, options: ReadOptions) -> None:
+        self._location, self._catalog = options.lake, options.catalog
+        self._columns, self._partitions = options.columns, options.partitions
+        self._batch_size = options.batch_size or BATCH_ROWS_MAX
+        self._on_data_loss = options.on_data_loss
         # The table may have what the topic has deleted, so this plan must not fail at a loss.
-        bounds = {"start": options.pop("start"), "end": options.pop("end"), "on_data_loss": "warn"}
-        self._bounds = Plan(topic, cluster, **bounds, batch_size=self._batch_size, config=options["config"])
-        self._on_data_loss: str = options.pop("on_data_loss")
-        given = {name: value for name, value in options.items() if value is not None}
-        self._feed = Feed(topic, cluster, self._on_data_loss, given)
+        bounds = {"start": options.start, "end": options.end, "on_data_loss": "warn"}
+        self._bounds = Plan(topic, cluster, **bounds, batch_size=options.batch_size, config=options.config)
+        self._feed = Feed(topic, cluster, replace(options, columns=None, partitions=None, current_state=None))
 
     @cached_property
     def _table(self) -> tuple[Table, State]:

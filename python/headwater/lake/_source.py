@@ -12,8 +12,9 @@ from headwater._extras import require
 from headwater._headwater import Loss, Migration, Plan, TableColumns, pinned
 from headwater._runtime.checkpoints import accept, check_on_data_loss, warn_of_loss
 from headwater._runtime.waits import waiting
-from headwater._sources.formats import FORMAT_OPTIONS, needs_envelope, needs_recognition, recognize
+from headwater._sources.formats import FORMAT_OPTIONS, resolve, unknown_changes
 from headwater._sources.names import ALL_FIELDS, KEY_ERRORS, MARKERS, SOURCE_TIME, TOMBSTONE, VALUE_ERRORS
+from headwater._sources.options import ReadOptions
 from headwater._types import Offsets
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._columns import check_chosen_json
@@ -26,6 +27,8 @@ CHANGEABLE = (*SCHEMAS, "bad_rows", "columns", "schema_registry")
 ERROR_COLUMNS = VALUE_ERRORS + KEY_ERRORS
 # Options that may hold secrets, or that do not affect the rows.
 NOT_STORED = ("config", "batch_size", "threads")
+# Options that each plan gets from the state of the table instead.
+OF_A_RUN = ("start", "end", "on_data_loss")
 # Stands in for an option that has no JSON form or is secret. Every later export must pass that option again.
 REQUIRED = {"required": True}
 
@@ -36,28 +39,31 @@ class Feed:
     Attributes:
         warn: reports an accepted loss.
         restart: how the user replaces the table if its topic was recreated.
+        sets_bad_aside: whether bad records go to another topic instead of the table.
         is_current: whether the table has only the last row of each key. `begin` takes this from an existing table.
     """
 
-    def __init__(self, topic: str, cluster: Any, on_data_loss: str, options: dict[str, Any]) -> None:
-        check_on_data_loss(on_data_loss)
-        options = dict(options)
-        self._wants_current: bool | None = options.pop("current_state", None)
-        self.is_current = bool(self._wants_current)
-        if self.is_current and needs_envelope(options):
-            options["envelope"] = "auto"
-        self.topic, self._on_data_loss, self._origin = topic, on_data_loss, cluster
+    def __init__(self, topic: str, cluster: Any, options: ReadOptions) -> None:
+        """`start` and `end` of the options are ignored, because they are arguments of `begin`."""
+        check_on_data_loss(options.on_data_loss)
+        self.topic, self._origin = topic, cluster
+        self._on_data_loss = options.on_data_loss
+        self._wants_current = options.current_state
+        self.is_current = bool(options.current_state)
+        self.sets_bad_aside = False
         self.warn: Callable[[str], object] = warn_of_loss
         self.restart = "an export to a new table starts again"
         # If the origin is a backup, each run reads one snapshot of it.
         self._cluster = cluster
         self._starts_anywhere = False
-        self._given = {name: value for name, value in options.items() if value is not None}
-        # A table stores the formats that were recognized, so that later records cannot change them.
-        self._recognizes = needs_recognition(options)
-        self._formats = {name: options.get(name) for name in FORMAT_OPTIONS}
-        if self._given.get("envelope") == "auto":
-            del self._given["envelope"]
+        given = options.for_plan()
+        # A table stores the formats that were resolved, so that later records cannot change them.
+        self._named_formats = {name: given[name] for name in FORMAT_OPTIONS if name in given}
+        if options.value_format == "auto":
+            del self._named_formats["value_format"]
+        if options.envelope == "auto":
+            del self._named_formats["envelope"]
+        self._given = {name: value for name, value in given.items() if name not in (*FORMAT_OPTIONS, *OF_A_RUN)}
         self._stored = {name: _stored(name, value) for name, value in self._given.items() if name not in NOT_STORED}
 
     def _plan(self, stored: dict[str, Any], **changes: Any) -> Plan:
@@ -92,10 +98,10 @@ class Feed:
             self.is_current = stored.is_current
         if self.is_current:
             require("pyarrow", "lake")
-        options = self._options(stored) if stored else self._stored
-        is_provisional = False
-        if self._recognizes and not stored:
-            options, is_provisional = self._recognize(options, start, end)
+        if stored:
+            options, is_provisional = self._options(stored), False
+        else:
+            options, is_provisional = self._resolve(self._stored, start, end)
         plan = self._plan(options, start=start, end=end, on_data_loss="warn")
         times, self._starts_anywhere = plan.times, start in (None, "earliest")
         if self.is_current and times != (None, None):
@@ -119,13 +125,17 @@ class Feed:
         state = State(self.topic, firsts.topic_id, firsts, times, partition_by, options, TableColumns(), None)
         return replace(state, is_provisional=is_provisional, is_current=self.is_current), ends
 
-    def _recognize(self, options: dict[str, Any], start: Any, end: Any) -> tuple[dict[str, Any], bool]:
+    def _resolve(self, options: dict[str, Any], start: Any, end: Any) -> tuple[dict[str, Any], bool]:
         """Returns the options with the formats of these records, and whether they are provisional."""
-        selection = options | self._given | self._formats | {"start": start, "end": end, "on_data_loss": "warn"}
-        selection["current_state"] = self.is_current
+        formats = {"value_format": "auto"} | options | self._named_formats
+        if self.sets_bad_aside and formats["value_format"] != "bytes":
+            formats["bad_rows"] = "column"
+        plan = self._plan(formats, start=start, end=end, on_data_loss="warn", columns=None)
         with waiting(f"the cluster to return the first records of `{self.topic}`", after=SLOW_SECONDS):
-            found = recognize(self.topic, self._cluster, selection, log.info)
-        return _changed(options, found.options), not found.has_values
+            found = resolve(plan, log.info)
+        if found.change_format and self.is_current:
+            raise unknown_changes(self.topic, found.change_format)
+        return _changed(options, found.options), not found.is_final
 
     def ends(self, state: State) -> dict[int, int]:
         """Returns the current end of each partition of a table."""
@@ -149,15 +159,8 @@ class Feed:
             raise MisuseError(
                 f"the table follows the topic `{state.topic}`, not `{self.topic}`", hint="export to a new table"
             )
-        if state.is_provisional and not self._recognizes:
-            state = replace(state, options=_changed(state.options, self._formats))
-        wants_bytes = not (self._recognizes or any(self._formats.values()))
-        if wants_bytes and state.options.keys() & FORMAT_OPTIONS:
-            raise MisuseError(
-                "the table has decoded values, so it cannot get bytes",
-                hint="export to a new table, or replace this one with `overwrite`",
-                arguments={"overwrite": None},
-            )
+        if not state.is_provisional:
+            self._check_formats(state.options)
         for name, value in (state.options | self._stored).items():
             if value == REQUIRED and name not in self._given:
                 raise MisuseError(
@@ -168,6 +171,16 @@ class Feed:
             if name not in CHANGEABLE:
                 check_unchanged(name, state.options.get(name), value)
         return state.options | self._stored
+
+    def _check_formats(self, stored: dict[str, Any]) -> None:
+        """Raises a `MisuseError` if the user asks for other formats than those of the table."""
+        of_table = {name: stored.get(name, "bytes") for name in ("value_format", "key_format")}
+        of_table["envelope"] = stored.get("envelope", "none" if of_table["value_format"] == "bytes" else "auto")
+        for name, given in self._named_formats.items():
+            check_unchanged(name, of_table[name], given)
+        for part in ("value", "key"):
+            if of_table[f"{part}_format"] == "bytes":
+                check_unchanged(f"{part}_schema", None, self._given.get(f"{part}_schema"))
 
     def resume(
         self, state: State, table_gap: str | None, wanted: Callable[[int], range], *, checks_compaction: bool
@@ -189,32 +202,31 @@ class Feed:
                     losses.append(loss)
         self.accept(losses, state)
         ends = {partition: min(end, wanted(partition).stop) for partition, end in _ends(plan).items()}
-        if state.is_provisional and self._recognizes and any(offsets[at] < end for at, end in ends.items()):
-            options, _ = self._recognize(options, offsets, None)
+        has_new_records = any(offsets[at] < end for at, end in ends.items())
+        if state.is_provisional and (has_new_records or self._named_formats):
+            options, _ = self._resolve(options, offsets, None)
         if any(loss.kind in ("recreated", "truncated") for loss in plan.losses):
             state = replace(state, truncations=[])
         state = replace(state, topic_id=offsets.topic_id, offsets=dict(offsets), last_batches=offsets.last_batches)
         return replace(state, options=options), ends
 
-    def read(
-        self, table: Table, state: State, ends: dict[int, int], *, sets_bad_aside: bool = False
-    ) -> tuple[Plan, State]:
+    def read(self, table: Table, state: State, ends: dict[int, int]) -> tuple[Plan, State]:
         """Returns the records from the offsets of `state` up to `ends`, and the state of a table that has them."""
-        records, after = self._read(state, ends, sets_bad_aside)
+        records, after = self._read(state, ends)
         chosen = state.options.get("value_schema")
         if chosen and table.state and chosen != table.state.options.get("value_schema"):
             check_chosen_json(state.fields, after.fields)
         # Types alone do not tell whether a `double` holds the stored integers, and Avro's are not seen by inference.
         if records.inference and (inexact := inexact_columns(table, state, after)):
-            return self._read(replace(state, fixed_columns=[*state.fixed_columns, *inexact]), ends, sets_bad_aside)
+            return self._read(replace(state, fixed_columns=[*state.fixed_columns, *inexact]), ends)
         return records, after
 
-    def _read(self, state: State, ends: dict[int, int], sets_bad_aside: bool) -> tuple[Plan, State]:
-        options = state.options
+    def _read(self, state: State, ends: dict[int, int]) -> tuple[Plan, State]:
+        options, sets_bad_aside = state.options, self.sets_bad_aside
         if sets_bad_aside and not state.is_decoded:
             warn(
-                "`dead_letters` has no effect without `value_format`",
-                arguments={"dead_letters": None, "value_format": None},
+                "`dead_letters` has no effect, because the table has bytes",
+                arguments={"dead_letters": None},
             )
         elif sets_bad_aside:
             if selected := set(ERROR_COLUMNS).intersection(options.get("columns", ())):
@@ -276,7 +288,7 @@ class Feed:
 def _change_columns(state: State) -> list[str]:
     """Returns the columns to read for the current state: the chosen ones, and those that identify and order changes."""
     record = state.record
-    if state.options.keys() & FORMAT_OPTIONS:
+    if state.options.keys() & {"value_format", "envelope"}:
         usual = [ALL_FIELDS, *(name for name in record if name != record.value)]
     else:
         usual = list(record)

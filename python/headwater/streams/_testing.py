@@ -7,7 +7,7 @@ from itertools import zip_longest
 
 import polars as pl
 
-from headwater._sources.names import OPERATION
+from headwater._sources.names import OPERATION, SOURCE_TIME
 from headwater.errors import MisuseError
 from headwater.streams._errors import log
 from headwater.streams._operators.inputs import TOMBSTONE, Source
@@ -71,6 +71,8 @@ def _records(source: Source, frames: Mapping[str, pl.DataFrame], plan: JobPlan) 
     has_timestamp = "__timestamp" in rows
     if source.has_changes and OPERATION not in rows:
         rows = rows.with_columns(pl.lit("c").alias(OPERATION))
+    if source.has_changes and SOURCE_TIME not in rows:
+        rows = rows.with_columns(pl.lit(None).alias(SOURCE_TIME))
     return rows.select(
         *(pl.col(name).cast(source.fields.get(name, pl.String)) for name in source.decoded_columns),
         record_key(rows.schema, source.key) if source.key else pl.lit(None, pl.Binary).alias(KEY),

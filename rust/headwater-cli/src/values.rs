@@ -1,10 +1,13 @@
-//! Options that decode keys and values, and turn them into typed columns.
+//! The options of the commands that read records, with the names of `headwater.scan`.
+
+use std::path::PathBuf;
 
 use clap::Args;
 use headwater_arrow::{
-    BadRows, Decoding, Definition, Encoding, FieldSource, Format, Schemas, TableOptions, ValueSchema,
-    ValueSchemaError,
+    BadRows, Decoding, Definition, Encoding, Envelope, FieldSource, Format, OnDataLoss, ReadAs, ScanBound,
+    Schemas, TableOptions, ValueSchema, ValueSchemaError,
 };
+use headwater_client::IsolationLevel;
 use headwater_env::Disk;
 use headwater_registry::Registry;
 use serde::{Serialize, Serializer};
@@ -17,25 +20,25 @@ use crate::session::Session;
 
 #[derive(Clone, Debug, Args, Serialize)]
 #[command(next_help_heading = "Typed values")]
-#[command(group = clap::ArgGroup::new("decoded").multiple(true))]
 pub(crate) struct FormatFlags {
-    /// Decode the values: `json`, `avro`, `protobuf`, `json-schema`, `auto` for the format of each record's schema, or
-    /// `string`, `short`, `int`, `long`, `float` or `double` for Kafka's serializers
-    #[arg(long, value_name = "FORMAT", group = "decoded")]
-    value_format: Option<Format>,
+    /// `auto` for the format that the records have, `bytes` for none, `json`, `avro`, `protobuf`, `json-schema`, or
+    /// `string`, `short`, `int`, `long`, `float` or `double` for Kafka's serializers [default: `auto` for a table,
+    /// `bytes` for `consume`]
+    #[arg(long, value_name = "FORMAT")]
+    value_format: Option<ReadAs>,
     /// An `.avsc` or `.proto` file (`FILE#Message`); for a table also fields and types, such as `carrier string, delay
     /// long`. With `, ...` at the end, the other fields are inferred [default: from the registry and the records]
     #[arg(long, value_name = "SCHEMA")]
     value_schema: Option<String>,
-    /// Decode the keys, with the same formats
+    /// Decode the keys, with the same formats [default: `bytes`, or `auto` with `--key-schema`]
     #[arg(long, value_name = "FORMAT")]
-    key_format: Option<Format>,
+    key_format: Option<ReadAs>,
     /// An `.avsc` or `.proto` file for the keys; for a table also a type
-    #[arg(long, value_name = "SCHEMA", requires = "key_format")]
+    #[arg(long, value_name = "SCHEMA")]
     key_schema: Option<String>,
-    /// `connect` reads the payload of Kafka Connect's JSON; `debezium` reads the row of a change event and adds `__op`;
-    /// in `export` and `sql`, `auto` recognizes the envelope
-    #[arg(long, value_name = "KIND", group = "decoded", value_parser = ["connect", "debezium", "auto"], hide_possible_values = true)]
+    /// `none` reads each value as it is, `connect` the payload of Kafka Connect's JSON, and `debezium` the row of a
+    /// change event, with `__op` [default: `auto`, which recognizes the envelope of a table]
+    #[arg(long, value_name = "KIND", value_parser = ["auto", "none", "connect", "debezium"], hide_possible_values = true)]
     envelope: Option<String>,
     #[command(flatten)]
     schema_registry: RegistryFlags,
@@ -77,15 +80,13 @@ impl Serialize for RegistryFlags {
 impl FormatFlags {
     /// Returns the options of a table with all columns.
     pub(crate) fn table(&self, session: &Session, client: &ClientFlags) -> Result<TableOptions, Failure> {
-        if self.value_schema.is_some() && self.value_format.is_none() && self.envelope.is_none() {
-            return Err(Failure::usage("`--value-schema` needs `--value-format`"));
+        let envelope = self.envelope.as_deref().map_or(Ok(None), Envelope::parse).map_err(Failure::usage)?;
+        let opens_envelope = envelope.is_some_and(Envelope::is_opened);
+        if opens_envelope && self.value_format == Some(ReadAs::Bytes) {
+            return Err(Failure::usage("`--envelope` has no effect with `--value-format bytes`"));
         }
-        let envelope = self.envelope.as_deref().map(str::parse).transpose().map_err(Failure::usage)?;
-        let (value, fields) = encoding(
-            self.value_format.or(envelope.and(Some(Format::Auto))),
-            &self.value_schema,
-            FieldSource::parse,
-        )?;
+        let value_format = self.value_format.or(opens_envelope.then_some(ReadAs::Decoded(Format::Auto)));
+        let (value, fields) = encoding(value_format, &self.value_schema, FieldSource::parse)?;
         let (key, key_type) =
             encoding(self.key_format, &self.key_schema, |text| ValueSchema::parse(&format!("key {text}")))?;
         let fields = value.is_some().then(|| fields.unwrap_or(FieldSource::Records { sample: None }));
@@ -107,27 +108,79 @@ impl FormatFlags {
 
 /// Reads a schema: a file, or the types that `parse` reads.
 fn encoding<T>(
-    format: Option<Format>,
+    read_as: Option<ReadAs>,
     schema: &Option<String>,
     parse: fn(&str) -> Result<T, ValueSchemaError>,
 ) -> Result<(Option<Encoding>, Option<T>), Failure> {
-    let (Some(format), Some(schema)) = (format, schema) else {
-        return Ok((format.map(Encoding::from), None));
+    let Some(schema) = schema else {
+        return Ok((read_as.and_then(ReadAs::format).map(Encoding::from), None));
+    };
+    let Some(format) = read_as.map_or(Some(Format::Auto), ReadAs::format) else {
+        return Err(Failure::usage("a schema has no effect with the format `bytes`"));
     };
     let definition = Definition::read(&Disk::REAL, format, schema).map_err(Failure::usage)?;
     let fields = definition.is_none().then(|| parse(schema));
     Ok((Some(Encoding { format, definition }), fields.transpose().map_err(Failure::usage)?))
 }
 
+// The options that `sql` and `export` share. A doc comment would replace the description of the command.
 #[derive(Clone, Debug, Args, Serialize)]
-#[command(next_help_heading = "Typed values")]
-pub(crate) struct ValueFlags {
+pub(crate) struct TableFlags {
+    /// Where to start: `earliest`, `latest`, an offset, `-5` for five before the end, offsets by partition (`0:17,1:4`,
+    /// or the `end_offsets` of an export), a date and time (UTC by default), or `@MILLISECONDS` [default: earliest]
+    #[arg(long, value_name = "WHERE", allow_negative_numbers = true, help_heading = "Records to read")]
+    start: Option<ScanBound>,
+    /// Where to stop (exclusive), in the forms of `--start` [default: latest]
+    #[arg(long, value_name = "WHERE", allow_negative_numbers = true, help_heading = "Records to read")]
+    end: Option<ScanBound>,
+    /// Partitions to read [default: all]
+    #[arg(
+        short,
+        long,
+        value_name = "N[,N…]",
+        value_delimiter = ',',
+        value_parser = clap::value_parser!(i32).range(0..),
+        help_heading = "Records to read"
+    )]
+    partitions: Option<Vec<i32>>,
+    /// Columns to read, in this order; `__fields` selects all fields of typed values [default: all]
+    #[arg(long, value_name = "NAME[,NAME…]", value_delimiter = ',', help_heading = "Records to read")]
+    columns: Option<Vec<String>>,
+    /// Keep only the last row of each key, and remove deleted keys; needs pyarrow
+    #[arg(long, help_heading = "Records to read")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    current_state: bool,
+    /// What to do if requested records no longer exist: `fail`, `warn` and continue, or a list of the causes to accept:
+    /// `deleted,truncated,recreated,not-copied`
+    #[arg(long, value_name = "HOW", default_value = "fail", help_heading = "Records to read")]
+    on_data_loss: OnDataLoss,
+    /// `read_committed`, or `read_uncommitted` to include records of open and aborted transactions [default:
+    /// read_committed]
+    #[arg(long, value_name = "LEVEL", help_heading = "Records to read")]
+    isolation_level: Option<IsolationLevel>,
+    /// Threads that do the work [default: one for each core]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256), help_heading = "Records to read")]
+    threads: Option<u16>,
+    /// Read the data directory of a stopped server instead of connecting to a running one
+    #[arg(short, long, value_name = "DIR", help_heading = "Reading without a server")]
+    data: Option<PathBuf>,
+    /// Read a backup in a directory or at `s3://BUCKET/PREFIX` instead of connecting to a server
+    #[arg(long, value_name = "LOCATION", conflicts_with = "data", help_heading = "Reading without a server")]
+    backup: Option<String>,
+    /// Read the backup as it was at a time, such as 2026-07-01T10:15Z, or at the manifest with this number
+    #[arg(
+        long,
+        value_name = "TIME|MANIFEST",
+        requires = "backup",
+        help_heading = "Reading without a server"
+    )]
+    at: Option<String>,
     #[command(flatten)]
     #[serde(flatten)]
     formats: FormatFlags,
     /// What to do with a value that does not fit the schema: `fail`, or `column` to set its bad fields to null and keep
     /// it in the column `__value_raw`, with the reason in `__value_error` [default: `column` if inference finds such
     /// values, otherwise `fail`]
-    #[arg(long, value_name = "HOW")]
+    #[arg(long, value_name = "HOW", help_heading = "Typed values")]
     bad_rows: Option<BadRows>,
 }

@@ -179,8 +179,6 @@ class SqlSink(DatabaseConnector, RowSink):
         if reason := self._reason_to_skip(row):
             self._warn(reason)
             return None
-        if name := row.unopened_envelope:
-            self._warn(f'records that seem to have an envelope were stored as they are; `envelope = "{name}"` opens it')
         if row.op is None:
             restore_binary(row)
         elif row.fields and not row.types:

@@ -109,7 +109,9 @@ def _value_of_one_row(aggregate: Aggregate, name: str, schema: pl.Schema, value:
         require_sortable(schema, [by])
         row, included = pl.struct(TIME, *ORIGIN, value, pl.col(by).alias("@@by")), included & pl.col(by).is_not_null()
         descending = [aggregate.function == "max_by", False]
-        order = pl.arg_sort_by(own.struct.field("@@by"), own, descending=descending, nulls_last=True)
+        # Polars 1 sorts a struct only on its own, so its rank stands for it.
+        ties = own.arg_sort().arg_sort()
+        order = pl.arg_sort_by(own.struct.field("@@by"), ties, descending=descending, nulls_last=True)
     return Recipe(
         [pl.when(included).then(row).alias(name)],
         [own.get(pl.col(rank).arg_min())],

@@ -9,7 +9,7 @@ from typing import Any
 import polars as pl
 
 from headwater._headwater import change_actions, key_columns, unchanged_fields
-from headwater._sources.names import MARKERS, OPERATION
+from headwater._sources.names import EVENT_FIELDS, MARKERS, OPERATION
 from headwater.errors import MisuseError
 from headwater.streams._operators.node import REASON, Node, Output, Step
 from headwater.streams._operators.rows import (
@@ -117,6 +117,7 @@ class Source(Node):
         future_ms: int | None = None,
         start: Any = "earliest",
         only_inserts: bool = False,
+        may_have_changes: bool = False,
     ) -> None:
         schema = pl.Schema({**{name: pl.String() for name in key if name not in fields}, **fields})
         super().__init__(topic, [], schema, key)
@@ -129,7 +130,9 @@ class Source(Node):
         self.start, self._future_ms, self._only_inserts = start, future_ms, only_inserts
         self.has_changes = decoding.get("envelope") in ("debezium", "changes")
         # A job always decodes the operation of a change, but only shows it if the schema has it.
-        self.decoded_columns = [*fields, OPERATION] if self.has_changes and OPERATION not in fields else [*fields]
+        self.decoded_columns = list(dict.fromkeys([*fields, *EVENT_FIELDS] if self.has_changes else fields))
+        # Whether the user has neither ruled out change events, nor said how to read them.
+        self.may_have_changes = may_have_changes
         self.definition = f"key {key}, time {self.time_name}"
 
     def inputs(self) -> list[Node]:
@@ -251,7 +254,8 @@ class TableSource(Source):
 
     def changes(self, records: pl.DataFrame, output: Output) -> pl.DataFrame:
         """Returns the valid records, with their key columns and `ACTION`. A truncation needs no key."""
-        markers = records.select(*(name for name in MARKERS if name in records), __tombstone=TOMBSTONE)
+        names = [name for name in MARKERS if name in records and self.has_changes]
+        markers = records.select(*names, __tombstone=TOMBSTONE)
         action = pl.lit(pl.DataFrame(change_actions(markers)).to_series())
         reason = pl.when(action.is_null()).then(pl.lit(f"its `{OPERATION}` is unknown")).when(action != TRUNCATE)
         columns = action.alias(ACTION), reason.then(REASON).alias(REASON)

@@ -53,6 +53,11 @@ def describe_columns(schema: Mapping[str, Any]) -> str:
     return ", ".join(f"`{name}` {_type_name(dtype)}" for name, dtype in schema.items())
 
 
+def _is_map(dtype: Any) -> bool:
+    """Polars 1 has no such type, and reads maps as lists of structs."""
+    return isinstance(dtype, getattr(pl, "Map", ()))
+
+
 def _type_name(dtype: Any) -> str:
     match dtype:
         case pl.Struct():
@@ -61,7 +66,7 @@ def _type_name(dtype: Any) -> str:
             name = f"list<{_type_name(dtype.inner)}>"
         case pl.Array():
             name = f"array<{_type_name(dtype.inner)}, {dtype.size}>"
-        case pl.Map():
+        case _ if _is_map(dtype):
             name = f"map<{_type_name(dtype.key)}, {_type_name(dtype.value)}>"
         case pl.Datetime():
             name = f"timestamp({dtype.time_unit}, {dtype.time_zone or 'local'})"
@@ -120,7 +125,7 @@ def storable(dtype: Any) -> Any:
         return pl.Struct({field.name: storable(field.dtype) for field in dtype.fields})
     if isinstance(dtype, pl.List | pl.Array):
         return pl.List(storable(dtype.inner))
-    if isinstance(dtype, pl.Map):
+    if _is_map(dtype):
         return pl.List(pl.Struct({"key": storable(dtype.key), "value": storable(dtype.value)}))
     if dtype in (pl.Categorical, pl.Enum, pl.Null, pl.Int128):
         return pl.String
@@ -159,6 +164,9 @@ def identity(schema: pl.Schema, columns: Sequence[str], *more: pl.Expr) -> pl.Ex
 def _key_part(name: str, dtype: Any) -> pl.Expr:
     if isinstance(dtype, pl.Extension):
         return pl.col(name).ext.storage()
+    if dtype == pl.Time:
+        # A cast would drop the fraction of the second.
+        return pl.col(name).dt.to_string("%T%.f")
     if not isinstance(dtype, pl.Datetime):
         return unsigned_zero(pl.col(name)) if dtype.is_float() else pl.col(name)
     return pl.col(name).cast(pl.Datetime(dtype.time_unit)).dt.to_string("%FT%T%.fZ" if dtype.time_zone else "%FT%T%.f")

@@ -57,6 +57,7 @@ class Restoration:
             self._consumer.poll_arrow,
             columns=["__key", "__partition", "__offset", "__fields"],
             value_format="json",
+            envelope="none",
             value_schema=pl.Schema({"note": pl.String(), **stores}),
             bad_rows="column",
         )

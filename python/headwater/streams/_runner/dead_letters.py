@@ -89,7 +89,9 @@ def _read_headers(consumer: Consumer, partition: tuple[str, int], offsets: list[
         while position <= offset < end:
             if time.monotonic() > deadline:
                 raise TimedOutError(f"cannot fetch offset {offset} of `{partition[0]}-{partition[1]}` for its headers")
-            batch = pl.DataFrame(consumer.poll_arrow(timeout=_POLL_SECONDS, columns=["offset", "headers"]))
+            batch = pl.DataFrame(
+                consumer.poll_arrow(timeout=_POLL_SECONDS, value_format="bytes", columns=["offset", "headers"])
+            )
             for at, headers in batch.filter(pl.col("offset").is_in(offsets)).iter_rows():
                 yield at, [(each["key"], each["value"]) for each in headers or ()]
             position = consumer.position(partition)

@@ -8,14 +8,9 @@ import polars as pl
 
 from headwater._sources.names import MARKERS, OPERATION
 from headwater.errors import HeadwaterError, MisuseError
-from headwater.streams._operators.inputs import TOMBSTONE, Source, TableSource
-from headwater.streams._operators.tables import ChangeSource
+from headwater.streams._operators.inputs import TOMBSTONE, Source
 from headwater.streams._runner.topics import Settings
 
-# A schema with one of these fields reads the envelope itself.
-_ENVELOPE_FIELDS = {"before", "after", "payload"}
-# The other fields of an envelope. A row can have these names too.
-_EVENT_FIELDS = {"op", "source", "transaction", "ts_ms", "ts_us", "ts_ns"}
 # More than one, because compaction may remove a record before it is read again.
 _RECORDS_READ = 100
 _READ_SECONDS = 30
@@ -26,11 +21,7 @@ class EnvelopeCheck:
 
     def __init__(self, settings: Settings, source: Source) -> None:
         self._settings, self._source = settings, source
-        self._is_done = (
-            isinstance(source, TableSource | ChangeSource)
-            or source.has_changes
-            or not _ENVELOPE_FIELDS.isdisjoint(source.fields)
-        )
+        self._is_done = not source.may_have_changes
 
     def add(self, records: pl.DataFrame) -> None:
         """Checks decoded records."""
@@ -39,13 +30,14 @@ class EnvelopeCheck:
         self._is_done = True
         fields = self._source.fields
         found = {name for name in fields if values[name][:1].count()}
-        is_expected = found and (found <= _EVENT_FIELDS or fields.keys() & MARKERS)
+        is_expected = found and fields.keys() & MARKERS
         if not is_expected and self._are_changes(values):
             problem = "whose deletions would count as rows" if found else "whose columns are inside an envelope"
             raise MisuseError(
                 f"`{self._source.topic}` has the changes of a database table, {problem}",
-                hint='read it with `job.table`, or its events with `envelope="debezium"`',
-                arguments={"envelope": "debezium"},
+                hint='read it with `job.table`, its changes with `changes="inserts"` or `changes="all"`, or its '
+                'values as they are with `envelope="none"`',
+                arguments={"changes": "all", "envelope": "none"},
             )
 
     def _are_changes(self, values: pl.DataFrame) -> bool:

@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 from functools import partial
+from typing import Any
 
 import polars as pl
 
@@ -145,7 +146,9 @@ class Reader:
         if not self.consumer.assignment():
             return {}
         node = self.node
-        options = {"max_records": self._settings.batch_size, **node.decoding} if isinstance(node, Source) else {}
+        options: dict[str, Any] = {"value_format": "bytes"}
+        if isinstance(node, Source):
+            options = {"max_records": self._settings.batch_size, **node.decoding}
         batch = self.consumer.poll_arrow(timeout=timeout, columns=[*self._columns, "__fields"], **options)
         if self._history:
             self._history.after_poll()

@@ -132,7 +132,7 @@ impl Evidence {
             Evidence::Partial => ("perhaps a change event".to_owned(), "choose the envelope `debezium`"),
             _ => return Ok(()),
         };
-        Err(format!("it is {what}; {remedy}, or choose the envelope `connect` to keep such values as rows"))
+        Err(format!("it is {what}; {remedy}, or choose the envelope `none` to keep such values as rows"))
     }
 
     /// Examines a value; `None` if it is not a JSON object.

@@ -24,7 +24,7 @@ pub struct Decoding {
     pub value: Encoding,
     /// The encoding of the keys, if they are decoded.
     pub key: Option<Encoding>,
-    /// What surrounds the rows.
+    /// What surrounds the rows. Without a choice, [`Format::Auto`] opens that of Kafka Connect, and sinks open any.
     pub envelope: Option<Envelope>,
     /// Where schema ids are looked up.
     pub registry: Option<Schemas>,
@@ -139,6 +139,11 @@ impl Format {
         matches!(self, Format::Avro | Format::Protobuf | Format::JsonSchema | Format::Auto)
     }
 
+    /// Returns whether a record of this format has fields, and not just one text or number.
+    pub fn has_fields(self) -> bool {
+        self == Format::Json || self.has_schemas()
+    }
+
     pub(super) fn of(schema: &Schema) -> Format {
         match schema {
             Schema::Avro(_) => Format::Avro,
@@ -162,9 +167,53 @@ impl FromStr for Format {
     }
 }
 
+/// What a reader's option `value_format` or `key_format` asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadAs {
+    /// The bytes as they are.
+    Bytes,
+    /// The content in this format.
+    Decoded(Format),
+}
+
+impl ReadAs {
+    /// Returns the name in options.
+    pub fn name(self) -> &'static str {
+        self.format().map_or("bytes", Format::name)
+    }
+
+    /// Returns the format; `None` for bytes.
+    pub fn format(self) -> Option<Format> {
+        match self {
+            ReadAs::Bytes => None,
+            ReadAs::Decoded(format) => Some(format),
+        }
+    }
+}
+
+impl FromStr for ReadAs {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<ReadAs, String> {
+        if name == ReadAs::Bytes.name() {
+            return Ok(ReadAs::Bytes);
+        }
+        let with_bytes = |expects: String| expects.replacen("expects ", r#"expects "bytes", "#, 1);
+        name.parse().map(ReadAs::Decoded).map_err(with_bytes)
+    }
+}
+
+impl serde::Serialize for ReadAs {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(self.name())
+    }
+}
+
 /// What surrounds the rows of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Envelope {
+    /// Nothing: each value is a row, even if it looks like an envelope. Options call this `none`.
+    Absent,
     /// Kafka Connect's `{"schema": …, "payload": …}`.
     Connect,
     /// Debezium's change event, which may be inside that of Kafka Connect.
@@ -177,23 +226,30 @@ impl Envelope {
     /// Returns the name in options.
     pub fn name(self) -> &'static str {
         match self {
+            Envelope::Absent => "none",
             Envelope::Connect => "connect",
             Envelope::Debezium => "debezium",
             Envelope::Changes => "changes",
         }
     }
-}
 
-impl FromStr for Envelope {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Envelope, String> {
-        match name {
-            "connect" => Ok(Envelope::Connect),
-            "debezium" => Ok(Envelope::Debezium),
-            "changes" => Ok(Envelope::Changes),
-            _ => Err(format!(r#"expects "connect" or "debezium", got {name:?}"#)),
+    /// Reads the option `envelope`. Returns `None` for `auto`, which leaves the choice to the reader.
+    ///
+    /// # Errors
+    /// What was expected.
+    pub fn parse(name: &str) -> Result<Option<Envelope>, String> {
+        let all = [Envelope::Absent, Envelope::Connect, Envelope::Debezium, Envelope::Changes];
+        match all.into_iter().find(|envelope| envelope.name() == name) {
+            None if name != "auto" => {
+                Err(format!(r#"expects "auto", "none", "connect" or "debezium", got {name:?}"#))
+            }
+            found => Ok(found),
         }
+    }
+
+    /// Returns whether the row is taken out of something else.
+    pub fn is_opened(self) -> bool {
+        self != Envelope::Absent
     }
 }
 

@@ -11,7 +11,7 @@ use headwater_registry::SchemaId;
 use headwater_schema::Schema;
 
 use super::model::Input;
-use super::options::{Decoding, Encoding, Format, Part};
+use super::options::{Decoding, Encoding, Envelope, Format, Part};
 use super::schemas::{CACHED_MAX, Schemas, is_full};
 use super::writer::{Content, Output, Writer};
 use super::{connect, primitive};
@@ -116,7 +116,8 @@ impl Reader {
             let message = given.message.clone().or_else(|| message(&given.schema, &[]));
             Writer::of_schema(&given.schema, message, "the given schema".to_owned(), output).map(Arc::new)
         });
-        let opens_connect = decoding.envelope.is_some() || encoding.format == Format::Auto;
+        let opens_by_default = encoding.format == Format::Auto || output.detects_events;
+        let opens_connect = decoding.envelope.map_or(opens_by_default, Envelope::is_opened);
         let reads_plain_json = matches!(encoding.format, Format::Json | Format::JsonSchema | Format::Auto)
             && given.is_none()
             && output.part == Part::Value

@@ -1,36 +1,69 @@
-//! The first step of inference: recognizes the format and the envelope of a topic from a few of its values.
+//! The first step of inference: recognizes the format and the envelope of a topic from a sample of its values.
 //!
-//! It uses the decoder's own parsers. The decoder checks all other values: one that does not fit the choice is bad.
+//! Every reader of tables asks this module for what the user has left open, so they all read a topic in the same way.
+//! It uses the decoder's own parsers. The decoder checks all other values: one that does not fit the result is bad.
 
 use std::collections::BTreeSet;
 
-use headwater_error::Explanation;
+use headwater_error::{Explain, Explanation};
 use headwater_registry::SchemaId;
 
 use super::connect;
 use super::debezium::Evidence;
-use super::options::{Decoding, Envelope, Format, Part};
+use super::options::{Decoding, Encoding, Envelope, Format, Part};
 use super::reader::{Reader, schema_id};
 use super::writer::Content;
 use crate::types::shape::Objects;
 
-/// Up to this share of undecodable values are bad records. More make a topic ambiguous.
-const BAD_PERCENT_MAX: usize = 10;
+/// Up to this share of the values may differ from the rest. More make a topic ambiguous.
+const ODD_PERCENT_MAX: usize = 10;
 /// The most ids to look up. Binary numbers can all look like different ones.
 const SCHEMA_IDS_MAX: usize = 16;
 const ANY_FORMAT: &str = "the format of each value";
+const CONNECT_JSON: &str = "Kafka Connect's JSON";
+
+/// What the user has said about the values of a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Choices {
+    /// [`Format::Auto`] unless a format was named.
+    pub format: Format,
+    /// `None` unless an envelope was named.
+    pub envelope: Option<Envelope>,
+    /// Whether there is a schema, so that the values must be decoded.
+    pub has_schema: bool,
+    /// Whether the user has said what to do with bad values, so that there may be any number of them.
+    pub expects_bad: bool,
+}
+
+impl Choices {
+    /// Returns whether anything is left to recognize.
+    pub fn are_open(self) -> bool {
+        self.format.has_fields() && (self.envelope.is_none() || self.allow_bytes())
+    }
+
+    fn allow_bytes(self) -> bool {
+        self.format == Format::Auto && !self.has_schema && !self.envelope.is_some_and(Envelope::is_opened)
+    }
+}
 
 /// How to read the values of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recognized {
     /// `None` leaves them as bytes.
     pub format: Option<Format>,
-    /// What the format does not open by itself.
+    /// The chosen envelope, or one that the format does not open by itself.
     pub envelope: Option<Envelope>,
-    /// What they are, for the user.
-    pub description: String,
+    /// What they are, for the user; `None` if the user has said so already.
+    pub description: Option<String>,
     /// The name of their format, if they are change events that cannot be applied to a table.
     pub change_format: Option<&'static str>,
+}
+
+impl Recognized {
+    /// Returns the note that tells the user how `topic` is read.
+    pub fn note(&self, topic: &str) -> Option<String> {
+        self.description.as_ref().map(|description| format!("reading {topic} as {description}"))
+    }
 }
 
 /// Why the user must choose.
@@ -46,8 +79,35 @@ pub enum Ambiguity {
     MixedEvents,
 }
 
+impl Ambiguity {
+    /// Returns the error for the user, whose hint names the options that decide.
+    pub fn explain(self, topic: &str) -> Explanation {
+        let maybe_events = |reason| {
+            format!("cannot tell whether `{topic}` has Debezium's change events: {reason}")
+                .with_hint(r#"`envelope="debezium"` reads the changed rows, and `envelope="none"` the values as they are"#)
+                .mentions("envelope", Some("debezium"))
+        };
+        match self {
+            Ambiguity::UnknownSchema => {
+                format!("values of `{topic}` seem to name a schema, but the registry does not have it")
+                    .with_hint(r#"give the URL of their registry as `schema_registry`, or read them with `value_format="bytes"`"#)
+                    .mentions("schema_registry", None)
+                    .mentions("value_format", Some("bytes"))
+            }
+            Ambiguity::MixedFormats(format) => {
+                format!("cannot tell the format of `{topic}`: some values are {format}, and others are not")
+                    .with_hint(r#"`bad_rows="column"` decodes them and marks the others as bad, and `value_format="bytes"` decodes none"#)
+                    .mentions("bad_rows", Some("column"))
+                    .mentions("value_format", Some("bytes"))
+            }
+            Ambiguity::PartialEvents => maybe_events("its values have only some of their fields"),
+            Ambiguity::MixedEvents => maybe_events("only some of its values are events"),
+        }
+    }
+}
+
 /// What one value is.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 enum Kind {
     /// It has fields, in the format with this description.
     Decodable(&'static str, Evidence),
@@ -61,18 +121,57 @@ impl Kind {
     }
 }
 
+/// How many values of each [`Kind`] a sample has.
+#[derive(Clone, Copy, Default)]
+struct Counts {
+    decodable: usize,
+    unknown_schema: usize,
+    bytes: usize,
+}
+
+impl Counts {
+    fn total(self) -> usize {
+        self.decodable + self.undecodable()
+    }
+
+    fn undecodable(self) -> usize {
+        self.unknown_schema + self.bytes
+    }
+
+    fn is_rare(self, count: usize) -> bool {
+        100 * count <= ODD_PERCENT_MAX * self.total()
+    }
+}
+
 /// Collects the values that decide how a topic is read.
 pub struct Recognizer {
+    choices: Choices,
     reader: Reader,
     ids: BTreeSet<SchemaId>,
-    kinds: Vec<Kind>,
+    counts: Counts,
+    /// The descriptions of the formats of all decodable values.
+    formats: BTreeSet<&'static str>,
+    evidence: BTreeSet<Evidence>,
 }
 
 impl Recognizer {
-    /// Creates a recognizer with the registry and the limit of `decoding`.
-    pub fn new(decoding: &Decoding) -> Recognizer {
-        let any = Decoding { value: Format::Auto.into(), envelope: None, ..decoding.clone() };
-        Recognizer { reader: Reader::skimming(&any, Part::Value), ids: BTreeSet::new(), kinds: Vec::new() }
+    /// Creates a recognizer with the schema file, the registry and the limit of `decoding`.
+    pub fn new(decoding: &Decoding, choices: Choices) -> Recognizer {
+        let value = Encoding { format: Format::Auto, ..decoding.value.clone() };
+        let any = Decoding { value, envelope: None, ..decoding.clone() };
+        let reader = Reader::skimming(&any, Part::Value);
+        let of_file = reader.given().map(|writer| Kind::Decodable("the given schema", writer.evidence));
+        let (ids, counts, formats, evidence) = Default::default();
+        let mut recognizer = Recognizer { choices, reader, ids, counts, formats, evidence };
+        if let Some(kind) = of_file {
+            recognizer.count(kind);
+        }
+        recognizer
+    }
+
+    /// Returns whether the result depends on the values. A schema file describes all of them.
+    pub(crate) fn needs_values(&self) -> bool {
+        self.reader.given().is_none()
     }
 
     /// Adds a value. `header` is the one that [`Part::header`] names. Blocking.
@@ -87,13 +186,25 @@ impl Recognizer {
             (Some((id, _)), _) => self.registered(id, value, header)?,
             // Kafka Connect's tombstone.
             (None, Some((_, b"null"))) => return Ok(()),
-            (None, Some((_, payload))) => {
-                Kind::Decodable("Kafka Connect's JSON", Evidence::of_json(payload).unwrap_or(Evidence::None))
+            (None, Some((_, payload))) if self.choices.envelope != Some(Envelope::Absent) => {
+                Kind::Decodable(CONNECT_JSON, Evidence::of_json(payload).unwrap_or(Evidence::None))
             }
-            (None, None) => Kind::of_json("JSON", value),
+            (None, _) => Kind::of_json("JSON", value),
         };
-        self.kinds.push(kind);
+        self.count(kind);
         Ok(())
+    }
+
+    fn count(&mut self, kind: Kind) {
+        match kind {
+            Kind::Decodable(format, evidence) => {
+                self.counts.decodable += 1;
+                self.formats.insert(format);
+                self.evidence.insert(evidence);
+            }
+            Kind::UnknownSchema => self.counts.unknown_schema += 1,
+            Kind::Bytes => self.counts.bytes += 1,
+        }
     }
 
     fn registered(&mut self, id: SchemaId, value: &[u8], header: Option<&[u8]>) -> Result<Kind, Explanation> {
@@ -116,57 +227,98 @@ impl Recognizer {
     /// Adds the inferred fields of a topic that has shown no values, and whether inference has seen bad ones.
     pub(crate) fn add_fields(&mut self, fields: &Objects, has_bad: bool) {
         if !fields.0.is_empty() {
-            self.kinds.push(Kind::Decodable(ANY_FORMAT, Evidence::of_schema(fields, None)));
+            self.count(Kind::Decodable(ANY_FORMAT, Evidence::of_schema(fields, None)));
         } else if has_bad {
-            self.kinds.push(Kind::Bytes);
+            self.count(Kind::Bytes);
         }
     }
 
     /// Returns whether nothing is known about the values yet.
     pub fn is_empty(&self) -> bool {
-        self.kinds.is_empty()
+        self.counts.total() == 0
     }
 
-    /// Decides. With `must_decode`, values without fields are bad records, however many there are.
+    /// Returns whether the values so far disagree too much to say whether the topic is decoded.
+    pub(crate) fn needs_larger_sample(&self) -> bool {
+        let counts = self.counts;
+        self.choices.allow_bytes() && counts.decodable > 0 && !counts.is_rare(counts.undecodable())
+    }
+
+    /// Replaces the shares of the kinds of values with those among the values that `add_values` adds, if these are
+    /// more. Formats and change events that were seen before still count.
+    pub(crate) fn count_again<E>(
+        &mut self,
+        add_values: impl FnOnce(&mut Recognizer) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let earlier = std::mem::take(&mut self.counts);
+        add_values(self)?;
+        if self.counts.total() < earlier.total() {
+            self.counts = earlier;
+        }
+        Ok(())
+    }
+
+    /// Decides what the [`Choices`] have left open.
     ///
     /// # Errors
     /// [`Ambiguity`].
-    pub fn finish(&self, must_decode: bool) -> Result<Recognized, Ambiguity> {
-        let decodable = self.kinds.iter().filter_map(|kind| match *kind {
-            Kind::Decodable(description, evidence) => Some((description, evidence)),
+    pub fn finish(&self) -> Result<Recognized, Ambiguity> {
+        if !self.is_decoded()? {
+            let description = "bytes, because its values are not JSON objects and name no schema".to_owned();
+            return Ok(Recognized {
+                format: None,
+                envelope: None,
+                description: Some(description),
+                change_format: None,
+            });
+        }
+        let mut formats = Vec::from_iter(self.formats.iter().copied()).join(" and ");
+        if formats.is_empty() {
+            ANY_FORMAT.clone_into(&mut formats);
+        }
+        // Not the format that we have seen: other records of the topic may have another one.
+        let format = Some(self.choices.format);
+        if let envelope @ Some(_) = self.choices.envelope {
+            return Ok(Recognized { format, envelope, description: Some(formats), change_format: None });
+        }
+        let envelope = self.envelope()?;
+        let description = match envelope {
+            Some(Envelope::Debezium) => Some(format!("Debezium's change events in {formats}")),
+            None if self.choices.format != Format::Auto => None,
+            _ => Some(formats),
+        };
+        let change_format = self.evidence.iter().find_map(|evidence| match evidence {
+            Evidence::Other(name) => Some(*name),
             _ => None,
         });
-        let (formats, evidence): (BTreeSet<_>, Vec<_>) = decodable.unzip();
-        let bad_count = self.kinds.len() - evidence.len();
-        if 100 * bad_count > BAD_PERCENT_MAX * self.kinds.len() && !must_decode {
-            let description = "bytes, because its values are not JSON objects and name no schema".to_owned();
-            // Any binary value, such as a hash, can start like a schema id by chance.
-            let unknown_count = self.kinds.iter().filter(|kind| **kind == Kind::UnknownSchema).count();
-            return match formats.first() {
-                _ if 2 * unknown_count >= bad_count => Err(Ambiguity::UnknownSchema),
-                Some(format) => Err(Ambiguity::MixedFormats(format)),
-                None => Ok(Recognized { format: None, envelope: None, description, change_format: None }),
-            };
+        Ok(Recognized { format, envelope, description, change_format })
+    }
+
+    fn is_decoded(&self) -> Result<bool, Ambiguity> {
+        let counts = self.counts;
+        if !self.choices.allow_bytes() || counts.is_rare(counts.undecodable()) {
+            return Ok(true);
         }
-        let has_envelopes = evidence.iter().any(|evidence| *evidence >= Evidence::Complete);
-        if evidence.contains(&Evidence::Partial) {
+        // Any binary value, such as a hash, can start like a schema id by chance.
+        let ambiguity = match self.formats.first() {
+            _ if counts.unknown_schema >= counts.bytes => Ambiguity::UnknownSchema,
+            Some(format) if !counts.is_rare(counts.decodable) => Ambiguity::MixedFormats(format),
+            _ => return Ok(false),
+        };
+        if self.choices.expects_bad { Ok(true) } else { Err(ambiguity) }
+    }
+
+    fn envelope(&self) -> Result<Option<Envelope>, Ambiguity> {
+        let events = self.evidence.iter().filter(|evidence| evidence.is_event()).count();
+        if self.evidence.contains(&Evidence::Partial) {
             return Err(Ambiguity::PartialEvents);
-        } else if has_envelopes && !evidence.iter().all(|evidence| evidence.is_event()) {
+        } else if events > 0 && events == self.evidence.len() {
+            return Ok(Some(Envelope::Debezium));
+        } else if self.evidence.last() >= Some(&Evidence::Complete) {
             return Err(Ambiguity::MixedEvents);
         }
         // Flat events between other rows need no choice, because both are read as they are.
-        let has_events = !evidence.is_empty() && evidence.iter().all(|evidence| evidence.is_event());
-        let formats =
-            if formats.is_empty() { ANY_FORMAT.to_owned() } else { Vec::from_iter(formats).join(" and ") };
-        Ok(Recognized {
-            // Not the format that we have seen: other records of the topic may have another one.
-            format: Some(Format::Auto),
-            change_format: evidence.iter().find_map(|evidence| match evidence {
-                Evidence::Other(name) => Some(*name),
-                _ => None,
-            }),
-            envelope: has_events.then_some(Envelope::Debezium),
-            description: if has_events { format!("Debezium's change events in {formats}") } else { formats },
-        })
+        let must_open = self.choices.format != Format::Auto && self.formats.contains(CONNECT_JSON);
+        Ok((must_open && events == 0).then_some(Envelope::Connect))
     }
 }

@@ -10,15 +10,15 @@ use headwater_error::Explanation;
 
 use super::cell::{Cell, apply_database_types, quote_strings};
 use super::conversion::Conversion;
-use super::debezium::{ADDED_FIELDS, Evidence};
+use super::debezium::ADDED_FIELDS;
 use super::lineage::ExistingColumns;
 use super::model::Progress;
-use super::options::{Decoding, Envelope, Format, Part};
+use super::options::{Decoding, Format, Part};
 use super::reader::Reader;
 use super::resolver::Resolver;
 use super::sql_types::{SqlField, sql_fields, sql_type};
 use super::writer::{Content, Output, Writer};
-use super::{changes, connect, debezium};
+use super::{changes, debezium};
 
 /// The names of the fields that a schema declares, each with the name of its type in PostgreSQL.
 pub type SqlTypes = Arc<[(String, String)]>;
@@ -36,8 +36,6 @@ pub struct DecodedRow {
     pub unchanged: Vec<String>,
     /// The full name of the record type.
     pub record_type: Option<String>,
-    /// The envelope that a value seems to have, although the user has chosen none.
-    pub unopened_envelope: Option<Envelope>,
 }
 
 /// Why a record has no row.
@@ -70,8 +68,7 @@ pub struct RowDecoder {
 }
 
 impl RowDecoder {
-    /// Creates a decoder. Without an envelope, values are change events if their schema is Debezium's envelope, or
-    /// if they are flattened events.
+    /// Creates a decoder. Without an envelope, it opens the one that each value has.
     pub fn new(decoding: &Decoding, topic: &str, part: Part) -> RowDecoder {
         let output = Output::for_sink(decoding, part);
         RowDecoder {
@@ -130,7 +127,6 @@ impl RowDecoder {
         }
         let (content, writer) = reader.read(bytes, header)?;
         let mut is_event = writer.map_or(output.flattens, |writer| writer.output.flattens);
-        let reports_envelope = output.detects_events && !output.keeps_table && !is_event;
         let mut row = DecodedRow { types: no_types.clone(), ..DecodedRow::default() };
         row.record_type = writer.and_then(|writer| writer.record_type(&content)).map(str::to_owned);
         let progress = &mut Progress::within(output.limit);
@@ -140,8 +136,6 @@ impl RowDecoder {
                     if progress.exceeded.is_some() { reason } else { format!("not JSON: {reason}") }
                 })?;
                 is_event |= output.detects_events && is_flattened(&cell);
-                row.unopened_envelope =
-                    (reports_envelope && !is_event).then(|| envelope_of(&text, &cell)).flatten();
                 cell
             }
             (Content::Datum { mut datum, .. }, Some(writer)) => {
@@ -152,8 +146,6 @@ impl RowDecoder {
                 let conversion = resolver.conversion(index)?;
                 last.take_if(|(last, _)| is_new || !Arc::ptr_eq(last, writer));
                 row.types = last.get_or_insert_with(|| (writer.clone(), types(writer, conversion))).1.clone();
-                row.unopened_envelope =
-                    (reports_envelope && writer.evidence >= Evidence::Complete).then_some(Envelope::Debezium);
                 apply_database_types(&writer.model, &writer.row, &mut datum, progress)?;
                 quote_strings(&writer.model, &writer.row, &mut datum);
                 conversion.apply(&mut datum, bytes.len(), output.limit)?;
@@ -218,16 +210,6 @@ pub(super) fn declared_fields<'a>(writer: &'a Writer, conversion: &'a Conversion
 fn types(writer: &Writer, conversion: &Conversion) -> SqlTypes {
     let fields = declared_fields(writer, conversion).into_iter();
     fields.filter_map(|field| Some((field.column.to_owned(), field.sql_type?))).collect()
-}
-
-/// Returns the envelope of a JSON value. Its `cell` saves parsing most values again.
-fn envelope_of(text: &[u8], cell: &Cell) -> Option<Envelope> {
-    let event = |text| Evidence::of_json(text)?.is_event().then_some(Envelope::Debezium);
-    match (connect::split(text), cell) {
-        (Some((_, payload)), _) => event(payload).or(Some(Envelope::Connect)),
-        (None, Cell::Object(fields)) if fields.iter().any(|(name, _)| name == "op") => event(text),
-        _ => None,
-    }
 }
 
 fn is_flattened(cell: &Cell) -> bool {

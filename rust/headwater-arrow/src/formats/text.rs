@@ -10,7 +10,7 @@ use headwater_macros::boxed;
 use headwater_record::RecordView;
 
 use super::connect;
-use super::options::{Decoding, Encoding, Format, Part};
+use super::options::{Decoding, Encoding, Envelope, Format, Part};
 use super::reader::Reader;
 use super::schemas::Schemas;
 use super::writer::Content;
@@ -38,7 +38,7 @@ impl TextDecoder {
         let Encoding { format, definition } = decoding.encoding(part);
         let allows_plain = matches!(format, Format::Auto | Format::Json | Format::String)
             && definition.is_none()
-            && decoding.envelope.is_none();
+            && !decoding.envelope.is_some_and(Envelope::is_opened);
         let reader = Reader::new(decoding, part, false);
         let detects = format == Format::Auto && definition.is_none();
         TextDecoder {

@@ -64,7 +64,7 @@ impl Output {
 
     /// Returns whether values with this evidence are flattened, although the user has not asked for it.
     fn detects(self, evidence: Evidence) -> bool {
-        self.detects_events && evidence.is_event() && (self.keeps_table || evidence != Evidence::Complete)
+        self.detects_events && evidence.is_event()
     }
 
     pub(super) fn json(self, text: &[u8], wraps: bool) -> Result<Content<'_>, String> {

@@ -1,10 +1,11 @@
-//! Reads a few records of a topic, to recognize its format.
+//! Reads a sample of a topic or of a poll, to recognize its format.
 
 use std::cmp::Reverse;
 use std::ops::Range;
 
 use arrow_array::RecordBatch;
 use arrow_array::cast::AsArray;
+use headwater_client::FetchedPartition;
 
 use super::error::ScanError;
 use super::extent::Extent;
@@ -17,12 +18,16 @@ use crate::formats::recognize::Recognizer;
 use crate::sources::{Stored, TopicSource};
 use crate::tables::decoder::{BatchLimits, Decoder};
 use crate::tables::error::DecodeError;
+use crate::tables::poll::decode_fetched;
 use crate::tables::projection::{Column, Projection};
 use crate::tables::value_decoder::schema_header;
 
 /// How many partitions [`Peek::read`] looks at, and how many offsets at each of their ends.
 const PARTITIONS_MAX: usize = 8;
 const OFFSETS_PER_END: i64 = 10;
+/// If the ends of a topic disagree, [`sample_topic`] also reads this many evenly spaced stretches of this many offsets.
+const STRETCHES: i64 = 16;
+const OFFSETS_PER_STRETCH: i64 = 64;
 /// How many values [`first_record_type`] examines. Plain JSON has no type, and must not be read twice.
 const TYPE_SEARCH_VALUES: usize = 100;
 /// The most fetched bytes that are kept for the next pass.
@@ -46,11 +51,9 @@ impl Peek {
             let middle = end.min(start + OFFSETS_PER_END);
             ((partition, start..middle), (partition, middle.max(end - OFFSETS_PER_END)..end))
         });
-        let any_time =
-            ScanPlan { interrupt: plan.interrupt.clone(), limits: plan.limits, ..ScanPlan::default() };
         // The fetch of the first records often brings the last ones too.
         for ranges in <[Vec<_>; 2]>::from(ends.unzip::<_, _, Vec<_>, Vec<_>>()) {
-            read(&any_time, &extent, &ranges, source, kept, &mut |batch| {
+            read(&at_any_time(plan), &extent, &ranges, source, kept, &mut |batch| {
                 batches.push(batch);
                 Ok(true)
             })?;
@@ -58,20 +61,93 @@ impl Peek {
         Ok(Peek(batches))
     }
 
-    /// Shows the values to `recognizer`. Blocking.
-    ///
-    /// # Errors
-    /// The schema registry has failed.
-    pub fn show_to(&self, recognizer: &mut Recognizer) -> Result<(), DecodeError> {
-        let mut values = self.0.iter().flat_map(values);
-        values.try_for_each(|(value, header)| recognizer.add(value, header)).map_err(DecodeError::Registry)
-    }
-
     /// Returns the average size of their values.
     pub fn value_bytes(&self) -> usize {
         let bytes: usize = self.0.iter().flat_map(values).map(|(value, _)| value.len()).sum();
         bytes / self.0.iter().map(RecordBatch::num_rows).sum::<usize>().max(1)
     }
+}
+
+/// Shows `recognizer` the first and the last values within the offsets of `plan`. Blocking.
+///
+/// Test messages are usually at the ends of a topic. So if those values disagree, a sample of all offsets decides.
+///
+/// # Errors
+/// [`ScanError`].
+pub fn sample_topic(
+    recognizer: &mut Recognizer,
+    plan: &ScanPlan,
+    source: &mut dyn TopicSource,
+    kept: &mut Kept,
+) -> Result<(), ScanError> {
+    if !recognizer.needs_values() {
+        return Ok(());
+    }
+    for batch in Peek::read(plan, source, kept)?.0 {
+        show(recognizer, &batch)?;
+    }
+    if !recognizer.needs_larger_sample() {
+        return Ok(());
+    }
+    let extent = plan.extent_in(source)?;
+    // Not `kept`, whose batches of the first offsets are more useful to the next pass.
+    let mut fetched = Kept::default();
+    recognizer.count_again(|recognizer| {
+        stretches(&extent.ranges()).into_iter().try_for_each(|stretch| {
+            read(&at_any_time(plan), &extent, &[stretch], source, &mut fetched, &mut |batch| {
+                show(recognizer, &batch).map(|()| true)
+            })
+        })
+    })
+}
+
+/// Shows `recognizer` the values that a consumer has polled. Blocking.
+///
+/// # Errors
+/// [`DecodeError`].
+pub fn sample_poll(
+    recognizer: &mut Recognizer,
+    limits: BatchLimits,
+    fetched: impl Iterator<Item = FetchedPartition>,
+) -> Result<(), DecodeError> {
+    if !recognizer.needs_values() {
+        return Ok(());
+    }
+    let (batches, _) = decode_fetched(&value_columns(), limits, fetched)?;
+    batches.iter().try_for_each(|batch| show(recognizer, batch))
+}
+
+fn show(recognizer: &mut Recognizer, batch: &RecordBatch) -> Result<(), DecodeError> {
+    values(batch).try_for_each(|(value, header)| recognizer.add(value, header)).map_err(DecodeError::Registry)
+}
+
+/// Returns a sample in which each offset has the same weight, whatever its partition is.
+fn stretches(ranges: &[(i32, Range<i64>)]) -> Vec<(i32, Range<i64>)> {
+    let total = ranges.iter().fold(0, |sum: i64, (_, range)| sum.saturating_add(range.end - range.start));
+    let step = (total / STRETCHES).max(OFFSETS_PER_STRETCH);
+    // Each stretch lies in the middle of its step. In a small topic, they cover all offsets.
+    let mut skipped = (step - OFFSETS_PER_STRETCH) / 2;
+    let mut stretches = Vec::new();
+    for (partition, range) in ranges {
+        let mut start = range.start.saturating_add(skipped);
+        while start < range.end {
+            stretches.push((*partition, start..range.end.min(start.saturating_add(OFFSETS_PER_STRETCH))));
+            start = start.saturating_add(step);
+        }
+        if step > OFFSETS_PER_STRETCH {
+            skipped = start - range.end;
+        }
+    }
+    stretches
+}
+
+fn at_any_time(plan: &ScanPlan) -> ScanPlan {
+    ScanPlan { interrupt: plan.interrupt.clone(), limits: plan.limits, ..ScanPlan::default() }
+}
+
+/// Copies, because a view would keep a whole decompressed batch in memory.
+fn value_columns() -> Projection {
+    Projection::of_records(&[Column::Value, Column::Headers], Default::default())
 }
 
 /// Returns the record type of the first values that `plan` reads, without inferring their fields. Blocking.
@@ -112,9 +188,7 @@ fn read(
 ) -> Result<(), ScanError> {
     kept.begin(extent.topic_id, plan.times());
     let mut pieces = Pieces::new(&extent.topic, kept.parts(extent.topic_id, ranges, None), plan);
-    // Copies, because a view would keep a whole decompressed batch in memory.
-    let columns = Projection::of_records(&[Column::Value, Column::Headers], Default::default());
-    let mut decoder = Decoder::new(columns, plan.limits).with_times(plan.times());
+    let mut decoder = Decoder::new(value_columns(), plan.limits).with_times(plan.times());
     while let Some(step) = pieces.next(source, &*plan.interrupt)? {
         let Step::Piece(piece) = step else { continue };
         let raw = piece.open(&mut decoder)?;

@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
-use arrow_schema::Fields;
+use arrow_schema::{DataType, Field, Fields};
 
 use super::inferred::{Coverage, Inferred};
 use super::names::{ALL_FIELDS, KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW};
 use super::projection::{BytesLayout, Projection, ProjectionError, optional_column};
 use super::value_schema::ValueSchema;
 use super::{BadRows, TypedValues};
-use crate::formats::options::{Decoding, Part};
+use crate::formats::debezium::ADDED_FIELDS;
+use crate::formats::options::{Decoding, Encoding, Envelope, Part};
+use crate::formats::recognize::{Choices, Recognized};
 use crate::types::ddl::schema as parse_fields;
 use crate::types::fields::ValueSchemaError;
 use crate::types::partial::PartialSchema;
@@ -72,6 +74,47 @@ impl FieldSource {
 }
 
 impl TableOptions {
+    /// Returns what these options say about the values; `None` if they leave nothing to recognize.
+    pub fn open_choices(&self) -> Option<Choices> {
+        let Encoding { format, definition } = &self.decoding.value;
+        let has_fields = !matches!(self.fields.as_ref()?, FieldSource::Records { .. });
+        let choices = Choices {
+            format: *format,
+            envelope: self.decoding.envelope,
+            has_schema: has_fields || definition.is_some(),
+            expects_bad: self.bad_rows.is_some(),
+        };
+        choices.are_open().then_some(choices)
+    }
+
+    /// Returns the options that read the values as they were recognized.
+    #[must_use]
+    pub fn recognized(mut self, recognized: &Recognized) -> TableOptions {
+        self.decoding.envelope = recognized.envelope;
+        if recognized.format.is_none() {
+            self.fields = None;
+            self.decoding.value = Encoding::default();
+        }
+        self.with_event_fields()
+    }
+
+    /// Adds `__op` and `__source_ts_ms` to a chosen schema of change events. Without them, a deleted row would look
+    /// like any other.
+    #[must_use]
+    pub fn with_event_fields(mut self) -> TableOptions {
+        if let Some(FieldSource::Chosen(schema)) = &mut self.fields
+            && matches!(self.decoding.envelope, Some(Envelope::Debezium | Envelope::Changes))
+        {
+            let missing = ADDED_FIELDS
+                .into_iter()
+                .zip([DataType::Utf8, DataType::Int64])
+                .filter(|(name, _)| schema.fields.find(name).is_none())
+                .map(|(name, data_type)| Arc::new(Field::new(name, data_type, true)));
+            schema.fields = schema.fields.iter().cloned().chain(missing).collect();
+        }
+        self
+    }
+
     /// Returns the columns; `None` if the fields must be inferred first.
     ///
     /// # Errors
@@ -156,7 +199,8 @@ impl TableOptions {
     /// Returns what the user must know about a table with inferred fields, as sentences.
     pub fn warnings(&self, inferred: &Inferred) -> Vec<String> {
         let Decoding { key, envelope, .. } = &self.decoding;
-        let is_plain = !self.decoding.uses_registry() && key.is_none() && envelope.is_none();
+        let is_plain =
+            !self.decoding.uses_registry() && key.is_none() && !envelope.is_some_and(Envelope::is_opened);
         let bad = (inferred.bad > 0 && self.bad_rows.is_none()).then(|| {
             let what = if is_plain {
                 "values that are not valid JSON objects"
@@ -173,7 +217,9 @@ impl TableOptions {
                 inferred.bad, inferred.first_bad
             )
         });
-        let wrapped = (is_plain && inferred.fields.0.keys().eq(["schema", "payload"])).then(|| {
+        let looks_wrapped =
+            is_plain && envelope.is_none() && inferred.fields.0.keys().eq(["schema", "payload"]);
+        let wrapped = looks_wrapped.then(|| {
             "the values look like those of Kafka Connect; the envelope `connect` or `debezium` reads their rows".to_owned()
         });
         bad.into_iter()

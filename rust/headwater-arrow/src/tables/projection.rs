@@ -473,12 +473,17 @@ pub enum ProjectionError {
 impl Explain for ProjectionError {
     fn explain(&self) -> Explanation {
         match self {
+            Self::Unknown { name, expected } if expected.split(", ").any(|own| own == format!("__{name}")) => {
+                format!("unknown column `{name}`").with_hint(&format!(
+                    "beside decoded values, the record's own column is `__{name}`; available columns: {expected}"
+                ))
+            }
             Self::Unknown { name, expected } => {
                 format!("unknown column `{name}`").with_hint(&format!("available columns: {expected}"))
             }
             Self::NeedsFormat { name } => format!("column `{name}` needs decoded values")
-                .with_hint("use `value_format=\"auto\"`")
-                .mentions("value_format", Some("auto")),
+                .with_hint("name their format as `value_format`")
+                .mentions("value_format", None),
             _ => self.to_string().into(),
         }
     }

@@ -20,16 +20,23 @@ fn registry() -> Decoding {
     decoding(Avro, &[record("R", fields.clone()), envelope("Change", fields)])
 }
 
+const NOTHING: Choices =
+    Choices { format: Format::Auto, envelope: None, has_schema: false, expects_bad: false };
+
 fn recognizer(values: &[&[u8]]) -> Recognizer {
-    let mut recognizer = Recognizer::new(&registry());
+    recognizer_with(NOTHING, values)
+}
+
+fn recognizer_with(choices: Choices, values: &[&[u8]]) -> Recognizer {
+    let mut recognizer = Recognizer::new(&registry(), choices);
     values.iter().for_each(|value| recognizer.add(value, None).unwrap());
     recognizer
 }
 
 /// Also checks that a scan with the result decodes all values, of which the first has the id 1.
 fn recognized(values: &[&[u8]], expected: &str) {
-    let Recognized { format, envelope, description, .. } = recognizer(values).finish(false).unwrap();
-    assert_eq!(description, expected);
+    let Recognized { format, envelope, description, .. } = recognizer(values).finish().unwrap();
+    assert_eq!(description.unwrap(), expected);
     let decoding = Decoding { value: format.unwrap().into(), envelope, ..registry() };
     let values = Vec::from_iter(values.iter().map(|value| Some(value.to_vec())));
     let table =
@@ -64,7 +71,7 @@ cases! { recognized;
 }
 
 fn ambiguous(values: &[&[u8]], expected: Ambiguity) {
-    assert_eq!(recognizer(values).finish(false), Err(expected));
+    assert_eq!(recognizer(values).finish(), Err(expected));
 }
 
 cases! { ambiguous;
@@ -78,23 +85,57 @@ cases! { ambiguous;
 
 #[test]
 fn binary_values_are_bytes_although_a_few_start_like_a_schema_id() {
-    assert_eq!(recognizer(&[b"\xfe\x17", UNKNOWN_ID, b"\x9c\x01"]).finish(false).unwrap().format, None);
+    assert_eq!(recognizer(&[b"\xfe\x17", UNKNOWN_ID, b"\x9c\x01"]).finish().unwrap().format, None);
 }
 
 #[test]
 fn values_without_fields_are_bytes_unless_they_are_rare_or_must_be_decoded() {
-    let format = |values: &[&[u8]], must_decode| recognizer(values).finish(must_decode).unwrap().format;
+    let format = |choices, values: &[&[u8]]| recognizer_with(choices, values).finish().unwrap().format;
     let others: &[&[u8]] = &[b"text", b"17", b"[1]", b"{'a': 1}", b"\xff", b""];
-    assert_eq!(format(others, false), None);
-    assert_eq!(format(others, true), Some(Format::Auto));
-    assert_eq!(format(&[&[ROW; 9], &others[..1]].concat(), false), Some(Format::Auto));
+    let expects_bad = Choices { expects_bad: true, ..NOTHING };
+    assert_eq!(format(NOTHING, others), None);
+    assert_eq!(format(expects_bad, others), None);
+    assert_eq!(format(Choices { envelope: Some(Envelope::Absent), ..NOTHING }, others), None);
+    assert_eq!(format(NOTHING, &[others, others, &[ROW]].concat()), None);
+    assert_eq!(format(Choices { has_schema: true, ..NOTHING }, others), Some(Format::Auto));
+    assert_eq!(format(NOTHING, &[&[ROW; 9], &others[..1]].concat()), Some(Format::Auto));
+    assert_eq!(format(expects_bad, &[ROW, b"text"]), Some(Format::Auto));
+}
+
+#[test]
+fn a_named_format_leaves_the_envelope_open() {
+    let json = Choices { format: Format::Json, ..NOTHING };
+    let envelope = |choices, value: &[u8]| recognizer_with(choices, &[value]).finish().unwrap().envelope;
+    assert_eq!(envelope(json, ROW), None);
+    assert_eq!(envelope(json, EVENT), Some(Envelope::Debezium));
+    assert_eq!(envelope(json, &in_connect(ROW)), Some(Envelope::Connect));
+    assert_eq!(
+        envelope(Choices { envelope: Some(Envelope::Absent), ..NOTHING }, EVENT),
+        Some(Envelope::Absent)
+    );
+}
+
+/// Recognizes a topic whose values are these runs of equal ones.
+fn sampled(runs: &[(&[u8], usize)], expected: Result<Option<Format>, Ambiguity>) {
+    let values = Vec::from_iter(runs.iter().flat_map(|(value, count)| vec![Some(value.to_vec()); *count]));
+    let (mut source, mut recognizer) = (sources_of(&values, Compression::None), recognizer(&[]));
+    sample_topic(&mut recognizer, &ScanPlan::default(), &mut *source, &mut Kept::default()).unwrap();
+    assert_eq!(recognizer.finish().map(|found| found.format), expected);
+}
+
+cases! { sampled;
+    test_messages_first: &[(b"hello", 3), (ROW, 10_000)], Ok(Some(Format::Auto));
+    test_messages_in_a_small_topic: &[(b"hello", 3), (ROW, 27)], Ok(Some(Format::Auto));
+    test_messages_at_both_ends: &[(b"hello", 200), (ROW, 5000), (b"asdf", 9)], Ok(Some(Format::Auto));
+    json_before_text: &[(ROW, 5), (b"line", 5000)], Ok(None);
+    a_third_is_text: &[(b"line", 2000), (ROW, 4000)], Err(Ambiguity::MixedFormats("JSON"));
 }
 
 #[test]
 fn the_schema_id_can_be_in_a_header() {
     let (mut recognizer, (id, value)) = (recognizer(&[]), AVRO_ROW.split_at(5));
     recognizer.add(value, Some(id)).unwrap();
-    assert_eq!(recognizer.finish(false).unwrap().description, "Avro");
+    assert_eq!(recognizer.finish().unwrap().description.unwrap(), "Avro");
 }
 
 #[test]

@@ -155,11 +155,11 @@ fn a_dropped_column_does_not_rename_the_others_in_protobuf_events() {
 }
 
 #[test]
-fn a_sink_only_opens_the_events_that_a_schema_declares() {
+fn a_sink_opens_events_whatever_their_schema_is_called() {
     let mut decoder = sink(&decoding(Avro, &[envelope("shop.Audit", json!([]))]));
     for value in [&framed(Avro, 1, b"\0\x02\x02c")[..], br#"{"op": "c", "after": {}, "source": {}}"#] {
         let row = decoder.decode(value, None).unwrap();
-        assert_eq!((row.operation, row.unopened_envelope), (None, Some(Envelope::Debezium)));
+        assert_eq!(row.operation.as_deref(), Some("c"));
     }
 }
 

@@ -12,7 +12,7 @@ use axum::http::{HeaderMap, HeaderName, StatusCode, Version};
 use axum::response::{IntoResponse, Response};
 use headwater_arrow::sources::ClusterSources;
 use headwater_arrow::{
-    BadRows, BatchLimits, BytesAsText, DecodeError, Decoding, Download, DownloadError, FieldSource,
+    BadRows, BatchLimits, BytesAsText, DecodeError, Decoding, Download, DownloadError, Envelope, FieldSource,
     FileFormat, Format, Interruption, ScanBound, ScanError, ScanPlan, SourceError, TableOptions,
 };
 use headwater_client::{ClientError, ErrorCode, IsolationLevel};
@@ -55,7 +55,8 @@ fn parsed<T: std::str::FromStr<Err = String>>(name: &str, text: &Option<String>)
 
 impl Parameters {
     fn table(&self, call: &Call) -> Result<TableOptions> {
-        let envelope = parsed("envelope", &self.envelope)?;
+        let envelope = self.envelope.as_deref().map_or(Ok(None), Envelope::parse);
+        let envelope = envelope.map_err(|reason| Error::invalid(format!("`envelope` {reason}")))?;
         let format = parsed("value_format", &self.value_format)?.or(envelope.and(Some(Format::Auto)));
         let decoding = Decoding {
             value: format.unwrap_or_default().into(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use headwater_arrow::{
-    Cell, DecodeError, Envelope, ExistingColumns, Part, RowError, ScanError, SqlTypes, Warnings,
+    Cell, DecodeError, ExistingColumns, Part, RowError, ScanError, SqlTypes, Warnings,
 };
 use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyArithmeticError;
@@ -133,9 +133,7 @@ impl PartDecoder {
             _ => row.types.iter().cloned().into_py_dict(py)?.unbind(),
         };
         self.types = Some((row.types, types.clone_ref(py)));
-        let envelope = row.unopened_envelope.map(Envelope::name);
-        (fields, types, row.operation, PyTuple::new(py, row.unchanged)?, row.record_type, envelope)
-            .into_py_any(py)
+        (fields, types, row.operation, PyTuple::new(py, row.unchanged)?, row.record_type).into_py_any(py)
     }
 }
 

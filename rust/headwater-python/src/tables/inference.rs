@@ -1,6 +1,6 @@
 //! The results of inference, which a `Plan` returns. The stub documents them.
 
-use headwater_arrow::{Ambiguity, Envelope, Format, Recognizer};
+use headwater_arrow::{Envelope, Format, Recognizer};
 use pyo3::prelude::*;
 use pyo3::types::PyType;
 
@@ -57,39 +57,26 @@ impl Inference {
     }
 }
 
-/// The format and the envelope of a topic, or why the user must choose them.
+/// The format and the envelope of a topic.
 #[pyclass(frozen, get_all, module = "headwater._headwater")]
-#[derive(Default)]
 pub(crate) struct Recognition {
     value_format: Option<&'static str>,
     envelope: Option<&'static str>,
-    description: String,
+    note: Option<String>,
     has_values: bool,
-    ambiguity: Option<&'static str>,
     change_format: Option<&'static str>,
 }
 
 impl Recognition {
-    pub(super) fn new(recognizer: &Recognizer, must_decode: bool) -> Recognition {
-        let unknown = Recognition { has_values: !recognizer.is_empty(), ..Recognition::default() };
-        let (ambiguity, description) = match recognizer.finish(must_decode) {
-            Ok(found) => {
-                let (value_format, envelope) =
-                    (found.format.map(Format::name), found.envelope.map(Envelope::name));
-                return Recognition {
-                    value_format,
-                    envelope,
-                    description: found.description,
-                    change_format: found.change_format,
-                    ..unknown
-                };
-            }
-            Err(Ambiguity::UnknownSchema) => ("unknown_schema", ""),
-            Err(Ambiguity::MixedFormats(description)) => ("mixed_formats", description),
-            Err(Ambiguity::PartialEvents) => ("partial_events", ""),
-            Err(Ambiguity::MixedEvents) => ("mixed_events", ""),
-        };
-        Recognition { ambiguity: Some(ambiguity), description: description.to_owned(), ..unknown }
+    pub(super) fn new(py: Python<'_>, topic: &str, recognizer: &Recognizer) -> PyResult<Recognition> {
+        let found = recognizer.finish().map_err(|ambiguity| misuse(py, &ambiguity.explain(topic)))?;
+        Ok(Recognition {
+            value_format: found.format.map(Format::name),
+            envelope: found.envelope.map(Envelope::name),
+            note: found.note(topic),
+            has_values: !recognizer.is_empty(),
+            change_format: found.change_format,
+        })
     }
 }
 

@@ -8,8 +8,9 @@ use std::sync::{Arc, OnceLock};
 
 use headwater_arrow::sources::Source;
 use headwater_arrow::{
-    BatchLimits, Coverage, Extent, FieldSource, InferenceScan, Inferred, Keep, Kept, Needs, Part,
+    BatchLimits, Coverage, Decoding, Envelope, Extent, FieldSource, InferenceScan, Inferred, Keep, Kept, Needs, Part,
     PartitionExtent, Peek, Projection, Recognizer, ScanBound, ScanError, ScanPlan, TableOptions,
+    sample_topic,
 };
 use headwater_client::checkpoint::LastBatches;
 use headwater_env::sync::Mutex;
@@ -35,7 +36,7 @@ use crate::wait::without_gil;
 /// Maximum bytes of an Arrow batch of a scan, unless a single record is larger. Small enough for the batch to be in
 /// the CPU caches when it is read: with 64 MiB, Spark needed a third more CPU time for records of 1 KB.
 const BATCH_BYTES: usize = 8 << 20;
-/// Records of the topic that give a scan without records its columns.
+/// Records of the topic that give a scan without values its format and its columns.
 const SAMPLE_IF_EMPTY: usize = 10_000;
 /// What inference keeps if no read is announced: enough for a small topic on a distant cluster.
 const FETCHED_ONLY: Keep = Keep { rows: false, columns: None, bytes_max: 16 << 20 };
@@ -129,7 +130,8 @@ impl<'py> Options<'py> {
         }
         .read(self.0.py(), |given| origin.registry(self.0.py(), given))?;
         table.decoding.limit = origin.limit();
-        Ok(table)
+        let is_schema_exact = self.typed("is_schema_exact", "a bool")?.unwrap_or(false);
+        Ok(if is_schema_exact { table } else { table.with_event_fields() })
     }
 }
 
@@ -180,7 +182,12 @@ impl Plan {
         for name in ["start", "end", "partitions", "needs"] {
             options.call_method1("pop", (name, py.None()))?;
         }
-        options.set_item("columns", self.table.columns.as_deref())?;
+        let TableOptions { columns, fields, decoding, .. } = &self.table;
+        let is_decoded = fields.is_some();
+        options.set_item("columns", columns.as_deref())?;
+        options.set_item("value_format", is_decoded.then(|| decoding.value.format.name()))?;
+        options.set_item("key_format", decoding.key.as_ref().map(|key| key.format.name()))?;
+        options.set_item("envelope", decoding.envelope.filter(|_| is_decoded).map(Envelope::name))?;
         Ok(options)
     }
 
@@ -285,18 +292,43 @@ impl Plan {
 
     #[getter]
     fn value_bytes(&self, py: Python<'_>) -> PyResult<usize> {
-        Ok(self.peek(py)?.value_bytes())
+        Ok(self.peek(py, |plan, source, kept| Peek::read(plan, &mut **source, kept))?.value_bytes())
     }
 
-    #[pyo3(signature = (records, *, must_decode))]
-    fn recognize(&self, py: Python<'_>, records: &Plan, must_decode: bool) -> PyResult<Recognition> {
-        let (mut recognizer, peek) = (Recognizer::new(&self.table.decoding), records.peek(py)?);
-        let shown = without_gil(py, || peek.show_to(&mut recognizer));
-        shown.map_err(|error| ScanError::from(error).into_py_err(py))?;
+    #[getter]
+    fn needs_recognition(&self) -> bool {
+        self.table.open_choices().is_some()
+    }
+
+    fn recognize(&self, py: Python<'_>) -> PyResult<Option<Recognition>> {
+        let Some(choices) = self.table.open_choices() else { return Ok(None) };
+        let mut recognizer = Recognizer::new(&self.table.decoding, choices);
+        let whole = self.whole_topic().unwrap_or_else(|| self.clone());
+        let is_empty = self.extent(py)?.partitions.iter().all(|part| part.range.is_empty());
+        let records = if is_empty { &whole } else { self };
+        records.peek(py, |plan, source, kept| sample_topic(&mut recognizer, plan, &mut **source, kept))?;
         if recognizer.is_empty() {
-            self.inferred(py)?.show_to(&mut recognizer);
+            // The subject of an empty topic can have a schema, and values can lie between tombstones.
+            let table = TableOptions {
+                fields: Some(FieldSource::Records { sample: Some(SAMPLE_IF_EMPTY) }),
+                decoding: Decoding { key: None, envelope: None, ..self.table.decoding.clone() },
+                ..TableOptions::default()
+            };
+            Plan { table, inferred: OnceLock::new(), ..whole }.inferred(py)?.show_to(&mut recognizer);
         }
-        Ok(Recognition::new(&recognizer, must_decode))
+        Recognition::new(py, &self.topic, &recognizer).map(Some)
+    }
+
+    #[pyo3(signature = (**options))]
+    fn with_options<'py>(&self, py: Python<'py>, options: Option<Bound<'py, PyDict>>) -> PyResult<Plan> {
+        self.extent(py)?;
+        let plan = Plan::new(self.topic.clone(), self.origin.cluster.bind(py), options)?;
+        Ok(Plan {
+            records: self.records.clone(),
+            extent: self.extent.clone(),
+            kept: self.kept.clone(),
+            ..plan
+        })
     }
 
     fn first_record_type(&self, py: Python<'_>) -> PyResult<Option<String>> {
@@ -471,6 +503,12 @@ impl Plan {
         Ok(Plan { inferred: inferred.into(), projection: projection.into(), ..self })
     }
 
+    /// Returns the plan without its bounds; `None` if it has none.
+    fn whole_topic(&self) -> Option<Plan> {
+        let records = self.records.whole_topic()?;
+        Some(Plan { records, extent: OnceLock::new(), kept: Arc::default(), ..self.clone() })
+    }
+
     /// Opens the source for one pass over the records, and returns the plan with their extent.
     fn open(&self, py: Python<'_>) -> PyResult<(ScanPlan, Source)> {
         self.owner.check("Scan")?;
@@ -512,9 +550,13 @@ impl Plan {
         Ok(result)
     }
 
-    /// Reads the first and last records. The next pass over this topic on the same connections gets their batches.
-    fn peek(&self, py: Python<'_>) -> PyResult<Peek> {
-        let peek = self.pass(py, |plan, source, kept| Peek::read(plan, &mut **source, kept))?;
+    /// Runs a pass that reads a few records. The next pass over this topic on the same connections gets their batches.
+    fn peek<T: Send>(
+        &self,
+        py: Python<'_>,
+        work: impl FnOnce(&ScanPlan, &mut Source, &mut Kept) -> Result<T, ScanError> + Send,
+    ) -> PyResult<T> {
+        let peek = self.pass(py, work)?;
         if let Some(connection) = self.origin.shared(py)?.as_ref().and_then(|shared| shared.get()) {
             connection.peeked.lock().insert(self.topic.clone(), std::mem::take(&mut self.kept.lock()));
         }
@@ -571,8 +613,7 @@ impl Plan {
         }
         let mut inferred = self.earlier.as_deref().cloned().unwrap_or_default();
         self.add_records(py, &mut inferred, self.table.sample(), keep)?;
-        if let Some(records) = self.records.whole_topic().filter(|_| inferred.records == 0) {
-            let whole = Plan { records, extent: OnceLock::new(), kept: Arc::default(), ..self.clone() };
+        if let Some(whole) = self.whole_topic().filter(|_| inferred.records == 0) {
             whole.add_records(py, &mut inferred, Some(SAMPLE_IF_EMPTY), Keep::default())?;
         }
         if !self.nanoseconds {

@@ -1,0 +1,96 @@
+//! The formats that `poll_arrow` has recognized. The first values that it gets of a topic decide.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use headwater_arrow::{BatchLimits, Choices, DecodeError, Recognized, Recognizer, TableOptions, sample_poll};
+use headwater_client::FetchedPartition;
+use headwater_env::sync::Mutex;
+use headwater_error::Explanation;
+
+/// Why the format of a topic is not known.
+pub(super) enum RecognitionError {
+    Decode(DecodeError),
+    Ambiguous(Explanation),
+}
+
+/// Shared by a consumer and the threads that decode its polls.
+#[derive(Clone, Default)]
+pub(super) struct TopicFormats(Arc<Mutex<Known>>);
+
+#[derive(Default)]
+struct Known {
+    /// The options that the other fields belong to.
+    choices: Option<Choices>,
+    by_topic: HashMap<Arc<str>, Recognized>,
+    /// That of the last records. An empty poll has the same columns.
+    last: Option<Recognized>,
+    /// What the user has not been told yet.
+    notes: Vec<String>,
+}
+
+impl TopicFormats {
+    /// Returns the options that read the first topic of a poll, and how many partitions at its start they fit.
+    ///
+    /// The other partitions need other columns, so they belong into a later batch. Blocking.
+    pub(super) fn resolve(
+        &self,
+        table: TableOptions,
+        limits: BatchLimits,
+        fetched: &[FetchedPartition],
+    ) -> Result<(TableOptions, usize), RecognitionError> {
+        let Some(choices) = table.open_choices() else { return Ok((table, fetched.len())) };
+        {
+            let mut known = self.0.lock();
+            if known.choices != Some(choices) {
+                *known = Known { choices: Some(choices), ..Known::default() };
+            }
+        }
+        let (mut first, mut count) = (None, 0);
+        for partitions in fetched.chunk_by(|one, next| one.topic == next.topic) {
+            let own = self.of_topic(&partitions[0].topic, &table, choices, limits, fetched)?;
+            let first = first.get_or_insert_with(|| own.clone());
+            if (own.format, own.envelope) != (first.format, first.envelope) {
+                break;
+            }
+            count += partitions.len();
+        }
+        let mut known = self.0.lock();
+        known.last = first.or(known.last.take());
+        let table = match &known.last {
+            Some(recognized) => table.recognized(recognized),
+            None => table,
+        };
+        Ok((table, count))
+    }
+
+    fn of_topic(
+        &self,
+        topic: &Arc<str>,
+        table: &TableOptions,
+        choices: Choices,
+        limits: BatchLimits,
+        fetched: &[FetchedPartition],
+    ) -> Result<Recognized, RecognitionError> {
+        if let Some(known) = self.0.lock().by_topic.get(topic) {
+            return Ok(known.clone());
+        }
+        let mut recognizer = Recognizer::new(&table.decoding, choices);
+        let own = fetched.iter().filter(|partition| partition.topic == *topic).cloned();
+        sample_poll(&mut recognizer, limits, own).map_err(RecognitionError::Decode)?;
+        let recognized =
+            recognizer.finish().map_err(|ambiguity| RecognitionError::Ambiguous(ambiguity.explain(topic)))?;
+        // Tombstones decide nothing.
+        if !recognizer.is_empty() {
+            let mut known = self.0.lock();
+            known.notes.extend(recognized.note(topic));
+            known.by_topic.insert(Arc::clone(topic), recognized.clone());
+        }
+        Ok(recognized)
+    }
+
+    /// Returns the new notes for the user.
+    pub(super) fn take_notes(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock().notes)
+    }
+}
