@@ -38,3 +38,14 @@ def test_a_log_source_skips_copies_of_its_files(pipeline: Pipeline, tmp_path: Pa
     pipeline.run(LogSource(path=folder / "app.log", topic=pipeline.name))
     assert sorted(pipeline.values()) == [0, 1, 2]
     foreign.check()
+
+
+@pytest.mark.parametrize("name", ["app.log-20260131-host", "app.log.1.old", "app.log.old"])
+def test_a_log_source_warns_about_a_file_that_may_be_rotated(pipeline: Pipeline, tmp_path: Path, name: str) -> None:
+    for number, each in enumerate(("app.log", name, "app.log-0~", "app.log-0.gz")):
+        (tmp_path / each).write_text(f"{number}\n")
+    [warning] = pipeline.run(LogSource(path=tmp_path / "app.log", topic=pipeline.name)).warnings
+    assert f"`{name}`" in warning
+    assert pipeline.values() == [0]
+    pipeline.run(LogSource(path=tmp_path / "app.log", topic=pipeline.name, rotated=name))
+    assert pipeline.values() == [0, 1]

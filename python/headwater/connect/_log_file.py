@@ -19,13 +19,15 @@ from pathlib import Path
 from typing import NamedTuple
 
 from headwater._durations import Duration
-from headwater._platform import open_shared, read_at
+from headwater._platform import is_litter, open_shared, read_at
 from headwater.connect._connector import Batch, Context, Message, Source, file_id
 
 _HEAD_BYTES = 4096
 _COMPRESSED = {".gz", ".bz2", ".xz", ".zst", ".zip", ".lz4"}
 # What rotation appends to a name: a number or a time. Copies such as `app.log.1~` and `app.log.1 (1)` do not match.
 _ROTATED = r"[._-][0-9][0-9TZ:._-]*(\.log|\.txt)?"
+# Other endings, such as `.1.old`, can be those of a rotated file or of a copy. Only the user knows.
+_PERHAPS_ROTATED = r"[._-]([0-9].*|old)"
 # After this time without a write, a rotated file is complete even if it does not end with a line break.
 _COMPLETE_SECONDS = 5
 
@@ -94,7 +96,7 @@ class LogSource(Source):
         path: the file, which need not exist yet.
         topic: the topic to write.
         rotated: the pattern of rotated files, relative to the directory. None finds names like `app.log.1` and
-            `app.log-20260131`.
+            `app.log-20260131`, and warns about similar ones that it skips, such as `app.log.1.old`.
     """
 
     path: str | os.PathLike[str]
@@ -116,6 +118,10 @@ class LogSource(Source):
         marks = [_Mark(*mark) for mark in context.position.get("files", [])]
         name = Path(self.path).name
         while True:
+            if skipped := self._perhaps_rotated():
+                context.warn(
+                    f"skipping files such as `{min(skipped)}`; set `rotated` to the pattern of the rotated files"
+                )
             # After a rotation, the next round finds the files under their new names.
             with suppress(_RotatedError):
                 if not (files := self._files()):
@@ -132,12 +138,26 @@ class LogSource(Source):
                 earlier, marks = marks, [each.mark() for each in files if each.offset]
                 yield Batch(position=None if marks == earlier else {"files": marks}, caught_up=True)
 
+    def _with_ending(self, pattern: str) -> set[Path]:
+        """Returns the paths that consist of that of the log and an ending."""
+        live = Path(self.path)
+        name = re.compile(re.escape(live.name) + pattern)
+        return {path for path in live.parent.iterdir() if name.fullmatch(path.name)}
+
+    def _perhaps_rotated(self) -> list[str]:
+        """Returns the names of the files that are not read, although they may have lines of the log."""
+        if self.rotated:
+            return []
+        similar = self._with_ending(f"(?!{_ROTATED}$){_PERHAPS_ROTATED}")
+        files = (path for path in similar if path.suffix not in _COMPRESSED and path.is_file())
+        return [path.name for path in files if not is_litter(path.name.lstrip("."))]
+
     def _list(self) -> dict[Path, int]:
         live = Path(self.path)
         # Also fails if the directory is missing or unreadable, which `glob` treats as empty.
-        rotated = [path for path in live.parent.iterdir() if re.fullmatch(re.escape(live.name) + _ROTATED, path.name)]
+        rotated = self._with_ending(_ROTATED)
         if self.rotated:
-            rotated = list(live.parent.glob(self.rotated))
+            rotated = set(live.parent.glob(self.rotated))
         paths = [*sorted((path for path in rotated if path.is_file()), reverse=True), live]
         try:
             return {path: path.stat().st_ino for path in paths if path.suffix not in _COMPRESSED and path.exists()}
