@@ -185,6 +185,10 @@ const TOPIC_NAME_RULES: &str = "a topic name has up to 249 ASCII letters, digits
 const AUTOMATIC_CREATION: &str = "create the topic explicitly to see the reason, such as a limit on topics, or a folder \
     with the name of a partition in the data directory";
 
+/// A broker only reports the range of timestamps that it accepts.
+const TIMESTAMP_RULES: &str = "timestamps are milliseconds since 1970: check their unit and the clocks, or raise the \
+    topic's `message.timestamp.after.max.ms` or `message.timestamp.before.max.ms`";
+
 impl Explain for ClientError {
     fn explain(&self) -> Explanation {
         match self {
@@ -200,7 +204,8 @@ impl Explain for ClientError {
                     }
                     None => Explanation::received(code.message()),
                 };
-                reason.between(&format!("{subject}: {} (", code.name()), ")")
+                let hint = (*code == ErrorCode::InvalidTimestamp).then_some(TIMESTAMP_RULES);
+                reason.between(&format!("{subject}: {} (", code.name()), ")").and_hint(hint)
             }
             Self::Unsupported { node, feature, hint } => {
                 format!("{node} does not support {feature}").explain().and_hint(*hint)

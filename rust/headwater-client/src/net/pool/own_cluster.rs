@@ -82,8 +82,8 @@ impl Pool {
                 true => broker.clone(),
                 false => self.ask(&address).await?,
             };
-            if let (Address::Tcp { port, .. }, Some(former_ip)) = (&address, own.local_ip)
-                && address == own.address
+            if let (Address::Tcp { host, port }, Some(former_ip)) = (&address, own.local_ip)
+                && matches!(&own.address, Address::Tcp { host: own_host, .. } if own_host == host)
                 && server.cluster_id != own.cluster_id
                 && server.local_ip.is_some_and(|ip| ip != former_ip)
             {
