@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, Protocol
 
-from headwater._headwater import is_linux, sync_path
+from headwater._headwater import is_held_code, is_linux, sync_path
 
 if TYPE_CHECKING:
     import asyncio
@@ -27,8 +27,6 @@ CAN_EXCHANGE_PATHS = not IS_WINDOWS
 END_OF_INPUT = "Ctrl-Z" if IS_WINDOWS else "Ctrl-D"
 """The keys that end the input of a terminal."""
 
-# Windows reports these for a file that another program has open: access denied, a sharing or a lock violation.
-_HELD_CODES = (5, 32, 33)
 _PATH_TYPES = (str, bytes, os.PathLike)
 _LITTER = re.compile(r"\..*|~\$.*|.*~|#.*#|thumbs\.db|desktop\.ini|icon\r|@eadir|lost\+found", re.IGNORECASE)
 
@@ -45,16 +43,9 @@ def sync(path: Path) -> None:
 
 def is_held(error: OSError) -> bool:
     """Returns whether a call has failed because another program has a file open. It can succeed later."""
-    if IS_WINDOWS:
-        return getattr(error, "winerror", None) in _HELD_CODES or error.errno == errno.EBUSY
-    # File systems with the rules of Windows, as in WSL, refuse the call although the permissions allow it.
-    paths = [Path(os.fsdecode(name)) for name in (error.filename, error.filename2) if isinstance(name, _PATH_TYPES)]
-    return error.errno in (errno.EACCES, errno.ETXTBSY) and bool(paths) and all(map(_may_change, paths))
-
-
-def _may_change(path: Path) -> bool:
-    is_readable = os.access(path, os.R_OK) or not os.path.lexists(path)
-    return is_readable and os.access(path.parent, os.W_OK | os.X_OK)
+    code = getattr(error, "winerror", None) if IS_WINDOWS else error.errno
+    paths = [os.fsdecode(name) for name in (error.filename, error.filename2) if isinstance(name, _PATH_TYPES)]
+    return error.errno == errno.EBUSY or (code is not None and bool(paths) and is_held_code(code, paths))
 
 
 def is_litter(name: str) -> bool:

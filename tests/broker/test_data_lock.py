@@ -156,7 +156,7 @@ def test_the_lock_and_that_of_apache_kafka_exclude_each_other(tmp_path: Path) ->
 @pytest.mark.unix("symbolic links for all users")
 def test_a_second_broker_in_the_same_process(tmp_path: Path) -> None:
     with headwater.Broker(tmp_path) as first:
-        with pytest.raises(headwater.errors.StorageError, match=r"call stop\(\) on that Broker"):
+        with pytest.raises(headwater.errors.StorageError, match=r"call close\(\) on that Broker"):
             headwater.Broker(tmp_path, listen=None)
         # The same directory by another path.
         (tmp_path / "link").symlink_to(tmp_path)

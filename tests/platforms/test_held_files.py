@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import mmap
 import subprocess
 import threading
@@ -13,7 +14,7 @@ from pathlib import Path
 import headwater
 import pyarrow.parquet as pq
 import pytest
-from headwater import lake
+from headwater import _platform, lake
 from headwater.testing import wait_for_records
 from support import TESTS
 from support.server import HEADWATER, Server
@@ -196,3 +197,11 @@ def test_a_folder_may_end_with_what_windows_drops(
     headwater.export(topic, broker, tmp_path / name, value_format="bytes")
     [table] = tmp_path.iterdir()
     assert pq.read_table(table)["value"].to_pylist() == [VALUE]
+
+
+@pytest.mark.unix("these error codes")
+@pytest.mark.parametrize("code", [errno.EACCES, errno.EPERM, errno.ETXTBSY])
+def test_a_refused_call_means_a_held_file_only_if_it_is_permitted(tmp_path: Path, code: int) -> None:
+    assert _platform.is_held(OSError(code, "refused", tmp_path / "file"))
+    assert not _platform.is_held(OSError(code, "refused", tmp_path / "missing" / "file"))
+    assert not _platform.is_held(OSError(errno.ENOSPC, "full", tmp_path / "file"))

@@ -57,6 +57,7 @@ mod stored;
 mod tasks;
 
 pub use config::{BrokerConfig, ConfigError, Listener};
+pub use headwater_controller::METADATA_DIRECTORY;
 pub use lifecycle::{Broker, BrokerHandle, Recovery, RecoveryError};
 pub use metrics::Metrics;
 pub use partition::LocalReplica;

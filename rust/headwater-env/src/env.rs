@@ -67,7 +67,8 @@ impl Env {
         }
     }
 
-    /// Returns an environment whose disk stays with the first directory that it locks.
+    /// Returns an environment whose disk stays with the first directory that it locks, and with the folders that it
+    /// locks in that directory. These show that the directory was emptied.
     ///
     /// A user can delete or move a directory that is in use, and another process can then create one with the same path.
     /// From then on, each call with a path in it fails, so that it cannot change the files of that process. Windows

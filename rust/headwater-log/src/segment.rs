@@ -32,6 +32,9 @@ pub(crate) const RELATIVE_OFFSET_MAX: i64 = i32::MAX as i64;
 /// Bytes that are copied at once from a removed file.
 const RESTORED_BYTES: usize = 1 << 20;
 
+/// Bytes at the end of an open file that are compared with the file at its path.
+const COMPARED_BYTES: u64 = 4096;
+
 /// Keys of the descriptor cache. Process-wide, so that segments of different logs never share one.
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
@@ -134,6 +137,13 @@ impl Indexes {
     /// Returns whether an index differs from its file.
     pub(crate) fn has_pending(&self) -> bool {
         self.offsets.has_pending() || self.times.has_pending() || self.aborted.has_pending()
+    }
+
+    /// Has the index files written again from their start.
+    fn distrust_files(&mut self) {
+        self.offsets.distrust_file();
+        self.times.distrust_file();
+        self.aborted.distrust_file();
     }
 
     pub(crate) fn aborted_checksums(&self) -> Vec<Checksum> {
@@ -373,12 +383,13 @@ impl Segment {
         indexes.seal_aborted();
     }
 
-    /// Writes the log file again if it was removed while it is open, so that its records are not lost when it is
-    /// closed. Nothing may be appended meanwhile.
+    /// Writes the log file again if it was removed or replaced while it is open, so that its records are not lost when
+    /// it is closed. A replacement is kept under another name. Nothing may be appended meanwhile.
     pub(crate) fn restore_if_removed(&self, context: &Context) -> Result<(), StorageError> {
         let (disk, path) = (context.env.disk(), self.path(FileKind::Log));
         let Some(removed) = self.pinned_file() else { return Ok(()) };
-        if disk.exists(&path).map_err(|error| read_failed(&path, error))? {
+        let exists = disk.exists(&path).map_err(|error| read_failed(&path, error))?;
+        if exists && !self.ends_differently(context, &removed) {
             return Ok(());
         }
         let temporary = with_suffix(path.clone(), TEMPORARY_SUFFIX);
@@ -390,6 +401,10 @@ impl Segment {
                 file.write_all_at(&bytes, start)?;
             }
             file.sync()?;
+            if exists {
+                let suffix = format!(".replaced-{:016x}", context.env.random_u64());
+                disk.rename(&path, &with_suffix(path.clone(), &suffix))?;
+            }
             disk.rename(&temporary, &path).map(|()| file)
         };
         let file = restore().map_err(|error| {
@@ -397,8 +412,21 @@ impl Segment {
             context.write_failed(&path, "restore", error)
         })?;
         *self.pinned.lock() = Some(Arc::new(file));
-        tracing::warn!(path = %path.display(), "restored a segment that was removed while it was open");
+        self.indexes_mut().distrust_files();
+        tracing::warn!(path = %path.display(), "restored a segment that was removed or replaced while it was open");
         context.try_sync_dir(&self.folder)
+    }
+
+    /// Returns whether the file at the path of the log is known to lack the last batches of `open`. A program that
+    /// synchronizes folders leaves such a file when it renames its copy over the original.
+    fn ends_differently(&self, context: &Context, open: &DiskFile) -> bool {
+        let start = self.size().saturating_sub(COMPARED_BYTES);
+        let end_of = |file: &DiskFile| {
+            let mut bytes = vec![0; (self.size() - start) as usize];
+            file.read_at(&mut bytes, start).map(|count| (count, bytes))
+        };
+        let at_path = context.env.disk().open(&self.path(FileKind::Log), OpenMode::Read);
+        matches!((end_of(open), at_path.and_then(|file| end_of(&file))), (Ok(ours), Ok(theirs)) if ours != theirs)
     }
 
     /// Closes all files, because the segment is being deleted or closed.

@@ -96,6 +96,13 @@ impl<T: IndexEntry> SparseIndex<T> {
         }
     }
 
+    /// Forgets which entries are already in the file. Only while the index is active.
+    pub(crate) fn distrust_file(&mut self) {
+        if self.memory.is_some() && self.written > 0 {
+            (self.written, self.is_outdated) = (0, true);
+        }
+    }
+
     /// Returns whether the file does not have exactly these entries.
     pub(crate) fn has_pending(&self) -> bool {
         self.written < self.count || self.is_outdated

@@ -28,6 +28,13 @@ pub(crate) fn sync_path(py: Python<'_>, path: PathBuf) -> PyResult<()> {
     })
 }
 
+/// Returns whether the system's error `code` from a call that names `paths` means that another program has a file open.
+#[pyfunction]
+pub(crate) fn is_held_code(py: Python<'_>, code: i32, paths: Vec<PathBuf>) -> bool {
+    let paths = Vec::from_iter(paths.iter().map(PathBuf::as_path));
+    without_gil(py, || headwater_env::real::is_held_code(code, &paths))
+}
+
 /// Exchanges two paths atomically.
 #[pyfunction]
 pub(crate) fn exchange_paths(one: PathBuf, other: PathBuf) -> PyResult<()> {

@@ -28,7 +28,8 @@ pub(crate) async fn handle(
     topic_ledger: &TopicLedger,
 ) -> HandlerResult {
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| topic.name.clone()));
-    let taken = TakenNames::find(controller, partitions).await;
+    let wanted = request.topics.iter().map(|topic| (&*topic.name, usize::try_from(topic.count).unwrap_or(0)));
+    let taken = TakenNames::find(controller, partitions, wanted.collect()).await;
     let mut results: Vec<CreatePartitionsTopicResult> = Vec::new();
     let (mut accepted, image) = (Vec::new(), controller.image());
     let mut mutations = quotas.mutations(&call.context, call.version() >= QUOTA_ERROR_SINCE);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use headwater_controller::{
-    Controller, MetadataImage, NewTopic, PartitionAssignment, TopicError, TopicSummary,
+    Controller, MetadataImage, NewTopic, PartitionAssignment, TopicError, TopicSummary, check_topic_name,
 };
 use headwater_log::OpenError;
 use headwater_protocol::messages::create_topics::{
@@ -35,7 +35,9 @@ pub(crate) async fn handle(
     quotas: &QuotaUsage,
     topic_ledger: &TopicLedger,
 ) -> HandlerResult {
-    let taken = TakenNames::find(controller, partitions).await;
+    let wanted =
+        request.topics.iter().map(|topic| (&*topic.name, new_topic(config, topic).partition_count()));
+    let taken = TakenNames::find(controller, partitions, wanted.collect()).await;
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| &topic.name));
     let mut results = Vec::with_capacity(request.topics.len());
     let mut accepted = Vec::new();
@@ -108,11 +110,19 @@ pub(crate) async fn handle(
 pub(super) struct TakenNames(Vec<(TopicPartition, OpenError)>);
 
 impl TakenNames {
-    pub(super) async fn find(controller: &Controller, partitions: &LocalPartitions) -> Self {
+    /// Checks the partitions of `topics`, which has their names and numbers of partitions.
+    pub(super) async fn find(
+        controller: &Controller,
+        partitions: &LocalPartitions,
+        topics: Vec<(&str, usize)>,
+    ) -> Self {
         if controller.image().brokers.len() > 1 {
             return Self::default();
         }
-        Self(partitions.log_dir.taken_names().await)
+        // An invalid name can be a path that leads out of the data directory.
+        let valid = topics.into_iter().filter(|(name, _)| check_topic_name(name).is_ok());
+        let valid = valid.map(|(name, count)| (name.to_owned(), count)).collect();
+        Self(partitions.log_dir.taken_names(valid).await)
     }
 
     /// Returns why `topic` cannot get `count` partitions, of which those in `image` exist.

@@ -122,7 +122,10 @@ async fn create_missing<'a>(
         .filter(|name| is_allowed(&call.context, Operation::Describe, Resource::Topic(name)))
         .collect();
     let taken = match create && !missing.is_empty() {
-        true => TakenNames::find(&cluster.controller, partitions).await,
+        true => {
+            let wanted = missing.iter().map(|name| (*name, config.count("num.partitions")));
+            TakenNames::find(&cluster.controller, partitions, wanted.collect()).await
+        }
         false => TakenNames::default(),
     };
     let (mut rejected, mut new_topics) = (BTreeMap::new(), Vec::new());

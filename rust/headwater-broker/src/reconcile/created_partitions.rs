@@ -64,6 +64,11 @@ impl CreatedPartitions {
         self.all || self.entries.contains(&(topic_id, partition))
     }
 
+    /// Returns the topic ids and numbers of the partitions that are known to have been created here.
+    pub(crate) fn entries(&self) -> &BTreeSet<(Uuid, i32)> {
+        &self.entries
+    }
+
     /// Replaces the list, and writes it durably if it has changed.
     pub(crate) fn store(&mut self, disk: &Disk, entries: BTreeSet<(Uuid, i32)>) -> io::Result<()> {
         if self.entries != entries || self.all {

@@ -90,12 +90,12 @@ pub(crate) async fn open_partitions(
         let created = created.clone();
         move |found: &FoundLog| {
             let index = found.topic_partition.partition;
-            let topic =
-                image.topics.by_name(&found.topic_partition.topic).filter(|topic| match found.topic_id {
-                    Some(id) => id == topic.id,
-                    // The folder may be one of the user's that has the same name.
-                    None => created.contains(topic.id, index),
-                });
+            let named = image.topics.by_name(&found.topic_partition.topic);
+            let topic = named.filter(|topic| match found.topic_id {
+                Some(id) => id == topic.id,
+                // The folder may be one of the user's that has the same name.
+                None => created.contains(topic.id, index),
+            });
             match topic.and_then(|topic| Some((topic, topic.partition(index)?))) {
                 Some((topic, partition)) if partition.replicas.contains(&node_id) => {
                     let identity = LogIdentity::new(topic.name.clone(), topic.id, index);
@@ -103,7 +103,18 @@ pub(crate) async fn open_partitions(
                 }
                 // The last run did not have this folder, so the user has put it here.
                 _ if !found.is_listed && !found.topic_id.is_some_and(|id| created.contains(id, index)) => {
+                    if found.is_own {
+                        let path = found.folder.display();
+                        tracing::warn!(%path, "ignoring the folder of a partition that this node no longer has");
+                    }
                     Placement::Ignore
+                }
+                // A newer topic had this folder, so the user has replaced it with a saved one.
+                None if named.is_some_and(|named| {
+                    found.topic_id != Some(named.id) && created.contains(named.id, index)
+                }) =>
+                {
+                    Placement::Stray
                 }
                 // The topic id matches, so this replica has moved to other brokers and can be deleted.
                 Some(_) if found.topic_id.is_some() && may_delete => Placement::Delete,
@@ -484,7 +495,7 @@ impl Reconciler {
 
     /// Stores the list of created partitions, and replaces the partition table.
     async fn publish(&mut self, topics: Vec<Arc<TopicEntry>>) {
-        let created: BTreeSet<(Uuid, i32)> = topics
+        let mut created: BTreeSet<(Uuid, i32)> = topics
             .iter()
             .flat_map(|topic| (0..).zip(&topic.slots).map(move |(index, slot)| (topic.id, index, slot)))
             .filter(|(id, index, slot)| match slot {
@@ -495,8 +506,16 @@ impl Reconciler {
             .map(|(id, index, _)| (id, index))
             .collect();
         let (env, mut list) = (self.context.env.clone(), self.created.clone());
-        let stored = self.context.env.blocking(move || list.store(env.disk(), created).map(|()| list)).await;
-        match stored {
+        let log_dir = self.context.partitions.log_dir.clone();
+        let store = move || {
+            // A folder that neither this list nor the checkpoints name counts as the user's, and is never deleted. So
+            // an entry only leaves the list once the checkpoints name the folders that could not be removed.
+            if !list.entries().is_subset(&created) && log_dir.save_high_watermarks().is_err() {
+                created.extend(list.entries());
+            }
+            list.store(env.disk(), created).map(|()| list)
+        };
+        match self.context.env.blocking(store).await {
             Ok(list) => self.created = list,
             // The partitions work. But if one of them loses its folder, the next start will not notice.
             Err(error) => tracing::warn!(%error, "cannot write the list of created partitions"),

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use headwater_client::{Bootstrap, ProduceRecord, Producer, ProducerConfig};
 use headwater_env::net::MemoryNetwork;
 use headwater_env::sim::{self, Fault, Operation, SimEnv};
 use headwater_env::sync::Mutex;
+use headwater_protocol::messages::delete_topics::DeleteTopicsRequest;
 use headwater_protocol::messages::find_coordinator::FindCoordinatorRequest;
 use headwater_protocol::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -340,6 +342,26 @@ fn a_failed_fsync_takes_the_directory_offline() {
         assert_eq!(found[0].1, "safe");
         assert!(found.iter().all(|(_, value)| value != "later"));
         broker.stop().await.unwrap();
+    });
+}
+
+#[test]
+fn the_next_start_finishes_a_deletion_in_an_offline_directory() {
+    sim::run(2, |env| async move {
+        let broker = start_simulated(&env, &[]).await;
+        let mut client = Client::memory(&broker).await;
+        create_topic(&mut client, "t", 1, &[]).await;
+        produce_ok(&mut client, "t", 0, batch(&["safe"])).await;
+        env.disk().fail(Fault::new(Operation::Sync, io::ErrorKind::Other).on(".journal"));
+        produce(&mut client, "t", 0, batch(&["unsafe"])).await;
+        let delete = DeleteTopicsRequest { topic_names: vec![Str::from("t")], ..Default::default() };
+        assert_eq!(client.call(&delete, 5).await.responses[0].error_code, 0);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let env = env.power_cut().await;
+        drop(broker);
+        assert!(env.disk().exists(Path::new("/data/t-0")).unwrap());
+        start_simulated(&env, &[]).await.stop().await.unwrap();
+        assert!(!env.disk().exists(Path::new("/data/t-0")).unwrap());
     });
 }
 

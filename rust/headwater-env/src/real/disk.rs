@@ -24,13 +24,13 @@ use crate::disk::{
 use crate::net::Descriptor;
 use crate::os::{self, mark_held, mark_held_file, mark_held_name};
 use crate::sync::RwLock;
-use crate::{descriptors, is_linux};
+use crate::{descriptors, is_held, is_linux};
 
 /// The real file system.
 #[derive(Debug, Clone)]
 pub(crate) struct RealDisk {
     /// See [`Env::with_anchored_disk`](crate::Env::with_anchored_disk).
-    anchor: Option<Arc<RwLock<lock::Anchor>>>,
+    anchors: Option<Arc<RwLock<Vec<lock::Anchor>>>>,
 }
 
 /// An open file.
@@ -56,20 +56,29 @@ pub fn sync_path(path: &Path) -> io::Result<()> {
     }
 }
 
+/// Returns whether the system's error `code` from a call that names `paths` means that a file is [held](is_held). For
+/// calls that do not use a [`Disk`](crate::Disk).
+pub fn is_held_code(code: i32, paths: &[&Path]) -> bool {
+    is_held(&mark_held_name(io::Error::from_raw_os_error(code), paths))
+}
+
 impl RealDisk {
-    pub(crate) const PLAIN: Self = Self { anchor: None };
+    pub(crate) const PLAIN: Self = Self { anchors: None };
 
     pub(crate) fn anchored() -> Self {
-        Self { anchor: Some(Arc::default()) }
+        Self { anchors: Some(Arc::default()) }
     }
 
     pub(crate) fn check_anchor(&self) -> io::Result<()> {
-        self.anchor.as_ref().map_or(Ok(()), |anchor| anchor.read().check())
+        self.anchors
+            .as_ref()
+            .map_or(Ok(()), |anchors| anchors.read().iter().try_for_each(lock::Anchor::check))
     }
 
     /// Returns the form of a path that the system's calls need, unless the path is in a directory that has been replaced.
     fn native<'a>(&self, path: &'a Path) -> io::Result<Cow<'a, Path>> {
-        if self.anchor.as_ref().is_some_and(|anchor| path.starts_with(&anchor.read().path)) {
+        let contains_path = |anchor: &lock::Anchor| path.starts_with(&anchor.path);
+        if self.anchors.as_ref().is_some_and(|anchors| anchors.read().iter().any(contains_path)) {
             self.check_anchor()?;
         }
         os::native(path)
@@ -100,7 +109,11 @@ impl RealDisk {
             OpenMode::CreateNew => options.create_new(true),
             OpenMode::Truncate => options.create(true).truncate(true),
         };
-        let file = options.open(self.native(path)?).map_err(|error| mark_held_file(error, path))?;
+        let native = self.native(path)?;
+        if os::is_pipe(&native) {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "expected a file, found a named pipe"));
+        }
+        let file = options.open(native).map_err(|error| mark_held_file(error, path))?;
         Ok(DiskFile(FileKind::Real(RealFile(file))))
     }
 
@@ -163,10 +176,11 @@ impl RealDisk {
 
     pub(crate) fn lock(&self, path: &Path) -> Result<DirLock, LockError> {
         let (lock, new_anchor) = lock::acquire(path)?;
-        if let Some(mut anchor) = self.anchor.as_ref().map(|anchor| anchor.write())
-            && !anchor.is_locked()
-        {
-            *anchor = new_anchor;
+        if let Some(mut anchors) = self.anchors.as_ref().map(|anchors| anchors.write()) {
+            anchors.retain(lock::Anchor::is_locked);
+            if anchors.first().is_none_or(|first| new_anchor.path.parent() == Some(&first.path)) {
+                anchors.push(new_anchor);
+            }
         }
         Ok(lock)
     }

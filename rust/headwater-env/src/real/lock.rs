@@ -39,7 +39,7 @@ struct Held {
 }
 
 /// A locked directory, and the path at which it was locked.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug)]
 pub(super) struct Anchor {
     pub(super) path: PathBuf,
     directory: Weak<ProcessOwned<File>>,

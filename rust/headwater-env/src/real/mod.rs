@@ -12,8 +12,8 @@ use std::panic;
 use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-pub use disk::sync_path;
 pub(crate) use disk::{RealDisk, RealFile};
+pub use disk::{is_held_code, sync_path};
 use futures_util::future::BoxFuture;
 pub use liveness_mark::LivenessMark;
 use rand::TryRng;

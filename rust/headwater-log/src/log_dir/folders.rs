@@ -83,19 +83,19 @@ pub fn find_logs(disk: &Disk, directory: &Path) -> io::Result<Vec<FoundLog>> {
     Ok(found)
 }
 
+/// Up to this many names are looked up one by one. For more, it is faster to list the directory.
+const LOOKUPS_MAX: usize = 1000;
+
 impl LogDir {
-    /// Returns the partitions that cannot be created, because a file or folder of someone else has their name. The
-    /// errors are [`OpenError::Foreign`].
+    /// Returns the partitions that cannot be created, because a file or folder of someone else has their name. `topics`
+    /// has valid topic names and their numbers of partitions. The errors are [`OpenError::Foreign`].
     #[boxed]
-    pub async fn taken_names(&self) -> Vec<(TopicPartition, OpenError)> {
+    pub async fn taken_names(&self, topics: Vec<(String, usize)>) -> Vec<(TopicPartition, OpenError)> {
         let this = self.clone();
-        self.0.env.blocking(move || this.list_taken_names()).await
+        self.0.env.blocking(move || this.list_taken_names(&topics)).await
     }
 
-    fn list_taken_names(&self) -> Vec<(TopicPartition, OpenError)> {
-        // If the directory cannot be listed, the creation of a log reports that.
-        let entries = self.0.env.disk().read_dir(self.path()).unwrap_or_default();
-        let named = entries.iter().filter_map(|entry| TopicPartition::from_folder_name(&entry.name));
+    fn list_taken_names(&self, topics: &[(String, usize)]) -> Vec<(TopicPartition, OpenError)> {
         let taken = |partition: TopicPartition| match self.0.check_unused(&partition) {
             Err(error @ OpenError::Foreign { .. }) => Some((partition, error)),
             // No creation was interrupted by a crash, or the partition would exist.
@@ -105,7 +105,33 @@ impl LogDir {
             }
             _ => None,
         };
-        named.filter(|partition| self.log(partition).is_none()).filter_map(taken).collect()
+        let suspects = self.possibly_taken(topics).into_iter();
+        suspects.filter(|partition| self.log(partition).is_none()).filter_map(taken).collect()
+    }
+
+    /// Returns all partitions of `topics` if they are few, or else those whose names the directory lists.
+    fn possibly_taken(&self, topics: &[(String, usize)]) -> Vec<TopicPartition> {
+        if topics.iter().map(|(_, count)| *count).fold(0, usize::saturating_add) <= LOOKUPS_MAX {
+            let partitions = topics.iter().flat_map(|(topic, count)| {
+                (0..).take(*count).map(|index| TopicPartition::new(topic.as_str(), index))
+            });
+            return partitions.collect();
+        }
+        let key =
+            |topic: &str| if self.ignores_case() { topic.to_ascii_lowercase() } else { topic.to_owned() };
+        let by_key = BTreeMap::from_iter(topics.iter().map(|wanted| (key(&wanted.0), wanted)));
+        let wanted = |listed: TopicPartition| {
+            let (topic, count) = by_key.get(&key(&listed.topic))?;
+            let is_wanted = usize::try_from(listed.partition).is_ok_and(|index| index < *count);
+            is_wanted.then(|| TopicPartition::new(topic.as_str(), listed.partition))
+        };
+        // If the directory cannot be listed, the creation of a log reports that.
+        let entries = self.0.env.disk().read_dir(self.path()).unwrap_or_default();
+        entries
+            .iter()
+            .filter_map(|entry| TopicPartition::from_folder_name(&entry.name))
+            .filter_map(wanted)
+            .collect()
     }
 }
 
@@ -118,11 +144,11 @@ impl Shared {
     pub(super) fn check_unused(&self, partition: &TopicPartition) -> Result<(), OpenError> {
         let (disk, folder) = (self.env.disk(), self.directory.join(partition.to_string()));
         let Some(found) = self.folder_of(partition)? else { return Ok(()) };
-        let contents = match Contents::list(disk, &found) {
+        let read = || Ok((Contents::list(disk, &found)?, FolderMetadata::read(disk, &found)?));
+        let (contents, metadata) = match read() {
             Err(error) if is_not_a_usable_folder(&error) => return Err(OpenError::Foreign { folder: found }),
-            listed => listed.map_err(|error| read_failed(&found, error))?,
+            read => read.map_err(|error| read_failed(&found, error))?,
         };
-        let metadata = FolderMetadata::read(disk, &found).map_err(|error| read_failed(&found, error))?;
         let is_free = match metadata {
             Some(metadata) if !metadata.is_own(&found, self.id()) => false,
             Some(_) if found != folder => return Err(OpenError::NameTaken { folder, other: found }),
@@ -136,6 +162,10 @@ impl Shared {
 }
 
 fn is_not_a_usable_folder(error: &io::Error) -> bool {
-    use io::ErrorKind::{NotADirectory, NotFound, PermissionDenied};
+    use io::ErrorKind::{
+        FileTooLarge, InvalidInput, IsADirectory, NotADirectory, NotFound, PermissionDenied,
+    };
     matches!(error.kind(), NotADirectory | NotFound | PermissionDenied)
+        // `partition.metadata` is not a small, regular file.
+        || matches!(error.kind(), FileTooLarge | InvalidInput | IsADirectory)
 }

@@ -58,11 +58,14 @@ impl Shared {
         }
         let mut delayed = self.delayed.lock();
         // Waiting for each folder would delay the deletion of a large topic by minutes.
-        match self.move_folder(&self.env.disk().with_patience(Duration::ZERO), partition, removal) {
+        let outcome = self.move_folder(&self.env.disk().with_patience(Duration::ZERO), partition, removal);
+        if outcome.is_err() {
+            // The checkpoints keep listing the folder, so that the next start knows that it is no saved copy.
+            self.checkpoints().carried.entry(partition.clone()).or_default();
+        }
+        match outcome {
             Err(error) if error.is_held() => {
                 tracing::info!(%error, "removing the folder of a partition later");
-                // The checkpoints keep listing it, so that the next start knows that it is no saved copy.
-                self.checkpoints().carried.entry(partition.clone()).or_default();
                 if delayed.insert(partition.clone(), removal).is_none() {
                     self.retry_later(partition.clone());
                 }

@@ -233,6 +233,34 @@ fn a_removed_active_segment_is_restored_from_its_open_file() {
 }
 
 #[test]
+fn an_active_segment_that_is_replaced_with_an_older_copy_is_restored_even_if_the_power_fails() {
+    let completes = |operation| {
+        sim::run(operation, |env| async move {
+            let (directory, _) = start(&env, "/data").await;
+            let log = directory.create_log(identity(), small()).unwrap();
+            append(&log).unwrap();
+            let (path, copy) = (Path::new(FIRST_SEGMENT), read_all(&log, 0));
+            env.disk().remove_file(path).unwrap();
+            crashsafe::write_file(env.disk(), path, &copy).unwrap();
+            append(&log).unwrap();
+            let bytes = read_all(&log, 0);
+            env.disk().crash_at_op(operation);
+            let is_complete = directory.close().await.is_ok();
+            drop((log, directory));
+            let env = env.power_cut().await;
+            let content = |path: &Path| crashsafe::read_file(env.disk(), path, 1 << 20).unwrap();
+            let entries = env.disk().read_dir(crashsafe::parent(path)).unwrap();
+            assert!(entries.iter().any(|entry| content(&path.with_file_name(&entry.name)) == copy));
+            if is_complete {
+                assert!(read_all(&start(&env, "/data").await.1.logs[0].0, 0) == bytes);
+            }
+            is_complete
+        })
+    };
+    assert!(!completes(1) && (2..1000).any(completes));
+}
+
+#[test]
 fn a_damaged_checkpoint_is_reported_and_ignored() {
     sim::run(1, |env| async move {
         let bytes = filled(&env, "/data").await;

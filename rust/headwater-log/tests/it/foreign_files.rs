@@ -1,9 +1,10 @@
 //! Files and folders of the user in a data directory stay as they are, also if the power fails.
 
+use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-use headwater_env::sim::{self, SimEnv};
+use headwater_env::sim::{self, Fault, Operation, SimEnv};
 use headwater_env::{OpenMode, crashsafe};
 use headwater_log::{LogDir, LogDirOptions, LogIdentity, OpenError, Placement, find_logs};
 use headwater_record::Uuid;
@@ -71,7 +72,14 @@ fn only_the_directorys_own_folders_are_deleted_or_set_aside() {
                 let created = directory.create_log(LogIdentity::new(topic, TOPIC_ID, partition), small());
                 assert!(matches!(created, Err(OpenError::Foreign { .. })), "{topic}");
             }
-            assert_eq!(directory.taken_names().await.len(), 3);
+            for count in [2, usize::MAX] {
+                let topics = [("week", count), ("copy", 1), ("kafka", 0), ("free", 1)];
+                let taken =
+                    directory.taken_names(topics.map(|(name, count)| (name.to_owned(), count)).into()).await;
+                let mut taken = Vec::from_iter(taken.iter().map(|(partition, _)| partition.to_string()));
+                taken.sort();
+                assert_eq!(taken, ["copy-0", "week-1"]);
+            }
             directory.close().await.unwrap();
             assert!(!names(&env, "/data").contains(&"flights-0".to_owned()));
             files.iter().for_each(|(path, content)| assert_eq!(read(&env, path), *content));
@@ -134,5 +142,17 @@ fn the_next_start_finishes_a_deletion_and_keeps_what_was_added_meanwhile() {
         let _directory = start(&env, Placement::Ignore).await;
         sleep(Duration::from_secs(1)).await;
         assert_eq!(names(&env, &moved), ["late.txt"]);
+    });
+}
+
+#[test]
+fn a_folder_that_could_not_be_deleted_does_not_look_like_a_saved_copy() {
+    sim::run(0, |env| async move {
+        let directory = start(&env, Placement::Ignore).await;
+        fill(&directory);
+        env.disk().fail(Fault::new(Operation::Rename, ErrorKind::StorageFull).on("flights-0"));
+        directory.delete_log(&identity().topic_partition()).unwrap_err();
+        directory.close().await.unwrap();
+        assert!(find_logs(env.disk(), Path::new("/data")).unwrap()[0].is_listed);
     });
 }

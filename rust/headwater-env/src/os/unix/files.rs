@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use rustix::fs::{Access, CWD, OFlags, RenameFlags, access, renameat_with};
@@ -58,7 +58,13 @@ fn mark_held_if(error: io::Error, is_permitted: &dyn Fn() -> bool) -> io::Error 
 }
 
 fn may_change_name(path: &Path) -> bool {
-    access(parent(path), Access::WRITE_OK | Access::EXEC_OK).is_ok()
+    matches!(access(path, Access::READ_OK), Ok(()) | Err(Errno::NOENT))
+        && access(parent(path), Access::WRITE_OK | Access::EXEC_OK).is_ok()
+}
+
+/// Returns whether `path` leads to a named pipe. Opening one waits for another program to open it, too.
+pub(crate) fn is_pipe(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|metadata| metadata.file_type().is_fifo())
 }
 
 /// Opens a handle that keeps other programs from holding the file.

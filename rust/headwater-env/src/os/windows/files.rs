@@ -72,6 +72,11 @@ pub(crate) fn mark_held_name(error: io::Error, _paths: &[&Path]) -> io::Error {
     mark_held(error)
 }
 
+/// Directories have no named pipes.
+pub(crate) fn is_pipe(_path: &Path) -> bool {
+    false
+}
+
 /// While a handle has the right to delete a file, no program can open the file without allowing that.
 pub(crate) fn claim(path: &Path) -> io::Result<File> {
     OpenOptions::new().access_mode(DELETE).open(path)
