@@ -7,7 +7,7 @@ from pathlib import Path
 
 import headwater
 import pytest
-from headwater.connect import FileSource, LogSource
+from headwater.connect import FileSource, LakeSink, LogSource, Runner, SqlSink
 from support.foreign_files import COMPANIONS, LITTER, ForeignFiles
 from support.pipelines import Pipeline
 
@@ -49,3 +49,27 @@ def test_a_log_source_warns_about_a_file_that_may_be_rotated(pipeline: Pipeline,
     assert pipeline.values() == [0]
     pipeline.run(LogSource(path=tmp_path / "app.log", topic=pipeline.name, rotated=name))
     assert pipeline.values() == [0, 1]
+
+
+def test_pipelines_keep_their_files_when_the_working_directory_changes(
+    pipeline: Pipeline, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for number, name in enumerate(("first", "second")):
+        (tmp_path / name / "input").mkdir(parents=True)
+        (tmp_path / name / "input" / "app.log").write_text(f'{{"n": {number}}}\n')
+    (foreign := ForeignFiles()).keep(tmp_path / "second")
+    topic = pipeline.name
+    connectors = {
+        "log": LogSource(path="input/app.log", topic=topic),
+        "files": FileSource(path="input", topic=topic, pattern="*", format="jsonl", stable_for=0),
+        "sql": SqlSink(url="sqlite:///shop.db", table="numbers", topic=topic),
+        "lake": LakeSink(to="table", topic=topic, format="parquet"),
+    }
+    monkeypatch.chdir(tmp_path / "first")
+    runners = [Runner({f"{topic}-{name}": each}, pipeline.target) for name, each in connectors.items()]
+    monkeypatch.chdir(tmp_path / "second")
+    for runner in runners:
+        runner.catch_up()
+    assert pipeline.values() == [{"n": 0}, {"n": 0}]
+    assert {"shop.db", "table"} <= {path.name for path in (tmp_path / "first").iterdir()}
+    foreign.check()

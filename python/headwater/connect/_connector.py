@@ -126,6 +126,9 @@ class Connector:
             found["path"] = Path(os.path.abspath(str(found["path"])))  # noqa: PTH100
         return found
 
+    def _make_paths_absolute(self) -> None:
+        """Keeps the runner's copy with its files if the program changes its working directory."""
+
     def _storage(self) -> object:
         """Returns a value that is equal on two machines if `identity` names the same data on both; None if unknown."""
         found = self.identity()

@@ -26,6 +26,7 @@ from headwater.connect._connector import (
     Source,
 )
 from headwater.connect._json import dumps, loads, to_bytes
+from headwater.connect._secrets import rewritten
 from headwater.errors import ConfigError
 
 _FORMATS = {".csv": "csv", ".jsonl": "jsonl", ".ndjson": "jsonl", ".parquet": "parquet"}
@@ -71,6 +72,9 @@ class FileSource(Source):
 
     def identity(self) -> dict[str, Any]:
         return super().identity() | {"pattern": self.pattern}
+
+    def _make_paths_absolute(self) -> None:
+        self.path = rewritten(self.path, str(Path(self.path).absolute()))
 
     def check(self, context: Context) -> None:
         path = Path(self.path)
@@ -187,7 +191,7 @@ class FileSource(Source):
                     yield Message(self.topic, dumps(fields), error=str(error))
 
     def _parquet(self, file: BinaryIO) -> Iterator[Message]:
-        reader = require("pyarrow.parquet", "lake").ParquetFile(
+        reader = require("pyarrow.parquet", "arrow").ParquetFile(
             file, buffer_size=_PARQUET_BUFFER_BYTES, pre_buffer=False
         )
         for index in range(reader.num_row_groups):

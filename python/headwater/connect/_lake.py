@@ -18,6 +18,7 @@ from headwater.connect._connector import Connector, Context, PipelineError
 from headwater.connect._runner.delivery import await_topic
 from headwater.connect._runner.transfer import Output
 from headwater.connect._runner.worker import PipelineWorker
+from headwater.connect._secrets import rewritten
 from headwater.errors import ConfigError
 from headwater.lake._table import Format
 from headwater.lake._transfer import Transfer
@@ -71,6 +72,12 @@ class LakeSink(Connector):
     def identity(self) -> dict[str, Any]:
         to = os.fspath(self.to).rstrip("/")
         return {"topic": self.topic, "to": to if "://" in to or self.catalog is not None else Path(to).resolve()}
+
+    def _make_paths_absolute(self) -> None:
+        to = os.fspath(self.to)
+        # The exporter interprets URLs, home directories and the names of a catalog.
+        if to and ":" not in to and not to.startswith("~") and self.catalog is None:
+            self.to = rewritten(self.to, str(Path(to).absolute()))
 
     def check(self, context: Context) -> None:
         if (table := self._describe()) and table.topic != self.topic:

@@ -21,6 +21,7 @@ from typing import NamedTuple
 from headwater._durations import Duration
 from headwater._platform import is_litter, open_shared, read_at
 from headwater.connect._connector import Batch, Context, Message, Source, file_id
+from headwater.connect._secrets import rewritten
 
 _HEAD_BYTES = 4096
 _COMPRESSED = {".gz", ".bz2", ".xz", ".zst", ".zip", ".lz4"}
@@ -105,6 +106,9 @@ class LogSource(Source):
     interval: Duration = "200ms"
 
     lag_unit = "bytes"
+
+    def _make_paths_absolute(self) -> None:
+        self.path = rewritten(self.path, str(Path(self.path).absolute()))
 
     def _storage(self) -> object:
         # The file itself changes with each rotation.

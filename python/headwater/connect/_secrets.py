@@ -18,6 +18,15 @@ class Expanded(str):
     inserted: tuple[str, ...] = ()
 
 
+def rewritten(setting: object, text: str) -> str:
+    """Returns `text` as the new value of a setting, with the same secrets."""
+    if not isinstance(setting, Expanded):
+        return text
+    expanded = Expanded(text)
+    expanded.inserted = setting.inserted
+    return expanded
+
+
 def _secrets(value: object, name: str = "") -> Iterator[str]:
     if isinstance(value, Mapping):
         for key, item in value.items():

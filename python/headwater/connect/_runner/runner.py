@@ -55,7 +55,10 @@ def _validated(pipelines: Mapping[str, Connector]) -> dict[str, Connector]:
         validate(connector)
         if connector.dead_letters == getattr(connector, "topic", ""):
             raise ConfigError(f"pipeline `{name}`: `dead_letters` must differ from `topic`")
-    return {name: copy.copy(connector) for name, connector in pipelines.items()}
+    copies = {name: copy.copy(connector) for name, connector in pipelines.items()}
+    for connector in copies.values():
+        connector._make_paths_absolute()
+    return copies
 
 
 class Runner(Runnable[PipelineWorker, Statuses]):

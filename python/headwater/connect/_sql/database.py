@@ -28,6 +28,7 @@ from headwater._runtime.waits import sleep, wait_while, waiting
 from headwater.connect import _rows
 from headwater.connect._connector import BATCH_BYTES_MAX, Connector
 from headwater.connect._json import document, dumps
+from headwater.connect._secrets import rewritten
 from headwater.connect._sql.binary import mark_binary
 from headwater.errors import ConfigError
 
@@ -88,6 +89,10 @@ class DatabaseConnector(Connector):
         if self.url.startswith(_SQLITE):
             return found | {"url": Path(self.url.removeprefix(_SQLITE)).resolve()}
         return found | {"url": _address(self.url)}
+
+    def _make_paths_absolute(self) -> None:
+        if self.url.startswith(_SQLITE):
+            self.url = rewritten(self.url, f"{_SQLITE}{Path(self.url.removeprefix(_SQLITE)).absolute()}")
 
     def _storage(self) -> object:
         if self.url.startswith(_SQLITE):
