@@ -23,8 +23,7 @@ def send(broker, topic, rows, encoding="json"):
     with headwater.Producer(broker) as producer:
         for row in rows:
             if encoding == "avro":
-                table = pa.Table.from_pylist([row | {"k": str(row["id"])}])
-                producer.send_arrow(topic, table, key="k", value_format="avro")
+                producer.send_arrow(topic, pa.Table.from_pylist([row]), key="id", value_format="avro")
                 continue
             fields = [{"field": name, "type": types[type(value)]} for name, value in row.items()]
             value = {"schema": {"type": "struct", "fields": fields}, "payload": row} if encoding == "connect" else row

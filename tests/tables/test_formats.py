@@ -200,7 +200,9 @@ def test_send_arrow_writes_what_confluent_reads(broker, registry, topic):
         "m", pa.array([{}, {"a": 1}, None], pa.map_(pa.string(), pa.int8()))
     )[1:]
     with headwater.Producer(broker) as producer:
-        producer.send_arrow(topic, table.append_column("p", [[0, 0]]), partition="p", value_format="avro")
+        producer.send_arrow(
+            topic, table.append_column("__partition", [[0, 0]]), partition="__partition", value_format="avro"
+        )
         for wrong, reason in [({"n": ["text"]}, f"cannot register.*{topic}-value"), ({"a b": [1]}, "rename `a b`")]:
             with pytest.raises(headwater.errors.MisuseError, match=reason):
                 producer.send_arrow(topic, pa.table(wrong), value_format="avro")

@@ -55,8 +55,8 @@ class Subject:
         self.send(self.frame(f'syntax = "proto3"; message M {{ {fields} }}', "PROTOBUF") + b"\0" + value)
 
     def write(self, table, value_format="avro"):
-        table = table.append_column("p", [[0] * len(table)])
-        self.producer.send_arrow(self.topic, table, partition="p", value_format=value_format)
+        table = table.append_column("__partition", [[0] * len(table)])
+        self.producer.send_arrow(self.topic, table, partition="__partition", value_format=value_format)
         self.producer.flush()
 
     def scan(self, **options):

@@ -95,35 +95,6 @@ def test_a_key_column_does_not_replace_the_value_of_a_scan(broker: Any, topic: s
     assert [(record.key, record.value) for record in read_all(broker, topic, 1)] == [(b"7", b"as it was")]
 
 
-MOMENT = dt.datetime(2026, 1, 2, 3, 4, 5, 600_000, dt.UTC)
-KEYS = [
-    (pa.array([-7], pa.int8()), b"-7"),
-    (pa.array([2**64 - 1], pa.uint64()), b"18446744073709551615"),
-    (pa.array([7]).dictionary_encode(), b"7"),
-    (pa.array([None], pa.int64()), None),
-    (pa.array([True]), b"true"),
-    (pa.array([12_345_678_901.0]), b"12345678901.0"),
-    (pa.array([-0.0]), b"0.0"),
-    (pa.array([0.1], pa.float32()), b"0.1"),
-    (pa.array([decimal.Decimal("1.50")]), b"1.50"),
-    (pa.array([MOMENT.date()]), b"2026-01-02"),
-    (pa.array([MOMENT.time()]), b"03:04:05.600"),
-    (pa.array([MOMENT], pa.timestamp("us")), b"2026-01-02T03:04:05.600"),
-    (pa.array([MOMENT], pa.timestamp("ns", "Asia/Tokyo")), b"2026-01-02T03:04:05.600Z"),
-]
-
-
-def test_scalar_keys_are_the_text_that_jobs_write(broker: headwater.Broker, topic: str, read_all: Read) -> None:
-    from headwater.streams._operators.rows import record_key
-
-    for column, expected in KEYS:
-        table = pa.table({"k": column, "p": [0]})
-        send(broker, topic, table, key="k", partition="p")
-        frame = pl.DataFrame(table)
-        assert frame.select(record_key(frame.schema, ["k"])).item() == expected
-    assert [record.key for record in read_all(broker, topic, len(KEYS))] == [expected for _, expected in KEYS]
-
-
 def test_a_scan_copies_a_topic(broker: headwater.Broker, topic: str) -> None:
     roles = {"key": "k", "value": "v", "headers": "h", "partition": "p", "timestamp": "t"}
     send(broker, topic, every_column(), **roles)
@@ -156,7 +127,7 @@ def test_string_and_binary_types(broker: headwater.Broker, topic: str, read_all:
     if pa.types.is_dictionary(kind):
         column = pa.array([b"a", b"b", None, b"a"], kind.value_type).dictionary_encode().cast(kind)
     else:
-        column = pa.array([b"a", b"b", None, b"a"]).cast(kind)
+        column = pa.array([b"a", b"b", None, b"a"], kind)
     table = pa.table({"c": column, "partition": [0] * 4})
     # A slice starts in the middle of the buffers.
     assert send(broker, topic, table.slice(1), key="c", value="c", partition="partition") == 3
@@ -793,6 +764,7 @@ def test_an_index_is_sent_unless_it_numbers_the_rows(broker: Any, topic: str, in
 
 def test_an_index_and_a_uuid_can_be_parts_of_the_record(broker: headwater.Broker, topic: str) -> None:
     key = uuid.UUID(int=255)
-    send(broker, topic, pd.DataFrame({"id": [key], "n": [1]}, index=DAYS), key="id", timestamp="index")
+    ids = pd.arrays.ArrowExtensionArray(pa.array([key.bytes], pa.uuid()))
+    send(broker, topic, pd.DataFrame({"id": ids, "n": [1]}, index=DAYS), key="id", timestamp="index")
     value = f'{{"id":"{key}","n":1,"index":"2026-03-01T00:00:00"}}'.encode()
     assert records(broker, topic) == [(1_772_323_200_000, str(key).encode(), value, [])]

@@ -5,7 +5,7 @@
 //!                                                                                └─ row by row, borrowed ─> RecordSink
 //! ```
 //!
-//! Nothing is allocated per row: keys, bytes and headers are borrowed from the batch. A pool encodes JSON and Avro, a
+//! Nothing is allocated per row: strings, bytes and headers are borrowed from the batch. A pool encodes JSON and Avro, a
 //! few thousand rows at a time. If that fails, the calling thread encodes these rows itself, so that it reports the
 //! first error and registers schemas in order.
 //!
@@ -13,8 +13,7 @@
 //! table before its first record, and a stream before that row's batch. Only the sink can still reject a record, for
 //! example for its size.
 //!
-//! Deliberately absent: waiting, delivery reports and partitioners (see [`RecordSink`]), and casts of keys and values:
-//! the bytes in the topic must be exactly those of the data.
+//! Deliberately absent: waiting, delivery reports and partitioners (see [`RecordSink`]).
 
 mod avro;
 mod bytes;
@@ -24,6 +23,7 @@ mod headers;
 pub(crate) mod import;
 mod input;
 pub(crate) mod json;
+mod keys;
 mod numbers;
 mod plan;
 mod topics;
@@ -183,9 +183,8 @@ impl<S: RecordSink> Sender<'_, S> {
             && self.workers.are_available();
         let (mut waiting, mut first) = (VecDeque::new(), self.sent);
         for batch in batches {
-            let readers =
-                self.plan.readers(batch).map_err(|source| SendError::Data { row: self.sent, source })?;
-            let needs_values = pass == Pass::Send || readers.value_may_fail();
+            let unreadable = |source| SendError::Data { row: self.sent, source };
+            let needs_values = pass == Pass::Send || self.plan.value_may_fail(batch).map_err(unreadable)?;
             let is_encoded_ahead = is_shared && needs_values;
             for rows in if is_encoded_ahead { slices(batch) } else { vec![batch.clone()] } {
                 let (plan, encoded) = (self.plan.clone(), rows.clone());

@@ -15,6 +15,7 @@ use super::error::{PlanError, RowProblem};
 use super::headers::{HeadersColumn, is_headers};
 use super::input::{index_level, unknown_extension};
 use super::json::{Json, JsonColumn, JsonRows};
+use super::keys::{is_key, key_column};
 use super::numbers::{PartitionColumn, TimestampColumn, is_partition, is_timestamp};
 use crate::formats::schemas::Schemas;
 use crate::pool::Pool;
@@ -43,10 +44,10 @@ pub enum ValueFormat {
 pub struct SendColumns {
     /// The topic; `None`: each row's topic is in the column `__topic`, or with `value` also in `topic`.
     pub topic: Option<String>,
-    /// The key column: bytes or strings.
+    /// The key column: bytes, strings, or other scalars, which are sent as text.
     pub key: Option<String>,
-    /// The value column; `None`: all columns without another role become one JSON object per row, except the row
-    /// numbers of pandas.
+    /// The value column; `None`: each row becomes one JSON object, which also has the columns that other arguments
+    /// name. Only the row numbers of pandas, and the `__` columns of a scan, are left out.
     pub value: Option<String>,
     /// How the value is encoded.
     pub value_format: ValueFormat,
@@ -66,7 +67,10 @@ impl SendColumns {
         let names = || fields.clone().map(|field| field.name().as_str());
         let keeps_bytes = matches!(self.value_format, ValueFormat::ByType);
         let is_raw = keeps_bytes && names().eq(Column::ALL.map(Column::name));
-        let has_fields = !is_raw && names().any(|name| Column::from_prefixed_name(name).is_none());
+        let roles = [&self.key, &self.headers, &self.partition, &self.timestamp];
+        let has_role = |name: &str| roles.iter().any(|role| role.as_deref() == Some(name));
+        let is_only_field = |name: &str| Column::from_prefixed_name(name).is_none() && !has_role(name);
+        let has_fields = !is_raw && names().any(is_only_field);
         let or_default = |given: &Option<String>, column: Column| {
             let name = match column {
                 _ if is_raw => column.name(),
@@ -123,6 +127,7 @@ pub(super) struct SendPlan {
 }
 
 const BYTES: &str = "a string or binary type";
+const SCALAR: &str = "a string, binary, number, boolean, date or time type";
 const UNDECODED: &str = "a string or binary type, or the column `__key_bytes` beside it";
 
 impl SendPlan {
@@ -144,7 +149,12 @@ impl SendPlan {
             None => Some(find_column(schema, "topic", column, is_text, "a string type")?),
         };
         let is_decoded_key = columns.key.as_deref() == Some(Column::Key.prefixed_name());
-        let key = of("key", &columns.key, is_bytes, if is_decoded_key { UNDECODED } else { BYTES })?;
+        let key = if is_decoded_key {
+            // As text, a key that was read from Avro would become another key.
+            of("key", &columns.key, is_bytes, UNDECODED)?
+        } else {
+            of("key", &columns.key, is_key, SCALAR)?
+        };
         let headers = "list<struct<key: string, value: binary>> or map<string, binary>";
         let headers = of("headers", &columns.headers, is_headers, headers)?;
         let partition = of("partition", &columns.partition, is_partition, "an integer type")?;
@@ -157,13 +167,8 @@ impl SendPlan {
             of("value", &of_scan(TOMBSTONE), |found| *found == DataType::Boolean, "a boolean type")?;
         let bad_keys = of("key", &of_scan(KEY_RAW).filter(|_| is_decoded_key), is_bytes, BYTES)?;
         let bad_values = of("value", &of_scan(VALUE_RAW), is_bytes, BYTES)?;
-        let used: Vec<usize> = [&topic, &key, &headers, &partition, &timestamp, &tombstone]
-            .into_iter()
-            .flatten()
-            .map(|at| at.index)
-            .collect();
         let json = Json::default();
-        let value = value_plan(schema, columns, &used, &json)?;
+        let value = value_plan(schema, columns, &json)?;
         if let (ValueFormat::Avro(_), ValuePlan::Column(_, field) | ValuePlan::Object(_, field)) =
             (&columns.value_format, &value)
         {
@@ -198,7 +203,7 @@ impl SendPlan {
         let headers = of(&self.headers, batch, HeadersColumn::new)?;
         Ok(Readers {
             topic: of(&self.topic, batch, BytesColumn::new)?.map(|(column, _)| column),
-            key: of(&self.key, batch, BytesColumn::new)?.map(|(column, _)| column),
+            key: of(&self.key, batch, key_column)?.map(|(column, _)| column),
             value: self.value_column(batch, &self.json)?,
             bad_keys: of(&self.bad_keys, batch, BytesColumn::new)?.map(|(column, _)| column),
             bad_values: of(&self.bad_values, batch, BytesColumn::new)?.map(|(column, _)| column),
@@ -211,6 +216,15 @@ impl SendPlan {
     /// Returns whether the values must be encoded, and are not just bytes.
     pub(super) fn encodes(&self) -> bool {
         !matches!(self.value, ValuePlan::Bytes(_))
+    }
+
+    /// Returns false if all values can certainly be written. In Avro, that depends on the registered schemas.
+    pub(super) fn value_may_fail(&self, batch: &RecordBatch) -> Result<bool, ArrowError> {
+        Ok(match self.value_column(batch, &self.json)? {
+            ValueColumn::Bytes(_) => false,
+            ValueColumn::Json(column) => column.may_fail(),
+            ValueColumn::Avro(..) => true,
+        })
     }
 
     /// Encodes the values of a batch on any thread. `None` if one of them fails, or needs a request to the registry.
@@ -256,12 +270,7 @@ impl SendPlan {
     }
 }
 
-fn value_plan(
-    schema: &Schema,
-    columns: &SendColumns,
-    used: &[usize],
-    json: &Json,
-) -> Result<ValuePlan, PlanError> {
+fn value_plan(schema: &Schema, columns: &SendColumns, json: &Json) -> Result<ValuePlan, PlanError> {
     let check = |field: &FieldRef| {
         if matches!(columns.value_format, ValueFormat::Avro(_)) {
             return Ok(());
@@ -279,9 +288,9 @@ fn value_plan(
     }
     let is_sent = |index: &usize| {
         let field = schema.field(*index);
-        !used.contains(index)
-            && Column::from_prefixed_name(field.name()).is_none()
-            && ![KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW].contains(&field.name().as_str())
+        Column::from_prefixed_name(field.name()).is_none()
+            && ![KEY_BYTES, KEY_ERROR, KEY_RAW, TOMBSTONE, VALUE_ERROR, VALUE_RAW]
+                .contains(&field.name().as_str())
             && index_level(schema, field).is_none()
     };
     let indices: Vec<usize> = (0..schema.fields().len()).filter(is_sent).collect();
@@ -395,15 +404,6 @@ impl Readers<'_> {
         into: &mut Vec<RecordHeader<'a>>,
     ) -> Result<(), RowProblem> {
         self.headers.as_ref().map_or(Ok(()), |(column, name)| column.fill(row, name, into))
-    }
-
-    /// Returns false if all values can certainly be written. In Avro, that depends on the registered schemas.
-    pub(super) fn value_may_fail(&self) -> bool {
-        match &self.value {
-            ValueColumn::Bytes(_) => false,
-            ValueColumn::Json(column) => column.may_fail(),
-            ValueColumn::Avro(..) => true,
-        }
     }
 
     /// Returns the reader of the values. It is separate from the others because it needs a mutable buffer for JSON.

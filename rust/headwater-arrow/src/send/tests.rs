@@ -322,16 +322,12 @@ fn invalid_columns_are_reported_before_anything_is_sent() {
     };
     let absent = rejected(SendColumns { key: named("x"), ..columns() });
     assert_eq!(absent.to_string(), "key: there is no column `x`; the data has `k`, `n`");
-    let wrong = rejected(SendColumns { key: named("n"), ..columns() });
-    assert_eq!(wrong.to_string(), "key: column `n` has type Int32, expected a string or binary type");
-    for roles in [
-        SendColumns { headers: named("k"), ..columns() },
-        SendColumns { partition: named("k"), ..columns() },
-        SendColumns { timestamp: named("n"), ..columns() },
-    ] {
+    let wrong = rejected(SendColumns { partition: named("k"), ..columns() });
+    assert_eq!(wrong.to_string(), "partition: column `k` has type Utf8, expected an integer type");
+    for roles in
+        [SendColumns { headers: named("k"), ..columns() }, SendColumns { timestamp: named("n"), ..columns() }]
+    {
         assert!(matches!(rejected(roles), PlanError::WrongType { .. }));
     }
-    let nothing = rejected(SendColumns { key: named("k"), partition: named("n"), ..columns() });
-    assert!(matches!(nothing, PlanError::NoValue { .. }));
     assert!(matches!(rejected(SendColumns::default()), PlanError::NoTopic { .. }));
 }
