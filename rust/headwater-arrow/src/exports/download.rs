@@ -19,6 +19,7 @@ use parquet::errors::ParquetError;
 
 use super::columns::TableColumns;
 use super::file::encodings;
+use super::footer::use_type_order;
 use crate::scans::error::ScanError;
 use crate::scans::extent::Extent;
 use crate::scans::inference::InferenceScan;
@@ -214,7 +215,11 @@ impl Download {
         let Some(batch) = self.next_rows(matches!(writer, Writer::Csv { .. } | Writer::JsonLines(_)))? else {
             return Ok(Some(match writer {
                 Writer::Arrow(writer) => writer.into_inner()?,
-                Writer::Parquet(writer, ..) => writer.into_inner()?,
+                Writer::Parquet(writer, ..) => {
+                    let mut tail = writer.into_inner()?;
+                    use_type_order(&mut tail);
+                    tail
+                }
                 // CSV without rows still has a header.
                 mut text => text.write(&RecordBatch::new_empty(self.scan.schema()), self.bytes_max)?,
             }));

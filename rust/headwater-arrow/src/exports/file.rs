@@ -22,6 +22,7 @@ use parquet::schema::types::{ColumnPath, SchemaDescriptor, Type, TypePtr};
 
 use super::ExportError;
 use super::columns::TableColumns;
+use super::footer::{tail_size, use_type_order};
 use crate::interrupt::Uninterrupted;
 use crate::pool::{Pool, PoolHandle, Task};
 use crate::tables::names::VALUE_RAW;
@@ -117,6 +118,8 @@ impl TableFile {
     pub fn finish(&mut self) -> Result<u64, ExportError> {
         self.end_row_group()?;
         self.writer.finish().map_err(|error| failed(&self.path, error))?;
+        let columns = self.writer.schema_descr().num_columns();
+        self.writer.inner_mut().rewrite_orders(columns).map_err(|error| failed(&self.path, error.into()))?;
         self.writer.inner_mut().sync_and_close().map_err(|error| failed(&self.path, error.into()))?;
         Ok(self.writer.inner().position)
     }
@@ -174,7 +177,9 @@ fn encode(field: &Field, arrays: Vec<ArrayRef>, mut writers: Vec<ArrowColumnWrit
 pub fn manifest_file(columns: &TableColumns, text: String) -> Result<Vec<u8>, ExportError> {
     let mut writer = writer(Vec::new(), columns, WriterProperties::builder())?;
     writer.append_key_value_metadata(KeyValue::new(MANIFEST_KEY.to_owned(), text));
-    Ok(writer.into_inner()?)
+    let mut file = writer.into_inner()?;
+    use_type_order(&mut file);
+    Ok(file)
 }
 
 fn writer<W: Write + Send>(
@@ -223,6 +228,7 @@ fn with_json(node: &TypePtr, leaves: &mut dyn Iterator<Item = bool>) -> Result<T
 ///
 /// Only columns that readers filter by have statistics: partition, offset, timestamp and typed columns. Offsets and
 /// timestamps increase almost steadily, so they are stored as deltas. Values rarely repeat, so they have no dictionary.
+/// Floats have no statistics: their bounds leave out NaN, so DuckDB 1.5 would skip rows that match a condition.
 /// Everything else uses the writer's defaults, for compatibility with older readers.
 pub(crate) fn encodings(schema: &Schema, level: ZstdLevel) -> WriterPropertiesBuilder {
     let mut builder = WriterProperties::builder()
@@ -241,7 +247,7 @@ pub(crate) fn encodings(schema: &Schema, level: ZstdLevel) -> WriterPropertiesBu
                 .set_column_encoding(path, Encoding::DELTA_BINARY_PACKED),
             (Some(Column::Value), DataType::Binary) => builder.set_column_dictionary_enabled(path, false),
             (Some(Column::Key | Column::Topic | Column::TimestampType), _) => builder,
-            _ if field.name() == VALUE_RAW => builder,
+            _ if field.name() == VALUE_RAW || field.data_type().is_floating() => builder,
             _ => builder.set_column_statistics_enabled(path, EnabledStatistics::Chunk),
         };
     }
@@ -270,6 +276,16 @@ impl AppendFile {
     fn opened(&mut self) -> io::Result<&DiskFile> {
         let file = self.file.take().map_or_else(|| self.disk.open(&self.path, OpenMode::ReadWrite), Ok)?;
         Ok(self.file.insert(file))
+    }
+
+    /// Applies [`use_type_order`] to a finished file with this many Parquet columns.
+    fn rewrite_orders(&mut self, columns: usize) -> io::Result<()> {
+        let mut tail = vec![0; tail_size(columns)];
+        let position = self.position - tail.len() as u64;
+        let file = self.opened()?;
+        file.read_exact_at(&mut tail, position)?;
+        use_type_order(&mut tail);
+        file.write_all_at(&tail, position)
     }
 
     /// Also syncs what earlier descriptors have written.

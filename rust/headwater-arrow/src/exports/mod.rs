@@ -12,6 +12,7 @@ mod columns;
 mod convert;
 pub(crate) mod download;
 mod file;
+mod footer;
 mod migration;
 mod read;
 mod split;
