@@ -193,18 +193,31 @@ run-aarch64:
 run-install:
 	@$(PYTEST) tests/platforms/test_install.py
 
-# These tests use the clients and the library of every extra.
-VERSION_TESTS := tests/formats tests/clients/test_produce_consume.py tests/clients/test_aio.py tests/clients/test_topic.py \
-tests/sql/test_sql.py tests/streams/test_operators.py tests/lake/test_lake_tables.py::test_runs_continue_widen_and_merge \
+# These tests use the clients and the library of every extra. Streams need a newer Polars than the other features.
+VERSION_TESTS := $(addprefix tests/clients/test_,produce_consume.py aio.py topic.py) tests/sql \
+$(addprefix tests/tables/test_,arrow.py current_state.py send_arrow.py) \
+$(addprefix tests/tables/test_round_trips.py::test_,every_reader_returns_what_was_sent a_frame_that_was_read_can_be_sent) \
+$(addprefix tests/lake/test_,parquet.py lake_current_state.py lake_scan.py lake_tables.py) \
 tests/connect/test_files_and_mqtt.py tests/connect/test_postgres_source.py::test_values_are_exact_or_reported
-VERSION_SUITES := oldest-python newest-python
+STREAM_TESTS := tests/formats $(addprefix tests/streams/test_,groups.py keys.py operators.py records.py table_joins.py)
+KERNEL_TESTS := $(addprefix tests/notebooks/test_views.py::test_,a_view_follows_its_topic_until_its_cell_runs_again \
+a_replay_feeds_a_query_and_a_chart)
+OLD_SPARK_TESTS := tests/spark/test_round_trips.py \
+$(addprefix tests/spark/test_source_typed.py::test_,every_simple_type_of_spark inference_matches_read_json a_stream_of_typed_columns)
+VERSION_SUITES := oldest-python oldest-streams newest-python
+TEST_VERSION := $(PY) tools/scripts/test-python-version
+VERSION_OPTIONS := $(REPORT) -m "not slow" --numprocesses 2 --dist loadfile
 DEV_WHEEL = "$(or $(CARGO_TARGET_DIR),target)"/wheels/dev/headwater-*.whl
 
 .PHONY: test-versions $(addprefix run-,$(VERSION_SUITES))
 test-versions: .venv/dev.stamp programs s3-server ## the part of `make test-slow` for the oldest and the newest Python and libraries
 	@$(SUITES) $(VERSION_SUITES)
-run-oldest-python run-newest-python: run-%-python:
-	@$(PY) tools/scripts/test-python-version $* $(DEV_WHEEL) $(REPORT) -m "not slow" $(VERSION_TESTS)
+run-oldest-python:
+	@$(TEST_VERSION) --spark oldest $(DEV_WHEEL) $(VERSION_OPTIONS) $(VERSION_TESTS) $(KERNEL_TESTS) $(OLD_SPARK_TESTS)
+run-oldest-streams:
+	@$(TEST_VERSION) --extra streams oldest $(DEV_WHEEL) $(VERSION_OPTIONS) $(STREAM_TESTS)
+run-newest-python:
+	@$(TEST_VERSION) newest $(DEV_WHEEL) $(VERSION_OPTIONS) $(VERSION_TESTS) $(STREAM_TESTS)
 
 .PHONY: notebooks
 notebooks: .venv/dev.stamp .venv/spark.stamp kafka-jars ## check and run the notebooks of the course, with their solutions

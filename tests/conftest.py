@@ -116,6 +116,8 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         pytest.skip(f"only Linux has {marker.args[0]}")
     if _platform.IS_WINDOWS and (marker := item.get_closest_marker("unix")):
         pytest.skip(f"Windows does not have {marker.args[0]}")
+    if item.get_closest_marker("polars_2"):
+        pytest.importorskip("polars", minversion="2")
 
 
 @pytest.hookimpl(wrapper=True)

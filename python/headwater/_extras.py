@@ -20,7 +20,10 @@ def require(module: str, extra: str) -> Any:
     """
     package = module.partition(".")[0]
     try:
-        _check_version(importlib.import_module(package), extra)
+        library = importlib.import_module(package)
+        for requirement in _requirements(extra):
+            if re.match(rf"{package}[<>]", requirement):
+                require_version(library, requirement, "this feature")
         return importlib.import_module(module)
     except ModuleNotFoundError as error:
         missing = (error.name or module).partition(".")[0]
@@ -30,16 +33,16 @@ def require(module: str, extra: str) -> Any:
         ) from error
 
 
-def _check_version(package: Any, extra: str) -> None:
-    name, version = package.__name__, str(getattr(package, "__version__", ""))
-    for requirement in _requirements(extra):
-        lowest = re.search(r">=([\d.]+)", requirement) if re.match(rf"{name}[<>]", requirement) else None
-        if lowest and _numbers(version) and _numbers(version) < _numbers(lowest[1]):
-            then = ", and restart the kernel" if _notebook.shell() else ""
-            raise MissingLibraryError(
-                f"this feature needs {name} {lowest[1]} or later, but {sys.executable} has {version}",
-                hint=f"run `{_pip()} install --upgrade {_quote(requirement)}`{then}",
-            )
+def require_version(library: Any, requirement: str, feature: str) -> None:
+    """Raises a `MissingLibraryError` if an imported library is older than a requirement such as `polars>=2`."""
+    lowest = requirement.partition(">=")[2].partition(",")[0]
+    version = str(getattr(library, "__version__", ""))
+    if _numbers(version) and _numbers(version) < _numbers(lowest):
+        then = ", and restart the kernel" if _notebook.shell() else ""
+        raise MissingLibraryError(
+            f"{feature} needs {library.__name__} {lowest} or later, but {sys.executable} has {version}",
+            hint=f"run `{_pip()} install --upgrade {_quote(requirement)}`{then}",
+        )
 
 
 def _numbers(version: str) -> list[int]:

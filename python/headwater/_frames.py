@@ -16,7 +16,7 @@ def to_send(data: Any) -> tuple[Any, bool]:
     if _is(data, "polars", "LazyFrame"):
         data = data.collect()
     if _is(data, "polars", "DataFrame"):
-        return _without_objects(data), True
+        return _without_sliced_structs(_without_objects(data)), True
     return data, _is(data, "pyarrow", "Table") or _is(data, "headwater", "ArrowBatch")
 
 
@@ -77,6 +77,16 @@ def _without_objects(frame: Any) -> Any:
             raise MisuseError(f"column `{name}` has Python objects", hint="convert it to a type of Polars")
         frame = frame.with_columns(pl.Series(name, [value and str(value) for value in values], pl.String))
     return frame
+
+
+def _without_sliced_structs(frame: Any) -> Any:
+    """Copies nested columns. Before version 2.1, Polars exports a slice of structs with nulls as invalid Arrow."""
+    import polars as pl
+
+    if not pl.__version__.startswith(("1.", "2.0.")):
+        return frame
+    rows = pl.int_range(len(frame), eager=True)
+    return frame.with_columns(column.gather(rows) for column in frame if column.dtype.is_nested())
 
 
 def to_pandas(table: Any) -> Any:

@@ -7,19 +7,16 @@ import re
 import subprocess
 import sys
 import threading
-import warnings
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-import duckdb
 import headwater
-import polars as pl
 import pyarrow as pa
 import pytest
 from headwater import aio, kafka
-from headwater.errors import MissingLibraryError, MisuseError
+from headwater.errors import MisuseError
 from support import REPOSITORY
 from support.notebook import Notebook, open_notebook
 from support.server import Server, free_port
@@ -159,12 +156,3 @@ def test_an_address_is_no_directory(text: str, tmp_path: Path, monkeypatch: pyte
         with pytest.raises(MisuseError, match=r"expects a (local )?directory"):
             create(text)
     assert list(tmp_path.iterdir()) == []
-
-
-def test_an_old_library_is_named(broker: Any, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(duckdb, "__version__", "1.3.2")
-    with pytest.raises(MissingLibraryError, match=r'duckdb 2 or later.* has 1\.3\.2\nhint: .*--upgrade "duckdb>=2"'):
-        headwater.sql("SELECT 1", broker)
-    monkeypatch.setattr(pl, "__version__", "1.35.0")
-    with warnings.catch_warnings(action="ignore"), pytest.raises(MissingLibraryError, match=r"polars 2\.1 or later"):
-        broker.topics[topic].lazy()

@@ -14,12 +14,12 @@ from typing import Any
 import duckdb
 import headwater
 import pytest
-from headwater import streams
 from headwater._duckdb import excerpt
 
 pytestmark = pytest.mark.strict_warnings
 
 RECORDS = 300
+IS_DUCKDB_1 = duckdb.__version__.startswith("1.")
 
 
 def generator(draw: Random, depth: int) -> Callable[[], Any]:
@@ -76,6 +76,9 @@ def test_generated_lines(broker: Any, topic: str, tmp_path: Path, monkeypatch: A
     ours, theirs = both(broker, topic, tmp_path / "lines.json", lines, f"SELECT {', '.join(fields)} FROM TOPIC")
     # DuckDB can leave times as text if another field has another form.
     pattern = re.sub(r"DATE|TIMESTAMP(\\ [A-Z]+)*", r"(\g<0>|VARCHAR)", re.escape(str(ours.types)))
+    if IS_DUCKDB_1:
+        # Its `read_json` can convert times to UTC and drop their zone.
+        pattern = pattern.replace("ZONE|", "ZONE|TIMESTAMP|")
     assert re.fullmatch(pattern, str(theirs.types).replace("HUGEINT", "BIGINT"))
     texts = ", ".join(map("to_json({}::{})".format, fields, ours.types))
     assert ours.select(texts).fetchall() == theirs.select(texts).fetchall()
@@ -116,6 +119,17 @@ def test_generated_paths(broker: Any, topic: str, tmp_path: Path, monkeypatch: A
 
 
 @pytest.mark.filterwarnings("ignore:no type holds")
+@pytest.mark.filterwarnings("ignore:no type holds")
+def test_conditions_on_json(broker: Any, topic: str) -> None:
+    with headwater.Producer(broker) as producer:
+        for value in [{"b": 1}, 5, "x"]:
+            producer.produce(topic, json.dumps({"v": value, "p": {"a": value}}), key=json.dumps(value), partition=0)
+    for table in (f'"{topic}"', f"current_state('{topic}')"):
+        query = f"SELECT typeof(v), v FROM {table} WHERE v <> '5' AND p.a = '{{\"b\":1}}' AND __offset < 2"
+        assert headwater.sql(query, broker).fetchall() == [("JSON", '{"b":1}')]
+
+
+@pytest.mark.polars_2
 def test_all_readers_have_json(broker: Any, topic: str) -> None:
     values, texts = [{"b": 1}, 5, "x"], ['{"b":1}', "5", '"x"']
     with headwater.Producer(broker) as producer:
@@ -125,7 +139,7 @@ def test_all_readers_have_json(broker: Any, topic: str) -> None:
         query = f"SELECT typeof(v), p.a.b::int FROM {table} WHERE v = '{texts[0]}' AND p.a IS NOT NULL"
         assert headwater.sql(query, broker).fetchall() == [("JSON", 1)]
     assert headwater.scan(topic, broker, value_format="json", key_format="json", current_state=True).count() == 3
-    job = streams.Job(f"{topic}-job", broker)
+    job = headwater.streams.Job(f"{topic}-job", broker)
     job.stream(topic, headwater.infer_schema(topic, broker)).select("v", "p").to(f"{topic}-copy")
     job.catch_up()
     for each in (headwater.Topic(name, broker) for name in (topic, f"{topic}-copy")):
@@ -135,15 +149,16 @@ def test_all_readers_have_json(broker: Any, topic: str) -> None:
 
 
 @pytest.mark.filterwarnings("ignore:no type holds")
+@pytest.mark.polars_2
 def test_a_job_stores_json(broker: Any, topic: str) -> None:
     for values in (["5", {"b": 1}], [5, "5"]):
         with headwater.Producer(broker) as producer:
             producer.produce_many(topic, [json.dumps({"v": each, "p": [{"a": each}]}) for each in values], partition=0)
-        job = streams.Job(f"{topic}-job", broker)
+        job = headwater.streams.Job(f"{topic}-job", broker)
         rows = job.stream(topic, headwater.infer_schema(topic, broker))
-        rows.key_by("v").agg(n=streams.count(), p=streams.first("p")).to(f"{topic}-counts")
+        rows.key_by("v").agg(n=headwater.streams.count(), p=headwater.streams.first("p")).to(f"{topic}-counts")
         job.catch_up()
-    counts = headwater.Topic(f"{topic}-counts", broker).to_arrow(value_format=None, current_state=True)
+    counts = headwater.Topic(f"{topic}-counts", broker).to_arrow(value_format="bytes", current_state=True)
     expected = [{"v": each, "n": n, "p": [{"a": each}]} for each, n in (("5", 2), ({"b": 1}, 1), (5, 1))]
     assert sorted(map(json.loads, counts["value"].to_pylist()), key=str) == sorted(expected, key=str)
 
@@ -159,7 +174,7 @@ def test_a_job_stores_json(broker: Any, topic: str) -> None:
         (['"09:00:00"'], "VARCHAR", "TIME"),
         (['"123e4567-e89b-12d3-a456-426614174000"'], "VARCHAR", "UUID"),
         (["1", '"x"'], "VARCHAR", "JSON"),
-        (["null"], "VARCHAR", '"NULL"'),
+        (["null"], "VARCHAR", "JSON" if IS_DUCKDB_1 else '"NULL"'),
         (["{}"], "VARCHAR", "MAP(VARCHAR, JSON)"),
         (['{"b": 1}', *["{}"] * 20], "STRUCT(b BIGINT)", "MAP(VARCHAR, BIGINT)"),
     ],
@@ -179,6 +194,7 @@ def test_times_compare_as_times(broker: Any, topic: str, tmp_path: Path, fractio
         assert both(broker, topic, tmp_path / "lines.json", lines, query)[0].fetchall() == [(13,)]
 
 
+@pytest.mark.polars_2
 def test_all_readers_have_times_and_maps(broker: Any, topic: str) -> None:
     with headwater.Producer(broker) as producer:
         for n in range(20):
@@ -187,7 +203,7 @@ def test_all_readers_have_times_and_maps(broker: Any, topic: str) -> None:
     query = f"SELECT month(day), hour(fine) FROM current_state('{topic}') WHERE cart['sku7'] = 7"
     with pytest.warns(RuntimeWarning, match="`fine` loses its nanoseconds"):
         assert headwater.sql(query, broker).fetchall() == [(5, 9)]
-    job = streams.Job(f"{topic}-job", broker)
+    job = headwater.streams.Job(f"{topic}-job", broker)
     job.stream(topic, headwater.infer_schema(topic, broker)).select("day", "fine", "cart").to(f"{topic}-copy")
     job.catch_up()
     original, copy = (headwater.Topic(name, broker).lazy().collect() for name in (topic, f"{topic}-copy"))

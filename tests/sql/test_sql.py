@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import json
+import math
 import operator
 import os
 import random
@@ -320,8 +321,24 @@ def test_a_frame_notices_deleted_records(target: Any, topic: str) -> None:
     frame = Topic(topic, target).lazy(start=0)
     headwater.Admin(target).delete_records({(topic, 0): 1})
     assert frame.filter(OFFSET > 0).collect().height == 1
-    with pytest.raises(headwater.errors.OffsetError, match="offset 0"):
+    # Polars 1 wraps the errors of a source.
+    expected = pl.exceptions.ComputeError if pl.__version__.startswith("1.") else headwater.errors.OffsetError
+    with pytest.raises(expected, match="offset 0"):
         frame.filter(TIME > BEGIN).collect()
+
+
+def test_nan_is_the_greatest_number(broker: Any, topic: str) -> None:
+    numbers = [1.0, math.nan, None, 7.5]
+    with headwater.Producer(broker) as producer:
+        table = pa.table({"n": range(4), "x": numbers, "s": [{"x": x} for x in numbers]})
+        producer.send_arrow(topic, table, value_format="avro")
+    for query, expected in {
+        "SELECT n FROM T WHERE x > 5 AND __offset >= 0": [1, 3],
+        "SELECT n FROM (FROM T) WHERE s.x <= 'nan'": [0, 1, 3],
+        "SELECT n FROM T JOIN (VALUES (7.5::double), ('nan'::double)) v(x) USING (x)": [1, 3],
+        "CREATE TABLE c (n int); INSERT INTO c SELECT n FROM T WHERE x > 5; FROM c": [1, 3],
+    }.items():
+        assert sorted(n for (n,) in rows(query.replace("FROM T", f'FROM "{topic}"'), broker)) == expected, query
 
 
 @pytest.mark.linux("topics whose names differ only in case")

@@ -322,6 +322,7 @@ def test_a_recreated_table_loses_its_old_rows(broker: Broker) -> None:
     assert read(broker, "out", "k string, v_right long").rows() == [("c", 2)]
 
 
+@pytest.mark.polars_2
 def test_avro_keys_and_maps(broker: Broker) -> None:
     send(broker, "two", pl.DataFrame({"k": ["a"]}), value_format="avro")
     key = pl.DataFrame(headwater.scan("two", broker, value_format="bytes"))["value"].item()
@@ -370,6 +371,7 @@ def test_a_table_of_database_changes(broker: Broker) -> None:
     assert table.state().select("id", "name").rows() == [(1, "x"), (3, "x")]
 
 
+@pytest.mark.polars_2
 def test_changes_keep_the_encodings_of_their_schema(broker: Broker) -> None:
     with Producer(broker) as producer:
         producer.produce("one", json.dumps({"op": "c", "after": {"m": {"a": 1}, "price": "AJY="}}), key="1")

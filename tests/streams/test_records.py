@@ -177,6 +177,7 @@ def test_a_rejected_schema_is_not_a_dead_letter(broker: Broker, column: pl.Expr,
     assert job.progress.records == 0
 
 
+@pytest.mark.polars_2
 def test_nested_values_and_nulls_in_the_state_survive_a_restart(broker: Broker) -> None:
     schema = "v long, s struct<a: long>, m map<string, date>, l array<double>"
     values = ['{"v":3,"s":{},"m":{"x":"2020-01-01"},"l":[null,1]}', '{"v":2}', '{"v":1,"s":{"a":1},"m":{},"l":[]}']

@@ -9,6 +9,7 @@ import struct
 from decimal import Decimal
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 
 #: The types that Spark has too.
@@ -130,7 +131,9 @@ def _simple(chance: random.Random, kind: pa.DataType) -> Any:
         return _between(chance, low, low + 2**kind.bit_width - 1)
     if pa.types.is_floating(kind):
         (number,) = struct.unpack({2: "e", 4: "f", 8: "d"}[kind.byte_width], chance.randbytes(kind.byte_width))
-        return chance.choice([number, number, number, 0.1, -0.0, math.nan, math.inf, -math.inf])
+        number = chance.choice([number, number, number, 0.1, -0.0, math.nan, math.inf, -math.inf])
+        # pyarrow 18 does not convert a `float` to this type.
+        return np.float16(number) if kind == pa.float16() else number
     if pa.types.is_decimal(kind):
         return Decimal(f"{_between(chance, 1 - 10**kind.precision, 10**kind.precision - 1)}e-{kind.scale}")
     if "binary" in str(kind):

@@ -149,7 +149,7 @@ def test_memory_depends_on_the_keys(broker: Any, topic: str, monkeypatch: pytest
         for rows in batches(part):
             used.append(pa.total_allocated_bytes())
             # A copy, because pyarrow only counts its own memory.
-            yield pa.record_batch(rows).take(pa.arange(0, len(rows)))
+            yield pa.record_batch(rows).take(list(range(len(rows))))
 
     with headwater.Producer(broker) as producer:
         producer.produce_many(topic, [bytes(1000)] * 5000, keys=[str(n % 20) for n in range(5000)])

@@ -112,9 +112,6 @@ COLUMNS: dict[str, tuple[Any, ...]] = {
         {"a": str(ID)},
     ),
     "arrow bool8": (pa.array([2, None], pa.bool8()), "boolean", True),
-    "arrow json": (pa.array(['{"a":1}', None], pa.json_()), "string", '{"a":1}'),
-    "arrow decimal32": (pa.array([Decimal("1.5"), None], pa.decimal32(3, 1)), "decimal(3, 1)", Decimal("1.5")),
-    "arrow decimal64": (pa.array([Decimal("1.5"), None], pa.decimal64(3, 1)), "decimal(3, 1)", Decimal("1.5")),
     "arrow runs": (pa.RunEndEncodedArray.from_arrays([1, 2], [7, None]), "long", 7),
     "arrow large list": (pa.array(LISTS, pa.large_list(pa.int8())), "array<long>", LISTS[0]),
     "arrow list view": (pa.array(LISTS, pa.list_view(pa.int8())), "array<long>", LISTS[0]),
@@ -157,10 +154,17 @@ COLUMNS: dict[str, tuple[Any, ...]] = {
     "polars array": (pl.Series(LISTS, dtype=pl.Array(pl.Int8, 2)), "array<long>", LISTS[0]),
     "polars duration": (pl.Series([dt.timedelta(1), None]), "duration[us]", dt.timedelta(1)),
     "polars uuid": (pl.Series([ID, None]), "string", str(ID)),
-    "polars json": (pl.Series(pa.array(['{"a":1}', None], pa.json_())), "string", '{"a":1}'),
     "polars object": (pl.Series([object(), None]),),
     "polars Int128": (pl.Series([1, None], dtype=pl.Int128),),
 }
+# pyarrow 18 cannot create these types.
+if hasattr(pa, "json_"):
+    COLUMNS |= {
+        "arrow json": (pa.array(['{"a":1}', None], pa.json_()), "string", '{"a":1}'),
+        "arrow decimal32": (pa.array([Decimal("1.5"), None], pa.decimal32(3, 1)), "decimal(3, 1)", Decimal("1.5")),
+        "arrow decimal64": (pa.array([Decimal("1.5"), None], pa.decimal64(3, 1)), "decimal(3, 1)", Decimal("1.5")),
+        "polars json": (pl.Series(pa.array(['{"a":1}', None], pa.json_())), "string", '{"a":1}'),
+    }
 
 
 @pytest.mark.parametrize("value_format", ["json", "avro"])

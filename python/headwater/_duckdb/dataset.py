@@ -6,6 +6,7 @@ offsets or times, and whether the expression works without given columns.
 
 from __future__ import annotations
 
+import re
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -13,6 +14,7 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
+import duckdb
 import pyarrow as pa
 import pyarrow.dataset as ds
 from pyarrow import acero
@@ -30,6 +32,10 @@ MICROSECONDS = pa.timestamp("us", "UTC")
 DECIMAL_DIGITS_MAX = 38
 # How many of them a wider decimal keeps after the point, if it has that many.
 KEPT_SCALE_MIN = 18
+
+
+class InexactConditionError(Exception):
+    """DuckDB has passed on a condition that pyarrow would evaluate differently, so it must filter the rows itself."""
 
 
 class ScanDataset(ds.Dataset):  # type: ignore[misc]
@@ -83,6 +89,7 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
         if condition is not None:
             compared, record = _compared(condition, [], list(map(_comparable, in_sql.values()))), source.record
             columns = [*columns, *(field.name for field in compared)]
+            _check_floats(condition, compared, [field for field in in_sql.values() if field.name in columns])
             # DuckDB's times have microseconds, and pyarrow skips nothing if it has to cast the column.
             fields = [each.with_type(MICROSECONDS) if each.name == record.timestamp else each for each in compared]
             where = where_of(partial(_may_match, condition, pa.schema(fields)), record, source.columns, source.pin())
@@ -172,6 +179,20 @@ def _renamed(rows: pa.RecordBatch, fields: dict[str, pa.Field]) -> pa.RecordBatc
     """Gives each column and its nested fields the names that `fields` has for it."""
     columns = {fields[name].name: rows[name].view(fields[name].type) for name in rows.schema.names}
     return pa.record_batch(columns) if columns else rows
+
+
+def _check_floats(condition: ds.Expression, compared: list[pa.Field], read: list[pa.Field]) -> None:
+    """Rejects the conditions on floats of DuckDB 1.5, which forget that NaN is the greatest number in SQL."""
+    if not duckdb.__version__.startswith("1."):
+        return
+    # `x <= 'nan'` arrives as the constant `true`, which names no column and keeps the nulls.
+    has_constant = re.search(r"(?<!= )\btrue\b", str(condition))
+    if any(_has_floats(field.type) for field in (read if has_constant else compared)):
+        raise InexactConditionError
+
+
+def _has_floats(kind: pa.DataType) -> bool:
+    return pa.types.is_floating(kind) or any(_has_floats(kind.field(at).type) for at in range(kind.num_fields))
 
 
 def _comparable(field: pa.Field) -> pa.Field:

@@ -154,7 +154,7 @@ class Session:
     def _run(
         self, text: str, params: Any, topics: list[str], interruption: Interruption
     ) -> duckdb.DuckDBPyRelation | None:
-        from headwater._duckdb.dataset import ScanDataset
+        from headwater._duckdb.dataset import InexactConditionError, ScanDataset
 
         visible = [topic for topic in topics if topic.lower() not in self._hidden_topics]
         views = self._views.create(text, params, visible, self.catalog.scans)
@@ -164,7 +164,12 @@ class Session:
         tables = [Table(view, open_topic, outline) for view in views]
 
         def attempt() -> duckdb.DuckDBPyRelation | None:
-            return self._execute(text, params, {table.view: ScanDataset(table, interruption) for table in tables})
+            datasets = {table.view: ScanDataset(table, interruption) for table in tables}
+            try:
+                return self._execute(text, params, datasets)
+            except InexactConditionError:
+                self._views.override("disabled_optimizers", "filter_pushdown,join_filter_pushdown")
+                return self._execute(text, params, datasets)
 
         table = next((table for table in tables if table.view.name.lower() == outline.only_table), None)
         if table is None or self._views.has_macros:

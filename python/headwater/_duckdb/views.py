@@ -88,9 +88,8 @@ class Views:
 
     def override(self, setting: str, value: str) -> None:
         """Changes a setting of DuckDB for this statement."""
-        [(self._settings_before[setting],)] = self._connection.execute(
-            f"SELECT current_setting('{setting}')"
-        ).fetchall()
+        [(before,)] = self._connection.execute(f"SELECT current_setting('{setting}')").fetchall()
+        self._settings_before.setdefault(setting, before)
         self._connection.execute(f"SET {setting} = '{value}'")
 
     def drop(self) -> None:

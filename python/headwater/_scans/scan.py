@@ -101,7 +101,8 @@ class Scan:
     def lazy(self) -> polars.LazyFrame:
         """Pins the offset range and the schema, and returns a `polars.LazyFrame`.
 
-        A query reads only the columns, rows, partitions, offsets and times that it needs.
+        A query reads only the columns, rows, partitions, offsets and times that it needs. Polars 1 wraps the error of
+        a read in its own `ComputeError`.
 
         Raises:
             MissingLibraryError: polars is not installed.

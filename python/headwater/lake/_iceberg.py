@@ -184,7 +184,8 @@ class IcebergTable(Table):
                     arguments={"value_schema": None},
                 ) from None
         columns = self._transaction.table_metadata.schema().as_struct()
-        return TableColumns(pa.schema(_with_ids(pa.struct(table_schema(state)), columns)))
+        # From a struct instead of a list, pyarrow 18 would drop the ids inside maps.
+        return TableColumns(pa.schema(list(_with_ids(pa.struct(table_schema(state)), columns))))
 
     def _create(self, state: State) -> Transaction:
         schema = assign_fresh_schema_ids(Catalog._convert_schema_if_needed(table_schema(state)))

@@ -10,7 +10,8 @@ from typing import Any, Literal, Unpack
 import polars as pl
 
 from headwater._durations import Duration, milliseconds
-from headwater._headwater import InferredSchema, Plan
+from headwater._extras import require_version
+from headwater._headwater import InferredSchema, Plan, TableColumns
 from headwater._mistakes import explained
 from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.runnable import Runnable
@@ -287,6 +288,7 @@ class Job(Runnable[Instance, Progress]):
         plan = Plan(topic, self._settings.cluster or "localhost:9092", is_schema_exact=True, **options)
         if not plan.has_columns:
             raise MisuseError("a job needs a fixed schema", hint="pass the `value_schema` of a scan with this one")
+        _check_types(topic, plan.value_schema)
         fields = pl.Schema(plan.value_schema)
         for name in key:
             if name in fields and not is_key_type(fields[name]):
@@ -295,6 +297,13 @@ class Job(Runnable[Instance, Progress]):
                     hint="`key_by` accepts more types",
                 )
         return fields, options
+
+
+def _check_types(topic: str, schema: Any) -> None:
+    """Polars 1 would turn maps into lists and JSON into text, which changes the values that a job writes."""
+    for path, kind in TableColumns(schema).types().items():
+        if kind in ("map", "variant"):
+            require_version(pl, "polars>=2", f"a job that reads the {kind} `{'.'.join(path)}` of `{topic}`")
 
 
 def _check_changes(topic: str, changes: str | None, envelope: str | None) -> None:
