@@ -18,7 +18,7 @@ The other examples in the help use a running `broker` with the topic "orders", w
 
 Notes say what a call has guessed. `logging.getLogger("headwater.notes").setLevel("WARNING")` turns them off.
 
-These modules need no import of their own:
+These modules need no separate import:
 
     aio       the clients for asyncio
     connect   sources and sinks: databases, files and MQTT (experimental)

@@ -25,6 +25,7 @@ def explained(function: Callable[P, T]) -> Callable[P, T]:
 
     @functools.wraps(function)
     def call(*args: P.args, **keywords: P.kwargs) -> T:
+        __tracebackhide__ = True
         try:
             return function(*args, **keywords)
         except TypeError:

@@ -53,7 +53,7 @@ def test_stop_applies_to_all_users(tmp_path: Path) -> None:
 @pytest.mark.parametrize("other", [{"listen": None}, {"config": {"num.partitions": 2}}])
 def test_other_arguments_are_rejected(tmp_path: Path, other: dict[str, object]) -> None:
     with headwater.Broker(tmp_path) as first:
-        with pytest.raises(headwater.errors.StorageError, match=r"another listen or config\nhint: call stop\(\)"):
+        with pytest.raises(headwater.errors.StorageError, match=r"another listen or config\nhint: call close\(\)"):
             headwater.Broker(tmp_path, **other)  # type: ignore[arg-type]
         assert is_running(first)
 
@@ -79,7 +79,7 @@ def test_the_working_directory_may_change(tmp_path: Path, monkeypatch: pytest.Mo
 def test_a_cluster(tmp_path: Path) -> None:
     with headwater.Cluster(3, tmp_path) as first:
         headwater.Admin(first.bootstrap_servers).create_topic("t", replication_factor=3)
-        with pytest.raises(headwater.errors.StorageError, match=r"call stop\(\)"):
+        with pytest.raises(headwater.errors.StorageError, match=r"call close\(\)"):
             headwater.Cluster(4, tmp_path)
         untouched = first.nodes[0].pid
         first.isolate(0)

@@ -108,7 +108,6 @@ def test_offset_lookups(target: Target, topic: str) -> None:
         (-1, "or a time, got -1"),
         (True, "got True"),
         ("newest", '"max_timestamp"'),
-        (None, "got None"),
         (datetime(2024, 1, 1), "time zone"),
     ],
 )

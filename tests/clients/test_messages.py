@@ -323,7 +323,7 @@ CASES: dict[str, tuple[Case, list[str]]] = {
     "target of a wrong type": (lambda _: headwater.Admin(9092), ["cluster expects a Broker", "got int"]),  # type: ignore[arg-type]
     # Broker
     "port in use": (lambda b: headwater.Broker(listen=over_tcp(b)), ["in use", "call its close()"]),
-    "address to listen on": (lambda _: headwater.Broker(listen="9092"), ['listen expects "host:port" or None']),
+    "address to listen on": (lambda _: headwater.Broker(listen="localhost"), ['listen expects "host:port" or None']),
     "data that is a file": (lambda _: headwater.Broker(__file__), ["test_messages.py", "expects a directory"]),
     "directory of a running broker": (
         lambda b: scan("orders", Path(b.data)),

@@ -155,7 +155,7 @@ def test_calls_time_out_if_the_broker_does_not_respond(name: str) -> None:
         assert time.monotonic() - began >= 0.3
 
 
-def test_find_offsets_times_out() -> None:
+def test_list_offsets_times_out() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         admin = headwater.Admin(f"127.0.0.1:{silent.getsockname()[1]}")
         with pytest.raises(headwater.errors.TimedOutError, match="300ms"):

@@ -8,9 +8,9 @@ from functools import partial
 from os import PathLike
 from typing import Any, Literal
 
-from headwater import _headwater
 from headwater._durations import Duration
 from headwater._headwater import Broker, start_copy, start_promotion, unlock_topics
+from headwater._headwater import mirror_status as status_as_json
 from headwater._mistakes import explained
 from headwater._types import ClusterLike, Position
 from headwater.copies._job import Copier
@@ -237,7 +237,7 @@ def mirror_status(
     Raises:
         MisuseError: a name is that of an ordinary topic, or of none.
     """
-    found = json.loads(_headwater.mirror_status(_arguments(locals())))
+    found = json.loads(status_as_json(_arguments(locals())))
     return {one["topic"]: read_status(one) for one in found}
 
 

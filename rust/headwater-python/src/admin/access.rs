@@ -14,7 +14,7 @@ use crate::admin::one_or_many;
 use crate::convert::tuples::make;
 use crate::errors::misuse;
 
-/// The named tuple `Acl` or `AclFilter`, which have the same fields.
+/// An `Acl` or an `AclFilter`, which have the same fields.
 #[derive(FromPyObject)]
 struct AclFields {
     principal: Option<String>,

@@ -13,7 +13,7 @@ use crate::convert::offset_spec::position_text;
 use crate::convert::tuples::{make, read_offset, read_partition};
 use crate::errors::{invalid_argument, misuse};
 
-/// Creates `headwater.Offsets`. `topic_id` is zero if it is unknown.
+/// Creates `headwater.types.Offsets`. `topic_id` is zero if it is unknown.
 pub(crate) fn checkpoint(
     py: Python<'_>,
     offsets: BTreeMap<i32, i64>,
