@@ -134,18 +134,9 @@ def test_a_killed_export_leaves_no_incomplete_target(tmp_path: Path) -> None:
         headwater.Admin(broker).create_topic("large", partitions=2)
         with headwater.Producer(broker) as producer:
             producer.produce_many("large", [os.urandom(1_000) for _ in range(1_000)] * 100)
-    command = [
-        sys.executable,
-        "-m",
-        "headwater",
-        "export",
-        "large",
-        "--value-format=bytes",
-        "--data",
-        str(data),
-        "--to",
-        str(to),
-    ]
+    before = sorted(data.rglob("*"))
+    command = [sys.executable, "-m", "headwater", "export", "large", "--data", str(data), "--to", str(to)]
+    command += ["--value-format", "bytes"]
     process = subprocess.Popen(command, stderr=subprocess.DEVNULL)
     deadline = time.monotonic() + 90
     while not any(p != data for p in tmp_path.iterdir()) and time.monotonic() < deadline and process.poll() is None:
@@ -153,7 +144,6 @@ def test_a_killed_export_leaves_no_incomplete_target(tmp_path: Path) -> None:
     process.kill()
     process.wait()
     assert ds.dataset(to).count_rows() in (0, 100_000)
-    before = sorted(data.rglob("*"))
     subprocess.run(command, check=True)
     assert sorted(data.rglob("*")) == before
     assert list(tmp_path.rglob("*unfinished*")) == []

@@ -31,6 +31,7 @@ from headwater import Topic
 from headwater._duckdb import cli, excerpt, tables
 from headwater._duckdb.session import Session
 from headwater._sources.source import TopicSource
+from headwater._sources.options import ReadOptions
 from headwater.errors import CorruptRecordError, MisuseError, QueryError
 from support.apache_kafka import Kafka
 
@@ -219,9 +220,11 @@ def test_a_query_runs_once_and_infers_only_what_it_needs(
     assert sorted(found) == sorted(rows(query, broker, params=params, tables={ordered: table}))
 
 
-def test_there_is_no_sample(broker: Any, ordered: str) -> None:
-    with pytest.raises(MisuseError, match="no option `sample`"):
-        rows("FROM ordered", broker, sample=1)
+def test_a_sample_decides_the_types(broker: Any, topic: str) -> None:
+    send(broker, topic, [{"n": 1}] * 6 + [{"n": 0.5}] * 3)
+    with pytest.raises(headwater.errors.CorruptRecordError, match="is bad"):
+        rows(f'SELECT sum(n) FROM "{topic}"', broker, sample=1)
+    assert rows(f'SELECT sum(n) FROM "{topic}"', broker, sample=9) == [(7.5,)]
 
 
 @pytest.mark.usefixtures("_large")
@@ -293,7 +296,7 @@ def test_a_narrow_terminal_shows_the_fields(broker: Any, topic: str, capsys: Any
     send(broker, topic, [{"carrier": "UA", "origin": "JFK", "delay": 1}])
     monkeypatch.setenv("COLUMNS", "80")
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
-    cli.main(cluster=broker, config={}, lake=[], topic_option=[], raw=False, query=f'FROM "{topic}"')
+    cli.main(cluster=broker, config={}, lake=[], topic_option=[], query=f'FROM "{topic}"')
     assert {"carrier", "origin", "delay", "__offset"} <= set(capsys.readouterr().out.split())
 
 
@@ -423,7 +426,7 @@ def test_only_the_topics_of_a_statement_are_read(broker: Any, tmp_path: Path, ca
 
 @pytest.mark.parametrize(("define", "use"), [("CREATE VIEW v AS", "FROM v"), ("PREPARE p AS", "EXECUTE p")])
 def test_a_later_statement_sees_newer_records(broker: Any, topic: str, define: str, use: str) -> None:
-    session = Session(broker, {}, [], {"config": None})
+    session = Session(broker, {}, [], ReadOptions())
     send(broker, topic, [{"n": 1}])
     session.run(f'{define} SELECT sum(n) FROM "{topic}"')
     for expected in (1, 1.5):

@@ -131,7 +131,7 @@ def test_incomplete_change_events_are_reported(broker: Any, topic: str) -> None:
     send(broker, topic, (0, "a", event("u", "__debezium_unavailable_value")))
     with pytest.warns(RuntimeWarning, match="left out a large value"):
         current(broker, topic)
-    with pytest.raises(MisuseError, match="needs the column `__op`"):
+    with pytest.warns(RuntimeWarning, match="left out a large value"):
         current(broker, topic, value_schema="n string")
 
 

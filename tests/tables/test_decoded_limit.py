@@ -30,7 +30,7 @@ def poll(consumer, options):
     if options is None:
         return [(record.partition, record.offset) for record in consumer.poll()]
     table = pa.table(consumer.poll_arrow(**options))
-    prefix = "__" if "value_format" in options else ""
+    prefix = "" if options.get("value_format") == "bytes" else "__"
     return list(zip(table[f"{prefix}partition"].to_pylist(), table[f"{prefix}offset"].to_pylist(), strict=True))
 
 
@@ -52,7 +52,7 @@ def test_a_large_batch_stops_every_reader(broker, topic, tmp_path):
         headwater.scan(topic, broker, config={SETTING: 64})
 
 
-@pytest.mark.parametrize("options", [None, {}, {"value_format": "auto"}])
+@pytest.mark.parametrize("options", [None, {}, {"value_format": "bytes"}])
 @pytest.mark.parametrize("has_headers", [False, True])
 def test_a_poll_returns_the_records_around_a_large_one(broker, topic, options, has_headers):
     send(broker, topic, ["{}"])
@@ -75,7 +75,8 @@ WIDE = "a array<struct<" + ", ".join(f"f{index}: decimal(38, 0)" for index in ra
     [
         (None, 300_000),
         ({}, 300_000),
-        ({"columns": ["partition", "offset"]}, 300_000),
+        ({"value_format": "bytes"}, 300_000),
+        ({"value_format": "bytes", "columns": ["partition", "offset"]}, 300_000),
         ({"value_format": "json"}, 300_000),
         ({"value_format": "json", "value_schema": WIDE}, 0),
     ],

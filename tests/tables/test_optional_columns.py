@@ -69,7 +69,7 @@ def test_the_type_in_each_format_needs_no_valid_fields(broker):
         b"\0\0\0\1\0unknown": None,
     }
     send(broker, "formats", *types)
-    rows = scan(broker, "formats", value_format="auto", columns=["__type", "__schema_id"])
+    rows = scan(broker, "formats", bad_rows="column", columns=["__type", "__schema_id"])
     assert (rows["__type"], rows["__schema_id"][3:]) == (list(types.values()), [None, None, 256])
 
 
@@ -78,6 +78,6 @@ def test_a_field_with_the_name_of_an_optional_column_is_renamed(broker):
     flags = {"__tombstone": [False, False, True]}
     rows = scan(broker, "names", value_format="json", columns=["__fields", *flags])
     assert rows == flags | {"__tombstone_": ["x", None, None]}
-    assert scan(broker, "names", columns=list(flags)) == flags
+    assert scan(broker, "names", value_format="bytes", columns=list(flags)) == flags
     with pytest.raises(ValueError, match="`__type` needs decoded values"):
-        scan(broker, "names", columns=["__type"])
+        scan(broker, "names", value_format="bytes", columns=["__type"])

@@ -22,7 +22,9 @@ def begun(broker: headwater.Broker, topic: str, **config: object) -> Iterator[pa
             producer.produce_many(topic, [f"{n}" for n in range(COUNT)], partition=partition)
     # By default, the first request would fetch all partitions.
     config |= {"headwater_queued_bytes_max": 32 << 10, "fetch_max_bytes": 16 << 10}
-    scan = headwater.scan(topic, str(broker.bootstrap_servers), start=0, columns=["partition"], config=config)
+    scan = headwater.scan(
+        topic, str(broker.bootstrap_servers), value_format="bytes", start=0, columns=["partition"], config=config
+    )
     batches = iter(pa.RecordBatchReader.from_stream(scan))
     assert next(batches).num_rows == COUNT
     return batches

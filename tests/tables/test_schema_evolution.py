@@ -161,7 +161,7 @@ def test_names_that_are_in_use_stay(subject):
         subject.avro(record(field("c", aliases=["b"])), {"c": 2})
         assert pa.table(consumer.poll_arrow(value_format="avro", columns=["__fields"])).to_pylist() == [{"a": 2}]
     continued = TopicSource(source_of(subject.scan()).plan.after(stored))
-    continued = headwater.Scan(continued, "continued")
+    continued = headwater.Scan(continued, subject.topic, "continued")
     assert pa.table(continued).to_pylist() == subject.rows(value_schema=inferred) == [{"a": 1}, {"a": 2}]
     for name, schema in [("a", "a int"), ("b", "b int"), ("c", None)]:
         assert subject.rows(value_schema=schema) == [{name: 1}, {name: 2}]

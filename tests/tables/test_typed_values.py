@@ -133,7 +133,7 @@ def test_the_schema_is_inferred_and_printed_once(
     assert re.search(">carrier</td><td[^>]*>string</td>", schema._repr_html_())
     assert "array&lt;struct" in schema._repr_html_()
     assert pa.schema(schema).field("delay").type == pa.int64()
-    assert capsys.readouterr().err == ""
+    assert "value schema" not in capsys.readouterr().err
 
     scan = headwater.scan(flights, target, value_format="json")
     assert capsys.readouterr().err == ""
@@ -356,7 +356,7 @@ def test_only_selected_fields_are_decoded(broker: headwater.Broker, target: Targ
     with pytest.raises(
         headwater.errors.MisuseError, match=r"unknown column `c`\nhint: available columns: a, b, __key, __topic"
     ):
-        headwater.scan(topic, target, columns=["c"], **options)
+        headwater.scan(topic, target, columns=["c"], **options).to_arrow()
 
 
 def test_ranges_by_offset_and_time(target: Target, flights: str) -> None:
@@ -497,12 +497,15 @@ def test_settings_of_the_consumer(broker: headwater.Broker, flights: str) -> Non
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"value_schema": "a long"}, '`value_schema` needs `value_format="json"`'),
-        ({"bad_rows": "column"}, '`bad_rows` needs `value_format="json"`'),
+        ({"value_format": "bytes", "value_schema": "a long"}, "`value_schema` has no effect with `value_format="),
+        ({"value_format": "bytes", "bad_rows": "column"}, "`bad_rows` has no effect with `value_format="),
+        ({"value_format": "bytes", "envelope": "debezium"}, "`envelope` has no effect with `value_format="),
+        ({"envelope": "maxwell"}, '`envelope` expects "auto", "none", "connect" or "debezium"'),
+        ({"columns": "carrier"}, "`columns` expects a list of names"),
         (
             {"value_format": "xml"},
-            '`value_format` expects "json", "avro", "protobuf", "json-schema", "auto", "string", "short", "int", '
-            '"long", "float" or "double", got "xml"',
+            '`value_format` expects "bytes", "json", "avro", "protobuf", "json-schema", "auto", "string", "short", '
+            '"int", "long", "float" or "double", got "xml"',
         ),
         ({"value_format": "json", "bad_rows": "skip"}, '`bad_rows` expects "fail" or "column", got "skip"'),
         ({"value_format": "json", "sample": 0}, "sample expects a number of records ≥ 1"),
@@ -527,7 +530,7 @@ def test_invalid_options(broker: headwater.Broker, flights: str, options: dict[s
 def test_nothing_to_infer_from(broker: headwater.Broker, target: Target, topic: str) -> None:
     assert headwater.infer_schema(topic, target).names == []
     fill(broker, topic, ["text", None, "[1]", "{}", '{"a": 1}'])
-    schema = headwater.infer_schema(topic, target)
+    schema = headwater.infer_schema(topic, target, value_format="json")
     assert (str(schema), schema.records, schema.bad_records) == ("a long", 5, 2)
 
 

@@ -53,7 +53,7 @@ pub struct Recognized {
     pub format: Option<Format>,
     /// The chosen envelope, or one that the format does not open by itself.
     pub envelope: Option<Envelope>,
-    /// What they are, for the user; `None` if the user has said so already.
+    /// What they are, for the user; `None` if the options say enough.
     pub description: Option<String>,
     /// The name of their format, if they are change events that cannot be applied to a table.
     pub change_format: Option<&'static str>,
@@ -90,7 +90,8 @@ impl Ambiguity {
         match self {
             Ambiguity::UnknownSchema => {
                 format!("values of `{topic}` seem to name a schema, but the registry does not have it")
-                    .with_hint(r#"give the URL of their registry as `schema_registry`, or read them with `value_format="bytes"`"#)
+                    .with_hint(r#"give the URL of their registry as `schema_registry`; `bad_rows="column"` marks them as bad, and `value_format="bytes"` decodes nothing"#)
+                    .mentions("bad_rows", Some("column"))
                     .mentions("schema_registry", None)
                     .mentions("value_format", Some("bytes"))
             }
@@ -284,7 +285,7 @@ impl Recognizer {
         let envelope = self.envelope()?;
         let description = match envelope {
             Some(Envelope::Debezium) => Some(format!("Debezium's change events in {formats}")),
-            None if self.choices.format != Format::Auto => None,
+            None if !self.choices.allow_bytes() => None,
             _ => Some(formats),
         };
         let change_format = self.evidence.iter().find_map(|evidence| match evidence {
