@@ -85,7 +85,7 @@ def test_a_log_is_followed_across_rotations(pipeline, tmp_path, move):
 
 
 def test_the_lake_sink_continues(pipeline, tmp_path):
-    sink = LakeSink(topic=pipeline.name, to=tmp_path / "table", options={"value_format": "json"})
+    sink = LakeSink(topic=pipeline.name, to=tmp_path / "table", value_format="json")
     for number in (1, 2):
         pipeline.send((None, {"n": number}))
         assert pipeline.check(sink) is None
@@ -197,14 +197,11 @@ def test_a_key_that_is_not_unicode_is_a_dead_letter(pipeline, tmp_path):
     assert pipeline.values() == [{"n": 1}]
 
 
-def test_a_pattern_as_path_and_a_misspelt_option_are_explained(pipeline, tmp_path):
-    for connector, message in [
-        (FileSource(path=tmp_path / "*.csv", topic="t"), "with `pattern`"),
-        (LakeSink(topic="t", to=tmp_path, options={"value_fromat": "json"}), "unknown option `value_fromat`"),
-    ]:
-        assert message in pipeline.check(connector)
-        with pytest.raises(PipelineError, match=message):
-            pipeline.run(connector)
+def test_a_pattern_as_path_is_explained(pipeline, tmp_path):
+    connector = FileSource(path=tmp_path / "*.csv", topic="t")
+    assert "with `pattern`" in pipeline.check(connector)
+    with pytest.raises(PipelineError, match="with `pattern`"):
+        pipeline.run(connector)
 
 
 @pytest.mark.unix("a limit of open files")

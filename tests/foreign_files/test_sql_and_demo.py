@@ -47,7 +47,7 @@ def test_the_demo_runs_twice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_the_demo_keeps_an_export_of_the_user(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
-    headwater.export(topic, broker, tmp_path / demo.TOPIC, value_format=None)
+    headwater.export(topic, broker, tmp_path / demo.TOPIC, value_format="bytes")
     (foreign := ForeignFiles()).keep(tmp_path / demo.TOPIC)
     with pytest.raises(SystemExit, match="choose another folder"):
         demo.run(tmp_path)

@@ -30,7 +30,7 @@ import sys, headwater
 with headwater.Broker(sys.argv[1]) as broker:
     with headwater.Producer(broker) as producer:
         producer.produce("t", b"after the crash")
-    headwater.export("t", broker.bootstrap_servers, sys.argv[2], value_format=None)
+    headwater.export("t", broker.bootstrap_servers, sys.argv[2], value_format="bytes")
 """
 
 

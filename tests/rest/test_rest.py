@@ -48,7 +48,7 @@ def address(rest: Rest) -> str:
 
 
 def stored(address: str, topic: str) -> list[Any]:
-    table = pa.table(headwater.scan(topic, address, columns=["key", "value"]))
+    table = pa.table(headwater.scan(topic, address, value_format="bytes", columns=["key", "value"]))
     return [(row["key"], row["value"]) for row in table.to_pylist()]
 
 
@@ -213,7 +213,7 @@ def test_a_tail_reads_new_partitions_and_reports_a_deletion(rest: Rest) -> None:
 
 def test_downloads_equal_a_scan(rest: Rest, address: str, shuffled: Any) -> None:
     topic, _ = shuffled
-    expected = pa.table(headwater.scan(topic, address))
+    expected = pa.table(headwater.scan(topic, address, value_format="bytes"))
     assert pa.ipc.open_stream(rest.send("GET", f"topics/{topic}/records.arrow").content).read_all() == expected
     parquet = pq.read_table(pa.BufferReader(rest.send("GET", f"topics/{topic}/records.parquet").content))
     assert parquet.to_pylist() == expected.to_pylist()

@@ -13,7 +13,7 @@ def test_spark_reads_an_export(spark: SparkSession, bootstrap: str, topic: str, 
     with headwater.Producer(bootstrap) as producer:
         for number in range(300):
             producer.produce(topic, f'{{"number": {number}}}', key=f"k{number % 7}", partition=number % 3)
-    headwater.export(topic, bootstrap, tmp_path / "raw", value_format=None, progress=False)
+    headwater.export(topic, bootstrap, tmp_path / "raw", value_format="bytes", progress=False)
     headwater.export(
         topic, bootstrap, tmp_path / "typed", progress=False, value_format="json", value_schema="number long"
     )

@@ -81,7 +81,7 @@ def test_variants_are_json(spark: SparkSession, bootstrap: str, topic: str) -> N
         "*", "if(n = 1, null, struct(array(v) l, map('k', v) m)) s"
     )
     back = write_and_read(frame, bootstrap, topic, "json")
-    values = sorted(pa.table(headwater.scan(topic, bootstrap))["value"].to_pylist())
+    values = sorted(pa.table(headwater.scan(topic, bootstrap, value_format="bytes"))["value"].to_pylist())
     assert values[0] == b'{"n":0,"v":{"a":1},"s":{"l":[{"a":1}],"m":{"k":{"a":1}}}}'
     assert [json.loads(value).get("v") for value in values] == [*map(json.loads, texts), None]
     before, after = (sorted(rows.selectExpr("to_json(struct(*))").collect()) for rows in (frame, back))
@@ -102,7 +102,7 @@ def test_a_variant_as_the_whole_value(spark: SparkSession, bootstrap: str, topic
     frame = spark.sql(f"select to_variant_object(struct({fields})) __value")
     options = {"kafka.bootstrap.servers": bootstrap, "valueFormat": "json", "topic": topic}
     frame.write.format("headwater").options(**options).mode("append").save()
-    values = pa.table(headwater.scan(topic, bootstrap))["value"].to_pylist()
+    values = pa.table(headwater.scan(topic, bootstrap, value_format="bytes"))["value"].to_pylist()
     assert values == [b'{"a":"NaN","b":"AQ==","c":"2026-07-01T03:00:00Z"}']
 
 

@@ -36,7 +36,7 @@ def test_each_window_has_its_own_key_and_a_second_job_reads_them(
     assert caplog.text.count("lacks the window") == 1
     job.catch_up(close_windows=True)
     for topic in outputs:
-        keys = pl.DataFrame(headwater.scan(topic, broker))["key"]
+        keys = pl.DataFrame(headwater.scan(topic, broker, value_format="bytes"))["key"]
         assert keys.n_unique() == len(keys) == 80
         assert keys.min() == b'{"k":"a","window_start":"1970-01-01T00:00:00Z","window_end":"1970-01-02T00:00:00Z"}'
 
@@ -98,7 +98,7 @@ def test_fields_keep_their_names(broker: Broker) -> None:
     job = streams.Job("job", broker)
     job.stream("one", dict.fromkeys([*fields, "__offset", "__timestamp"], "long") | {"__topic": "string"}).to("out")
     job.catch_up()
-    written = json.loads(pl.DataFrame(headwater.scan("out", broker))["value"].item())
+    written = json.loads(pl.DataFrame(headwater.scan("out", broker, value_format="bytes"))["value"].item())
     assert written == fields | {"__offset": 0, "__timestamp": 9, "__topic": "one"}
 
 
@@ -109,7 +109,10 @@ def test_the_type_of_a_record(broker: Broker) -> None:
     job.stream("one", "__type string, offset long", value_format="avro").to("two")
     job.stream("two", "__type string, offset long").to("out")
     job.catch_up()
-    assert json.loads(pl.DataFrame(headwater.scan("out", broker))["value"].item()) == {"__type": name, "offset": 1}
+    assert json.loads(pl.DataFrame(headwater.scan("out", broker, value_format="bytes"))["value"].item()) == {
+        "__type": name,
+        "offset": 1,
+    }
 
 
 def test_an_inferred_schema_keeps_the_types_of_records_apart(broker: Broker) -> None:

@@ -27,7 +27,7 @@ def add(broker: Broker, value: int, keys: Any = "a", topic: str = "one") -> None
 
 
 def changelog(broker: Broker) -> pl.DataFrame:
-    return pl.DataFrame(headwater.scan("job-changelog", broker))
+    return pl.DataFrame(headwater.scan("job-changelog", broker, value_format="bytes"))
 
 
 @contextmanager

@@ -95,7 +95,7 @@ def spark_rows(frame: DataFrame) -> list[TopicRow]:
 def scan_rows(bootstrap: str, topic: str) -> list[TopicRow]:
     """Reads a whole topic with `headwater.scan`, to check what Spark wrote."""
     names = ["topic", "partition", "offset", "timestamp", "timestamp_type", "key", "value", "headers"]
-    table = pa.table(headwater.scan(topic, bootstrap, columns=names))
+    table = pa.table(headwater.scan(topic, bootstrap, value_format="bytes", columns=names))
     table = table.set_column(3, "timestamp", table["timestamp"].cast("int64"))
     return sorted((as_row(*row.values()) for row in table.to_pylist()), key=sort_key)
 

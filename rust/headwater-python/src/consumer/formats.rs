@@ -25,7 +25,7 @@ struct Known {
     by_topic: HashMap<Arc<str>, Recognized>,
     /// That of the last records. An empty poll has the same columns.
     last: Option<Recognized>,
-    /// What the user has not been told yet.
+    /// The notes that have not been shown yet.
     notes: Vec<String>,
 }
 
