@@ -279,6 +279,7 @@ class Producer:
         config: Kafka's producer settings by name, with dots or underscores.
             This includes those for TLS and SASL, and `config_file`, the path of a `client.properties` file.
         settings: the same as keywords, such as `linger_ms=20` or `compression_type="zstd"`. They override `config`.
+            The signature names the most common ones; None leaves a setting out.
 
     Each `timeout` is a number of seconds, text such as `"30s"`, or a `timedelta`.
 
@@ -299,6 +300,13 @@ class Producer:
         *,
         key_serializer: Callable[[Any], bytes] | None = None,
         value_serializer: Callable[[Any], bytes] | None = None,
+        acks: int | str | None = None,
+        compression_type: str | None = None,
+        linger_ms: int | None = None,
+        batch_size: int | None = None,
+        enable_idempotence: bool | None = None,
+        transactional_id: str | None = None,
+        client_id: str | None = None,
         config: Mapping[str, Any] | None = None,
         **settings: Any,
     ) -> Self: ...
@@ -390,9 +398,7 @@ class Producer:
         ...     producer.send_arrow("flights", frame, key="carrier")
         2
 
-        `send_arrow("flights", table, key="carrier")` sends every row as JSON, keyed by its carrier.
-        `send_arrow("copy", headwater.scan("events", broker), key="key", value="value", headers="headers")` copies a
-        topic.
+        Each row becomes a JSON object of its columns. A scan with `value_format="bytes"` is copied record by record.
 
         A table that was read from a topic can be sent as it is. Without `value`, the columns of the record do not
         become fields: `__key`, `__headers` and `__timestamp` are the defaults of those arguments, and `__tombstone`
@@ -669,7 +675,8 @@ class Consumer:
         key_deserializer, value_deserializer: functions that convert bytes to your objects.
         config: Kafka's consumer settings by name, with dots or underscores.
             This includes those for TLS and SASL, and `config_file`, the path of a `client.properties` file.
-        settings: the same as keywords, such as `auto_offset_reset="earliest"`. They override `config`.
+        settings: the same as keywords, such as `auto_offset_reset="earliest"`. They override `config`. The signature
+            names the most common ones; None leaves a setting out.
 
     Each `timeout` is a number of seconds, text such as `"30s"`, or a `timedelta`.
 
@@ -690,6 +697,13 @@ class Consumer:
         group: str | None = None,
         key_deserializer: Callable[[bytes], Any] | None = None,
         value_deserializer: Callable[[bytes], Any] | None = None,
+        auto_offset_reset: str | None = None,
+        enable_auto_commit: bool | None = None,
+        isolation_level: _Isolation | None = None,
+        group_protocol: Literal["classic", "consumer"] | None = None,
+        max_poll_interval_ms: int | None = None,
+        session_timeout_ms: int | None = None,
+        client_id: str | None = None,
         config: Mapping[str, Any] | None = None,
         **settings: Any,
     ) -> Self: ...
@@ -740,7 +754,7 @@ class Consumer:
         columns: Sequence[str] | None = None,
         value_format: DataFormat | None = "auto",
         value_schema: Schema | None = None,
-        key_format: DataFormat | None = None,
+        key_format: DataFormat | None = "bytes",
         key_schema: Schema | None = None,
         envelope: Envelope | None = "auto",
         schema_registry: _Registry | None = None,
@@ -1542,6 +1556,8 @@ class TableColumns:
     def with_metadata(self, metadata: dict[str, str]) -> TableColumns: ...
     def without_json(self) -> TableColumns:
         """Returns the columns with strings instead of JSON."""
+    def without_maps(self) -> TableColumns:
+        """Returns the columns with lists of entries instead of maps."""
     def without(self, names: Sequence[str]) -> TableColumns: ...
     def __arrow_c_schema__(self) -> object: ...
     def __eq__(self, other: object, /) -> bool: ...

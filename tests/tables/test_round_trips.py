@@ -49,7 +49,9 @@ def read_in_every_way(
         headwater.export(topic, broker, folder, progress=False, **options)
     with duckdb.connect() as database:
         yield "export in DuckDB", pa.table(database.read_parquet(f"{folder}/*/*.parquet"))
-    yield "export in Polars", pl.read_parquet(f"{folder}/*/*.parquet").to_arrow()
+    # Polars 1 exports invalid Arrow for some structs.
+    if hasattr(pl, "Map"):
+        yield "export in Polars", pl.read_parquet(f"{folder}/*/*.parquet").to_arrow()
     # With its default types, pandas itself rounds the integers of a column that has nulls.
     assert len(pd.read_parquet(folder)) == scan.count()
     yield "export in pandas", pa.table(pd.read_parquet(folder, dtype_backend="pyarrow"))
@@ -89,6 +91,10 @@ def test_a_frame_that_was_read_can_be_sent(broker: Any, topic: str, seed: int, v
         producer.send_arrow(topic, table, value_format=value_format)
         producer.flush()
         frame = getattr(headwater.Topic(topic, broker), method)(**options)
+        if method == "to_polars" and not hasattr(pl, "Map"):
+            # Polars 1 has lists instead of maps, so it cannot send the same types.
+            assert differences(table, frame[list(range(len(frame)))].to_arrow()) == []
+            return
         producer.send_arrow(f"{topic}-copy", frame, value_format=value_format)
     copy = headwater.Topic(f"{topic}-copy", broker).to_arrow(**options)
     assert differences(table, copy, nan_is_null=method == "to_pandas") == []

@@ -38,14 +38,20 @@ class _WithoutJson:
         return self._columns.__arrow_c_schema__(), self._batch.__arrow_c_array__()[1]
 
 
-def _frames(source: Source, expected_rows: int | None = None) -> Iterator[Any]:
+def _columns(source: Source) -> TableColumns:
     columns = TableColumns(source).without_json()
+    # Polars 1 reads maps as lists. Some of its versions turn a null map into an empty list.
+    return columns if hasattr(pl, "Map") else columns.without_maps()
+
+
+def _frames(source: Source, expected_rows: int | None = None) -> Iterator[Any]:
+    columns = _columns(source)
     return (pl.DataFrame(_WithoutJson(batch, columns)) for batch in source.batches(expected_rows))
 
 
 def _schema(source: Source) -> Any:
     source.pin()
-    return pl.Schema(TableColumns(source).without_json())
+    return pl.Schema(_columns(source))
 
 
 def data_frame(source: Source) -> Any:

@@ -9,6 +9,7 @@ use super::ExportError;
 use crate::tables::names::distinct_fields;
 use crate::types::ddl::map_of;
 use crate::types::fields;
+use crate::types::retype::map_types;
 use crate::types::type_names::data_type as type_name;
 use crate::types::widening::{stored, wider};
 use crate::values::encoding::{is_json, json_field};
@@ -41,6 +42,18 @@ impl TableColumns {
     /// Returns these columns with strings instead of JSON, for a format or a reader that lacks that type.
     pub fn without_json(&self) -> TableColumns {
         let fields: Fields = self.0.fields().iter().map(without_json).collect();
+        TableColumns(Arc::new(Schema::new_with_metadata(fields, self.0.metadata().clone())))
+    }
+
+    /// Returns these columns with lists of entries instead of maps, which have the same layout in memory.
+    pub fn without_maps(&self) -> TableColumns {
+        let as_list = |data_type| match data_type {
+            DataType::Map(entries, _) => DataType::List(entries),
+            other => other,
+        };
+        let retyped =
+            |field: &FieldRef| Field::clone(field).with_data_type(map_types(field.data_type(), &as_list));
+        let fields: Fields = self.0.fields().iter().map(retyped).collect();
         TableColumns(Arc::new(Schema::new_with_metadata(fields, self.0.metadata().clone())))
     }
 

@@ -86,6 +86,10 @@ impl TableColumns {
         Self(self.0.without_json())
     }
 
+    fn without_maps(&self) -> Self {
+        Self(self.0.without_maps())
+    }
+
     fn without(&self, names: Vec<String>) -> Self {
         let kept = self.0.0.fields().iter().filter(|field| !names.contains(field.name()));
         Self(exports::TableColumns::new(Vec::from_iter(kept.cloned())))
