@@ -60,7 +60,7 @@ def generate(events, per_second=10):
             extra = "".join(draw.choices("abc", k=8))
             bid = recent(auctions), recent(people), cents, channel, link, extra, now
             bids.append(bid)
-    data = {"label": pl.DataFrame({"id": ["0", "2", "5"], "label": ["a", "b", "c"]})}
+    data = {"label": pl.DataFrame({"id": [0, 2, 5], "label": ["a", "b", "c"]})}
     for topic, rows in zip(SCHEMAS, (people, auctions, bids), strict=True):
         names = [field.split()[0] for field in SCHEMAS[topic].split(",")]
         data[topic] = pl.DataFrame(rows, names, orient="row")

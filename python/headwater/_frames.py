@@ -11,6 +11,8 @@ from headwater.errors import MisuseError
 
 def to_send(data: Any) -> tuple[Any, bool]:
     """Returns the data that `send_arrow` reads, and whether all of it is in memory."""
+    if _is(data, "headwater._scans.scan", "Scan"):
+        return data._for_sending(), False
     if _is(data, "pandas", "DataFrame"):
         return _from_pandas(data), True
     if _is(data, "polars", "LazyFrame"):

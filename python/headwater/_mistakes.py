@@ -54,10 +54,11 @@ def wrong_arguments(function: Callable[..., Any], count: int, keywords: Collecti
 
     if unknown and inspect.Parameter.VAR_KEYWORD not in kinds:
         similar = _similar(unknown[0], known)
-        hint = f"did you mean `{similar}`?" if similar else f"its arguments are {_listed(known)}"
+        hint = f"did you mean `{similar}`?" if similar else f"its arguments are {_listed(known) or 'none'}"
         return MisuseError(f"`{name}` has no argument `{unknown[0]}`", hint=hint)
     if count > len(positional) and inspect.Parameter.VAR_POSITIONAL not in kinds:
-        message = f"`{name}` takes only {_listed([each.name for each in positional])} by position"
+        taken = f"only {_listed([each.name for each in positional])}" if positional else "no argument"
+        message = f"`{name}` takes {taken} by position"
         return MisuseError(message, hint=f"give the other arguments by name: {_listed(named)}" if named else None)
     if missing:
         form = ", ".join(each.name if each in positional else f"{each.name}=…" for each in required)

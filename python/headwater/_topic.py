@@ -20,7 +20,7 @@ from headwater._durations import Duration, seconds
 from headwater._headwater import BackupSnapshot, Record, is_backup, partition_bounds, read_records
 from headwater._mistakes import explained
 from headwater._runtime.clients import Clients
-from headwater._scans.scan import Scan, check_topic_name, open_scan
+from headwater._scans.scan import Scan, anchored, check_topic_name, open_scan
 from headwater._sources.options import ReadOptions, ScanOptions, accepts
 from headwater._sources.preview import decoded_fields
 from headwater._types import ClusterLike, ClusterOrFiles, ConfigValues, PartitionOffsets, Records, TopicDescription
@@ -57,7 +57,7 @@ class Topic:
     def __init__(self, name: str, cluster: ClusterOrFiles, *, config: Mapping[str, Any] | None = None) -> None:
         check_topic_name("name", name, 'Topic("flights", broker)')
         self.name = name
-        self.cluster = cluster
+        self.cluster = anchored(cluster)
         self._config = dict(config or {})
 
     @property
@@ -81,6 +81,9 @@ class Topic:
     def head(self, n: int = 10) -> Records:
         """Returns the first `n` committed records.
 
+        >>> [record.offset for record in headwater.Topic("orders", broker).head(2)]
+        [0, 1]
+
         Merges the first records of all partitions by timestamp. Records of one partition keep their order; for equal
         timestamps the lower partition comes first. Reads at most `n` records of each partition.
         """
@@ -91,6 +94,9 @@ class Topic:
     @explained
     def tail(self, n: int = 10) -> Records:
         """Returns the last `n` committed records, oldest first.
+
+        >>> [record.offset for record in headwater.Topic("orders", broker).tail(2)]
+        [1, 2]
 
         Merges the last records of all partitions by timestamp, like `head`.
         """
@@ -186,7 +192,11 @@ class Topic:
 
     @accepts(ScanOptions)
     def lazy(self, **options: Unpack[ScanOptions]) -> polars.LazyFrame:
-        """Returns the topic as a `polars.LazyFrame`. Short for `headwater.scan(...).lazy()`, with its options."""
+        """Returns the topic as a `polars.LazyFrame`. Short for `headwater.scan(...).lazy()`, with its options.
+
+        >>> headwater.Topic("orders", broker).lazy().filter(shop="north").collect().height
+        2
+        """
         return self.scan(**options).lazy()
 
     def describe(self) -> TopicDescription:

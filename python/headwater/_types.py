@@ -458,6 +458,14 @@ class Records(list["Record"]):
     def __reduce__(self) -> tuple[Any, ...]:
         return Records, (list(self),)
 
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name):
+            message = f"'Records' object has no attribute '{name}'"
+            if name in ("to_arrow", "to_pandas", "to_polars"):
+                message += f"\nhint: `topic.{name}(start=-10)` reads the last 10 records of each partition as a table"
+            raise AttributeError(message)
+
     def _repr_html_(self) -> str:
         from headwater._rows import records_table
 

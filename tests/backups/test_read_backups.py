@@ -78,7 +78,7 @@ def test_a_backup_reads_like_its_broker(saved: Saved, store: str, request: pytes
     assert saved.read() == list(range(60))
     saved.assert_same()
     saved.assert_same(start=7, end={0: 20, 1: 9}, value_format="json")
-    saved.assert_same(start=-3, partitions=[1], columns=["key", "offset"])
+    saved.assert_same(start=-3, partitions=[1], value_format="bytes", columns=["key", "offset"])
     saved.assert_same(start=f"@{TIME_MS + 21}", end=f"@{TIME_MS + 45}")
     saved.assert_same(start=f"@{TIME_MS + 99}")
     saved.assert_same(current_state=True, value_format="json")

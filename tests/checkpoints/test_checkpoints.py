@@ -72,7 +72,7 @@ def expire_before(owner: Any, step: str, broker: Any, topic: str, monkeypatch: p
 
 
 @pytest.mark.filterwarnings("ignore::headwater.errors.DataLossWarning")
-@pytest.mark.parametrize("step", [(formats, "recognize"), (session, "excerpt"), (TopicSource, "narrow")], ids=range(3))
+@pytest.mark.parametrize("step", [(formats, "resolve"), (session, "excerpt"), (TopicSource, "narrow")], ids=range(3))
 def test_a_query_without_a_start_gets_its_answer(target: Any, filled: str, step: Any, monkeypatch: Any) -> None:
     monkeypatch.setattr(excerpt, "SMALL_TOPIC_BYTES", 0)
     expire_before(*step, target, filled, monkeypatch)

@@ -92,7 +92,7 @@ class StalledScan:
                 producer.produce("t", b"v")
             assert broker.bootstrap_servers is not None
             self.port = int(broker.bootstrap_servers.rpartition(":")[2])
-            self._streams = [headwater.scan("t", broker.bootstrap_servers).__arrow_c_stream__()]
+            self._streams = [headwater.scan("t", broker.bootstrap_servers, value_format="bytes").__arrow_c_stream__()]
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         return self._streams.pop()

@@ -28,13 +28,13 @@ def sink_of(pipeline, database, table="t", mode="upsert", **settings):
     return SqlSink(url=database.url, topic=pipeline.name, table=table, mode=mode, **settings)
 
 
-def test_field_names_do_not_make_a_change_event(pipeline, lite):
+def test_without_an_envelope_change_events_are_rows(pipeline, lite):
     rows = [
         {"id": 1, "op": "update", "source": ["web"], "before": "a", "after": ["b"]},
         {"id": 2, "op": "c", "source": {}, "before": None, "after": {"id": 9}},
     ]
     pipeline.send(*((None, row) for row in rows))
-    assert '`envelope = "debezium"`' in pipeline.run(sink_of(pipeline, lite, mode="append")).warnings[0]
+    assert pipeline.run(sink_of(pipeline, lite, mode="append", envelope="none")).warnings == []
     assert lite("select * from t") == [(1, "update", '["web"]', "a", '["b"]'), (2, "c", "{}", None, '{"id":9}')]
 
 

@@ -94,9 +94,10 @@ def test_a_newer_backup_is_rejected(broker: headwater.Broker, tmp_path: Path) ->
     marker = tmp_path / "backup/backup.json"
     marker.write_text(json.dumps(json.loads(marker.read_text()) | {"version": 99}))
     before = contents(marker.parent)
-    for call in (headwater.copies.backup, headwater.copies.restore):
-        with pytest.raises(headwater.HeadwaterError, match=r"(version|format) 99"):
-            call(marker.parent, broker)
+    with pytest.raises(headwater.HeadwaterError, match=r"(version|format) 99"):
+        headwater.copies.backup(broker, marker.parent)
+    with pytest.raises(headwater.HeadwaterError, match=r"(version|format) 99"):
+        headwater.copies.restore(marker.parent, broker)
     assert contents(marker.parent) == before
 
 

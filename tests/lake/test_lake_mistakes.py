@@ -42,3 +42,8 @@ def test_unknown_schemes(broker: headwater.Broker, tmp_path: Path, monkeypatch: 
     for to in ("at-10:15", f"file:{tmp_path}/one", f"file://{tmp_path}/three"):
         headwater.export("schemes", broker, to)
     assert {path.name for path in tmp_path.iterdir()} == {"at-10:15", "one", "three"}
+
+
+def test_the_name_of_a_text_file_is_no_table(tmp_path: Path) -> None:
+    with pytest.raises(headwater.errors.MisuseError, match="name of a text file"):
+        headwater.export("sales", "127.0.0.1:1", tmp_path / "sales.csv")

@@ -58,3 +58,43 @@ def test_recognized_avro_keeps_the_type_of_a_column(broker: Any, topic: str, tmp
     with pytest.warns(RuntimeWarning, match="do not fit the table's columns"):
         headwater.export(topic, broker, tmp_path)
     assert set(pl.read_parquet(tmp_path)["n"]) == {1, None}
+
+
+@pytest.mark.parametrize("options", [{}, {"value_schema": "n long"}, {"current_state": True}], ids=str)
+def test_tombstones_do_not_decide_the_envelope(broker: Any, topic: str, tmp_path: Path, options: Any) -> None:
+    with headwater.Producer(broker) as producer:
+        producer.send(topic, None, key="gone", partition=0).result()
+        headwater.export(topic, broker, tmp_path, **options)
+        producer.send(topic, EVENT, key="new", partition=0).result()
+    headwater.export(topic, broker, tmp_path)
+    assert pl.read_parquet(tmp_path).drop_nulls("n")["n", "__op"].rows() == [(1, "c")]
+
+
+def test_an_aborted_transaction_does_not_decide_the_format(broker: Any, topic: str, tmp_path: Path) -> None:
+    with headwater.Producer(broker, transactional_id=topic) as producer:
+        producer.init_transactions()
+        producer.begin_transaction()
+        producer.send(topic, ROW, partition=0).result()
+        producer.abort_transaction()
+    headwater.export(topic, broker, tmp_path, partition_by="__timestamp")
+    send(broker, topic, ["text"])
+    headwater.export(topic, broker, tmp_path, partition_by="__timestamp")
+    assert pl.read_parquet(tmp_path)["value"].to_list() == [b"text"]
+
+
+def test_later_change_events_in_a_table_of_plain_rows_are_reported(broker: Any, topic: str, tmp_path: Path) -> None:
+    send(broker, topic, [ROW])
+    headwater.export(topic, broker, tmp_path, value_schema="n long")
+    send(broker, topic, [EVENT])
+    with pytest.warns(RuntimeWarning, match="some values are change events"):
+        headwater.export(topic, broker, tmp_path)
+
+
+def test_a_table_does_not_hide_change_events_of_other_formats(broker: Any, topic: str, tmp_path: Path) -> None:
+    event = {"database": "shop", "table": "t", "type": "delete", "ts": 1, "data": {"n": 1}}
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, json.dumps(event), key="1")
+    with pytest.warns(RuntimeWarning, match="some values are change events"):
+        headwater.export(topic, broker, tmp_path, value_schema="n long")
+    with pytest.raises(headwater.errors.MisuseError, match="Maxwell"):
+        headwater.scan(topic, broker, lake=tmp_path, current_state=True).count()

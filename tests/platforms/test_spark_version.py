@@ -37,6 +37,7 @@ def test_it_requires_the_headwater_of_its_minor_version() -> None:
     assert f"headwater>={headwater.__version__},<{major}.{int(minor) + 1}" in project["dependencies"]
 
 
-def test_it_uses_only_public_names() -> None:
+def test_it_uses_only_public_names_and_the_module_made_for_it() -> None:
     private = re.compile(r"(?:\bheadwater|import_headwater\(\))[\w.]*(?:\.| import (?:.*, )?)_[a-z]\w*")
-    assert [name for file in CONNECTOR.rglob("*.py") for name in private.findall(file.read_text())] == []
+    used = {name for file in CONNECTOR.rglob("*.py") for name in private.findall(file.read_text())}
+    assert {name.rpartition(".")[2] for name in used} == {"_integration"}

@@ -30,8 +30,8 @@ from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from headwater import Topic
 from headwater._duckdb import cli, excerpt, tables
 from headwater._duckdb.session import Session
-from headwater._sources.source import TopicSource
 from headwater._sources.options import ReadOptions
+from headwater._sources.source import TopicSource
 from headwater.errors import CorruptRecordError, MisuseError, QueryError
 from support.apache_kafka import Kafka
 

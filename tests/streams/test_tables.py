@@ -140,8 +140,8 @@ def test_definitions_that_would_give_wrong_results() -> None:
         (lambda: job.stream("two", ROW, envelope="debezium"), "job.table"),
         (lambda: job.stream("two", f"{ROW}, __op string", envelope="debezium"), "job.table"),
         (lambda: job.stream("two", ROW, envelope="debezium", changes="updates"), "`inserts` or `all`"),
-        (lambda: job.stream("two", ROW, changes="all"), "needs `envelope"),
-        (lambda: job.stream("two", ROW, envelope="auto"), "fixed envelope"),
+        (lambda: job.stream("two", ROW, envelope="none", changes="all"), "`changes` has no effect"),
+        (lambda: job.stream("two", ROW, value_format="bytes"), "`value_schema` has no effect"),
         (lambda: job.stream("one", ROW), "already reads `one`"),
         (lambda: groups.window("1d"), "group them by time"),
         (lambda: groups.deduplicate(within=None), "needs events"),
@@ -248,7 +248,7 @@ def test_changes_without_their_envelope(broker: Broker, method: str, value_forma
         job.catch_up()
         assert read_current(broker, "out", "k string, n long").rows() == [("a", 1)]
         return
-    with pytest.raises(MisuseError, match='envelope="debezium"'):
+    with pytest.raises(MisuseError, match='changes="inserts"'):
         job.catch_up()
 
 
@@ -258,5 +258,5 @@ def test_records_that_need_no_envelope(broker: Broker) -> None:
     write(broker, "one", ("c", 1, "a", 1))
     job = streams.Job("job", broker)
     job.stream("plain", ROW).to("out")
-    job.stream("one", "before struct<id: long>").to("out")
+    job.stream("one", "before struct<id: long>", envelope="none").to("out")
     assert job.catch_up().written == 2

@@ -107,5 +107,5 @@ def test_a_retry_has_no_hint_for_users_of_a_consumer(broker: Broker, caplog: pyt
     with job:
         assert job.catch_up().written == 1
     assert "retrying in" in caplog.text
-    assert "`batch_timeout` of the job" in caplog.text
+    assert "raise `session_timeout` or `batch_timeout`" in caplog.text
     assert "poll" not in caplog.text

@@ -49,7 +49,7 @@ class World:
             return getattr(admin, call)(*arguments, **options)
 
     def create(self, config: dict[str, Any] | None = None) -> None:
-        self.admin("create_topic", self.topic, partitions=1, config={"retention.ms": -1, **(config or {})})
+        self.admin("create_topic", self.topic, partitions=1, topic_config={"retention.ms": -1, **(config or {})})
         until(lambda: self.topic in self.admin("list_topics"))
 
     def delete(self) -> None:

@@ -17,6 +17,7 @@ import ast
 import contextlib
 import doctest
 import io
+import logging
 import os
 import re
 import runpy
@@ -79,6 +80,9 @@ def run_page(
     """Runs all blocks of a page in the current directory, against the server at `bootstrap` if it needs one."""
     variables = {"__name__": "__main__", **(variables or {})}
     background: list[subprocess.Popen[bytes]] = []
+    # A page shows how to turn the notes off, but other tests in this process expect them.
+    notes = logging.getLogger("headwater.notes")
+    level = notes.level or logging.INFO
     try:
         for snippet in snippets(page):
             code = re.sub(r"(localhost|127\.0\.0\.1):9092", bootstrap, snippet.code)
@@ -95,6 +99,7 @@ def run_page(
             if snippet.output is not None:
                 compare(snippet.output, printed.getvalue(), where)
     finally:
+        notes.setLevel(level)
         for process in background:
             process.kill()
             process.wait()

@@ -237,3 +237,12 @@ def test_bounds_of_many_partitions(broker: headwater.Broker, topic: str) -> None
     ]
     whole = pa.RecordBatchReader.from_stream(headwater.scan(name, address, value_format="bytes")).read_all()
     assert whole.num_rows == sum(partition % 3 for partition in range(40))
+
+
+def test_a_relative_directory_stays_the_same_after_chdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with headwater.Broker(tmp_path / "data", listen=None) as broker, headwater.Producer(broker) as producer:
+        producer.produce("t", "kept")
+    monkeypatch.chdir(tmp_path)
+    scan, topic = headwater.scan("t", Path("data")), headwater.Topic("t", Path("data"))
+    monkeypatch.chdir(tmp_path / "data")
+    assert scan.count() == topic.count() == 1

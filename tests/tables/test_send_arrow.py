@@ -175,8 +175,7 @@ def test_columns_with_only_nulls(broker: headwater.Broker, topic: str, read_all:
         }
     )
     assert send(broker, topic, frame, key="k") == 3
-    objects = [{"list": [None], "inner": {"b": 1}}, {"list": []}, {"inner": {"b": 2}}]
-    assert values(broker, topic, 3, read_all) == objects
+    assert values(broker, topic, 3, read_all) == frame.drop("k").to_dicts()
     # Slices start in the middle, and keys and values can be null too.
     assert send(broker, topic, frame.slice(1), key="n", value="n") == 2
     assert [(r.key, r.value) for r in read_all(broker, topic, 5)].count((None, None)) == 2
@@ -263,20 +262,13 @@ def test_rows_as_json(target: Target, topic: str, read_all: Read) -> None:
         n=pa.nulls(3),
     )
     assert send(target, topic, table, key="k") == 3
-
-    def without_nulls(value: Any) -> Any:
-        if isinstance(value, dict):
-            return {name: without_nulls(part) for name, part in value.items() if part is not None}
-        return value
-
-    rows = table.drop_columns("k").to_pylist()
-    assert values(target, topic, 3, read_all) == [json.loads(json.dumps(without_nulls(row))) for row in rows]
+    assert values(target, topic, 3, read_all) == table.drop_columns("k").to_pylist()
 
 
 def test_json_is_one_line_in_the_order_of_the_columns(broker: headwater.Broker, topic: str, read_all: Read) -> None:
     table = pa.table({"z": [1], "a": ["x"], "p": [0], "m": pa.array([None], pa.int8()), "l": [[1, 2]]})
     send(broker, topic, table, partition="p")
-    assert read_all(broker, topic, 1)[0].value == b'{"z":1,"a":"x","p":0,"l":[1,2]}'
+    assert read_all(broker, topic, 1)[0].value == b'{"z":1,"a":"x","p":0,"m":null,"l":[1,2]}'
 
 
 def test_times_decimals_bytes_and_maps_in_json(broker: headwater.Broker, topic: str, read_all: Read) -> None:
@@ -768,3 +760,21 @@ def test_an_index_and_a_uuid_can_be_parts_of_the_record(broker: headwater.Broker
     send(broker, topic, pd.DataFrame({"id": ids, "n": [1]}, index=DAYS), key="id", timestamp="index")
     value = f'{{"id":"{key}","n":1,"index":"2026-03-01T00:00:00"}}'.encode()
     assert records(broker, topic) == [(1_772_323_200_000, str(key).encode(), value, [])]
+
+
+def test_null_columns_come_back_in_their_order(broker: headwater.Broker, topic: str) -> None:
+    rows = {"a": [None, 1], "b": [2, 3], "c": [None, None]}
+    with headwater.Producer(broker) as producer:
+        producer.send_arrow(topic, pa.table(rows), key="b")
+        with pytest.raises(headwater.errors.MisuseError, match="`send_arrow` sends each row"):
+            producer.produce_many(topic, pa.table(rows))
+    back = headwater.scan(topic, broker, columns=["__fields"]).to_arrow()
+    assert list(back.sort_by("b").to_pydict().items()) == list(rows.items())
+
+
+def test_a_key_of_digits_is_not_silently_read_as_a_binary_number(broker: headwater.Broker, topic: str) -> None:
+    with headwater.Producer(broker) as producer:
+        producer.send_arrow(topic, pa.table({"id": [1545]}), key="id")
+    with pytest.warns(RuntimeWarning, match="the format `json` reads numbers"):
+        headwater.scan(topic, broker, key_format="int").to_arrow()
+    assert headwater.scan(topic, broker, key_format="json").to_arrow()["__key"].to_pylist() == [1545]

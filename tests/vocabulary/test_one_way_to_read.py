@@ -301,3 +301,33 @@ def test_test_messages_before_many_records_are_bad_rows(broker: headwater.Broker
         producer.produce_many(topic, ["hello", "test", "asdf", *['{"n": 1}'] * 10_000], partition=0)
     query = f'SELECT count(n), count(__value_error) FROM "{topic}"'
     assert headwater.sql(query, str(broker.bootstrap_servers)).fetchall() == [(10_000, 3)]
+    for count in (1, 10):
+        with headwater.Consumer(broker, topic) as consumer:
+            batch = pa.table(consumer.poll_arrow(max_records=count, timeout=60))
+            assert batch["__offset"].to_pylist() == list(range(count))
+
+
+def test_records_that_are_only_tombstones_have_the_fields_of_their_topic(
+    broker: headwater.Broker, topic: str, tmp_path: Path
+) -> None:
+    case = written(broker, topic, "debezium", tmp_path)
+    with headwater.Producer(broker) as producer:
+        producer.produce(case.topic, None, key="1")
+    assert topic_of(case).to_arrow(start=RECORDS, columns=["id"]).to_pydict() == {"id": [None]}
+    assert topic_of(case).count(start=RECORDS, current_state=True) == 0
+    assert len(polled(case, {"start": RECORDS, "columns": ["id", "__op"]})) == 1
+
+
+def test_the_state_in_sql_has_the_selected_columns(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
+    case = written(broker, topic, "debezium", tmp_path)
+    rows = headwater.sql(f"FROM current_state('{case.topic}')", broker, columns=["id", "n"]).fetchall()
+    assert sorted(rows) == case.expected(current_state=True)
+
+
+@pytest.mark.parametrize("options", [{}, {"value_format": "bytes"}, {"value_schema": "id long"}], ids=str)
+def test_a_scan_that_is_sent_on_keeps_its_tombstones(broker: headwater.Broker, topic: str, options: Any) -> None:
+    with headwater.Producer(broker) as producer:
+        producer.produce_many(topic, ['{"id":1}', "{}", None], keys=["1", "2", "1"], partition=0)
+        producer.flush()
+        producer.send_arrow(f"{topic}-copy", headwater.scan(topic, broker, **options))
+    assert [record.value for record in broker.topics[f"{topic}-copy"].head()] == [b'{"id":1}', b"{}", None]

@@ -11,10 +11,15 @@ WORD = re.compile(r"[\w.-]+")
 # By a pattern in DuckDB's message.
 _HINTS = {
     r"is not an? table|Can only \w+ (from )?base table|is of type View": "topics and views are read-only",
-    r"argument types '[^']*BLOB|STRING -> BLOB": "keys and undecoded values are bytes; `decode(…)` gives the text",
+    r"argument types '[^']*BLOB|\w -> BLOB": (
+        'keys and undecoded values are bytes; `decode(…)` gives the text, and `key_format="json"` reads numbers in keys'
+    ),
     r'column "value" not found': 'each field of the values is a column; `value_format="bytes"` decodes nothing',
     r'column "(key|topic|partition|offset|timestamp|headers)" not found': (
         "in a decoded topic, the columns of the record begin with `__`, as in `__key` and `__offset`"
+    ),
+    r'column "__(key|topic|partition|offset|timestamp|headers)" not found': (
+        "in a topic that is read as bytes, the columns of the record have no `__`, as in `key` and `timestamp`"
     ),
     r"Referenced column .* not found": "`DESCRIBE name` lists the columns of a topic; write text in single quotes",
     r"types '(date_|time_bucket|year|month|day|hour|strftime)[^']*VARCHAR": (
@@ -28,7 +33,7 @@ def explained(message: str, text: str, topics: list[str]) -> QueryError:
     # DuckDB does not know all topics, so it suggests its system tables.
     message = re.sub(r'\nDid you mean "(pg_|pragma_|duckdb_|sqlite_|information_schema).*', "", message)
     hint = _syntax_hint(message, text, topics) or _hint(message, text, topics)
-    return QueryError(message.strip(), hint=hint, arguments={"value_format": "bytes"})
+    return QueryError(message.strip(), hint=hint, arguments={"value_format": "bytes", "key_format": "json"})
 
 
 def _syntax_hint(message: str, text: str, topics: list[str]) -> str | None:

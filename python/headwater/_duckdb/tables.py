@@ -59,7 +59,7 @@ class Catalog:
             # The settings of the query belong to its own cluster.
             return table._scan(replace(options, config=None))
         own = self.topic_options.get(name, {})
-        if own.get("value_format") in ("bytes", "json") and not own.get("key_format", options.key_format):
+        if own.get("value_format") in ("bytes", "json") and own.get("key_format", options.key_format) == "bytes":
             # The registry is meant for the other topics of the query.
             options = replace(options, schema_registry=None)
         return table or open_scan(name, self._shared, replace(options, **own))

@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from os import PathLike
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
 from headwater import _frames, _html, _notebook, _rows
 from headwater._extras import require
 from headwater._headwater import InferredSchema, pinned
 from headwater._sources.formats import open_topic
+from headwater._sources.names import DECODED, TOMBSTONE
 from headwater._sources.options import ReadOptions, ScanOptions, accepts
 from headwater._sources.source import Source, TopicSource, converted
 from headwater._types import ClusterOrFiles, Offsets
@@ -157,6 +160,14 @@ class Scan:
         """The schema. Reads the records if the value schema must be inferred."""
         return self._source.__arrow_c_schema__()
 
+    def _for_sending(self) -> Scan:
+        """Returns the scan with `__tombstone`, without which a tombstone would be sent as a value with no fields."""
+        source, columns = self._source, self._source.columns
+        is_needed = DECODED.key in columns and DECODED.value not in columns and TOMBSTONE not in columns
+        if not (is_needed and TOMBSTONE in source.optional_columns):
+            return self
+        return Scan(source.narrow([*columns, TOMBSTONE]), self._topic, self._cluster)
+
     def __repr__(self) -> str:
         return f'Scan("{self._topic}", {self._cluster})'
 
@@ -212,7 +223,7 @@ def scan(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOptions]) ->
             schema; default: inferred from all records of the scan. `"price decimal(10, 2), ..."` fixes some fields and
             infers the others. For Avro or Protobuf without a registry: the path or text of an `.avsc` or `.proto` file
             (`#Name` after it chooses the message), or a pair of that and the fields.
-        key_format: decodes the column `__key`, with the same formats; default: "bytes", or "auto" with a `key_schema`.
+        key_format: decodes the column `__key`, with the same formats. "json" also reads numbers that are text.
         key_schema: an `.avsc` or `.proto` file, the type of `__key` or a `Scan.key_schema`, or a pair of both.
         envelope: "auto" recognizes it, and "none" reads each value as it is. "connect" reads the payload of Kafka
             Connect's `{"schema": …, "payload": …}`. "debezium" reads the changed row of a change event, and adds the
@@ -277,7 +288,7 @@ def infer_schema(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOpti
 
 def open_scan(topic: str, cluster: Any, options: ReadOptions) -> Scan:
     """Returns the scan behind every reader of a topic, except for exports and consumers."""
-    cluster = pinned(cluster)
+    cluster = pinned(anchored(cluster))
     source = _open(topic, cluster, options)
     preview = partial(_preview, topic, cluster, options) if isinstance(source, TopicSource) else None
     return Scan(source, topic, repr(cluster), preview)
@@ -306,6 +317,11 @@ def _preview(topic: str, cluster: Any, options: ReadOptions) -> Source:
     if not plan.has_columns:
         plan = plan.with_options(**plan.options | {"sample": options.sample or PREVIEW_RECORDS})
     return TopicSource(plan)
+
+
+def anchored(cluster: ClusterOrFiles) -> ClusterOrFiles:
+    """Makes a relative directory absolute, because the working directory may change before it is read."""
+    return Path(cluster).absolute() if isinstance(cluster, PathLike) else cluster
 
 
 def source_of(records: Scan) -> Source:

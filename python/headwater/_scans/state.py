@@ -22,13 +22,19 @@ from headwater._sources.formats import unknown_changes
 from headwater._sources.names import MARKERS, OPERATION, SOURCE_TIME, TOMBSTONE
 from headwater._sources.projection import ProjectedSource, Projection, selected
 from headwater._sources.pushdown import ALL, Where
-from headwater._sources.source import BATCH_ROWS_MAX, Source
+from headwater._sources.source import BATCH_ROWS_MAX, Source, TopicSource
 from headwater._types import Offsets
 from headwater.errors import MisuseError, OffsetError
 
 
 def current_state(history: Source) -> Source:
-    return history if isinstance(history, CurrentState) else CurrentState(history)
+    """Returns the state of a source, with its columns."""
+    if isinstance(history, CurrentState):
+        return history
+    if isinstance(history, TopicSource) and (columns := history.plan.options["columns"]):
+        # The state also needs columns that are not selected.
+        return CurrentState(TopicSource(history.plan.select(None), history.change_format), columns)
+    return CurrentState(history)
 
 
 class CurrentState(ProjectedSource):
@@ -88,10 +94,12 @@ class CurrentState(ProjectedSource):
 
     @cached_property
     def _has_events(self) -> bool:
-        return self.plan.options.get("envelope") == "debezium"
+        # A topic that only has tombstones has no fields, and so no operations either.
+        has_values = not isinstance(self._history, TopicSource) or bool(self._history.value_fields)
+        return self.plan.options.get("envelope") == "debezium" and has_values
 
     @cached_property
-    def _markers(self) -> list[str]:
+    def _tombstone_columns(self) -> list[str]:
         """The columns that show a tombstone."""
         names = self._history.columns
         errors = [name for name in names if name == "__value_error"]
@@ -106,7 +114,7 @@ class CurrentState(ProjectedSource):
 
     def _rows(self, columns: list[str], *, needs_values: bool = False) -> pa.Table:
         record = self.record
-        needed = [record.key, record.partition, record.offset, *self._markers]
+        needed = [record.key, record.partition, record.offset, *self._tombstone_columns]
         needed += self._value_columns if needs_values else []
         available = TableColumns(self._history)
         check_columns(self._topic, available, needed)
@@ -116,7 +124,7 @@ class CurrentState(ProjectedSource):
         changes.add(pa.Table.from_batches([], pa.schema(part)), pa.chunked_array([], pa.bool_()))
         for batch in part.batches():
             rows = pa.table(pa.record_batch(batch))
-            if self._markers == [TOMBSTONE] and rows[TOMBSTONE].null_count and not needs_values:
+            if self._tombstone_columns == [TOMBSTONE] and rows[TOMBSTONE].null_count and not needs_values:
                 # These rows were exported before the table had the column.
                 return self._rows(columns, needs_values=True)
             changes.add(rows, self._is_tombstone(rows))
@@ -127,8 +135,8 @@ class CurrentState(ProjectedSource):
         return state
 
     def _is_tombstone(self, rows: pa.Table) -> pa.ChunkedArray:
-        if self._markers != [TOMBSTONE]:
-            return _are_null(rows, self._markers)
+        if self._tombstone_columns != [TOMBSTONE]:
+            return _are_null(rows, self._tombstone_columns)
         known = rows[TOMBSTONE]
         return pc.coalesce(known, _are_null(rows, self._value_columns)) if known.null_count else known
 
@@ -136,7 +144,7 @@ class CurrentState(ProjectedSource):
         """An export without `TOMBSTONE` cannot tell a tombstone from a value whose fields are all null."""
         if self._has_events or {self.record.value, "__value"} & {*self._value_columns}:
             return
-        guessed = state.filter(state[TOMBSTONE].is_null()) if self._markers == [TOMBSTONE] else state
+        guessed = state.filter(state[TOMBSTONE].is_null()) if self._tombstone_columns == [TOMBSTONE] else state
         if len(guessed) and (count := pc.sum(_are_null(guessed, self._value_columns)).as_py()):
             warnings.warn(
                 f"keys of `{self._topic}` that count as deleted because all their fields are null: {count}; to tell "

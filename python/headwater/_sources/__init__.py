@@ -1,5 +1,13 @@
 """The sources of rows, which scans, SQL and exports share. Rust reads and decodes the records, through `Plan`.
 
+A source does each of these steps once, when it is first needed:
+
+1. *Pin:* look up the offsets, so that all later reads see the same records.
+2. *Recognize:* read a sample, to resolve the formats that the user has left open.
+3. *Infer:* read the values, to find their fields and types, unless a schema is given.
+
+It can then be narrowed to some columns and records, and read any number of times.
+
 - `source.py`: the interface of everything that a `Scan` can read, and its implementation for a topic.
 - `names.py`: the names of the record's columns in raw and decoded tables.
 - `projection.py`: the base of the sources that build their rows with pyarrow.

@@ -41,6 +41,7 @@ def resolve(plan: Plan, report: Callable[[str], object] = note) -> Formats:
 
 def open_topic(topic: str, cluster: Any, options: ReadOptions) -> TopicSource:
     """Checks the options, and returns the source of a topic. Reads nothing yet."""
+    # `needs` makes the plan report it if compaction has removed records after a checkpoint in `start`.
     given = options.for_plan() | {"needs": "history"}
     # Which columns exist depends on the formats.
     records = Plan(topic, cluster, **given | {"columns": None})

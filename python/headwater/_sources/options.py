@@ -82,7 +82,7 @@ class ReadOptions:
     current_state: bool | None = None
     value_format: str = "auto"
     value_schema: Any = None
-    key_format: str | None = None
+    key_format: str = "bytes"
     key_schema: Any = None
     envelope: str = "auto"
     schema_registry: Any = None
@@ -106,6 +106,11 @@ class ReadOptions:
     def of(cls, keywords: Mapping[str, Any]) -> ReadOptions:
         """Reads the keyword arguments of a public function, where None means the default."""
         return cls(**{name: value for name, value in keywords.items() if value is not None})
+
+    def named_formats(self) -> dict[str, str]:
+        """Returns the formats and the envelope that differ from their defaults."""
+        formats = {"value_format": self.value_format, "key_format": self.key_format, "envelope": self.envelope}
+        return {name: value for name, value in formats.items() if value != getattr(ReadOptions, name)}
 
     def for_plan(self) -> dict[str, Any]:
         """Returns the options that a `Plan` takes: those that are set, without the ones that need more than a topic."""
@@ -148,7 +153,11 @@ _GUESSES = {
     "schema": "write `value_schema`",
     "format": "write `value_format`",
     "raw": 'write `value_format="bytes"`',
-    "limit": "`end=10` reads the first 10 offsets of each partition, and `start=-10` the last 10",
+    **dict.fromkeys(
+        ["limit", "n", "nrows", "n_rows"],
+        "`end=10` reads the first 10 offsets of each partition, and `start=-10` the last 10",
+    ),
+    "latest": "`current_state=True` returns the last row of each key",
     "follow": "`headwater.lake.Exporter(...).run()`, a `Consumer` and `headwater.streams` follow a topic",
 }
 
@@ -158,7 +167,7 @@ def _unknown_option(name: str, known: set[str], function: str) -> MisuseError:
         hint = _GUESSES[name]
     elif name in ScanOptions.__annotations__:
         hint = "it only applies to other readers, such as `headwater.scan`"
-    elif similar := get_close_matches(name, known, 1):
+    elif similar := get_close_matches(name, known, 1, 0.75):
         hint = f"did you mean `{similar[0]}`?"
     else:
         hint = f"the help of `{function}` lists the options"

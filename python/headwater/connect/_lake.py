@@ -55,7 +55,7 @@ class LakeSink(Connector):
     current_state: bool | None = None
     value_format: DataFormat | None = "auto"
     value_schema: Schema | None = None
-    key_format: DataFormat | None = None
+    key_format: DataFormat | None = "bytes"
     key_schema: Schema | None = None
     envelope: Envelope | None = "auto"
     schema_registry: str | dict[str, Any] | None = field(default=None, repr=False)

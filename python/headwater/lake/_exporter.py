@@ -73,6 +73,11 @@ class Exporter(Runnable["_ExportWorker", Progress]):
                     f"`{name}` has the wrong type", hint="pass the topic, the cluster, and then the directory"
                 )
         read = ReadOptions.of(options)
+        if read.catalog is None and os.fspath(to).lower().endswith((".csv", ".json", ".jsonl")):
+            raise MisuseError(
+                f"an export writes a directory of Parquet files, but `{to}` is the name of a text file",
+                hint="SQL writes such a file: `headwater sql QUERY --to FILE`, or `COPY (QUERY) TO 'FILE'` in Python",
+            )
         super().__init__(topic)
         is_offline = isinstance(cluster, os.PathLike) or is_backup(cluster)
         for name, is_wrong, problem in [
@@ -200,8 +205,8 @@ def export(
         to: a directory, `s3://BUCKET/PREFIX`, or `NAMESPACE.TABLE` in a `catalog`. S3 uses the `AWS_*` variables.
         format: "parquet", "iceberg" or "delta"; default: that of the existing table, or "parquet".
         partition_by: a column with timestamps, dates or ISO 8601 text, or with milliseconds since 1970 if its name ends
-            in `_ms`; the time of the record is "__timestamp", or "timestamp" in a table of bytes. The table is
-            partitioned by a new column `NAME_day` with the day in UTC, which begins with `record_` instead of `__`.
+            in `_ms`; the time of the record is "__timestamp". The table is partitioned by a new column `NAME_day` with
+            the day in UTC, which begins with `record_` instead of `__`.
         overwrite: replace a local Parquet export instead of continuing it.
         dead_letters: a topic for the records that cannot be decoded or do not fit the table's columns, which then stay
             out of the table. It gets each of them at least once, and is created if needed. Replaces `bad_rows`.

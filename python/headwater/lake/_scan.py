@@ -39,6 +39,8 @@ class _Rows(NamedTuple):
 
 class TableSource(ProjectedSource):
     def __init__(self, topic: str, cluster: Any, options: ReadOptions) -> None:
+        if options.sample is not None:
+            raise MisuseError("`sample` has no effect with `lake`", arguments={"sample": None, "lake": None})
         self._location, self._catalog = options.lake, options.catalog
         self._columns, self._partitions = options.columns, options.partitions
         self._batch_size = options.batch_size or BATCH_ROWS_MAX
@@ -112,6 +114,10 @@ class TableSource(ProjectedSource):
         newest, _ = open_existing(self._location, self._catalog)
         return set(newest.missing([file for file in newest.files() if file.path in missing]))
 
+    @cached_property
+    def change_format(self) -> str | None:
+        return self._feed.change_format(self._table[1])
+
     def check_history(self) -> None:
         if self._rows.whole.has_deleted_rows:
             problem = (
@@ -170,8 +176,8 @@ class TableSource(ProjectedSource):
 
     def __getstate__(self) -> dict[str, Any]:
         """Pins the rows, but leaves out the open table."""
-        names = ("_location", "_catalog", "_batch_size", "_on_data_loss", "_selection", "_rows", "projection")
-        return {name: getattr(self, name) for name in names}
+        settings = ("_location", "_catalog", "_batch_size", "_on_data_loss")
+        return {name: getattr(self, name) for name in (*settings, "_selection", "_rows", "projection", "change_format")}
 
     def count(self) -> int:
         if self._selection.columns:

@@ -13,7 +13,16 @@ from headwater._headwater import Loss, Migration, Plan, TableColumns, pinned
 from headwater._runtime.checkpoints import accept, check_on_data_loss, warn_of_loss
 from headwater._runtime.waits import waiting
 from headwater._sources.formats import FORMAT_OPTIONS, resolve, unknown_changes
-from headwater._sources.names import ALL_FIELDS, KEY_ERRORS, MARKERS, SOURCE_TIME, TOMBSTONE, VALUE_ERRORS
+from headwater._sources.names import (
+    ALL_FIELDS,
+    DECODED,
+    KEY_ERRORS,
+    MARKERS,
+    SOURCE_TIME,
+    TOMBSTONE,
+    VALUE_ERRORS,
+    record_columns,
+)
 from headwater._sources.options import ReadOptions
 from headwater._types import Offsets
 from headwater.errors import MisuseError, OffsetError
@@ -29,6 +38,8 @@ ERROR_COLUMNS = VALUE_ERRORS + KEY_ERRORS
 NOT_STORED = ("config", "batch_size", "threads")
 # Options that each plan gets from the state of the table instead.
 OF_A_RUN = ("start", "end", "on_data_loss")
+# The stored `envelope` of a table that has had no values yet.
+OPEN = "auto"
 # Stands in for an option that has no JSON form or is secret. Every later export must pass that option again.
 REQUIRED = {"required": True}
 
@@ -58,11 +69,7 @@ class Feed:
         self._starts_anywhere = False
         given = options.for_plan()
         # A table stores the formats that were resolved, so that later records cannot change them.
-        self._named_formats = {name: given[name] for name in FORMAT_OPTIONS if name in given}
-        if options.value_format == "auto":
-            del self._named_formats["value_format"]
-        if options.envelope == "auto":
-            del self._named_formats["envelope"]
+        self._named_formats = options.named_formats()
         self._given = {name: value for name, value in given.items() if name not in (*FORMAT_OPTIONS, *OF_A_RUN)}
         self._stored = {name: _stored(name, value) for name, value in self._given.items() if name not in NOT_STORED}
 
@@ -121,7 +128,7 @@ class Feed:
             warnings.warn(shortfall, RuntimeWarning, stacklevel=1)
         if stored and end is not None and any(stored.offsets.get(at, 0) > ends[at] for at in ends):
             log.warning("the table already has records after the end")
-        partition_by = partition_by or (stored.partition_by if stored else None)
+        partition_by = column_name(partition_by or (stored.partition_by if stored else None), options)
         state = State(self.topic, firsts.topic_id, firsts, times, partition_by, options, TableColumns(), None)
         return replace(state, is_provisional=is_provisional, is_current=self.is_current), ends
 
@@ -135,7 +142,17 @@ class Feed:
             found = resolve(plan, log.info)
         if found.change_format and self.is_current:
             raise unknown_changes(self.topic, found.change_format)
-        return _changed(options, found.options), not found.is_final
+        resolved = _changed(options, found.options)
+        if not found.is_final:
+            # The first values choose it, also if the table has stored tombstones by then.
+            resolved.setdefault("envelope", OPEN)
+        return resolved, not found.is_final
+
+    def change_format(self, state: State) -> str | None:
+        """Returns the name of their format, if the topic of a table has change events that cannot be applied."""
+        if state.options.get("envelope") or not state.options.get("value_format"):
+            return None
+        return resolve(self._plan(self._options(state), columns=None), lambda _: None).change_format
 
     def ends(self, state: State) -> dict[int, int]:
         """Returns the current end of each partition of a table."""
@@ -177,7 +194,8 @@ class Feed:
         of_table = {name: stored.get(name, "bytes") for name in ("value_format", "key_format")}
         of_table["envelope"] = stored.get("envelope", "none" if of_table["value_format"] == "bytes" else "auto")
         for name, given in self._named_formats.items():
-            check_unchanged(name, of_table[name], given)
+            if name != "envelope" or stored.get(name) != OPEN:
+                check_unchanged(name, of_table[name], given)
         for part in ("value", "key"):
             if of_table[f"{part}_format"] == "bytes":
                 check_unchanged(f"{part}_schema", None, self._given.get(f"{part}_schema"))
@@ -203,12 +221,14 @@ class Feed:
         self.accept(losses, state)
         ends = {partition: min(end, wanted(partition).stop) for partition, end in _ends(plan).items()}
         has_new_records = any(offsets[at] < end for at, end in ends.items())
-        if state.is_provisional and (has_new_records or self._named_formats):
-            options, _ = self._resolve(options, offsets, None)
+        if (state.is_provisional or options.get("envelope") == OPEN) and (has_new_records or self._named_formats):
+            resolved, _ = self._resolve(options, offsets, None)
+            # Stored rows keep their columns, so values that turn out to be bytes are bad.
+            options = resolved if state.is_provisional else {"value_format": options["value_format"]} | resolved
         if any(loss.kind in ("recreated", "truncated") for loss in plan.losses):
             state = replace(state, truncations=[])
         state = replace(state, topic_id=offsets.topic_id, offsets=dict(offsets), last_batches=offsets.last_batches)
-        return replace(state, options=options), ends
+        return replace(state, options=options, partition_by=column_name(state.partition_by, options)), ends
 
     def read(self, table: Table, state: State, ends: dict[int, int]) -> tuple[Plan, State]:
         """Returns the records from the offsets of `state` up to `ends`, and the state of a table that has them."""
@@ -256,7 +276,9 @@ class Feed:
         offsets = state.offsets | _ends(records)
         if state.is_provisional:
             blank = replace(state, columns=TableColumns(), original_columns=None)
-            state = replace(blank, is_provisional=offsets == state.offsets)
+            # Aborted transactions have offsets, but no rows.
+            has_rows = offsets != state.offsets and not (records.inference and records.inference.records == 0)
+            state = replace(blank, is_provisional=not has_rows)
         migrated = Migration(state.inference, inference).columns(state.fields)
         hidden = [*(ERROR_COLUMNS if sets_bad_aside else ()), *([TOMBSTONE] if state.is_current else [])]
         columns = migrated.widen(TableColumns(records).without(hidden))
@@ -283,6 +305,11 @@ class Feed:
                 arguments={"columns": None},
             )
         return types[0] if types else None
+
+
+def column_name(partition_by: str | None, options: dict[str, Any]) -> str | None:
+    """Returns the column that `partition_by` names. `__timestamp` is always the time of the record."""
+    return record_columns(options).timestamp if partition_by == DECODED.timestamp else partition_by
 
 
 def _change_columns(state: State) -> list[str]:
@@ -328,6 +355,6 @@ def check_unchanged(name: str, stored: object, given: object) -> None:
         change = "another time as" if name in ("start", "end") else f"{stored!r} instead of {given!r} as"
         raise MisuseError(
             f"the table was created {'without' if stored is None else f'with {change}'} `{name}`",
-            hint="export to a new table, or replace this one with `overwrite`",
+            hint="leave the option out, export to a new table, or let the export replace this one with `overwrite`",
             arguments={name: None, "overwrite": None},
         )

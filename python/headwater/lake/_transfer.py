@@ -30,7 +30,7 @@ from headwater.lake._formats import Location, open_table
 from headwater.lake._merge import merge_files
 from headwater.lake._progress import Progress
 from headwater.lake._retention import Expiry, prune
-from headwater.lake._source import Feed, check_unchanged
+from headwater.lake._source import Feed, check_unchanged, column_name
 from headwater.lake._table import (
     CONFLICTS_MAX,
     SLOW_SECONDS,
@@ -170,7 +170,7 @@ class Transfer:
         table.refresh()
         table.recover()
         state = table.state or self._first
-        check_unchanged("partition_by", state.partition_by, self._settings.partition_by)
+        check_unchanged("partition_by", state.partition_by, column_name(self._settings.partition_by, state.options))
         for name, stored, given in zip(("start", "end"), state.times, self._first.times, strict=True):
             check_unchanged(name, stored, given)
         if state.times[1] is not None and self._first.times[1] is None:

@@ -30,11 +30,11 @@ pub(crate) struct FormatFlags {
     /// long`. With `, ...` at the end, the other fields are inferred [default: from the registry and the records]
     #[arg(long, value_name = "SCHEMA")]
     value_schema: Option<String>,
-    /// Decode the keys, with the same formats [default: `bytes`, or `auto` with `--key-schema`]
+    /// Decode the keys, with the same formats [default: `bytes`]
     #[arg(long, value_name = "FORMAT")]
     key_format: Option<ReadAs>,
     /// An `.avsc` or `.proto` file for the keys; for a table also a type
-    #[arg(long, value_name = "SCHEMA")]
+    #[arg(long, value_name = "SCHEMA", requires = "key_format")]
     key_schema: Option<String>,
     /// `none` reads each value as it is, `connect` the payload of Kafka Connect's JSON, and `debezium` the row of a
     /// change event, with `__op` [default: `auto`, which recognizes the envelope of a table]

@@ -3,10 +3,9 @@
 //! PyO3 would raise a bare `TypeError` for them. So the calls that people try first also take `*extra` and `**unknown`,
 //! which their signatures in the stub do not show.
 
+use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyTuple, PyType};
-
-use crate::errors::misuse;
 
 /// Returns the module `headwater._mistakes`.
 pub(crate) fn module(py: Python<'_>) -> PyResult<Bound<'_, PyModule>> {
@@ -44,5 +43,6 @@ pub(crate) fn check_client<'a, 'py>(
         settings.map(Bound::as_unbound),
     );
     module(client.py())?.call_method1("check_client", arguments)?;
-    cluster.ok_or_else(|| misuse(client.py(), "the argument `cluster` is missing"))
+    // `check_client` has already rejected this.
+    cluster.ok_or_else(|| PyTypeError::new_err("the argument `cluster` is missing"))
 }

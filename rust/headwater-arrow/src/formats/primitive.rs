@@ -1,6 +1,6 @@
 //! Strings and numbers as Kafka's own serializers write them. Nothing marks these formats, so the user chooses them.
 
-use super::options::Format;
+use super::options::{Format, Part};
 use super::writer::{Content, Output};
 use crate::values::datum::Datum;
 
@@ -23,6 +23,18 @@ pub(super) fn decode(format: Format, bytes: &[u8], output: Output) -> Option<Res
         json = [b"{\"", output.part.name().as_bytes(), b"\":", &json, b"}"].concat();
     }
     Some(Ok(Content::Json(json.into())))
+}
+
+/// Returns a warning if `bytes` are digits. Text such as `1545` also has the length of a binary number.
+pub(super) fn text_warning(format: Format, bytes: &[u8], part: Part) -> Option<String> {
+    let is_text = !bytes.is_empty() && bytes.iter().all(u8::is_ascii_digit);
+    let (part, format) = (part.name(), format.name());
+    is_text.then(|| {
+        format!(
+            "a {part} consists of digits, but the format `{format}` reads the bytes of a binary number; \
+             the format `json` reads numbers that are written as text"
+        )
+    })
 }
 
 /// Encodes `text`; `None` if the format does not hold it.

@@ -10,11 +10,13 @@ use headwater_error::{Explain, Explanation};
 use headwater_registry::SchemaId;
 use headwater_schema::Schema;
 
+use super::debezium::Evidence;
 use super::model::Input;
 use super::options::{Decoding, Encoding, Envelope, Format, Part};
 use super::schemas::{CACHED_MAX, Schemas, is_full};
 use super::writer::{Content, Output, Writer};
 use super::{connect, primitive};
+use crate::types::warnings::Warnings;
 use crate::values::datum::Datum;
 use crate::values::limit::{DecodeLimit, TOO_LARGE};
 
@@ -58,6 +60,8 @@ pub(crate) struct Reader {
     answers: usize,
     /// Whether this is a fork, which fails instead of asking the registry.
     is_fork: bool,
+    /// Receives the warning about the first record of a binary number format. `None` once that record was read.
+    first_number: Option<Warnings>,
 }
 
 /// A schema id, and the bytes that follow it.
@@ -123,7 +127,10 @@ impl Reader {
             && output.part == Part::Value
             && !(output.flattens || output.detects_events);
         let (schemas, unknown, writers) = Default::default();
+        let is_number =
+            matches!(encoding.format, Format::Int | Format::Long | Format::Float | Format::Double);
         Reader {
+            first_number: is_number.then(|| decoding.warnings.clone()),
             reads_plain_json,
             encoding,
             registry: decoding.registry.clone(),
@@ -262,6 +269,17 @@ impl Reader {
         self.read_with(bytes, header, &mut |writer, bytes| writer.decode(bytes))
     }
 
+    /// Returns whether the row of a value that is prepared lies in an envelope that this reader does not open.
+    pub(crate) fn has_unopened_envelope(&mut self, bytes: &[u8], header: Option<&[u8]>) -> bool {
+        let evidence = match self.read(bytes, header) {
+            Ok((Content::Json(text), _)) if connect::split(&text).is_some() => return true,
+            Ok((Content::Json(text), _)) => Evidence::of_json(&text),
+            Ok((_, writer)) => writer.map(|writer| writer.evidence),
+            Err(_) => None,
+        };
+        evidence.is_some_and(|evidence| !matches!(evidence, Evidence::None | Evidence::Flat))
+    }
+
     /// Like [`Reader::read`], but `decoder` decodes the bytes of a record that has a schema.
     pub(crate) fn read_with<'a>(
         &'a mut self,
@@ -342,6 +360,11 @@ impl Reader {
     ) -> Result<Found<'a>, Explanation> {
         let (format, output) = (self.encoding.format, self.output);
         if let Some(content) = primitive::decode(format, bytes, output) {
+            if let Some(warnings) = self.first_number.take()
+                && let Some(warning) = primitive::text_warning(format, bytes, output.part)
+            {
+                warnings.add(warning);
+            }
             return Ok((content?, None));
         }
         if let Some(given) = &self.given {

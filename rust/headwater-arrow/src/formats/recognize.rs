@@ -41,7 +41,8 @@ impl Choices {
         self.format.has_fields() && (self.envelope.is_none() || self.allow_bytes())
     }
 
-    fn allow_bytes(self) -> bool {
+    /// Returns whether the values may turn out to be bytes.
+    pub fn allow_bytes(self) -> bool {
         self.format == Format::Auto && !self.has_schema && !self.envelope.is_some_and(Envelope::is_opened)
     }
 }
@@ -181,6 +182,8 @@ impl Recognizer {
     /// The registry has failed.
     pub fn add(&mut self, value: &[u8], header: Option<&[u8]>) -> Result<(), Explanation> {
         let kind = match (schema_id(header.unwrap_or(value)), connect::split(value)) {
+            // Registries count from 1, so this is a small number or other binary data.
+            (Some((SchemaId::Number(0), _)), _) => Kind::Bytes,
             (Some((id, _)), _) if self.ids.len() >= SCHEMA_IDS_MAX && !self.ids.contains(&id) => {
                 return Ok(());
             }

@@ -53,10 +53,14 @@ impl Peek {
         });
         // The fetch of the first records often brings the last ones too.
         for ranges in <[Vec<_>; 2]>::from(ends.unzip::<_, _, Vec<_>, Vec<_>>()) {
-            read(&at_any_time(plan), &extent, &ranges, source, kept, &mut |batch| {
+            let result = read(&at_any_time(plan), &extent, &ranges, source, kept, &mut |batch| {
                 batches.push(batch);
                 Ok(true)
-            })?;
+            });
+            // A query may not need the damaged part of a backup. If it does, its own read reports the damage.
+            if !matches!(result, Err(ScanError::Backup(_))) {
+                result?;
+            }
         }
         Ok(Peek(batches))
     }

@@ -1,5 +1,5 @@
-//! Encodes rows as JSON in the format of Spark's `to_json`: nulls are omitted from objects (but not from lists and
-//! maps), bytes are base64, and non-finite numbers are the strings `"NaN"`, `"Infinity"` and `"-Infinity"`.
+//! Encodes rows as JSON in the format of Spark's `to_json`: bytes are base64, and non-finite numbers are the strings
+//! `"NaN"`, `"Infinity"` and `"-Infinity"`. The caller chooses whether objects have their null fields.
 //!
 //! Based on arrow-json, with one encoder per batch and one buffer for all rows; types with a different format have
 //! their own encoders here. Unlike Spark, timestamps keep all their digits, and those with a time zone are written in
@@ -44,17 +44,21 @@ pub(crate) struct Json {
     first_error: FirstError,
 }
 
-impl Default for Json {
-    fn default() -> Self {
-        Self::new(EncoderOptions::default(), true)
-    }
-}
-
 impl Json {
     fn new(options: EncoderOptions, is_strict: bool) -> Self {
         let first_error = FirstError::default();
         let encoders = Arc::new(SparkEncoders { is_strict, first_error: Arc::clone(&first_error) });
         Self { options: options.with_encoder_factory(encoders), first_error }
+    }
+
+    /// Returns the format of records. Without `has_nulls`, objects omit their null fields; lists and maps never do.
+    pub(super) fn of_records(has_nulls: bool) -> Self {
+        Self::new(EncoderOptions::default().with_explicit_nulls(has_nulls), true)
+    }
+
+    /// Returns the same format for another thread, with its own errors.
+    pub(super) fn fork(&self) -> Self {
+        Self::of_records(self.options.explicit_nulls())
     }
 
     /// Returns the format of downloads, in which objects also have their null fields.

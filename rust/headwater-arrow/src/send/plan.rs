@@ -167,7 +167,11 @@ impl SendPlan {
             of("value", &of_scan(TOMBSTONE), |found| *found == DataType::Boolean, "a boolean type")?;
         let bad_keys = of("key", &of_scan(KEY_RAW).filter(|_| is_decoded_key), is_bytes, BYTES)?;
         let bad_values = of("value", &of_scan(VALUE_RAW), is_bytes, BYTES)?;
-        let json = Json::default();
+        // With its nulls, a table comes back with all its columns, in their order. The nulls in a table from a scan
+        // mostly stand for fields that the records did not have.
+        let is_from_scan =
+            schema.fields().iter().any(|field| Column::from_prefixed_name(field.name()).is_some());
+        let json = Json::of_records(columns.value.is_none() && !is_from_scan);
         let value = value_plan(schema, columns, &json)?;
         if let (ValueFormat::Avro(_), ValuePlan::Column(_, field) | ValuePlan::Object(_, field)) =
             (&columns.value_format, &value)
@@ -229,7 +233,7 @@ impl SendPlan {
 
     /// Encodes the values of a batch on any thread. `None` if one of them fails, or needs a request to the registry.
     pub(super) fn encode(&self, batch: &RecordBatch) -> Option<EncodedValues> {
-        let (json, mut encoded) = (Json::default(), EncodedValues::default());
+        let (json, mut encoded) = (self.json.fork(), EncodedValues::default());
         let topics =
             self.topic.as_ref().map(|at| BytesColumn::new(batch.column(at.index))).transpose().ok()?;
         let column = self.value_column(batch, &json).ok()?;

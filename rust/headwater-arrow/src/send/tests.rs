@@ -198,17 +198,18 @@ fn long_batches_can_be_interrupted() {
 }
 
 #[test]
-fn nulls_are_omitted_from_objects_but_not_from_lists() {
+fn nulls_are_omitted_only_from_the_objects_of_a_scanned_table() {
     let mut list = ListBuilder::new(StringBuilder::new());
     list.append_value([Some("x"), None]);
     list.append_null();
     let inner = StructArray::from(batch([("b", strings([None, Some("y")]))]));
-    let rows = batch([
-        ("l", Arc::new(list.finish())),
-        ("s", Arc::new(inner)),
-        ("i", Arc::new(Int32Array::from(vec![None, Some(1)]))),
-    ]);
-    assert_eq!(objects(rows), [r#"{"l":["x",null],"s":{}}"#, r#"{"s":{"b":"y"},"i":1}"#]);
+    let (list, inner): (ArrayRef, ArrayRef) = (Arc::new(list.finish()), Arc::new(inner));
+    let numbers: ArrayRef = Arc::new(Int32Array::from(vec![None, Some(1)]));
+    let own = batch([("l", list.clone()), ("s", inner.clone()), ("i", numbers.clone())]);
+    let expected = [r#"{"l":["x",null],"s":{"b":null},"i":null}"#, r#"{"l":null,"s":{"b":"y"},"i":1}"#];
+    assert_eq!(objects(own), expected);
+    let scanned = batch([("l", list), ("s", inner), ("i", numbers), ("__key", strings([None, Some("k")]))]);
+    assert_eq!(objects(scanned), [r#"{"l":["x",null],"s":{}}"#, r#"{"s":{"b":"y"},"i":1}"#]);
 }
 
 #[test]

@@ -205,6 +205,11 @@ impl Inferred {
         copy
     }
 
+    /// Returns whether a record had a value with a field, or a bad one.
+    pub fn has_values(&self) -> bool {
+        !self.fields.0.is_empty() || self.bad > 0
+    }
+
     /// Shows `recognizer` the fields of a topic that has no values. They can come from its subject.
     pub fn show_to(&self, recognizer: &mut Recognizer) {
         recognizer.add_fields(&self.fields, self.bad > 0);

@@ -26,6 +26,8 @@ use crate::types::widening::clear_misfits;
 use crate::values::datum::Datum;
 use crate::values::json::Json;
 
+/// How many rows without any field are searched for an envelope in each batch.
+const EMPTY_ROWS_CHECKED: usize = 16;
 /// Maximum length of an error reason in characters: field names can be long, and a row can have many errors.
 const REASON_CHARS: usize = 300;
 
@@ -375,12 +377,37 @@ impl RowsInProgress<'_> {
         suspects.iter().for_each(|suspect| typed.decoding.warnings.check(part.name(), suspect, &seen, count));
     }
 
+    /// Warns if a value has none of the chosen fields because they are inside an envelope. Recognition only sees a
+    /// sample of a topic, and an exported table keeps the envelope of its first records.
+    fn check_envelopes(&mut self, columns: &[ArrayRef], rows: Range<usize>) {
+        let ValueDecoder { typed, reader, part, .. } = &mut *self.decoder;
+        let may_have_empty_rows = !columns.is_empty() && columns.iter().all(|column| column.null_count() > 0);
+        if *part != Part::Value || typed.decoding.envelope.is_some() || !may_have_empty_rows {
+            return;
+        }
+        let empty_rows = rows.enumerate().filter(|(at, _)| columns.iter().all(|column| column.is_null(*at)));
+        let mut values =
+            empty_rows.filter_map(|(_, row)| Some((row, self.values.get(row)?))).take(EMPTY_ROWS_CHECKED);
+        let header = |row| self.headers.and_then(|headers| schema_header(headers, row, Part::Value));
+        if values.any(|(row, value)| reader.has_unopened_envelope(value, header(row))) {
+            typed.decoding.warnings.add(
+                "some values are change events or have another envelope, so the chosen fields are null and their \
+                 deletions do not count; read them with the envelope `debezium` or `connect`, or accept this with \
+                 the envelope `none`"
+                    .to_owned(),
+            );
+        }
+    }
+
     /// Ends the batch, whose values were those with the indexes `rows`.
     pub(crate) fn finish(mut self, rows: Range<usize>) -> Result<Decoded, ArrowError> {
         let (count, columns) = (rows.len(), self.columns.finish()?);
         if self.decoder.typed.bad_rows == BadRows::Column {
             self.raw.append_nulls(count - self.errors.len());
             self.errors.append_nulls(count - self.errors.len());
+        }
+        if self.decoder.typed.lineages.is_none() {
+            self.check_envelopes(&columns, rows.clone());
         }
         if self.decoder.typed.lineages.is_none() && self.decoder.typed.decoding.warnings.checks_spelling() {
             self.check_spelling(&columns, rows);

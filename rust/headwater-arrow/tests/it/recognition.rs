@@ -89,6 +89,11 @@ fn binary_values_are_bytes_although_a_few_start_like_a_schema_id() {
 }
 
 #[test]
+fn small_binary_numbers_are_bytes() {
+    assert_eq!(recognizer(&[&7_i64.to_be_bytes(), &[0; 100]]).finish().unwrap().format, None);
+}
+
+#[test]
 fn values_without_fields_are_bytes_unless_they_are_rare_or_must_be_decoded() {
     let format = |choices, values: &[&[u8]]| recognizer_with(choices, values).finish().unwrap().format;
     let others: &[&[u8]] = &[b"text", b"17", b"[1]", b"{'a': 1}", b"\xff", b""];

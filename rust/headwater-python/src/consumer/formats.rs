@@ -8,6 +8,19 @@ use headwater_client::FetchedPartition;
 use headwater_env::sync::Mutex;
 use headwater_error::Explanation;
 
+/// The first poll of a consumer takes this many records as its sample, even if the caller wants fewer.
+pub(super) const SAMPLE_RECORDS: usize = 1000;
+
+/// How to decode a poll.
+pub(super) struct Resolved {
+    /// The options that read its first topic.
+    pub(super) table: TableOptions,
+    /// How many partitions at its start they fit. The others need other columns, so they belong into a later batch.
+    pub(super) partitions: usize,
+    /// False while the options are only a default, because no record has had a value.
+    pub(super) is_final: bool,
+}
+
 /// Why the format of a topic is not known.
 pub(super) enum RecognitionError {
     Decode(DecodeError),
@@ -30,16 +43,23 @@ struct Known {
 }
 
 impl TopicFormats {
-    /// Returns the options that read the first topic of a poll, and how many partitions at its start they fit.
-    ///
-    /// The other partitions need other columns, so they belong into a later batch. Blocking.
+    /// Returns whether the next records are the first ones, and decide whether values are decoded at all.
+    pub(super) fn needs_sample(&self, table: &TableOptions) -> bool {
+        let known = self.0.lock();
+        let is_new = |choices| known.choices != Some(choices) || known.last.is_none();
+        table.open_choices().is_some_and(|choices| choices.allow_bytes() && is_new(choices))
+    }
+
+    /// Recognizes the topics of a poll that are not known yet. Blocking.
     pub(super) fn resolve(
         &self,
         table: TableOptions,
         limits: BatchLimits,
         fetched: &[FetchedPartition],
-    ) -> Result<(TableOptions, usize), RecognitionError> {
-        let Some(choices) = table.open_choices() else { return Ok((table, fetched.len())) };
+    ) -> Result<Resolved, RecognitionError> {
+        let Some(choices) = table.open_choices() else {
+            return Ok(Resolved { table, partitions: fetched.len(), is_final: true });
+        };
         {
             let mut known = self.0.lock();
             if known.choices != Some(choices) {
@@ -61,7 +81,8 @@ impl TopicFormats {
             Some(recognized) => table.recognized(recognized),
             None => table,
         };
-        Ok((table, count))
+        let is_final = fetched.first().is_some_and(|first| known.by_topic.contains_key(&first.topic));
+        Ok(Resolved { table, partitions: count, is_final })
     }
 
     fn of_topic(

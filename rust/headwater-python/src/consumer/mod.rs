@@ -249,7 +249,7 @@ impl Consumer {
     #[pyo3(signature = (
         timeout=None, *, max_records=None, columns=None,
         value_format="auto", value_schema=None, bad_rows=None,
-        key_format=None, key_schema=None, envelope="auto", schema_registry=None
+        key_format="bytes", key_schema=None, envelope="auto", schema_registry=None
     ))]
     #[expect(clippy::too_many_arguments, reason = "the options of a poll")]
     fn poll_arrow(

@@ -1,6 +1,7 @@
 //! `Consumer.poll_arrow`, and the batches that it returns.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow_array::{RecordBatch, RecordBatchIterator};
 use arrow_ipc::reader::StreamReader;
@@ -16,8 +17,9 @@ use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyTuple, PyType};
 use tokio::task::JoinHandle;
 
+use crate::call::now;
 use crate::consumer::Consumer;
-use crate::consumer::formats::{RecognitionError, TopicFormats};
+use crate::consumer::formats::{RecognitionError, Resolved, SAMPLE_RECORDS, TopicFormats};
 use crate::consumer::poll::{Turn, deadline};
 use crate::convert::duration::Timeout;
 use crate::errors::{IntoPyErr, misuse};
@@ -29,6 +31,8 @@ use crate::wait::without_gil;
 
 /// Maximum bytes of record batches that one `poll_arrow` takes from the fetch buffers.
 const POLL_BYTES: usize = 32 << 20;
+/// How long a poll waits at least for the records that it has read as a sample, and must fetch again.
+const REFETCH_WAIT: Duration = Duration::from_secs(1);
 
 /// Records as Arrow batches with the columns of a scan.
 #[from_stub]
@@ -143,6 +147,8 @@ struct Decoded {
     widened: Option<(Arc<str>, Inferred)>,
     /// Where the rest of the poll begins. Inference and decoding can each end early, if the records are large.
     unread: FirstOffsets,
+    /// Whether the records have only served to recognize their format, and are all unread.
+    was_sample: bool,
 }
 
 /// An error of the inference, which becomes an exception on the polling thread.
@@ -178,16 +184,16 @@ pub(super) async fn poll_arrow(
         // Reports an unknown column before the wait for records.
         table.known().map_err(|error| error.into_py_err(py))?;
     }
-    let decoder = |fetched| {
+    let decoder = |fetched, is_sample| {
         let (table, state) = (table.clone(), consumer.state());
         let infers = table.infers(Part::Value) || table.infers(Part::Key);
         let inferred = if infers { state.inferred.clone() } else { Inferred::default() };
         let formats = state.formats.clone();
-        move || decode(table, &formats, inferred, rows, fetched)
+        move || decode(table, &formats, inferred, rows, fetched, is_sample)
     };
-    let deadline = deadline(timeout);
+    let mut deadline = deadline(timeout);
     let Some(Turn(mut turn)) = consumer.turn(py, deadline).await? else {
-        return report(py, consumer, decoder(Vec::new())());
+        return report(py, consumer, decoder(Vec::new(), false)());
     };
     loop {
         let (first, mut decoded) = match turn.as_deref_mut() {
@@ -201,27 +207,35 @@ pub(super) async fn poll_arrow(
             }
             slot => {
                 consumer.rewind_unread(py)?;
-                let limits = PollLimits { records: rows, bytes: POLL_BYTES.min(table.decoding.limit.0 / 4) };
+                let is_sample = rows < SAMPLE_RECORDS && consumer.state().formats.needs_sample(&table);
+                let records = if is_sample { SAMPLE_RECORDS } else { rows };
+                let limits = PollLimits { records, bytes: POLL_BYTES.min(table.decoding.limit.0 / 4) };
                 let fetched = consumer.poll_fetched(py, limits, deadline).await?;
                 let first = consumer.ahead.begin_decoding(FirstOffsets::of_poll(&fetched));
                 if let Some(slot) = slot.filter(|_| !fetched.is_empty()) {
-                    let task = runtime()?.spawn_blocking(decoder(fetched));
+                    let task = runtime()?.spawn_blocking(decoder(fetched, is_sample));
                     *slot = Some(Decoding { arguments: arguments.clone_ref(py), first, task });
                     continue;
                 }
-                (first, without_gil(py, decoder(fetched)))
+                (first, without_gil(py, decoder(fetched, is_sample)))
             }
         };
         if let Some(slot) = turn.as_deref_mut() {
             *slot = None;
         }
         let unread = decoded.as_mut().map(|decoded| std::mem::take(&mut decoded.unread)).unwrap_or_default();
+        let was_sample = decoded.as_ref().is_ok_and(|decoded| decoded.was_sample);
         let batch = report(py, consumer, decoded);
         let ended =
             consumer.ahead.end_decoding(first, batch.as_ref()).map_err(|error| error.into_py_err(py))?;
         if !matches!(ended, Ok(None)) {
             let batch = batch?;
             consumer.ahead.rewind(&unread).map_err(|error| error.into_py_err(py))?;
+            if was_sample {
+                // The records exist, so the caller gets them although the time may be up.
+                deadline = deadline.max(now() + REFETCH_WAIT);
+                continue;
+            }
             return Ok(batch);
         }
         // A seek or a close has dropped the records.
@@ -238,12 +252,15 @@ fn decode(
     mut inferred: Inferred,
     rows: usize,
     mut fetched: Vec<FetchedPartition>,
+    is_sample: bool,
 ) -> Result<Decoded, Failure> {
     let limits = BatchLimits { rows, decompressed: table.decoding.limit.0, ..BatchLimits::default() };
-    let (mut table, count) = formats.resolve(table, limits, &fetched).map_err(failure)?;
-    let mut unread = fetched.split_off(count);
+    let Resolved { mut table, partitions, is_final } =
+        formats.resolve(table, limits, &fetched).map_err(failure)?;
+    let was_sample = is_sample && !fetched.is_empty();
+    let mut unread = fetched.split_off(if was_sample { 0 } else { partitions });
     let mut known = table.known();
-    if known.is_err() && fetched.is_empty() {
+    if known.is_err() && !is_final {
         // Selected columns may only be unknown because no record has shown its format yet.
         table.columns = None;
         known = table.known();
@@ -255,8 +272,8 @@ fn decode(
             let end = end.map_err(|error| failure(ScanError::from(error)))?;
             unread.splice(..0, end.into_iter().flat_map(|end| end.split_off(&mut fetched)));
             let mut projection = table.inferred(&inferred, Coverage::SoFar);
-            if projection.is_err() && fetched.is_empty() {
-                // Selected fields may only be unknown because no record has arrived yet.
+            if projection.is_err() && (fetched.is_empty() || !inferred.has_values()) {
+                // Selected fields may only be unknown because no value has arrived yet.
                 projection =
                     TableOptions { columns: None, ..table.clone() }.inferred(&inferred, Coverage::SoFar);
             }
@@ -274,6 +291,7 @@ fn decode(
         batches,
         widened,
         unread: FirstOffsets::of_poll(&unread),
+        was_sample,
     })
 }
 

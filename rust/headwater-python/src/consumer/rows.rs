@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use headwater_arrow::{
-    Cell, DecodeError, ExistingColumns, Part, RowError, ScanError, SqlTypes, Warnings,
-};
+use headwater_arrow::{Cell, DecodeError, ExistingColumns, Part, RowError, ScanError, SqlTypes, Warnings};
 use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyArithmeticError;
 use pyo3::prelude::*;

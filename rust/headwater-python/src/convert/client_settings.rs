@@ -83,7 +83,7 @@ pub(crate) fn merged<'py>(
         let kind = config.get_type().name()?;
         return Err(invalid_argument(py, "config", &format!("expects a mapping of settings, got {kind}")));
     }
-    for (name, value) in keywords.into_iter().flatten() {
+    for (name, value) in keywords.into_iter().flatten().filter(|(_, value)| !value.is_none()) {
         take_dotted(Some(&all), &name.to_string().replace('_', "."))?;
         all.set_item(name.unbind(), value.unbind())?;
     }

@@ -216,6 +216,11 @@ impl Producer {
                 ));
             }
         }
+        // Each column would become a record.
+        if values.bind(slf.py()).get_type().hasattr("columns")? {
+            let message = "`values` expects one item for each record, got a table";
+            return Err(misuse(slf.py(), &message.with_hint("`send_arrow` sends each row as a record")));
+        }
         call(slf, async move |py, this| {
             this.check_open(py)?;
             let (name, topic) = (topic.bind(py), this.topic(topic.bind(py))?);

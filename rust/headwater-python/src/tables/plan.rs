@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock};
 
 use headwater_arrow::sources::Source;
 use headwater_arrow::{
-    BatchLimits, Coverage, Decoding, Envelope, Extent, FieldSource, InferenceScan, Inferred, Keep, Kept, Needs, Part,
-    PartitionExtent, Peek, Projection, Recognizer, ScanBound, ScanError, ScanPlan, TableOptions,
+    BatchLimits, Coverage, Decoding, Envelope, Extent, FieldSource, InferenceScan, Inferred, Keep, Kept,
+    Needs, Part, PartitionExtent, Peek, Projection, Recognizer, ScanBound, ScanError, ScanPlan, TableOptions,
     sample_topic,
 };
 use headwater_client::checkpoint::LastBatches;
@@ -613,7 +613,8 @@ impl Plan {
         }
         let mut inferred = self.earlier.as_deref().cloned().unwrap_or_default();
         self.add_records(py, &mut inferred, self.table.sample(), keep)?;
-        if let Some(whole) = self.whole_topic().filter(|_| inferred.records == 0) {
+        let lacks_fields = inferred.records == 0 || self.table.infers(Part::Value) && !inferred.has_values();
+        if let Some(whole) = self.whole_topic().filter(|_| lacks_fields) {
             whole.add_records(py, &mut inferred, Some(SAMPLE_IF_EMPTY), Keep::default())?;
         }
         if !self.nanoseconds {

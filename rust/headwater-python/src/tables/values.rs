@@ -99,7 +99,9 @@ impl<'a, 'py> TableArguments<'a, 'py> {
 
 fn needs_format(py: Python<'_>, argument: &str, part: Part) -> PyErr {
     let format = format!("{}_format", part.name());
-    let problem = format!("has no effect with `{format}=\"bytes\"`").with_hint("remove one of them");
+    let hint =
+        format!("remove it, or choose another format, such as `{format}=\"json\"` or `{format}=\"avro\"`");
+    let problem = format!("has no effect with `{format}=\"bytes\"`").with_hint(&hint);
     invalid_argument(py, argument, &problem.mentions(&format, Some("bytes")))
 }
 
@@ -112,7 +114,6 @@ fn encoding<'py>(
     let name = part.name();
     let read_as = match format {
         Some(given) => choice(py, &format!("{name}_format"), given)?,
-        None if schema.is_some() => ReadAs::Decoded(Format::Auto),
         None => ReadAs::Bytes,
     };
     let Some(format) = read_as.format() else {
