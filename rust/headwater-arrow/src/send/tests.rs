@@ -228,7 +228,8 @@ fn a_dictionary_can_contain_a_null() {
         DictionaryArray::new(Int8Array::from(vec![Some(0), Some(1), None]), strings([Some("x"), None]));
     let all_null = DictionaryArray::new(Int8Array::from(vec![None, None, None]), strings([]));
     let rows = batch([("d", Arc::new(entries)), ("n", Arc::new(all_null))]);
-    assert_eq!(objects(rows), [r#"{"d":"x"}"#, "{}", "{}"]);
+    let nulls = r#"{"d":null,"n":null}"#;
+    assert_eq!(objects(rows), [r#"{"d":"x","n":null}"#, nulls, nulls]);
 }
 
 #[test]
