@@ -121,7 +121,7 @@ def test_with_a_restart_and_partitions_that_arrive_one_after_another() -> None:
 
 INSTANCE = """
 import runpy, sys
-(job, arrivals), _ = runpy.run_path(sys.argv[1])["define"](sys.argv[2], batch_size=250, timeout="6s")
+(job, arrivals), _ = runpy.run_path(sys.argv[1])["define"](sys.argv[2], batch_size=250, session_timeout="6s")
 with arrivals:
     job.run()
 """

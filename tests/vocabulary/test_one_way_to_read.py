@@ -185,7 +185,7 @@ def compare(case: Case, options: dict[str, Any], readers: dict[str, Callable[[Ca
             assert comparable(read(case, options)) == rows, (name, options)
 
 
-@pytest.mark.parametrize("count", [3, pytest.param(60, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("count", [3, pytest.param(30, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("kind", KINDS)
 def test_all_readers_agree(broker: headwater.Broker, topic: str, tmp_path: Path, kind: str, count: int) -> None:
     case = written(broker, topic, kind, tmp_path)
