@@ -699,7 +699,7 @@ class Consumer:
         value_deserializer: Callable[[bytes], Any] | None = None,
         auto_offset_reset: str | None = None,
         enable_auto_commit: bool | None = None,
-        isolation_level: _Isolation | None = None,
+        isolation_level: Literal["read_committed", "read_uncommitted"] | None = None,
         group_protocol: Literal["classic", "consumer"] | None = None,
         max_poll_interval_ms: int | None = None,
         session_timeout_ms: int | None = None,

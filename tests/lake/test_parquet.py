@@ -92,7 +92,7 @@ def test_overwrite_replaces_only_an_export(broker: headwater.Broker, filled: str
         headwater.export(filled, broker, to, overwrite=True, value_format="json", value_schema="n long")
     assert len(pl.read_parquet(to)) == COUNT
     assert list(tmp_path.iterdir()) == [to], "temporary files remain"
-    (notes := to / f"topic={filled}" / "notes.csv").write_text("precious")
+    (notes := to / f"topic={filled}" / "notes.txt").write_text("precious")
     for place, message in [(notes.parent, "contains"), (notes, "is a file")]:
         with pytest.raises(headwater.errors.MisuseError, match=message):
             headwater.export(filled, broker, place, overwrite=True)

@@ -37,7 +37,11 @@ def test_all_dependencies_are_optional_and_part_of_the_extra_all() -> None:
         return {f"{one.name}{one.specifier}" for one in needed if not one.marker or one.marker.evaluate(setup)}
 
     assert installed_by("") == set()
-    assert installed_by("all") == {f"{one.name}{one.specifier}" for one in needed}
+    everything = {one.name: one.specifier for one in map(Requirement, installed_by("all"))}
+    for one in needed:
+        # One feature may work with an older version than another.
+        [lowest] = [bound.version for bound in everything[one.name] if bound.operator == ">="] or ["0"]
+        assert lowest in one.specifier, one
     # pip might look for this name on PyPI.
     assert "headwater" not in {one.name for one in needed}
 

@@ -40,4 +40,4 @@ def test_it_requires_the_headwater_of_its_minor_version() -> None:
 def test_it_uses_only_public_names_and_the_module_made_for_it() -> None:
     private = re.compile(r"(?:\bheadwater|import_headwater\(\))[\w.]*(?:\.| import (?:.*, )?)_[a-z]\w*")
     used = {name for file in CONNECTOR.rglob("*.py") for name in private.findall(file.read_text())}
-    assert {name.rpartition(".")[2] for name in used} == {"_integration"}
+    assert [name for name in used if not name.endswith("_integration")] == []

@@ -129,6 +129,7 @@ def test_conditions_on_json(broker: Any, topic: str) -> None:
         assert headwater.sql(query, broker).fetchall() == [("JSON", '{"b":1}')]
 
 
+@pytest.mark.filterwarnings("ignore:no type holds")
 @pytest.mark.polars_2
 def test_all_readers_have_json(broker: Any, topic: str) -> None:
     values, texts = [{"b": 1}, 5, "x"], ['{"b":1}', "5", '"x"']

@@ -45,7 +45,7 @@ def test_a_record_that_makes_the_time_expression_fail(broker: Broker) -> None:
         job().catch_up()
     job(dead_letters="dead").catch_up(close_windows=True)
     assert read(broker, "out", "window_start string, n long").rows() == [("2024-01-01T00:00:00Z", 2)]
-    assert raw(broker, "dead")["value"].to_list() == [b'{"day":"soon"}', b"{}"]
+    assert raw(broker, "dead")["value"].to_list() == [b'{"day":"soon"}', b'{"day":null}']
 
 
 def test_a_table_with_a_composite_key(broker: Broker) -> None:

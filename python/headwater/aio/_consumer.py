@@ -10,7 +10,7 @@ import time
 import weakref
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import nullcontext, suppress
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, Literal, cast
 
 from headwater._durations import Duration, seconds
 from headwater._headwater import Consumer as Native
@@ -41,10 +41,26 @@ class Consumer(Client):
         group: str | None = None,
         key_deserializer: Callable[[bytes], Any] | None = None,
         value_deserializer: Callable[[bytes], Any] | None = None,
+        auto_offset_reset: str | None = None,
+        enable_auto_commit: bool | None = None,
+        isolation_level: Literal["read_committed", "read_uncommitted"] | None = None,
+        group_protocol: Literal["classic", "consumer"] | None = None,
+        max_poll_interval_ms: int | None = None,
+        session_timeout_ms: int | None = None,
+        client_id: str | None = None,
         config: Mapping[str, Any] | None = None,
         **settings: Any,
     ) -> None:
         settings |= serializers(key_deserializer=key_deserializer, value_deserializer=value_deserializer)
+        settings |= {
+            "auto_offset_reset": auto_offset_reset,
+            "enable_auto_commit": enable_auto_commit,
+            "isolation_level": isolation_level,
+            "group_protocol": group_protocol,
+            "max_poll_interval_ms": max_poll_interval_ms,
+            "session_timeout_ms": session_timeout_ms,
+            "client_id": client_id,
+        }
         self._native = Native(cluster, topics, group=group, config=config, **settings)
         self._callbacks = _Callbacks(self)
         self._native._use_asyncio(self._callbacks.is_running)

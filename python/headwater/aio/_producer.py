@@ -33,10 +33,26 @@ class Producer(Client):
         *,
         key_serializer: Callable[[Any], bytes] | None = None,
         value_serializer: Callable[[Any], bytes] | None = None,
+        acks: int | str | None = None,
+        compression_type: str | None = None,
+        linger_ms: int | None = None,
+        batch_size: int | None = None,
+        enable_idempotence: bool | None = None,
+        transactional_id: str | None = None,
+        client_id: str | None = None,
         config: Mapping[str, Any] | None = None,
         **settings: Any,
     ) -> None:
         settings |= serializers(key_serializer=key_serializer, value_serializer=value_serializer)
+        settings |= {
+            "acks": acks,
+            "compression_type": compression_type,
+            "linger_ms": linger_ms,
+            "batch_size": batch_size,
+            "enable_idempotence": enable_idempotence,
+            "transactional_id": transactional_id,
+            "client_id": client_id,
+        }
         self._native = Native(cluster, config=config, **settings)
         self._native._use_asyncio()
         self._transactions: _Transactions | None = None
