@@ -3,6 +3,7 @@
 - Stubs of native classes have `__new__`, which griffe leaves out. It becomes `__init__`.
 - Named tuples get an `__init__` with their fields.
 - Private names of types, such as `_Target`, are replaced with what they stand for.
+- Examples become code blocks.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from typing import Any
 import griffe
 
 _PRIVATE = re.compile(r"\b_([A-Z]\w+)")
+_EXAMPLE = re.compile(r"^>>> .*(\n.+)*", re.M)
 
 
 class Signatures(griffe.Extension):
@@ -64,3 +66,12 @@ def spell_out(annotation: str, module: griffe.Module) -> str:
         return name[1]
 
     return _PRIVATE.sub(value, annotation)
+
+
+class Examples(griffe.Extension):
+    """Shows the examples in docstrings as code. Markdown would take `>>>` for a quotation."""
+
+    def on_instance(self, *, obj: griffe.Object, **_: Any) -> None:
+        """Puts each paragraph that begins with `>>>` into a code block."""
+        if obj.docstring is not None:
+            obj.docstring.value = _EXAMPLE.sub(r"```pycon\n\g<0>\n```", obj.docstring.value)
