@@ -18,6 +18,7 @@ from headwater._runtime.runnable import Runnable
 from headwater._runtime.worker import Goal
 from headwater._sources.names import EVENT_FIELDS
 from headwater._sources.options import FormatOptions, ReadOptions, Schema, accepts
+from headwater._sources.source import BATCH_ROWS_MAX
 from headwater._types import ClusterLike, Position
 from headwater.errors import MisuseError
 from headwater.streams._mistakes import warn_of_unwritten_input
@@ -30,8 +31,6 @@ from headwater.streams._runner.instance import ClosingGoal, Instance
 from headwater.streams._runner.progress import Progress
 from headwater.streams._runner.topics import Settings
 from headwater.streams._stream import Stream, Table, TopicTable
-
-_BATCH_SIZE_MAX = 65_536
 
 
 class Job(Runnable[Instance, Progress]):
@@ -77,7 +76,7 @@ class Job(Runnable[Instance, Progress]):
         dead_letters: str | None = None,
         idle: Duration | None = None,
         state_bytes_max: int = 1 << 30,
-        batch_size: int = _BATCH_SIZE_MAX,
+        batch_size: int = BATCH_ROWS_MAX,
         session_timeout: Duration = "15s",
         batch_timeout: Duration = "5m",
         on_data_loss: str = "fail",
@@ -86,8 +85,8 @@ class Job(Runnable[Instance, Progress]):
     ) -> None:
         if not isinstance(name, str) or not re.fullmatch(r"[A-Za-z0-9._-]{1,200}", name):
             raise MisuseError(f"the name of a job consists of letters, digits, `.`, `_` and `-`, got {name!r}")
-        if not 1 <= batch_size <= _BATCH_SIZE_MAX:
-            raise MisuseError(f"`batch_size` expects a number from 1 to {_BATCH_SIZE_MAX}, got {batch_size}")
+        if not 1 <= batch_size <= BATCH_ROWS_MAX:
+            raise MisuseError(f"`batch_size` expects a number from 1 to {BATCH_ROWS_MAX}, got {batch_size}")
         check_on_data_loss(on_data_loss)
         if on_topic_change not in ("fail", "warn"):
             raise MisuseError(f"`on_topic_change` expects `fail` or `warn`, got {on_topic_change!r}")
