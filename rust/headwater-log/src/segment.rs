@@ -4,14 +4,15 @@
 //! files are opened through the directory's descriptor cache.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
-use headwater_env::crashsafe::TEMPORARY_SUFFIX;
+use headwater_env::crashsafe::{self, TEMPORARY_SUFFIX};
 use headwater_env::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
-use headwater_env::{CLOCK_TOLERANCE_MS, DiskFile, OpenMode, TimeRange};
+use headwater_env::{CLOCK_TOLERANCE_MS, Disk, DiskFile, OpenMode, TimeRange};
 use headwater_record::{BatchHeader, NO_TIMESTAMP};
 
 use crate::checked_ranges::CheckedRanges;
@@ -394,17 +395,14 @@ impl Segment {
         }
         let temporary = with_suffix(path.clone(), TEMPORARY_SUFFIX);
         let restore = || {
-            let (file, mut bytes) = (disk.open(&temporary, OpenMode::Truncate)?, Vec::new());
-            for start in (0..self.size()).step_by(RESTORED_BYTES) {
-                bytes.resize((self.size() - start).min(RESTORED_BYTES as u64) as usize, 0);
-                removed.read_exact_at(&mut bytes, start)?;
-                file.write_all_at(&bytes, start)?;
-            }
-            file.sync()?;
             if exists {
+                // Copy the replacement instead of renaming it, so that a power failure never leaves the path empty.
+                let replacement = disk.open(&path, OpenMode::Read)?;
+                copy_start(disk, &replacement, replacement.len()?, &temporary)?;
                 let suffix = format!(".replaced-{:016x}", context.env.random_u64());
-                disk.rename(&path, &with_suffix(path.clone(), &suffix))?;
+                crashsafe::rename(disk, &temporary, &with_suffix(path.clone(), &suffix))?;
             }
+            let file = copy_start(disk, &removed, self.size(), &temporary)?;
             disk.rename(&temporary, &path).map(|()| file)
         };
         let file = restore().map_err(|error| {
@@ -754,6 +752,19 @@ impl Segment {
         Counters::add(&context.counters.fsyncs, 1);
         Ok(())
     }
+}
+
+/// Writes the first `size` bytes of `source` to the file at `target`, and syncs it.
+fn copy_start(disk: &Disk, source: &DiskFile, size: u64, target: &Path) -> io::Result<DiskFile> {
+    let file = disk.open(target, OpenMode::Truncate)?;
+    let mut bytes = Vec::new();
+    for start in (0..size).step_by(RESTORED_BYTES) {
+        bytes.resize((size - start).min(RESTORED_BYTES as u64) as usize, 0);
+        source.read_exact_at(&mut bytes, start)?;
+        file.write_all_at(&bytes, start)?;
+    }
+    file.sync()?;
+    Ok(file)
 }
 
 /// The properties of an append that decide whether the segment rolls first.

@@ -251,6 +251,7 @@ fn an_active_segment_that_is_replaced_with_an_older_copy_is_restored_even_if_the
             let content = |path: &Path| crashsafe::read_file(env.disk(), path, 1 << 20).unwrap();
             let entries = env.disk().read_dir(crashsafe::parent(path)).unwrap();
             assert!(entries.iter().any(|entry| content(&path.with_file_name(&entry.name)) == copy));
+            assert!(env.disk().exists(path).unwrap(), "no segment after a power failure at step {operation}");
             if is_complete {
                 assert!(read_all(&start(&env, "/data").await.1.logs[0].0, 0) == bytes);
             }
@@ -258,6 +259,24 @@ fn an_active_segment_that_is_replaced_with_an_older_copy_is_restored_even_if_the
         })
     };
     assert!(!completes(1) && (2..1000).any(completes));
+}
+
+#[test]
+fn a_crash_after_the_active_segment_was_replaced_with_an_older_copy_is_reported() {
+    sim::run(1, |env| async move {
+        let (directory, _) = start(&env, "/data").await;
+        let log = directory.create_log(identity(), small()).unwrap();
+        append(&log).unwrap();
+        let (path, copy) = (Path::new(FIRST_SEGMENT), read_all(&log, 0));
+        env.disk().remove_file(path).unwrap();
+        crashsafe::write_file(env.disk(), path, &copy).unwrap();
+        append(&log).unwrap();
+        log.flush().unwrap();
+        directory.checkpoint().unwrap();
+        let (_directory, loaded) = start(&env.power_cut().await, "/data").await;
+        assert!(loaded.logs.is_empty());
+        assert!(loaded.failed[0].error.to_string().contains("was on stable storage"));
+    });
 }
 
 #[test]
