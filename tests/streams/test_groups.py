@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import random
+import shutil
 from collections import Counter, defaultdict
 from datetime import UTC, date, datetime, timedelta
+from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
 
 import polars as pl
 import pytest
 from headwater import streams
+from headwater.streams import _zones as zones
+from headwater.streams._operators import windows
 from support.stream_inputs import DATA, both, keyed, v, with_clock
 from support.stream_jobs import assert_same_rows, events
 
@@ -185,8 +189,8 @@ def test_windows_follow_the_clocks(zone: str, day: str, hours: tuple[float, ...]
         while start + size > shown:
             groups[start].append(t)
             start -= every
-    windows = keyed().window(size, every=every, offset=offset, time_zone=zone).agg(n=streams.count())
-    result = windows.test(events(*(("a", t, 0) for t in times)))
+    counts = keyed().window(size, every=every, offset=offset, time_zone=zone).agg(n=streams.count())
+    result = counts.test(events(*(("a", t, 0) for t in times)))
     assert result["window_start"].dtype.time_zone == zone
     actual = result.select(AS_NUMBERS.clip(times[0], times[-1] + 900_000), "n").rows()
     assert sorted(actual) == sorted((ts[0], ts[-1] + 900_000, len(ts)) for ts in groups.values())
@@ -198,6 +202,25 @@ def test_an_hour_always_has_60_minutes(zone: str, day: str) -> None:
     result = hours.test(events(*(("a", t, 0) for t in quarter_hours(day))))
     assert set(result["n"][1:-1]) == {4}
     assert result["window_start"][-1].minute == 0
+
+
+def test_days_follow_the_newest_rules_of_a_time_zone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    # In a database that is newer than that of Polars, Vancouver has the rules of Phoenix: 7 hours behind UTC all year.
+    for version, rules in {"2000a": "Asia/Tokyo", "2999a": "America/Phoenix"}.items():
+        (tmp_path / version / "America").mkdir(parents=True)
+        (tmp_path / version / "tzdata.zi").write_text(f"# version {version}\n")
+        source = next(each / rules for each in zones._databases() if (each / rules).is_file())
+        shutil.copy(source, tmp_path / version / "America/Vancouver")
+    monkeypatch.setattr(zones, "TZPATH", [tmp_path / "2000a", tmp_path / "2999a"])
+    monkeypatch.setattr(windows, "find_zone", zones.find_zone.__wrapped__)
+    days = keyed().window("1d", time_zone="America/Vancouver").agg(n=streams.count()).select(AS_NUMBERS, "n")
+    summer, winter = (1000 * int(datetime(2020, month, 1, 7, tzinfo=UTC).timestamp()) for month in (7, 12))
+    assert days.test(events(("a", summer, 0))).rows() == [(summer, summer + 86_400_000, 1)]
+    assert not caplog.text
+    assert days.test(events(("a", winter, 0))).rows() == [(winter, winter + 86_400_000, 1)]
+    assert "Polars has other rules for America/Vancouver" in caplog.text
 
 
 def test_a_day_of_25_hours_closes_at_its_end() -> None:

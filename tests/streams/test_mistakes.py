@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import re
+from typing import Any
+
 import polars as pl
 import pytest
 from headwater import Broker, Producer, streams
+from headwater.errors import MisuseError
+from headwater.streams._runner import changelog
 from support.cluster import until
 from support.stream_jobs import EVENTS, events, read, send
 
@@ -89,3 +94,75 @@ def test_a_key_without_the_rank(caplog: pytest.LogCaptureFixture) -> None:
     assert not caplog.text
     stream.top(3, by="v").to("out", key="k")
     assert "lacks the rank" in caplog.text
+
+
+@pytest.mark.parametrize("batch_size", [1, 10])
+def test_rows_of_a_table_with_the_same_record_key(
+    broker: Broker, caplog: pytest.LogCaptureFixture, batch_size: int
+) -> None:
+    send(broker, "one", events(("a", 1, 5), ("a", 2, 6), ("b", 3, 7), ("b", 3, 8)))
+    job = streams.Job("job", broker, batch_size=batch_size)
+    totals = job.stream("one", EVENTS).key_by("k", "t").agg(total=streams.sum("v"))
+    totals.to("by-part", key="k")
+    totals.to("by-distinct-part", key="t")
+    totals.with_columns(copy=pl.concat_list(1, 2)).explode("copy").to("exploded")
+    totals.with_columns(copy=pl.concat_list(1, 2)).explode("copy").to("told-apart", key=["k", "t", "copy"])
+    job.catch_up()
+    assert sorted(re.findall(r"several rows have the same key in `(.+?)`", caplog.text)) == ["by-part", "exploded"]
+
+
+def test_a_changed_transformation_of_a_table(broker: Broker, caplog: pytest.LogCaptureFixture) -> None:
+    def warns(limit: int = 1, function: Any = lambda rows: rows, event_limit: int = 0) -> bool:
+        caplog.clear()
+        job = streams.Job("job", broker)
+        rows = job.stream("one", EVENTS, key="k").filter(pl.col("v") > event_limit)
+        totals = rows.agg(total=streams.sum("v")).with_columns([pl.col("k").alias("name")], two=pl.col("total") * 2)
+        totals.filter(pl.col("total") > limit).map_batches(function).to("out")
+        job.start().stop()
+        return "only at the row's next change" in caplog.text
+
+    send(broker, "one", events(("a", 1, 5)), key="k")
+    assert not warns()
+    assert not warns(function=lambda rows: rows, event_limit=3)
+    assert warns(limit=9)
+    assert warns(function=lambda rows: rows.filter(pl.col("total") > 9))
+    streams.Job("job", broker).reset()
+    assert not warns(limit=9)
+
+
+def test_the_rows_of_a_table_have_no_first_or_last() -> None:
+    totals = streams.Job("job").stream("one", EVENTS, key="k").agg(total=streams.sum("v"))
+    with pytest.raises(MisuseError, match="hint: use `min_by` or `max_by`"):
+        totals.key_by().agg(newest=streams.last("total"))
+
+
+def test_placeholders_and_bad_records_in_test_data(caplog: pytest.LogCaptureFixture) -> None:
+    stream = streams.Job("job", dead_letters="bad").stream("one", "text string", changes="all")
+    stream.test(pl.DataFrame({"text": ["short"]}))
+    assert not caplog.text
+    stream.select(pl.col("text").cast(pl.Int64)).test(pl.DataFrame({"text": ["1", "__debezium_unavailable_value"]}))
+    assert "has placeholders for unchanged large values of `text`" in caplog.text
+    assert "bad records in the test data: 1;" in caplog.text
+
+
+def test_a_state_that_changes_during_a_long_read(
+    broker: Broker, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send(broker, "one", events(("a", 1, 5)), key="k")
+    job = streams.Job("job", broker)
+    totals = job.stream("one", EVENTS, key="k").agg(total=streams.sum("v"))
+    job.catch_up()
+    monkeypatch.setattr(changelog, "SNAPSHOT_MS", 0)
+    totals.state()
+    assert "may lack rows" not in caplog.text
+    close = changelog.Restoration.close
+
+    def change_and_close(restoration: changelog.Restoration) -> None:
+        monkeypatch.setattr(changelog.Restoration, "close", close)
+        close(restoration)
+        send(broker, "one", events(("a", 2, 5)), key="k")
+        job.catch_up()
+
+    monkeypatch.setattr(changelog.Restoration, "close", change_and_close)
+    totals.state()
+    assert "may lack rows" in caplog.text

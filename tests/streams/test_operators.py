@@ -240,7 +240,12 @@ def test_operators_use_neither_the_cluster_nor_the_wall_clock() -> None:
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Import | ast.ImportFrom):
                 imported |= {f"{getattr(node, 'module', '')}.{each.name}".lstrip(".") for each in node.names}
-    pure = ("headwater.errors.", "headwater.streams._errors.", "headwater.streams._operators.")
+    pure = (
+        "headwater.errors.",
+        "headwater.streams._errors.",
+        "headwater.streams._operators.",
+        "headwater.streams._zones.",
+    )
     others = {
         name for name in imported if name.startswith(("headwater", "time", "datetime")) and not name.startswith(pure)
     }

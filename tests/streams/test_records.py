@@ -184,7 +184,7 @@ def test_nested_values_and_nulls_in_the_state_survive_a_restart(broker: Broker) 
     job = streams.Job("job", broker)
     stream = job.stream("one", schema).key_by()
     top = stream.top(3, by="v")
-    aggregates = {name: streams.count_distinct(name) for name in "sml"} | {"v": streams.first("v").filter(v < 2)}
+    aggregates = {name: streams.count_distinct(name) for name in "sml"} | {"v": streams.min_by("v", "v").filter(v < 2)}
     results = [each.agg(**aggregates, best=streams.max_by("m", "v")) for each in (stream, top)]
     for some in (values[:2], values[2:]):
         with Producer(broker) as producer:

@@ -31,6 +31,7 @@ from headwater.streams._operators.transforms import (
     BatchFunction,
     Sink,
     Transform,
+    describe_function,
     on_numbered,
     on_visible,
     require_row_wise,
@@ -77,23 +78,29 @@ class Stream:
         """Keeps the rows for which all conditions are true. An update that fails them deletes its result."""
         require_row_wise(self.schema, conditions)
         keep = pl.all_horizontal(*conditions)
-        return self._transform("filter", lambda rows: rows.filter(rows.drop(*HIDDEN).select(keep).to_series()))
+        return self._transform(
+            "filter", lambda rows: rows.filter(rows.drop(*HIDDEN).select(keep).to_series()), code=conditions
+        )
 
     def select(self, *columns: _Columns, **named: pl.Expr | str) -> Self:
         """Keeps or computes these columns, as in Polars. Rows keep their event time even without its column."""
         computed = self._computed(columns, named)
         names = pl.DataFrame(schema=self.schema).select(*columns, **named).columns
-        return self._transform("select", on_visible(lambda rows: rows.with_columns(*columns, **named)[names]), computed)
+        function = on_visible(lambda rows: rows.with_columns(*columns, **named)[names])
+        return self._transform("select", function, computed, code=[*columns, *named.items()])
 
     def with_columns(self, *columns: _Columns, **named: pl.Expr | str) -> Self:
         """Adds or replaces columns, as in Polars."""
         computed = self._computed(columns, named)
-        return self._transform("with columns", on_visible(lambda rows: rows.with_columns(*columns, **named)), computed)
+        function = on_visible(lambda rows: rows.with_columns(*columns, **named))
+        return self._transform("with columns", function, computed, code=[*columns, *named.items()])
 
     def explode(self, *columns: str) -> Self:
         """Makes a row of each element of these lists. An empty or null list gives no row."""
         require_columns(self.schema, columns)
-        return self._transform("explode", lambda rows: rows.explode(columns, empty_as_null=False, keep_nulls=False))
+        return self._transform(
+            "explode", lambda rows: rows.explode(columns, empty_as_null=False, keep_nulls=False), code=columns
+        )
 
     def map_batches(self, function: Callable[[pl.DataFrame], Any], schema: Mapping[str, Any] | None = None) -> Self:
         """Calls any function for each batch. It may drop, repeat and reorder rows, but not change the key.
@@ -104,7 +111,8 @@ class Stream:
             schema: the Polars types of the result, without `_row`; by default found by a call with an empty batch.
         """
         declared = None if schema is None else pl.Schema(schema)
-        return self._transform(getattr(function, "__name__", "function"), on_numbered(function, self.key, declared))
+        label = getattr(function, "__name__", "function")
+        return self._transform(label, on_numbered(function, self.key, declared), code=[describe_function(function)])
 
     def branch(self, *conditions: pl.Expr) -> tuple[Self, ...]:
         """Returns a stream for each condition and one for the other rows. A row goes to the first that fits."""
@@ -405,6 +413,12 @@ class Stream:
             with closing(Restoration(admin, settings, plan, range(plan.count))) as restoration:
                 while not restoration.poll(waits.note):
                     pass
+            if restoration.may_lack_rows():
+                log.warning(
+                    "job %s: this state may lack rows that the job has replaced while it was read; stop the job to get "
+                    "all of them",
+                    settings.name,
+                )
         states = (node.state(task.stores) for task in restoration.tasks.values())
         return pl.concat(states).sort(self.key, maintain_order=True) if self.key else pl.concat(states)
 
@@ -430,9 +444,14 @@ class Stream:
         # Only `merge`, `agg` and `top` can turn a stream into a table, which is a stream too.
         return cast(Self, (Table if node.updaters else Stream)(self._job, node))
 
-    def _transform(self, label: str, function: BatchFunction, computed: Sequence[str] | None = None) -> Self:
+    def _transform(
+        self, label: str, function: BatchFunction, computed: Sequence[str] | None = None, *, code: Sequence[object]
+    ) -> Self:
         """Adds a function that either keeps all rows and changes the `computed` columns, or may drop rows."""
-        return self._then(Transform(label, self._node, function, computed or (), drops_rows=computed is None))
+        # The `repr` of an expression has its address, which a list would show.
+        parts = (part for each in code for part in (each if isinstance(each, list | tuple) else [each]))
+        text = ", ".join(map(str, parts))
+        return self._then(Transform(label, self._node, function, computed or (), text, drops_rows=computed is None))
 
     def _next_repartition(self) -> tuple[str, str]:
         """Returns the name and the topic of a new repartition."""
@@ -456,6 +475,11 @@ class Stream:
         for name, each in aggregates.items():
             if not isinstance(each, Aggregate):
                 raise MisuseError(f'`{name}` expects an aggregate like `streams.sum("column")`, got `{each}`')
+            if each.function in ("first", "last") and self._node.updaters and not self._node.is_windowed:
+                raise MisuseError(
+                    f"`{each}` needs event times, which the rows of a table do not have",
+                    hint="use `min_by` or `max_by` with a time column, or `min` if any value will do",
+                )
             if each.condition is not None:
                 if self._node.empty.select(each.condition).dtypes != [pl.Boolean]:
                     raise MisuseError(f"the filter of `{name}` must be true or false, got `{each.condition}`")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 from itertools import zip_longest
 
@@ -35,18 +36,21 @@ def run(
     plan = JobPlan(node.lineage(), dict.fromkeys(topics, 1))
     task, results = Task(plan, 0), [node.empty]
     tables = {table.name: Store(table.store_schema) for table in plan.tables}
-    for table in plan.tables:
-        table.apply(_records(table, frames, plan), tables[table.name], Output(settings.dead_letters), 1)
+    counts: Counter[str] = Counter()
+    warnings: set[str] = set()
 
-    late: list[int] = []
+    def new_output() -> Output:
+        return Output(settings.dead_letters, counts=counts, warnings=warnings)
+
+    for table in plan.tables:
+        table.apply(_records(table, frames, plan), tables[table.name], new_output(), 1)
 
     def step(records: dict[Node, pl.DataFrame]) -> None:
-        output = Output(settings.dead_letters)
+        output = new_output()
         done = task.step(records, tables, output, settings.state_bytes_max)
         if current and len(replaced := done.replaced_in(node)):
             results[:] = [pl.concat(results).join(replaced, on=RESULT, how="anti", maintain_order="left")]
         results.append(done.rows[node])
-        late.append(output.counts["late"])
         sent = dict(output.records)
         if moved := [each for each in plan.repartitions if each.topic in sent]:
             step({each: sent[each.topic].rename({"key": KEY}) for each in moved})
@@ -57,10 +61,12 @@ def run(
     if close_windows:
         task.close_windows()
         step({})
-    if any(late):
-        log.warning(
-            "late rows in the test data: %d; to include them, sort the data by time or raise `grace`", sum(late)
-        )
+    if late := counts["late"]:
+        warnings.add(f"late rows in the test data: {late}; to include them, sort the data by time or raise `grace`")
+    if bad := counts["dead_letters"]:
+        warnings.add(f"bad records in the test data: {bad}; a run would send them to `{settings.dead_letters}`")
+    for warning in sorted(warnings):
+        log.warning("%s", warning)
     return pl.concat(results)[node.schema.names()]
 
 

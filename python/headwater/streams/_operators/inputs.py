@@ -149,6 +149,11 @@ class Source(Node):
         events = self._events(records, output)
         output.counts.update(records=len(records), skipped=len(records) - len(events))
         events = self._with_event_time(self._valid(self._with_keys(events), output), output)
+        if self.has_changes and (marks := unchanged_fields(events[list(self.fields)])):
+            output.warnings.add(
+                f"the stream of `{self.topic}` has placeholders for unchanged large values of "
+                f"`{pl.DataFrame(marks).columns[0]}`; use REPLICA IDENTITY FULL, or `job.table`"
+            )
         name = self.time_name or "__timestamp"
         time, written = (_epoch_ms(events.schema, column) for column in (_EVENT_TIME, TIME))
         problems = {"is null": time.is_null() & ~self.is_operation("d", "t")}

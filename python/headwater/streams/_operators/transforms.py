@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dis
+import inspect
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
@@ -10,7 +12,7 @@ import polars as pl
 
 from headwater.errors import MisuseError
 from headwater.streams._operators.node import REASON, Node, Output, Step
-from headwater.streams._operators.rows import HIDDEN, KEY, ORIGIN, partitions_of, record_key
+from headwater.streams._operators.rows import HIDDEN, KEY, ORIGIN, RESULT, partitions_of, record_key
 from headwater.streams._operators.updates import destinations, exchange_destinations
 
 BatchFunction = Callable[[pl.DataFrame], pl.DataFrame]
@@ -54,6 +56,14 @@ def require_row_wise(schema: pl.Schema, expressions: Iterable[pl.Expr | str]) ->
                 f"`{expression}` may read other rows, so its result would depend on the size of a batch",
                 hint=f"state the format of a time that you parse, {hint}" if "strptime" in str(expression) else hint,
             )
+
+
+def describe_function(function: object) -> str:
+    """Returns the instructions of a Python function, without its comments and its place in a file."""
+    if not inspect.isfunction(function):
+        return type(function).__name__
+    instructions = (each for each in dis.get_instructions(function) if not inspect.iscode(each.argval))
+    return " ".join(f"{each.opname} {each.argrepr}" for each in instructions)
 
 
 def on_visible(function: BatchFunction) -> BatchFunction:
@@ -104,10 +114,14 @@ def apply_or_reject(function: BatchFunction, label: str, rows: pl.DataFrame, out
 
 
 class Transform(Node):
-    """Calls a function for each batch. `computed` are the columns that it may change."""
+    """Calls a function for each batch. `computed` are the columns that it may change.
+
+    Attributes:
+        code: the user's expressions or function as text, by which a later run notices that they have changed.
+    """
 
     def __init__(
-        self, label: str, parent: Node, function: BatchFunction, computed: Sequence[str], *, drops_rows: bool
+        self, label: str, parent: Node, function: BatchFunction, computed: Sequence[str], code: str, *, drops_rows: bool
     ) -> None:
         schema = function(parent.empty).drop(*HIDDEN).schema
 
@@ -117,7 +131,7 @@ class Transform(Node):
         super().__init__(label, [parent], schema, kept(parent.key))
         self.result_key = kept(parent.result_key)
         self.has_deletions |= drops_rows
-        self._function = function
+        self._function, self.code = function, code
 
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
         results = apply_or_reject(lambda rows: self._checked(self._function(rows)), self.label, batches[0], step.output)
@@ -158,7 +172,11 @@ class Sink(Node):
         self.topic, self.topics, self.encoding = topic, [topic], encoding
         self._record_key = record_key(self.schema, key, is_result=bool(self.updaters)) if key else None
         self._columns = {"timestamp": pl.col(timestamp)} if timestamp else {}
-        if self.updaters and (self.has_deletions or not set(key) <= {*parent.key, *parent.result_key}):
+        # Whether two results may get the same key. A key that lacks the window has its own warning.
+        is_distinct = not key or self.is_windowed or (parent.result_key and set(parent.result_key) <= set(key))
+        self._may_share_keys = bool(self.updaters and not is_distinct)
+        can_change_key = not set(key) <= {*parent.key, *parent.result_key}
+        if self.updaters and (self.has_deletions or can_change_key or self._may_share_keys):
             self.name, self.definition = name, f"the keys in `{topic}`, for tombstones"
             self.stores = {name: destinations(self.empty.with_columns(_NO_PARTITION), [KEY, _PARTITION]).schema}
 
@@ -173,9 +191,23 @@ class Sink(Node):
         if self.stores:
             self._write_tombstones(step, rows.with_columns(partition))
         if len(rows):
+            if self.stores:
+                self._check_keys(step, rows)
             step.output.write(self.topic, rows, **columns)
             step.output.counts["written"] += len(rows)
         return self.empty
+
+    def _check_keys(self, step: Step, rows: pl.DataFrame) -> None:
+        """Warns if two current rows of this task have the same record key, because readers would keep only one."""
+        keys = rows.drop_nulls(RESULT)[KEY]
+        is_shared = keys.is_duplicated().any()
+        if self._may_share_keys and not is_shared:
+            is_shared = step.stores[self.name].where(KEY, keys)[KEY].is_duplicated().any()
+        if is_shared:
+            step.output.warnings.add(
+                f"several rows have the same key in `{self.topic}`, so compaction and readers of its current state "
+                "keep only one of them; name the columns that tell them apart with `to(..., key=[...])`"
+            )
 
     def _write_tombstones(self, step: Step, rows: pl.DataFrame) -> None:
         place = [KEY, _PARTITION]

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, field
+from typing import cast
 
 import polars as pl
 
+from headwater.errors import MisuseError
 from headwater.streams._operators.node import Output
 from headwater.streams._operators.rows import CLOCK, TIME
+from headwater.streams._zones import DAY_MS, Zone, find_zone
 
 # The bounds in milliseconds since 1970, and by the names that they have in results.
 WINDOW_START, WINDOW_END = "@@start", "@@end"
@@ -16,11 +19,11 @@ BOUNDS = {"window_start": WINDOW_START, "window_end": WINDOW_END}
 # Hopping windows copy a row once for each of its windows.
 COPIES_MAX = 1_000_000
 
-_HOUR_MS, _DAY_MS = 3_600_000, 86_400_000
-_FIRST_MONDAY_MS = 4 * _DAY_MS
+_HOUR_MS = 3_600_000
+_FIRST_MONDAY_MS = 4 * DAY_MS
 # No time zone has set its clocks back further since 1970.
 _CLOCK_CHANGE_MS_MAX = 7 * _HOUR_MS
-_LOCAL, _ROW = "@@local", "@@row"
+_LOCAL, _LATEST, _ROW = "@@local", "@@latest", "@@row"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -111,6 +114,13 @@ class TimeWindow(Window):
     def reach_ms(self) -> int:
         return self.size_ms + (_CLOCK_CHANGE_MS_MAX if self._follows_clocks else 0)
 
+    def __post_init__(self) -> None:
+        if self._follows_clocks and not find_zone(self.time_zone):
+            raise MisuseError(
+                f"this machine has no rules for the time zone {self.time_zone!r}",
+                hint="run `pip install --upgrade tzdata`, or move the windows with `offset`",
+            )
+
     @property
     def _follows_clocks(self) -> bool:
         return self.time_zone != "UTC" and self.every_ms > _HOUR_MS
@@ -119,7 +129,7 @@ class TimeWindow(Window):
         return self._assign_by_clocks(rows, output) if self._follows_clocks else self._assign_fixed(rows, output)
 
     def _start_after(self, local: pl.Expr) -> pl.Expr:
-        origin = self.offset_ms + (0 if self.every_ms % (7 * _DAY_MS) else _FIRST_MONDAY_MS)
+        origin = self.offset_ms + (0 if self.every_ms % (7 * DAY_MS) else _FIRST_MONDAY_MS)
         return ((local - origin) // self.every_ms + 1) * self.every_ms + origin
 
     def _assign_fixed(self, rows: pl.DataFrame, output: Output) -> pl.DataFrame:
@@ -136,13 +146,16 @@ class TimeWindow(Window):
         return rows.with_columns((pl.col(WINDOW_START) + self.size_ms).alias(WINDOW_END))
 
     def _assign_by_clocks(self, rows: pl.DataFrame, output: Output) -> pl.DataFrame:
-        time = pl.col(TIME)
+        time, zone = pl.col(TIME), cast(Zone, find_zone(self.time_zone))
+        times = {_LOCAL: zone.local_times(rows[TIME]), _LATEST: zone.local_times(rows[TIME] - DAY_MS) + DAY_MS}
         # In a repeated hour, a window may have started at a local time that is ahead of the row's.
-        latest = pl.max_horizontal(self._local(time), self._local(time - _DAY_MS) + _DAY_MS)
-        starts = pl.int_ranges(self._start_after(self._local(time) - self.size_ms), latest + 1, self.every_ms)
-        copies = rows.with_row_index(_ROW).with_columns(starts.alias(_LOCAL)).explode(_LOCAL, empty_as_null=False)
+        latest = pl.max_horizontal(_LOCAL, _LATEST)
+        starts = pl.int_ranges(self._start_after(pl.col(_LOCAL) - self.size_ms), latest + 1, self.every_ms)
+        copies = rows.with_row_index(_ROW).with_columns(**times).with_columns(starts.alias(_LOCAL))
+        copies = copies.drop(_LATEST).explode(_LOCAL, empty_as_null=False)
         local = copies[_LOCAL].unique()
-        bounds = {_LOCAL: local, WINDOW_START: self._instants(local), WINDOW_END: self._instants(local + self.size_ms)}
+        bounds = {_LOCAL: local, WINDOW_START: zone.instants(local), WINDOW_END: zone.instants(local + self.size_ms)}
+        self._compare_with_polars(zone, pl.concat([bounds[WINDOW_START], bounds[WINDOW_END]]), output)
         copies = copies.join(pl.DataFrame(bounds), on=_LOCAL, maintain_order="left")
         copies = copies.filter(time.is_between(WINDOW_START, WINDOW_END, closed="left"))
         is_closed = pl.col(WINDOW_END) + self.grace_ms <= pl.col(CLOCK)
@@ -152,18 +165,12 @@ class TimeWindow(Window):
     def _zoned(self, time: pl.Expr) -> pl.Expr:
         return time.cast(pl.Datetime("ms", self.time_zone))
 
-    def _local(self, time: pl.Expr) -> pl.Expr:
-        return self._zoned(time).dt.replace_time_zone(None).dt.epoch("ms")
-
-    def _instants(self, local: pl.Series) -> pl.Series:
-        """Converts local times to UTC: a repeated time to its first occurrence, a skipped one to the clock change."""
-        naive = local.cast(pl.Datetime("ms"))
-        found = naive.dt.replace_time_zone(self.time_zone, ambiguous="earliest", non_existent="null").dt.epoch("ms")
-        if len(skipped := local.filter(found.is_null())):
-            # Polars does not tell when the clocks change, so find the last millisecond before that by bisection.
-            before = skipped - _DAY_MS
-            for bit in reversed(range((2 * _DAY_MS).bit_length())):
-                later = pl.lit(before + (1 << bit))
-                before = pl.select(pl.when(self._local(later) < skipped).then(later).otherwise(before)).to_series()
-            found.scatter(found.is_null().arg_true(), before + 1)
-        return pl.Series(found)
+    def _compare_with_polars(self, zone: Zone, bounds: pl.Series, output: Output) -> None:
+        """Warns if Polars would show other local times for the bounds, and so perhaps another day."""
+        shown = pl.select(self._zoned(pl.lit(bounds)).dt.replace_time_zone(None).dt.epoch("ms")).to_series()
+        if (shown != zone.local_times(bounds)).any():
+            output.warnings.add(
+                f"Polars has other rules for {self.time_zone} than this machine: the windows follow the machine's, but "
+                "expressions such as `.dt.date()` give other local times for their bounds; upgrade Polars, or use "
+                "`convert_time_zone` with the current offset"
+            )

@@ -7,6 +7,7 @@ rest. Offsets are part of the checkpoint because those of a group expire, and th
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict
 from functools import partial
@@ -20,7 +21,7 @@ from headwater.streams._errors import RESET_HINT, StateError
 from headwater.streams._operators.rows import storable
 from headwater.streams._operators.store import BUCKET, ID
 from headwater.streams._operators.task import Checkpoint, JobPlan, Task
-from headwater.streams._runner.topics import Settings, describe_read
+from headwater.streams._runner.topics import SNAPSHOT_MS, Settings, describe_read, offsets
 
 
 def _value_type(schema: pl.Schema) -> pl.Struct:
@@ -62,18 +63,27 @@ class Restoration:
             bad_rows="column",
         )
         self._batches = read_to_end(admin, self._consumer, poll)
+        self._started_at = time.monotonic()
+        self._ends: dict[int, int] = {}
 
     def poll(self, note_wait: Callable[[Obstacle], None]) -> bool:
         """Applies a batch, and returns whether all tasks are complete."""
         if (found := next(self._batches, None)) is None:
             return True
         batch, ends = found
+        self._ends = dict(ends)
         note_wait("" if len(batch) else partial(describe_read, self._admin, self._topic, ends))
         if len(batch):
             records = pl.DataFrame(batch).cast({"__key": pl.String})
             for (partition,), part in records.partition_by("__partition", as_dict=True).items():
                 self._apply(self.tasks[partition], part.filter(pl.col("__offset") < ends[partition]))
         return False
+
+    def may_lack_rows(self) -> bool:
+        """Returns whether a running job has replaced rows so long ago that compaction may have removed them unread."""
+        if time.monotonic() - self._started_at < SNAPSHOT_MS / 1000:
+            return False
+        return offsets(self._admin, self._topic, list(self._ends)) != self._ends
 
     def close(self) -> None:
         self._consumer.close()

@@ -10,11 +10,16 @@ these topics has had a record, and a reset deletes nothing without it.
 
 from __future__ import annotations
 
+import hashlib
 import json
+import platform
+import re
 from contextlib import suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from typing import TypedDict
+
+import polars as pl
 
 from headwater._headwater import Admin, Loss
 from headwater._runtime.checkpoints import resume
@@ -23,6 +28,7 @@ from headwater.streams._errors import StateError, log
 from headwater.streams._operators.inputs import Source
 from headwater.streams._operators.tables import ChangeSource
 from headwater.streams._operators.task import JobPlan, require_known_format
+from headwater.streams._operators.transforms import Transform
 from headwater.streams._runner.topics import (
     Settings,
     check_changelog,
@@ -48,6 +54,8 @@ class _Definition:
     outputs: list[str]
     operators: dict[str, str]
     starts: dict[str, Start]
+    # The transformations of tables in the first run; see `_code_of_tables`.
+    code: dict[str, str] = field(default_factory=dict)
 
     @property
     def route(self) -> str:
@@ -58,7 +66,8 @@ class _Definition:
 def claim_name(admin: Admin, settings: Settings, plan: JobPlan) -> dict[str, Start]:
     """Stores the definition in the first run, and checks it in later ones. Returns the start of each stream's topic."""
     inputs = sorted({node.topic for node in (*plan.sources, *plan.tables)})
-    ours = _Definition(1, inputs, sorted({node.topic for node in plan.sinks}), plan.definition, {})
+    outputs = sorted({node.topic for node in plan.sinks})
+    ours = _Definition(1, inputs, outputs, plan.definition, {}, _code_of_tables(plan))
     if not (stored := _read(admin, settings)):
         stored = _require_unused_topics(admin, settings, plan)
     if settings.changelog in admin.list_topics():
@@ -68,7 +77,7 @@ def claim_name(admin: Admin, settings: Settings, plan: JobPlan) -> dict[str, Sta
             _check(settings, plan, stored, ours)
             if stored.route == ours.route and all(node.topic in stored.starts for node in plan.sources):
                 return stored.starts
-            ours = replace(ours, version=stored.version + 1, starts=stored.starts)
+            ours = replace(ours, version=stored.version + 1, starts=stored.starts, code=stored.code)
         new = {node.topic: _resolve(admin, settings, node) for node in plan.sources if node.topic not in ours.starts}
         with settings.clients.producer() as producer:
             value = json.dumps(asdict(replace(ours, starts=ours.starts | new)))
@@ -81,6 +90,15 @@ def reset(settings: Settings) -> None:
     with settings.clients.admin() as admin:
         if settings.definition in admin.list_topics() and (stored := _read(admin, settings)):
             delete_state(admin, settings, stored.operators)
+
+
+def _code_of_tables(plan: JobPlan) -> dict[str, str]:
+    """Returns a digest of the transformations of tables, by the versions of Python and Polars that it depends on."""
+    text = " ".join(node.code for node in plan.nodes if isinstance(node, Transform) and node.updaters)
+    # The words are sorted, because a set of strings has another order in each process.
+    words = sorted(re.findall(r"\w+|\S", text))
+    versions = f"Python {platform.python_version()}, Polars {pl.__version__}"
+    return {versions: hashlib.sha256(" ".join(words).encode(errors="replace")).hexdigest()}
 
 
 def _require_unused_topics(admin: Admin, settings: Settings, plan: JobPlan) -> _Definition | None:
@@ -108,6 +126,12 @@ def _check(settings: Settings, plan: JobPlan, stored: _Definition, ours: _Defini
     plan.require_definition(stored.operators)
     if stored.route != ours.route:
         log.warning("job %s: %s; the change only applies to new records", settings.name, difference)
+    if any(stored.code.get(versions, digest) != digest for versions, digest in ours.code.items()):
+        log.warning(
+            "job %s: a filter, an expression or a function of a table has changed, but applies to a row only at the "
+            "row's next change; to apply it to all rows, call `job.reset()` and delete the output",
+            settings.name,
+        )
     for node in plan.sources:
         if (start := stored.starts.get(node.topic)) and start["argument"] != str(node.start):
             message = "job %s: ignoring the new `start` of `%s`, because the job has run before; see `job.reset()`"

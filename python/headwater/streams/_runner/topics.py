@@ -24,7 +24,7 @@ from headwater.streams._operators.transforms import Sink
 RECORD_BYTES_MAX = 8 << 20
 _FETCH_BYTES_MAX = 4 << 20
 # How long `Stream.state` can read before compaction may remove a row that was replaced meanwhile.
-_SNAPSHOT_MS = 60_000
+SNAPSHOT_MS = 60_000
 # Small segments, because neither compaction nor the deletion of records frees the active one.
 _INTERNAL = {"segment.bytes": 32 << 20, "max.message.bytes": RECORD_BYTES_MAX}
 _KEPT = {"cleanup.policy": "delete", "retention.ms": -1, "retention.bytes": -1}
@@ -170,7 +170,7 @@ def create_topics(admin: Admin, settings: Settings, plan: JobPlan) -> None:
     configs: dict[str, dict[str, Any]] = {topic: {} for topic in outputs if topic}
     for node in plan.repartitions:
         configs[node.topic] = {**_INTERNAL, **_KEPT}
-    configs[settings.changelog] = {**_INTERNAL, "cleanup.policy": "compact", "min.compaction.lag.ms": _SNAPSHOT_MS}
+    configs[settings.changelog] = {**_INTERNAL, "cleanup.policy": "compact", "min.compaction.lag.ms": SNAPSHOT_MS}
     if settings.dead_letters:
         configs[settings.dead_letters] = {"max.message.bytes": RECORD_BYTES_MAX}
     for topic in sorted(configs.keys() - existing):
