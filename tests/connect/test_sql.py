@@ -33,6 +33,15 @@ def test_rows_with_equal_values_are_read_once(pipeline, sql, monkeypatch):
     assert "has no column `typo`" in pipeline.check(source)
 
 
+def test_a_source_that_starts_again_reports_the_old_records(pipeline, sql):
+    sql("create table t (id int primary key, at int); insert into t values (1, 1), (2, 1)")
+    source = SqlSource(url=sql.url, table="t", increasing="at", topic=pipeline.name)
+    assert pipeline.run(source).warnings == pipeline.run(source).warnings == []
+    sql("delete from t where id = 1")
+    pipeline.reset(source)
+    assert "keep rows that the database has deleted" in pipeline.run(source).warnings[0]
+
+
 def test_a_transaction_that_commits_late_is_not_missed(pipeline, pg, monkeypatch):
     """confluentinc/kafka-connect-jdbc#27 and #172."""
     monkeypatch.setattr("headwater._runtime.waits.SILENT_SECONDS_MAX", 0)

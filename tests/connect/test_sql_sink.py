@@ -9,6 +9,7 @@ from decimal import Decimal
 
 import headwater
 import psycopg2
+import pyarrow as pa
 import pytest
 from headwater import connect, streams
 from headwater.connect import PipelineError, PostgresSource, SqlSink, SqlSource
@@ -55,6 +56,19 @@ def test_records_of_different_types_stay_different(pipeline, lite):
     pipeline.send(*((None, {"schema": schema | {"name": name}, "payload": {"id": 1}}) for name in ("Paid", "Refunded")))
     pipeline.run(sink_of(pipeline, lite, mode="append"))
     assert lite("select id, __type from t") == [(1, "Paid"), (1, "Refunded")]
+
+
+def test_decimals_are_numbers_in_sqlite(pipeline, lite):
+    def send(*rows):
+        schema = pa.schema({"id": pa.decimal128(30, 2), "amount": pa.decimal128(30, 2)})
+        table = pa.Table.from_pylist([{"id": Decimal(id_), "amount": Decimal(amount)} for id_, amount in rows], schema)
+        with headwater.Producer(pipeline.target) as producer:
+            producer.send_arrow(pipeline.name, table, key="id", value_format="avro")
+        return pipeline.run(sink_of(pipeline, lite, key=["id"])).warnings
+
+    assert send(("100000000000000000000.01", "9.50"), ("100000000000000000000.02", "100.00")) == []
+    assert lite("select count(*), max(amount), min(amount) from t") == [(2, 100, 9.5)]
+    assert "SQLite rounds the numbers in `amount`" in send(("1.00", "1234567890123456789.25"))[0]
 
 
 def test_text_does_not_silently_become_another_number(pipeline, sql):

@@ -19,6 +19,7 @@ from headwater._runtime.topics import ensure_topic, read_to_end
 from headwater._runtime.waits import sleep, waiting
 from headwater._types import ClusterLike
 from headwater.connect._json import dumps
+from headwater.errors import AuthorizationError
 
 CLOSE_SECONDS_MAX = 5
 CLUSTER = "an answer from the cluster"
@@ -96,6 +97,19 @@ class Cluster:
         """Returns the high watermark of a compacted topic."""
         with waiting(CLUSTER):
             return next(iter(self.admin.list_offsets([(topic, 0)]).values())) or 0
+
+    def has_records(self, topic: str) -> bool:
+        """Returns whether a topic has a committed record; False if the user may not read it."""
+        with suppress(AuthorizationError), waiting(CLUSTER):
+            if not self.lag(topic, {}):
+                return False
+            with self.clients.consumer(fetch_max_wait_ms=50) as consumer:
+                consumer.assign([(topic, each.partition) for each in self.admin.describe_topic(topic).partitions])
+                for records, _ in read_to_end(self.admin, consumer, consumer.poll):
+                    sleep(0)
+                    if records:
+                        return True
+        return False
 
     def read(self, topic: str, warn: Callable[[str], object]) -> Entries:
         """Returns the entries of a compacted topic, which must exist."""

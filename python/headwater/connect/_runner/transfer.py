@@ -128,7 +128,13 @@ class Output:
 
     def _table_topic(self, topic: str, has_key: bool) -> bool:
         defaults: dict[str, Any] = _TABLE if has_key else _TABLE_WITHOUT_KEY
+        is_first_use = self._new_source is not None and topic not in self._topics
         self._create(topic, defaults)
+        if is_first_use and self._worker.cluster.has_records(topic):
+            self._worker.warn(
+                f"the pipeline starts from the beginning, but `{topic}` already has records, so its readers keep rows "
+                "that the database has deleted since then; to rebuild it, delete the topic and reset the pipeline"
+            )
         wanted = {name: str(value) for name, value in (defaults | self._topic_config).items()}
         try:
             config = {

@@ -46,6 +46,15 @@ _FETCH_ROWS_MAX = 500
 _DOCUMENTS = ("json", "jsonb")
 # SQLite stores text in a column with this type. For `json` alone, it would turn the document `1.0` into 1.
 _SQLITE_DOCUMENT = "json text"
+_SQLITE_TYPES = {
+    "bigint": "bigint",
+    "boolean": "boolean",
+    "bytea": "blob",
+    "decimal": "numeric",
+    "float8": "real",
+    "jsonb": _SQLITE_DOCUMENT,
+    "numeric": "numeric",
+}
 _CONNECTION = {"connect_timeout": 10, "keepalives_idle": 30, "keepalives_interval": 10, "application_name": "headwater"}
 # The text of values must not depend on the settings of the server.
 _SESSION = (
@@ -221,7 +230,7 @@ class Database(ABC):
         """Returns the number that a `numeric` column stores for this one."""
         return text
 
-    def column_type(self, kind: str) -> str:
+    def column_type(self, kind: str, *, is_key: bool) -> str:
         return kind
 
     def fold(self, name: str) -> str:
@@ -336,9 +345,9 @@ class Sqlite(Database):
             raise OverflowError(f"the number {text[:50]} is too large for SQLite")
         return text if text.lstrip("-").isdigit() else repr(float(text)).removesuffix(".0")
 
-    def column_type(self, kind: str) -> str:
-        kinds = {"bigint": "bigint", "boolean": "boolean", "numeric": "numeric", "float8": "real", "bytea": "blob"}
-        return kinds.get(kind, _SQLITE_DOCUMENT if kind == "jsonb" else "text")
+    def column_type(self, kind: str, *, is_key: bool) -> str:
+        # A `numeric` column would round two long keys to the same number.
+        return "text" if kind == "decimal" and is_key else _SQLITE_TYPES.get(kind, "text")
 
 
 def _for_sqlite(value: Any, is_text: bool) -> Any:

@@ -124,7 +124,7 @@ class Table:
                     self.types[name] = self._existing[database.fold(name)]
                 elif kind := row.types.get(name) or self._inferred_type(name, row.fields[name], rows):
                     self._report_renaming(name, row, earlier)
-                    self.types[name] = database.column_type(kind)
+                    self.types[name] = database.column_type(kind, is_key=name in self._key)
                     self.created.append(name)
                     added.append(f"{quote(name)} {self.types[name]}")
         if self._existing:
