@@ -122,7 +122,8 @@ def test_typed_values(directory: Lake) -> None:
     assert run(directory, *typed, "--bad-rows", "column", "--columns", "__offset,__fields", "--quiet").stderr == ""
     assert lake.describe_table(directory.to).columns == ["__offset", "n", "__value_error", "__value_raw"]
     stderr = run(directory, *typed[:2], "--overwrite", "--end", "1").stderr
-    assert "value schema: n long\nexported 2 records" in stderr
+    assert "value schema: n long\n" in stderr
+    assert "exported 2 records" in stderr
 
 
 def test_an_export_of_many_fetches_is_complete(directory: Lake) -> None:
