@@ -39,6 +39,7 @@ __all__ = [
     "ArrowBatch",
     "BackupSnapshot",
     "Broker",
+    "ClusterSnapshot",
     "Connections",
     "ConsoleServer",
     "Consumer",
@@ -55,8 +56,10 @@ __all__ = [
     "Recognition",
     "Record",
     "RecordMetadata",
+    "Retyping",
     "RowDecoder",
     "S3Client",
+    "SchemaCache",
     "ShareConsumer",
     "TableColumns",
     "TableFile",
@@ -66,8 +69,6 @@ __all__ = [
     "__version__",
     "accept_losses",
     "canonical_keys",
-    "change_actions",
-    "change_format",
     "connection_settings",
     "deliver_at_exit",
     "deliver_on_sigterm",
@@ -103,6 +104,8 @@ __all__ = [
     "topic_names",
     "unchanged_fields",
     "unlock_topics",
+    "variants_from_json",
+    "variants_to_json",
     "wider_sql_type",
     "write_client_file",
 ]
@@ -1282,9 +1285,6 @@ class Recognition:
     @property
     def has_values(self) -> bool:
         """Whether a value or a registered schema was found."""
-    @property
-    def change_format(self) -> str | None:
-        """The name of the format, if the values are change events that cannot be applied to a table."""
 
 @final
 class Plan:
@@ -1358,6 +1358,10 @@ class Plan:
         """
     def with_options(self, **options: Any) -> Plan:
         """Pins the records, and returns them with these options instead of all earlier ones."""
+    def has_key_schemas(self) -> bool:
+        """Asks the registry whether it has the subject of the topic's keys."""
+    def is_compacted(self) -> bool:
+        """Asks the cluster whether the topic is compacted. False for other sources, and without the permission."""
     def first_record_type(self) -> str | None:
         """Reads the type of the first values if the fields are given. Otherwise `inference` has all types."""
     def after(self, inference: Inference | None, *, nanoseconds: bool = False) -> Plan:
@@ -1370,6 +1374,10 @@ class Plan:
 
         The numbers in the `fixed` columns do not widen.
         """
+    def with_bad_rows(self, batches: Iterator[TableRows]) -> Plan:
+        """Continues the inference of `for_table` with the records in `__value_raw` and `__key_raw` of these rows."""
+    def retyping(self, stored: TableColumns, hidden: Sequence[str], is_current: bool) -> Retyping:
+        """Returns the conversion of a table to the types of this plan, without its `hidden` columns."""
     def inferred_from(self, parts: Sequence[Plan], columns: Sequence[str] | None = None) -> Plan:
         """Returns a plan whose columns fit the records of `parts`. Any other value is bad. It does not print them.
 
@@ -1406,6 +1414,9 @@ class InferredSchema:
     def bad_records(self) -> int:
         """The number of these that inference has found bad, without tombstones. Of Avro and Protobuf with a
         registered schema, it only checks the id."""
+    @property
+    def has_tombstones(self) -> bool:
+        """Whether any of these was a tombstone. A scan then has the column `__tombstone`."""
     def _in_zone(self, zone: str) -> InferredSchema: ...
     def __arrow_c_schema__(self) -> object: ...
     def _repr_html_(self) -> str: ...
@@ -1468,6 +1479,37 @@ class Connections:
     """An address whose plans share their connections, and the metadata of their topics. Internal."""
     def __new__(cls, address: str | Sequence[str]) -> Self: ...
 
+@final
+class ClusterSnapshot:
+    """Several topics that were looked up together. Internal.
+
+    A plan that has it as its cluster, with the same `config`, needs no request to find its offsets.
+
+    Args:
+        topics: the partitions to look up; None for all of a topic.
+    """
+    def __new__(
+        cls, connections: Connections, topics: dict[str, list[int] | None], config: Mapping[str, Any] | None
+    ) -> Self: ...
+    @property
+    def topics(self) -> dict[str, tuple[str | None, dict[int, tuple[int, int]]]]:
+        """The id of each topic that exists, and the first offset and the end of its partitions."""
+    def offsets_for_times(self, times: dict[tuple[str, int], int]) -> dict[tuple[str, int], int | None]:
+        """Asks for the first offset of each partition whose record has at least this timestamp, in ms."""
+    def fetch_ahead(self, ranges: dict[tuple[str, int], tuple[int, int]]) -> None:
+        """Fetches the first batches of these ranges together, for the plans that read from their starts."""
+
+@final
+class SchemaCache:
+    """An argument `schema_registry` whose plans share the schemas that they have fetched. Internal."""
+    def __new__(cls, schema_registry: _Registry | None) -> Self: ...
+
+def variants_from_json(rows: object) -> TableRows:
+    """Returns the columns `value` and `metadata` of Spark's variants for the column `json`. Internal."""
+
+def variants_to_json(rows: object) -> TableRows:
+    """Returns the column `json` for the columns `value` and `metadata` of Spark's variants. Internal."""
+
 def pinned(cluster: ClusterOrFiles) -> Any:
     """Returns what all plans of one query read: the latest snapshot of a backup, or `Connections`. Internal."""
 
@@ -1509,7 +1551,7 @@ def duration_seconds(name: str, duration: Duration) -> float:
 def error_codes() -> list[tuple[int, str, bool, str]]:
     """Returns number, name, whether it is retriable and meaning of each error code. Internal, for `headwater.kafka`."""
 
-_DecodedRow: TypeAlias = tuple[dict[str, Any], dict[str, str], str | None, tuple[str, ...], str | None]
+_DecodedRow: TypeAlias = tuple[dict[str, Any], dict[str, str], str | None, tuple[str, ...], str | None, int | None]
 
 @final
 class RowDecoder:
@@ -1556,6 +1598,8 @@ class TableColumns:
     def with_metadata(self, metadata: dict[str, str]) -> TableColumns: ...
     def without_json(self) -> TableColumns:
         """Returns the columns with strings instead of JSON."""
+    def without_wide_decimals(self) -> TableColumns:
+        """Returns the columns with `double` instead of decimals of over 38 digits."""
     def without_maps(self) -> TableColumns:
         """Returns the columns with lists of entries instead of maps."""
     def without(self, names: Sequence[str]) -> TableColumns: ...
@@ -1588,14 +1632,8 @@ def canonical_keys(keys: object, *, has_schemas: bool) -> TableRows:
 def key_columns(keys: object, names: list[str], *, is_exact: bool, is_text: bool) -> TableRows:
     """Returns these fields of the keys in a table with one column, as text. An invalid one is null. Internal."""
 
-def change_actions(rows: object) -> TableRows:
-    """Returns the column `action`: "upsert", "delete", "truncate", or null for an unknown operation. Internal."""
-
 def unchanged_fields(rows: object) -> TableRows | None:
     """Marks the values that change events have left out, in the columns that have any. Internal."""
-
-def change_format(fields: list[str]) -> str | None:
-    """Returns the format of change events with these fields, whose nested ones are paths like `a.b`. Internal."""
 
 @final
 class Migration:
@@ -1606,6 +1644,14 @@ class Migration:
         """Returns the same columns with their new types."""
     def rows(self, rows: TableRows) -> TableRows:
         """Returns the values that a scan would now return. The rows must have all their stored columns."""
+
+@final
+class Retyping:
+    """Converts the rows of a table to the types of a plan. Internal, for `headwater.lake`."""
+    @property
+    def columns(self) -> TableColumns: ...
+    def rows(self, rows: TableRows) -> TableRows:
+        """Converts rows that have all their stored columns, and decodes the bad ones again."""
 
 @final
 class TableReader:

@@ -9,7 +9,20 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from headwater._durations import milliseconds
-from headwater._headwater import InferredSchema, Plan, TableColumns, local_time_zone
+from headwater._headwater import (
+    ClusterSnapshot,
+    Connections,
+    InferredSchema,
+    Plan,
+    SchemaCache,
+    TableColumns,
+    TableRows,
+    connection_settings,
+    local_time_zone,
+    topic_names,
+    variants_from_json,
+    variants_to_json,
+)
 from headwater._schemas import is_definition, is_partial
 from headwater._sources.names import renamings
 
@@ -19,15 +32,23 @@ if TYPE_CHECKING:
     from headwater._types import ClusterOrFiles, Offsets
 
 __all__ = [
+    "ClusterSnapshot",
+    "Connections",
     "Loss",
     "ReadPlan",
+    "SchemaCache",
     "common_schemas",
+    "connection_settings",
+    "converted",
     "distinct_columns",
     "in_zone",
     "is_definition",
     "is_partial",
     "local_time_zone",
     "milliseconds",
+    "topic_names",
+    "variants_from_json",
+    "variants_to_json",
 ]
 
 
@@ -102,6 +123,13 @@ def common_schemas(
         plan = other._plan.after(plan.inference)
     columns = pa.schema(plan)
     return plan.value_schema, plan.key_schema, columns
+
+
+def converted(rows: pa.RecordBatch, schema: pa.Schema) -> pa.RecordBatch:
+    """Returns the rows with this schema. Where JSON becomes a string, its strings lose their quotes."""
+    import pyarrow as pa
+
+    return pa.record_batch(TableRows(rows).convert(TableColumns(schema)))
 
 
 def distinct_columns(schema: pa.Schema) -> tuple[pa.Schema, list[str]]:

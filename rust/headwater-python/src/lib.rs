@@ -80,16 +80,16 @@ mod _headwater {
     #[pymodule_export]
     use super::signals::set_stop_check;
     #[pymodule_export]
-    use super::tables::changes::{
-        canonical_keys, change_actions, change_format, key_columns, unchanged_fields,
-    };
+    use super::tables::changes::{canonical_keys, key_columns, unchanged_fields};
+    #[pymodule_export]
+    use super::tables::cluster_snapshot::ClusterSnapshot;
     #[pymodule_export]
     use super::tables::connections::Connections;
     #[pymodule_export]
     use super::tables::engine::forget_inferences;
     #[pymodule_export]
     use super::tables::export::{
-        Migration, TableColumns, TableFile, TableReader, TableRows, manifest_file, manifest_text,
+        Migration, Retyping, TableColumns, TableFile, TableReader, TableRows, manifest_file, manifest_text,
     };
     #[pymodule_export]
     use super::tables::inference::{Inference, Recognition, sql_type_of_text, wider_sql_type};
@@ -104,9 +104,13 @@ mod _headwater {
     #[pymodule_export]
     use super::tables::s3::S3Client;
     #[pymodule_export]
+    use super::tables::schema_registry::SchemaCache;
+    #[pymodule_export]
     use super::tables::snapshot::{BackupSnapshot, is_backup, pinned};
     #[pymodule_export]
     use super::tables::values::InferredSchema;
+    #[pymodule_export]
+    use super::tables::variants::{variants_from_json, variants_to_json};
     use super::*;
 
     #[pymodule_init]

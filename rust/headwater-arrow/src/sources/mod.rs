@@ -15,7 +15,7 @@ mod wait;
 
 pub use backup::BackupSource;
 pub use batches::{LogBatches, RawBatches, Stored};
-pub use cluster::{ClusterSources, SCAN_SETTINGS};
+pub use cluster::{ClusterSnapshot, ClusterSources, SCAN_SETTINGS, TopicSnapshot};
 pub use headwater_record::AbortedTransaction;
 pub use log::LogSource;
 pub use memory::MemorySource;

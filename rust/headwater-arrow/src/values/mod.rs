@@ -12,3 +12,4 @@ pub(crate) mod scalar;
 pub(crate) mod search;
 pub(crate) mod time_zone;
 pub(crate) mod times;
+pub(crate) mod variant;

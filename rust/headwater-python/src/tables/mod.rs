@@ -2,6 +2,7 @@
 
 pub(crate) mod capsule;
 pub(crate) mod changes;
+pub(crate) mod cluster_snapshot;
 pub(crate) mod connections;
 pub(crate) mod engine;
 pub(crate) mod export;
@@ -17,3 +18,4 @@ pub(crate) mod selection;
 pub(crate) mod snapshot;
 pub(crate) mod sources;
 pub(crate) mod values;
+pub(crate) mod variants;

@@ -13,7 +13,7 @@ use pyo3::types::PyDict;
 use crate::convert::client_settings::merged;
 use crate::convert::config::text;
 use crate::errors::{invalid_argument, misuse};
-use crate::runtime::{env, runtime};
+use crate::runtime::{Owned, env, runtime};
 use crate::signals::python_interrupt;
 
 /// More than any setting has. It ends the search in a dict that contains itself.
@@ -36,6 +36,45 @@ impl LastRegistry {
         *self.0.lock() = Some((settings, schemas.clone()));
         Ok(schemas)
     }
+}
+
+/// Opens the registry that an argument `schema_registry` names.
+type Open<'a> = dyn Fn(Option<&Bound<'_, PyAny>>) -> PyResult<Option<Schemas>> + 'a;
+
+/// An argument `schema_registry` whose plans share the schemas that they have fetched.
+#[pyclass(frozen, module = "headwater._headwater")]
+pub(crate) struct SchemaCache {
+    given: Option<Py<PyAny>>,
+    /// Only locked with the GIL held.
+    schemas: Mutex<Option<Owned<Schemas>>>,
+}
+
+#[pymethods]
+impl SchemaCache {
+    #[new]
+    fn new(schema_registry: Option<Py<PyAny>>) -> SchemaCache {
+        SchemaCache { given: schema_registry, schemas: Mutex::default() }
+    }
+}
+
+impl SchemaCache {
+    pub(crate) fn of<'a>(given: Option<&'a Bound<'_, PyAny>>) -> Option<&'a SchemaCache> {
+        given?.cast::<SchemaCache>().ok().map(Bound::get)
+    }
+
+    pub(crate) fn get_or_open(&self, py: Python<'_>, open: &Open<'_>) -> PyResult<Option<Schemas>> {
+        if let Some(schemas) = self.schemas.lock().as_ref().and_then(Owned::get) {
+            return Ok(Some(schemas.clone()));
+        }
+        let schemas = open(self.given.as_ref().map(|given| given.bind(py)))?;
+        *self.schemas.lock() = schemas.clone().map(Owned::new);
+        Ok(schemas)
+    }
+}
+
+/// Returns whether the argument names another registry than that of the cluster.
+pub(crate) fn is_named(given: Option<&Bound<'_, PyAny>>) -> bool {
+    SchemaCache::of(given).map_or(given.is_some(), |cache| cache.given.is_some())
 }
 
 pub(crate) fn in_cluster(client: Client) -> PyResult<Schemas> {

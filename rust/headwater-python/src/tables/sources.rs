@@ -16,8 +16,9 @@ use crate::convert::client_settings::{ClientSettings, merged};
 use crate::errors::{ExceptionClass, IntoPyErr, choice, misuse};
 use crate::hints;
 use crate::runtime::{Owned, env, runtime};
+use crate::tables::cluster_snapshot::ClusterSnapshot;
 use crate::tables::connections::{Connection, Connections};
-use crate::tables::schema_registry;
+use crate::tables::schema_registry::{self, SchemaCache};
 use crate::tables::snapshot::{BackupSnapshot, pinned};
 use crate::wait::without_gil;
 
@@ -79,8 +80,17 @@ impl Origin {
 
     /// Returns the connections that the query shares; `None` unless the cluster is an address.
     pub(crate) fn shared(&self, py: Python<'_>) -> PyResult<Option<Arc<Owned<Connection>>>> {
-        let shared = self.cluster.bind(py).cast::<Connections>().ok();
-        shared.map(|shared| shared.get().with(self.given.bind(py), &self.config)).transpose()
+        let cluster = self.cluster.bind(py);
+        let shared = match cluster.cast::<ClusterSnapshot>() {
+            Ok(snapshot) => Some(snapshot.get().connections.get()),
+            Err(_) => cluster.cast::<Connections>().ok().map(Bound::get),
+        };
+        shared.map(|shared| self.connection(py, shared)).transpose()
+    }
+
+    /// Returns those of the connections that have these settings.
+    pub(crate) fn connection(&self, py: Python<'_>, among: &Connections) -> PyResult<Arc<Owned<Connection>>> {
+        among.with(self.given.bind(py), &self.config)
     }
 
     /// Calls `work` with the connections to a running cluster.
@@ -114,6 +124,11 @@ impl Origin {
                 without_gil(py, || ReadOnlySources::open(env, &directory)?.of_topic(topic, isolation));
             return opened.map_err(|error| error.into_py_err(py));
         }
+        if let Ok(snapshot) = cluster.cast::<ClusterSnapshot>()
+            && let Some(source) = self.shared(py)?.and_then(|shared| snapshot.get().source(topic, &shared))
+        {
+            return Ok(source);
+        }
         let found = self.connected(py, |Connection { sources, style, .. }| {
             match (metadata == Metadata::Known).then(|| sources.of_known_topic(topic)).flatten() {
                 None => style.block(py, sources.look_up(topic)),
@@ -133,6 +148,9 @@ impl Origin {
         given: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Option<Schemas>> {
         let cluster = self.cluster.bind(py);
+        if let Some(cache) = SchemaCache::of(given) {
+            return cache.get_or_open(py, &|given| self.registry(py, given));
+        }
         if given.is_some() {
             return given.map(schema_registry::at_url).transpose();
         }

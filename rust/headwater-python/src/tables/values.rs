@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use arrow_schema::Field;
 use headwater_arrow::{
-    BadRows, Coverage, Decoding, Definition, Encoding, Envelope, FieldSource, Format, Inferred, Part,
-    PartialSchema, ProjectionError, ReadAs, Schemas, TableOptions, ValueSchema, ValueSchemaError,
+    Coverage, Decoding, Definition, Encoding, Envelope, FieldSource, Format, Inferred, Part, PartialSchema,
+    ProjectionError, ReadAs, Schemas, TableOptions, ValueSchema, ValueSchemaError,
 };
 use headwater_error::Explain;
 use headwater_macros::from_stub;
@@ -58,9 +58,6 @@ impl<'a, 'py> TableArguments<'a, 'py> {
         let fields = match (&value, fields, self.sample) {
             (_, _, Some(0)) => return Err(misuse(py, "sample expects a number of records ≥ 1, got 0")),
             (None, _, Some(_)) if has_format => return Err(needs_format(py, "sample", Part::Value)),
-            (None, ..) if has_format && bad_rows == Some(BadRows::Column) && key.is_none() => {
-                return Err(needs_format(py, "bad_rows", Part::Value));
-            }
             (None, ..) => None,
             (_, None, sample) => Some(FieldSource::Records { sample }),
             (_, Some(schema), sample) => Some(match value_schema(&schema)? {
@@ -84,7 +81,7 @@ impl<'a, 'py> TableArguments<'a, 'py> {
             Decoding { value: value.unwrap_or_default(), key, envelope, ..Decoding::default() };
         if decoding.uses_registry() {
             decoding.registry = registry(self.schema_registry)?;
-        } else if has_format && self.schema_registry.is_some() {
+        } else if has_format && super::schema_registry::is_named(self.schema_registry) {
             return Err(misuse(
                 py,
                 &"`schema_registry` needs a format with schemas, such as `value_format=\"auto\"`"
@@ -261,6 +258,12 @@ impl InferredSchema {
     #[getter]
     fn bad_records(&self) -> u64 {
         self.inferred.as_ref().map_or(0, |inferred| inferred.bad)
+    }
+
+    /// Whether any of these was a tombstone.
+    #[getter]
+    fn has_tombstones(&self) -> bool {
+        self.inferred.as_ref().is_some_and(|inferred| inferred.has_tombstones)
     }
 
     /// The full names of the record types.

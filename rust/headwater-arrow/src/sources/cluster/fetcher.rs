@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use headwater_client::{ClientError, Consumer, ErrorCode, IsolationLevel};
+use headwater_client::{ClientError, Consumer, ConsumerConfig, ErrorCode, IsolationLevel};
 use headwater_env::TaskHandle;
 use headwater_env::sync::Mutex;
 use headwater_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
@@ -19,7 +19,7 @@ use headwater_record::{AbortedTransaction, TopicPartition, Uuid, batches};
 use tokio::sync::Notify;
 
 use super::lookup;
-use super::queue::{Asked, Outcome, Queue, Request};
+use super::queue::{Asked, Fetched, Outcome, Queue, Request};
 use crate::sources::batches::RawBatches;
 use crate::sources::error::SourceError;
 use crate::sources::source::{Bounds, Topic};
@@ -27,7 +27,7 @@ use crate::sources::source::{Bounds, Topic};
 /// The first version of Fetch that reports a truncated log.
 const EPOCHS_SINCE: i16 = 12;
 /// The first version of Fetch that names topics by their id, and so fails for a recreated one.
-const TOPIC_IDS_SINCE: i16 = 13;
+pub(super) const TOPIC_IDS_SINCE: i16 = 13;
 /// Stands in for the leader of a partition that has none.
 const NO_NODE: i32 = -1;
 /// How often the task looks for new leaders if nothing else happens.
@@ -80,8 +80,16 @@ impl Fetcher {
         Fetcher { task: env.spawn("scan fetcher", shared.clone().run()), shared }
     }
 
-    pub(super) fn announce(&self, ranges: &[(i32, Range<i64>)]) {
-        self.shared.queue.lock().announce(ranges);
+    /// Replaces all ranges. `fetched_at` returns the batches that were already fetched from an offset of a partition.
+    pub(super) fn announce(
+        &self,
+        ranges: &[(i32, Range<i64>)],
+        fetched_at: &dyn Fn(i32, i64) -> Option<Fetched>,
+    ) {
+        let mut queue = self.shared.queue.lock();
+        queue.announce(ranges);
+        queue.add_fetched(fetched_at);
+        drop(queue);
         self.shared.wanted.notify_one();
     }
 
@@ -214,8 +222,6 @@ impl Shared {
         };
         let (code, has_diverged) =
             (ErrorCode::from_wire(data.error_code), data.diverging_epoch.end_offset >= 0);
-        let is_committed = config.isolation_level == IsolationLevel::ReadCommitted;
-        let visible_end = if is_committed { data.last_stable_offset } else { data.high_watermark };
         match code {
             ErrorCode::None if data.preferred_read_replica >= 0 => {
                 // The leader names that replica again until the metadata has it.
@@ -223,7 +229,7 @@ impl Shared {
                     !self.consumer.client().metadata().nodes.contains_key(&data.preferred_read_replica);
                 return Outcome::Redirect(Some(data.preferred_read_replica));
             }
-            ErrorCode::None if !has_diverged && offset < visible_end => {}
+            ErrorCode::None if !has_diverged && offset < visible_end(config, &data) => {}
             // A follower may lag behind.
             _ if asked.is_at_replica => return Outcome::Redirect(None),
             ErrorCode::None if has_diverged => return Outcome::Failed(SourceError::Missing { offset, end }),
@@ -240,38 +246,14 @@ impl Shared {
             }
             code => return Outcome::Failed(ClientError::rejected(code, self.name(asked).to_string()).into()),
         }
-        let bytes = data.records.unwrap_or_default();
-        let (mut walk, mut last, mut largest) = (batches(&bytes), None, 0);
-        for batch in walk.by_ref() {
-            match batch {
-                Ok(batch) => (last, largest) = (Some(*batch.header()), largest.max(batch.bytes().len())),
-                Err(error) if last.is_none() => return corrupt(error.to_string()),
-                Err(_) => {}
-            }
+        // Only the first partition always gets a whole batch (KIP-74).
+        let is_due = index == 0 && data.records.as_ref().is_some_and(|bytes| !bytes.is_empty());
+        match whole_batches(config, offset, data) {
+            Ok(Some(fetched)) => Outcome::Batches(fetched),
+            Ok(None) if is_due => corrupt("the response contains no complete batch".to_owned()),
+            Ok(None) => Outcome::Nothing,
+            Err(reason) => corrupt(reason),
         }
-        let Some(last) = last.filter(|last| last.next_offset() > offset) else {
-            // Only the first partition always gets a whole batch (KIP-74).
-            let is_due = index == 0 && !bytes.is_empty();
-            return if is_due {
-                corrupt("the response contains no complete batch".to_owned())
-            } else {
-                Outcome::Nothing
-            };
-        };
-        let aborted = data.aborted_transactions.into_iter().flatten().filter(|_| is_committed);
-        let raw = RawBatches {
-            bytes: bytes.slice(..walk.position()),
-            aborted: aborted
-                .map(|one| AbortedTransaction {
-                    producer_id: one.producer_id,
-                    first_offset: one.first_offset,
-                })
-                .collect(),
-            file: None,
-            verified: !config.check_crcs,
-            end_offset: Some(last.next_offset()),
-        };
-        Outcome::Batches(raw, last.leader_epoch(), largest)
     }
 
     /// Refreshes the leaders. Returns how to create the error if the topic cannot be read any more.
@@ -313,6 +295,44 @@ impl Shared {
     fn name(&self, asked: &Asked) -> TopicPartition {
         TopicPartition::new(self.topic.clone(), asked.partition)
     }
+}
+
+/// Returns the offset after the last record that the reader may see.
+pub(super) fn visible_end(config: &ConsumerConfig, data: &PartitionData) -> i64 {
+    match config.isolation_level {
+        IsolationLevel::ReadCommitted => data.last_stable_offset,
+        IsolationLevel::ReadUncommitted => data.high_watermark,
+    }
+}
+
+/// Returns the whole batches of an answer; `None` if none of them reaches `offset`. The error describes damage.
+pub(super) fn whole_batches(
+    config: &ConsumerConfig,
+    offset: i64,
+    data: PartitionData,
+) -> Result<Option<Fetched>, String> {
+    let bytes = data.records.unwrap_or_default();
+    let (mut walk, mut last, mut largest) = (batches(&bytes), None, 0);
+    for batch in walk.by_ref() {
+        match batch {
+            Ok(batch) => (last, largest) = (Some(*batch.header()), largest.max(batch.bytes().len())),
+            Err(error) if last.is_none() => return Err(error.to_string()),
+            Err(_) => {}
+        }
+    }
+    let Some(last) = last.filter(|last| last.next_offset() > offset) else { return Ok(None) };
+    let is_committed = config.isolation_level == IsolationLevel::ReadCommitted;
+    let aborted = data.aborted_transactions.into_iter().flatten().filter(|_| is_committed);
+    let raw = RawBatches {
+        bytes: bytes.slice(..walk.position()),
+        aborted: aborted
+            .map(|one| AbortedTransaction { producer_id: one.producer_id, first_offset: one.first_offset })
+            .collect(),
+        file: None,
+        verified: !config.check_crcs,
+        end_offset: Some(last.next_offset()),
+    };
+    Ok(Some(Fetched { raw, last_epoch: last.leader_epoch(), batch_bytes_max: largest }))
 }
 
 /// What a response has called into question.

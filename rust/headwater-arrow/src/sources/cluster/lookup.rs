@@ -15,11 +15,19 @@ pub(super) async fn bounds(
 ) -> Result<Vec<Bounds>, ClientError> {
     let names =
         Vec::from_iter(partitions.iter().map(|partition| TopicPartition::new(topic.clone(), *partition)));
+    bounds_of_all(consumer, &names).await
+}
+
+/// Like [`bounds`], for partitions of any topics.
+pub(super) async fn bounds_of_all(
+    consumer: &Consumer,
+    names: &[TopicPartition],
+) -> Result<Vec<Bounds>, ClientError> {
     let stable_ends = || async {
         let is_committed = consumer.config().isolation_level == IsolationLevel::ReadCommitted;
-        consumer.end_offsets(if is_committed { &names } else { &[] }).await
+        consumer.end_offsets(if is_committed { names } else { &[] }).await
     };
-    let (starts, high_watermarks, mut ends) = tokio::try_join!(biased; consumer.beginning_offsets(&names), consumer.high_watermarks(&names), stable_ends())?;
+    let (starts, high_watermarks, mut ends) = tokio::try_join!(biased; consumer.beginning_offsets(names), consumer.high_watermarks(names), stable_ends())?;
     if ends
         .iter()
         .any(|(name, end)| high_watermarks.get(name).is_some_and(|high_watermark| end < high_watermark))

@@ -6,17 +6,21 @@
 mod fetcher;
 mod lookup;
 mod queue;
+mod snapshot;
 
 use std::collections::HashMap;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use fetcher::Fetcher;
 use headwater_client::{
     Admin, AdminConfig, AutoOffsetReset, Bootstrap, Client, ClientError, Consumer, ConsumerConfig,
+    TopicMetadata,
 };
 use headwater_env::Env;
 use headwater_record::TopicPartition;
+pub use snapshot::{ClusterSnapshot, TopicSnapshot};
 use tokio::runtime::Handle;
 
 use super::batches::Stored;
@@ -86,17 +90,26 @@ impl ClusterSources {
 
     /// Returns the source of a topic that the client knows already. A read notices if the topic has changed since.
     pub fn of_known_topic(&self, topic: &str) -> Option<Source> {
-        let known = self.client().metadata().topic(topic)?.clone();
-        let mut partitions = Vec::from_iter(known.partitions.iter().map(|partition| partition.partition));
-        partitions.sort_unstable();
-        let topic = Topic { name: known.name.clone(), id: known.id, partitions };
-        Some(Box::new(ClusterSource { cluster: self.clone(), topic, fetcher: None }))
+        let topic = topic_of(self.client().metadata().topic(topic)?);
+        Some(Box::new(ClusterSource { cluster: self.clone(), topic, snapshot: None, fetcher: None }))
     }
+
+    fn api_timeout(&self) -> Duration {
+        Duration::from_millis(self.consumer.config().default_api_timeout_ms)
+    }
+}
+
+fn topic_of(metadata: &TopicMetadata) -> Topic {
+    let mut partitions = Vec::from_iter(metadata.partitions.iter().map(|partition| partition.partition));
+    partitions.sort_unstable();
+    Topic { name: metadata.name.clone(), id: metadata.id, partitions }
 }
 
 struct ClusterSource {
     cluster: ClusterSources,
     topic: Topic,
+    /// What was looked up together with other topics.
+    snapshot: Option<Arc<TopicSnapshot>>,
     /// Started by the first read or announcement.
     fetcher: Option<Fetcher>,
 }
@@ -116,10 +129,6 @@ impl ClusterSource {
         let Some(first) = partitions.first() else { return Ok(Vec::new()) };
         wait(&self.cluster.runtime, interrupt, answer).map_err(|error| (*first, error))
     }
-
-    fn api_timeout(&self) -> Duration {
-        Duration::from_millis(self.cluster.consumer.config().default_api_timeout_ms)
-    }
 }
 
 impl TopicSource for ClusterSource {
@@ -132,6 +141,10 @@ impl TopicSource for ClusterSource {
         partitions: &[i32],
         interrupt: &dyn Interrupt,
     ) -> Result<Vec<Bounds>, PartitionError> {
+        let known = |partition| self.snapshot.as_ref()?.bounds.get(partition).copied();
+        if let Some(bounds) = partitions.iter().map(known).collect() {
+            return Ok(bounds);
+        }
         self.ask(partitions, interrupt, lookup::bounds(&self.cluster.consumer, &self.topic.name, partitions))
     }
 
@@ -152,7 +165,9 @@ impl TopicSource for ClusterSource {
 
     fn announce(&mut self, reading: &Reading) {
         if self.fetcher.is_some() || !reading.ranges.is_empty() {
-            self.fetcher().announce(&reading.ranges);
+            let snapshot = self.snapshot.clone();
+            let fetched_at = |partition, offset| snapshot.as_ref()?.fetched_at(partition, offset);
+            self.fetcher().announce(&reading.ranges, &fetched_at);
         }
     }
 
@@ -167,12 +182,12 @@ impl TopicSource for ClusterSource {
         _: usize,
         interrupt: &dyn Interrupt,
     ) -> Result<Stored, SourceError> {
-        let (cluster, limit, offset) = (self.cluster.clone(), self.api_timeout(), offsets.start);
+        let (cluster, limit, offset) = (self.cluster.clone(), self.cluster.api_timeout(), offsets.start);
         let name = TopicPartition::new(self.topic.name.clone(), partition);
         let read = self.fetcher().read(partition, offsets);
         wait(&cluster.runtime, interrupt, async {
             tokio::time::timeout(limit, read).await.unwrap_or_else(|_| {
-                let unreachable = cluster.client().connect_error().map(std::sync::Arc::unwrap_or_clone);
+                let unreachable = cluster.client().connect_error().map(Arc::unwrap_or_clone);
                 let operation = format!("reading {name} at offset {offset}");
                 Err(unreachable.unwrap_or(ClientError::TimedOut { operation, after: limit }).into())
             })
@@ -182,6 +197,9 @@ impl TopicSource for ClusterSource {
 
     fn cluster(&self) -> Option<Cluster> {
         let admin = Admin::with_client(self.cluster.client().clone(), AdminConfig::default());
-        Some(Cluster { admin: admin.within(self.api_timeout()), runtime: self.cluster.runtime.clone() })
+        Some(Cluster {
+            admin: admin.within(self.cluster.api_timeout()),
+            runtime: self.cluster.runtime.clone(),
+        })
     }
 }

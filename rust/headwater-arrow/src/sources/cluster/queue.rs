@@ -24,7 +24,7 @@ const DISTANT: Range<Duration> = Duration::from_millis(30)..Duration::from_secs(
 /// The assumed size of a record until the first one has arrived.
 const FIRST_RECORD_BYTES: usize = 32;
 /// The least that is asked of a partition.
-const PARTITION_BYTES_MIN: usize = 64 << 10;
+pub(super) const PARTITION_BYTES_MIN: usize = 64 << 10;
 
 /// One partition of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,10 +46,20 @@ pub(super) struct Request {
     pub(super) partitions: Vec<Asked>,
 }
 
+/// The whole batches in the answer about one partition.
+#[derive(Clone)]
+pub(super) struct Fetched {
+    /// They have an `end_offset`.
+    pub(super) raw: RawBatches,
+    /// The leader epoch of the last batch.
+    pub(super) last_epoch: Option<i32>,
+    /// The size of the largest batch.
+    pub(super) batch_bytes_max: usize,
+}
+
 /// The answer about one partition.
 pub(super) enum Outcome {
-    /// With an `end_offset`, the leader epoch of the last batch, and the size of the largest.
-    Batches(RawBatches, Option<i32>, usize),
+    Batches(Fetched),
     /// Ask again, if necessary another leader.
     Nothing,
     /// Ask this replica (KIP-392), or the leader.
@@ -114,6 +124,16 @@ impl Queue {
     pub(super) fn announce(&mut self, ranges: &[(i32, Range<i64>)]) {
         let ranges = ranges.iter().filter(|(_, offsets)| !offsets.is_empty());
         self.ranges = ranges.map(|(partition, offsets)| self.wanted(*partition, offsets.clone())).collect();
+    }
+
+    /// Gives the announced ranges the batches that were fetched from their starts earlier.
+    pub(super) fn add_fetched(&mut self, fetched_at: &dyn Fn(i32, i64) -> Option<Fetched>) {
+        for index in 0..self.ranges.len() {
+            let range = &self.ranges[index];
+            if let Some(fetched) = fetched_at(range.partition, range.unfetched.start) {
+                self.store(index, Outcome::Batches(fetched));
+            }
+        }
     }
 
     fn wanted(&mut self, partition: i32, unfetched: Range<i64>) -> Wanted {
@@ -217,38 +237,43 @@ impl Queue {
         self.in_flight.remove(&request.node);
         let bytes_before = self.seen.0;
         for (asked, outcome) in request.partitions.into_iter().zip(outcomes) {
-            let found = self.ranges.iter_mut().find(|range| range.id == asked.range_id);
-            let Some(range) = found.filter(|range| range.unfetched == asked.offsets) else { continue };
-            range.asked_at.take_if(|node| *node == request.node);
-            let (end, result) = match outcome {
-                Outcome::Nothing => continue,
-                Outcome::Redirect(replica) => {
-                    range.replica = replica;
-                    continue;
-                }
-                Outcome::Batches(raw, epoch, batch_bytes) => {
-                    let end = raw.end_offset.unwrap_or(asked.offsets.end);
-                    self.seen = (
-                        self.seen.0 + raw.bytes.len(),
-                        self.seen.1 + end.abs_diff(asked.offsets.start) as usize,
-                    );
-                    (range.last_epoch, self.batch_bytes_max) = (epoch, self.batch_bytes_max.max(batch_bytes));
-                    (end, Ok(raw))
-                }
-                // The reader may accept the loss, and continue at the first retained offset.
-                Outcome::Failed(error @ SourceError::OffsetOutOfRange { start, .. }) => {
-                    range.last_epoch = None;
-                    (start, Err(error))
-                }
-                Outcome::Failed(error) => (asked.offsets.end, Err(error)),
-            };
-            (range.unfetched.start, range.asked_at) = (end, None);
-            range.arrived.push_back((end, result));
+            let is_asked = |range: &Wanted| range.id == asked.range_id && range.unfetched == asked.offsets;
+            let Some(index) = self.ranges.iter().position(is_asked) else { continue };
+            self.ranges[index].asked_at.take_if(|node| *node == request.node);
+            self.store(index, outcome);
         }
         let is_full = 2 * (self.seen.0 - bytes_before) >= self.request_bytes;
         if is_full && (self.request_bytes < NEAR_REQUEST_BYTES || DISTANT.contains(&duration)) {
             self.request_bytes = (2 * self.request_bytes).min(self.request_bytes_max);
         }
+    }
+
+    /// Stores the answer about the unfetched offsets of the range with this index.
+    fn store(&mut self, index: usize, outcome: Outcome) {
+        let range = &mut self.ranges[index];
+        let (end, result) = match outcome {
+            Outcome::Nothing => return,
+            Outcome::Redirect(replica) => {
+                range.replica = replica;
+                return;
+            }
+            Outcome::Batches(Fetched { raw, last_epoch, batch_bytes_max }) => {
+                let end = raw.end_offset.unwrap_or(range.unfetched.end);
+                self.seen.0 += raw.bytes.len();
+                self.seen.1 += end.abs_diff(range.unfetched.start) as usize;
+                self.batch_bytes_max = self.batch_bytes_max.max(batch_bytes_max);
+                range.last_epoch = last_epoch;
+                (end, Ok(raw))
+            }
+            // The reader may accept the loss, and continue at the first retained offset.
+            Outcome::Failed(error @ SourceError::OffsetOutOfRange { start, .. }) => {
+                range.last_epoch = None;
+                (start, Err(error))
+            }
+            Outcome::Failed(error) => (range.unfetched.end, Err(error)),
+        };
+        (range.unfetched.start, range.asked_at) = (end, None);
+        range.arrived.push_back((end, result));
     }
 }
 
@@ -282,7 +307,8 @@ mod tests {
                             end_offset,
                             ..RawBatches::new(Bytes::from(vec![0; count * RECORD_BYTES]))
                         };
-                        if count == 0 { Outcome::Nothing } else { Outcome::Batches(raw, None, RECORD_BYTES) }
+                        let fetched = Fetched { raw, last_epoch: None, batch_bytes_max: RECORD_BYTES };
+                        if count == 0 { Outcome::Nothing } else { Outcome::Batches(fetched) }
                     };
                     let outcomes = request.partitions.iter().map(answer).collect();
                     queue.answered(request, outcomes, Duration::from_millis(120));

@@ -1,0 +1,275 @@
+//! Asks a cluster about many topics at once.
+//!
+//! A source reads one topic, so a reader of twenty would wait for twenty times the round trips. A snapshot has the
+//! partitions and the bounds of all of them, and can fetch their first batches with one request for each leader. Its
+//! sources only ask the cluster for what the snapshot lacks.
+//!
+//! Fetching ahead is only a shortcut. It ignores every error, and the source that reads the partition then reports it.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use headwater_client::{ClientError, ErrorCode};
+use headwater_env::sync::Mutex;
+use headwater_macros::boxed;
+use headwater_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use headwater_record::TopicPartition;
+
+use super::fetcher::{TOPIC_IDS_SINCE, visible_end, whole_batches};
+use super::queue::{Fetched, PARTITION_BYTES_MIN};
+use super::{ClusterSource, ClusterSources, lookup};
+use crate::sources::source::{Bounds, Source, Topic};
+
+/// The assumed size of a record.
+const RECORD_BYTES: usize = 1 << 10;
+/// The least that each round asks of a partition. A broker leaves out a batch that is larger, unless it is the first.
+const ROUND_BYTES: [usize; 2] = [PARTITION_BYTES_MIN, 2 << 20];
+/// How often to look up topics that are being deleted or created.
+const ATTEMPTS: usize = 3;
+
+/// Some topics of a cluster, as they were at one moment.
+pub struct ClusterSnapshot {
+    cluster: ClusterSources,
+    topics: BTreeMap<Arc<str>, Arc<TopicSnapshot>>,
+}
+
+/// One topic of a [`ClusterSnapshot`].
+pub struct TopicSnapshot {
+    /// Its id and all its partitions.
+    pub topic: Topic,
+    /// The bounds of the requested partitions that exist.
+    pub bounds: BTreeMap<i32, Bounds>,
+    /// By partition, with the offset that they were fetched from.
+    fetched: Mutex<HashMap<i32, (i64, Fetched)>>,
+}
+
+impl TopicSnapshot {
+    pub(super) fn fetched_at(&self, partition: i32, offset: i64) -> Option<Fetched> {
+        let fetched = self.fetched.lock();
+        fetched.get(&partition).filter(|(start, _)| *start == offset).map(|(_, batches)| batches.clone())
+    }
+}
+
+/// A range to fetch.
+struct Wanted<'a> {
+    topic: &'a TopicSnapshot,
+    partition: i32,
+    offsets: Range<i64>,
+    node: i32,
+}
+
+impl ClusterSnapshot {
+    /// Looks up these partitions of each topic, or all of them for `None`. Leaves out the topics that do not exist.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or refuses.
+    #[boxed]
+    pub async fn take(
+        cluster: &ClusterSources,
+        topics: &BTreeMap<String, Option<Vec<i32>>>,
+    ) -> Result<ClusterSnapshot, ClientError> {
+        let may_pass = |error: &ClientError| {
+            error.is(ErrorCode::UnknownTopicOrPartition) || error.is(ErrorCode::LeaderNotAvailable)
+        };
+        for _ in 1..ATTEMPTS {
+            match ClusterSnapshot::attempt(cluster, topics).await {
+                Err(error) if may_pass(&error) => {
+                    tokio::time::sleep(Duration::from_millis(cluster.client().config().retry_backoff_ms))
+                        .await;
+                }
+                result => return result,
+            }
+        }
+        ClusterSnapshot::attempt(cluster, topics).await
+    }
+
+    async fn attempt(
+        cluster: &ClusterSources,
+        topics: &BTreeMap<String, Option<Vec<i32>>>,
+    ) -> Result<ClusterSnapshot, ClientError> {
+        let names = Vec::from_iter(topics.keys().map(String::as_str));
+        let image = cluster.client().refresh_metadata(&names, cluster.api_timeout()).await?;
+        let mut found = BTreeMap::new();
+        let mut partitions = Vec::new();
+        for (name, chosen) in topics {
+            let topic = match image.topics.get(name.as_str()) {
+                Some(Ok(metadata)) => super::topic_of(metadata),
+                Some(Err(error)) if !error.is(ErrorCode::UnknownTopicOrPartition) => {
+                    return Err(error.clone());
+                }
+                _ => continue,
+            };
+            let numbers =
+                topic.partitions.iter().filter(|at| chosen.as_ref().is_none_or(|all| all.contains(at)));
+            partitions.extend(numbers.map(|number| TopicPartition::new(topic.name.clone(), *number)));
+            let snapshot = TopicSnapshot { topic, bounds: BTreeMap::new(), fetched: Mutex::default() };
+            found.insert(snapshot.topic.name.clone(), snapshot);
+        }
+        let bounds = lookup::bounds_of_all(&cluster.consumer, &partitions).await?;
+        for (name, bounds) in partitions.iter().zip(bounds) {
+            if let Some(topic) = found.get_mut(&name.topic) {
+                topic.bounds.insert(name.partition, bounds);
+            }
+        }
+        let topics = found.into_iter().map(|(name, topic)| (name, Arc::new(topic))).collect();
+        Ok(ClusterSnapshot { cluster: cluster.clone(), topics })
+    }
+
+    /// Returns the topics, sorted by name.
+    pub fn topics(&self) -> impl Iterator<Item = &TopicSnapshot> {
+        self.topics.values().map(Arc::as_ref)
+    }
+
+    /// Returns a source that has the bounds of this snapshot; `None` if it lacks the topic.
+    pub fn source(&self, topic: &str) -> Option<Source> {
+        let snapshot = self.topics.get(topic)?;
+        Some(Box::new(ClusterSource {
+            cluster: self.cluster.clone(),
+            topic: snapshot.topic.clone(),
+            snapshot: Some(snapshot.clone()),
+            fetcher: None,
+        }))
+    }
+
+    /// Returns for each partition the first offset whose record has at least this timestamp, in ms.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or refuses.
+    #[boxed]
+    pub async fn offsets_for_times(
+        &self,
+        times: &HashMap<TopicPartition, i64>,
+    ) -> Result<BTreeMap<TopicPartition, Option<i64>>, ClientError> {
+        let found = self.cluster.consumer.offsets_for_times(times).await?;
+        Ok(found.into_iter().map(|(name, record)| (name, record.map(|record| record.offset))).collect())
+    }
+
+    /// Fetches the first batches of these ranges, for the reads that begin at their starts. They replace those of the
+    /// last call, and together stay within `headwater.queued.bytes.max`.
+    #[boxed]
+    pub async fn fetch_ahead(&self, ranges: &BTreeMap<TopicPartition, Range<i64>>) {
+        self.topics().for_each(|topic| topic.fetched.lock().clear());
+        let mut open = Vec::from_iter(ranges.iter().filter_map(|(name, offsets)| self.wanted(name, offsets)));
+        let mut room = self.cluster.consumer.config().headwater_queued_bytes_max;
+        for partition_bytes_min in ROUND_BYTES {
+            let mut by_node = BTreeMap::<_, Vec<_>>::new();
+            for wanted in open.drain(..) {
+                by_node.entry(wanted.node).or_default().push(wanted);
+            }
+            let bytes_max = room / by_node.len().max(1);
+            if bytes_max < partition_bytes_min {
+                break;
+            }
+            let fetch = |(node, wanted): (&i32, &Vec<Wanted<'_>>)| {
+                self.request(*node, wanted, partition_bytes_min, bytes_max)
+            };
+            let requests = Vec::from_iter(by_node.iter().map(fetch));
+            let answers = join_all(requests.iter().map(|(node, request)| self.fetch(*node, request))).await;
+            for (all, mut answers) in by_node.into_values().zip(answers) {
+                for wanted in all {
+                    if let Some(data) = answers.remove(&(wanted.topic.topic.name.clone(), wanted.partition)) {
+                        room = room.saturating_sub(data.records.as_ref().map_or(0, |bytes| bytes.len()));
+                        open.extend(self.keep(wanted, data));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns the part of a range that the partition holds.
+    fn wanted(&self, name: &TopicPartition, offsets: &Range<i64>) -> Option<Wanted<'_>> {
+        let topic = self.topics.get(&name.topic)?;
+        let bounds = topic.bounds.get(&name.partition)?;
+        let offsets = offsets.start.max(bounds.start)..offsets.end.min(bounds.end);
+        let node = self.cluster.client().metadata().leader(&name.topic, name.partition)?;
+        (!offsets.is_empty()).then_some(Wanted { topic, partition: name.partition, offsets, node })
+    }
+
+    fn request(
+        &self,
+        node: i32,
+        wanted: &[Wanted<'_>],
+        partition_bytes_min: usize,
+        bytes_max: usize,
+    ) -> (i32, FetchRequest) {
+        let (config, image) = (self.cluster.consumer.config(), self.cluster.client().metadata());
+        let size = |bytes: usize| i32::try_from(bytes).unwrap_or(i32::MAX);
+        let partition = |wanted: &Wanted<'_>| {
+            let records = usize::try_from(wanted.offsets.end - wanted.offsets.start).unwrap_or(usize::MAX);
+            let bytes = records.saturating_mul(RECORD_BYTES).max(partition_bytes_min);
+            let metadata = image.partition(&wanted.topic.topic.name, wanted.partition);
+            FetchPartition {
+                partition: wanted.partition,
+                current_leader_epoch: metadata.map_or(-1, |metadata| metadata.leader_epoch),
+                fetch_offset: wanted.offsets.start,
+                last_fetched_epoch: -1,
+                partition_max_bytes: size(bytes.min(config.max_partition_fetch_bytes)),
+                ..Default::default()
+            }
+        };
+        let topics = wanted.chunk_by(|one, next| std::ptr::eq(one.topic, next.topic)).map(|all| FetchTopic {
+            topic: (&*all[0].topic.topic.name).into(),
+            topic_id: all[0].topic.topic.id,
+            partitions: all.iter().map(partition).collect(),
+        });
+        let request = FetchRequest {
+            replica_id: -1,
+            max_bytes: size(bytes_max.min(config.fetch_max_bytes)),
+            isolation_level: config.isolation_level.wire(),
+            topics: topics.collect(),
+            rack_id: config.client_rack.as_str().into(),
+            ..Default::default()
+        };
+        (node, request)
+    }
+
+    /// Returns the answers of a node by topic and partition, for the topics that were not recreated.
+    async fn fetch(&self, node: i32, request: &FetchRequest) -> HashMap<(Arc<str>, i32), PartitionData> {
+        let client = self.cluster.client();
+        let has_ids = request.topics.iter().all(|topic| !topic.topic_id.is_zero());
+        let newest = if has_ids { TOPIC_IDS_SINCE } else { TOPIC_IDS_SINCE - 1 };
+        let Ok((version, response, _)) =
+            client.fetch(node, newest, Duration::ZERO, &|_| request.clone()).await
+        else {
+            return HashMap::new();
+        };
+        let mut topics = Vec::from_iter(self.topics().map(|snapshot| &snapshot.topic));
+        if version < TOPIC_IDS_SINCE && topics.iter().any(|topic| !topic.id.is_zero()) {
+            // The broker has not compared the ids.
+            let names = Vec::from_iter(topics.iter().map(|topic| &*topic.name));
+            let image = client.refresh_metadata(&names, self.cluster.api_timeout()).await.unwrap_or_default();
+            topics.retain(|topic| image.topic(&topic.name).is_some_and(|now| now.id == topic.id));
+        }
+        let mut answers = HashMap::new();
+        for answer in response.responses {
+            let is_meant = |topic: &&&Topic| match version >= TOPIC_IDS_SINCE {
+                true => topic.id == answer.topic_id,
+                false => *topic.name == *answer.topic,
+            };
+            let Some(topic) = topics.iter().find(is_meant) else { continue };
+            let named = |data: PartitionData| ((topic.name.clone(), data.partition_index), data);
+            answers.extend(answer.partitions.into_iter().map(named));
+        }
+        answers
+    }
+
+    /// Stores the batches of an answer. Returns the range if another round may get them.
+    fn keep<'a>(&self, wanted: Wanted<'a>, data: PartitionData) -> Option<Wanted<'a>> {
+        let (config, offset) = (self.cluster.consumer.config(), wanted.offsets.start);
+        if ErrorCode::from_wire(data.error_code) != ErrorCode::None {
+            return None;
+        }
+        if data.preferred_read_replica >= 0 {
+            return Some(Wanted { node: data.preferred_read_replica, ..wanted });
+        }
+        if offset >= visible_end(config, &data) {
+            return None;
+        }
+        let Some(fetched) = whole_batches(config, offset, data).ok()? else { return Some(wanted) };
+        wanted.topic.fetched.lock().insert(wanted.partition, (offset, fetched));
+        None
+    }
+}
