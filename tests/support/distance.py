@@ -15,19 +15,20 @@ class Relay:
     Attributes:
         round_trips: the length of the longest chain in which each request was sent after the answer to the one before.
             Opening a connection counts too. Requests that wait at the same time count once.
+        requests: their number.
         received_bytes: the size of all answers.
     """
 
     def __init__(self, delay_seconds: float) -> None:
         self.target, self._delay = "", delay_seconds
-        self.round_trips = self.connections = self.received_bytes = 0
+        self.reset()
         self._loop = asyncio.new_event_loop()
         self._server = self._loop.run_until_complete(asyncio.start_server(self._serve, "127.0.0.1", 0))
         self.address = f"127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
 
     def reset(self) -> None:
-        self.round_trips = self.connections = self.received_bytes = 0
+        self.round_trips = self.connections = self.requests = self.received_bytes = 0
 
     async def _serve(self, requests: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
         self.connections += 1
@@ -38,6 +39,7 @@ class Relay:
 
         async def ask() -> None:
             while request := await frame(requests):
+                self.requests += 1
                 depths.put_nowait(self.round_trips + 1)
                 broker.write(request)
 

@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Unpack
 
 from headwater._durations import Duration, seconds
-from headwater._headwater import is_backup
+from headwater._headwater import Producer, is_backup
 from headwater._runtime.clients import Clients
 from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, dead_letter
 from headwater._runtime.runnable import Runnable
@@ -59,6 +59,7 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         format: Format | None = None,
         partition_by: str | None = None,
         overwrite: bool = False,
+        retype: bool = False,
         dead_letters: str | None = None,
         commit_interval: Duration = "1m",
         commit_records: int | None = None,
@@ -84,12 +85,15 @@ class Exporter(Runnable["_ExportWorker", Progress]):
             ("commit_records", commit_records is not None and not commit_records >= 1, "must be at least 1"),
             ("partition_by", not isinstance(partition_by, str | None), "must be the name of one column with times"),
             ("zstd_level", zstd_level not in range(1, 23), "must be a number from 1 to 22"),
+            ("retype", retype and overwrite, "does not apply together with `overwrite`"),
             ("bad_rows", dead_letters and read.bad_rows, "does not apply together with `dead_letters`"),
             ("dead_letters", dead_letters in (topic, ""), "must name another topic than the exported one"),
             ("dead_letters", dead_letters and is_offline, "needs a running broker"),
         ]:
             if is_wrong:
-                raise MisuseError(f"`{name}` {problem}", arguments={name: None, "dead_letters": None})
+                raise MisuseError(
+                    f"`{name}` {problem}", arguments={name: None, "dead_letters": None, "overwrite": None}
+                )
         self._clients = Clients(cluster, read.config)  # type: ignore[arg-type]
         self._can_follow = read.end is None and not is_offline
         self._commit_seconds, self._dead_letters = seconds("commit_interval", commit_interval, 0.001), dead_letters
@@ -102,6 +106,7 @@ class Exporter(Runnable["_ExportWorker", Progress]):
             start=read.start,
             end=read.end,
             overwrite=overwrite,
+            retype=retype,
             commit_records=commit_records,
             merge=merge,
             encoding=Encoding(zstd_level, read.threads),
@@ -116,26 +121,47 @@ class Exporter(Runnable["_ExportWorker", Progress]):
     def _create_workers(self) -> list[_ExportWorker]:
         return [_ExportWorker(self)]
 
-    def _send_dead_letters(self, records: list[BadRecord]) -> None:
-        topic, limit = str(self._dead_letters), DEAD_LETTER_BYTES_MAX
-        with waiting(f"the topic `{topic}`"), self._clients.admin() as admin:
-            ensure_topic(admin, topic, None, {"max.message.bytes": limit})
-            producer = self._clients.producer(max_request_size=limit, buffer_memory=2 * limit)
+
+class _DeadLetters:
+    """Sends bad records to a topic. It keeps its producer from one commit to the next."""
+
+    def __init__(self, clients: Clients, topic: str) -> None:
+        self._clients, self._topic = clients, topic
+        self._producer: Producer | None = None
+
+    def send(self, records: list[BadRecord]) -> None:
+        topic, limit = self._topic, DEAD_LETTER_BYTES_MAX
+        with waiting(f"the topic `{topic}`"):
+            if self._producer is None:
+                with self._clients.admin() as admin:
+                    ensure_topic(admin, topic, None, {"max.message.bytes": limit})
+                self._producer = self._clients.producer(max_request_size=limit, buffer_memory=2 * limit)
             try:
                 for record in records:
-                    producer.produce(topic, **dead_letter(record, limit - OVERHEAD_BYTES)._asdict())
-                producer.flush()
-            finally:
-                with suppress(HeadwaterError):
-                    producer.close(0)
+                    self._producer.produce(topic, **dead_letter(record, limit - OVERHEAD_BYTES)._asdict())
+                self._producer.flush()
+            except BaseException:
+                self.close()
+                raise
+
+    def close(self) -> None:
+        if self._producer is not None:
+            with suppress(HeadwaterError):
+                self._producer.close(0)
+        self._producer = None
 
 
 class _ExportWorker(Worker):
     def __init__(self, exporter: Exporter) -> None:
         super().__init__(exporter._label, log)
         self._exporter = exporter
-        set_aside = exporter._send_dead_letters if exporter._dead_letters else None
+        self._dead_letters = _DeadLetters(exporter._clients, exporter._dead_letters) if exporter._dead_letters else None
+        set_aside = self._dead_letters.send if self._dead_letters else None
         self.transfer = Transfer(exporter._settings, set_aside, on_commit=self.succeeded)
+
+    def close(self) -> None:
+        if self._dead_letters:
+            self._dead_letters.close()
 
     def progress(self) -> Progress:
         done = self.transfer.progress
@@ -176,6 +202,7 @@ def export(
     format: Format | None = None,
     partition_by: str | None = None,
     overwrite: bool = False,
+    retype: bool = False,
     dead_letters: str | None = None,
     commit_records: int | None = None,
     merge: bool = False,
@@ -197,8 +224,8 @@ def export(
     `config`, `schema_registry`, `dead_letters` and `retention` must be passed each time. `lake.Exporter` also follows
     the topic.
 
-    A stored value never changes. If a new one fits no wider type of its column, its field is null, `__value_raw` has
-    the record, and `Progress.bad_rows` counts it.
+    A stored value only changes with `retype`. If a new one fits no wider type of its column, its field is null,
+    `__value_raw` has the record, and `Progress.bad_rows` counts it.
 
     Args:
         cluster: as in `scan`.
@@ -208,6 +235,8 @@ def export(
             in `_ms`; the time of the record is "__timestamp". The table is partitioned by a new column `NAME_day` with
             the day in UTC, which begins with `record_` instead of `__`.
         overwrite: replace a local Parquet export instead of continuing it.
+        retype: first give the table the types that hold all its values, or those of `value_schema`, and repair its bad
+            rows. This rewrites its files in one commit, and also works if the topic no longer has their records.
         dead_letters: a topic for the records that cannot be decoded or do not fit the table's columns, which then stay
             out of the table. It gets each of them at least once, and is created if needed. Replaces `bad_rows`.
         commit_records: the maximum number of records in one commit; default: 2,000,000, or all for a new local table.
@@ -220,7 +249,7 @@ def export(
         start, end: as in `scan`. Offsets say where a new table starts and where this export ends. Times are the period
             of the table, so later exports must repeat an end time.
         current_state: keep only the last row of each key, as in `scan`. A commit replaces the files with changed keys.
-            Excludes `retention`, and times as `start` or `end`. Experimental.
+            Excludes `retention`, times as `start` or `end`, and `partition_by` in a Parquet directory. Experimental.
         on_data_loss: the losses since the last export that only cause a warning, as in `scan`.
         catalog: a pyiceberg `Catalog`, or the name of one in `.pyiceberg.yaml`. An Iceberg table works without one.
         options: the other options of `scan`, such as `columns`, `value_format`, `value_schema` and `config`. `threads`
@@ -228,7 +257,7 @@ def export(
 
     Raises:
         MisuseError: an argument is invalid, the format is ambiguous, `to` holds something else, or `value_schema`
-            would change stored values.
+            would change stored values without `retype`.
         MissingLibraryError: the extra for the format is not installed.
         DataLossError: the topic lacks records, and `on_data_loss` does not accept that.
         CorruptRecordError: a value does not match and `bad_rows` is "fail".
@@ -241,6 +270,7 @@ def export(
         format=format,
         partition_by=partition_by,
         overwrite=overwrite,
+        retype=retype,
         dead_letters=dead_letters,
         commit_records=commit_records,
         merge=merge,
