@@ -8,6 +8,8 @@ error here would disable all Python data sources of the session.
 from pyspark_headwater import spark_version  # noqa: F401 (must run first)
 from pyspark_headwater.loading import load
 from pyspark_headwater.source import DefaultSource
-from pyspark_headwater.workers import check_workers
+from pyspark_headwater.workers import check_workers, warn_of_local_workers
 
 __all__ = ["DefaultSource", "check_workers", "load"]
+
+warn_of_local_workers()

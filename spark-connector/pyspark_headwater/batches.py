@@ -11,7 +11,9 @@ from typing import Any
 
 import pyarrow as pa
 
-from pyspark_headwater.cluster import plan_of
+from pyspark_headwater.bad_rows import warn_of_bad_rows
+from pyspark_headwater.clients import schema_cache
+from pyspark_headwater.cluster import Origin, open_origin
 from pyspark_headwater.cores import task_threads
 from pyspark_headwater.errors import SourceError, import_headwater, warn, without_traceback
 from pyspark_headwater.loss import report_loss, report_losses
@@ -22,8 +24,11 @@ from pyspark_headwater.schema import Layout
 from pyspark_headwater.zones import instants, session_zone
 
 
-def read_task(task: Task, layout: Layout, read: ReadOptions) -> Iterator[pa.RecordBatch]:
+def read_task(task: Task, layout: Layout, read: ReadOptions, origin: Origin | None = None) -> Iterator[pa.RecordBatch]:
     """Reads the records of a task's ranges, in order within each range.
+
+    Args:
+        origin: the result of `open_origin` for these partitions, if the caller has it.
 
     Raises:
         DataLossError: records of a range were deleted, and `failOnDataLoss` is true.
@@ -31,12 +36,22 @@ def read_task(task: Task, layout: Layout, read: ReadOptions) -> Iterator[pa.Reco
     """
     for topic, of_topic in groupby(task.ranges, key=lambda part: part.topic):
         parts = {part.partition: part for part in of_topic}
-        # Open connections only here: the worker is a forked process and must not use inherited ones.
         with without_traceback(f"reading {_named(topic, parts)}"):
-            for batch in _read_topic(replace(task, ranges=tuple(parts.values())), layout, read):
+            origin = origin or _open(task, read)
+            for batch in _read_topic(replace(task, ranges=tuple(parts.values())), layout, read, origin):
+                if layout.warns_of_bad_rows:
+                    warn_of_bad_rows(batch, topic, layout)
                 if layout.compares_types:
                     check_record_types(batch, topic, layout, read)
                 yield layout.to_spark(batch)
+
+
+def _open(task: Task, read: ReadOptions) -> Origin:
+    """Looks up all topics of a task together, and fetches their first records."""
+    ranges = {(part.topic, part.partition): (part.start, part.end) for part in task.ranges}
+    origin = open_origin(read, first=False, only=ranges)
+    origin.fetch_ahead(ranges)
+    return origin
 
 
 def _named(topic: str, parts: dict[int, OffsetRange]) -> str:
@@ -45,17 +60,17 @@ def _named(topic: str, parts: dict[int, OffsetRange]) -> str:
     return first if len(parts) <= 2 else f"{first} and {len(parts) - 2} more partitions of {topic}"
 
 
-def _read_topic(task: Task, layout: Layout, read: ReadOptions) -> Iterator[pa.RecordBatch]:
+def _read_topic(task: Task, layout: Layout, read: ReadOptions, origin: Origin) -> Iterator[pa.RecordBatch]:
     """Reads ranges of one topic."""
     zone = read.time_zone or session_zone(layout.default_zone)
     parts = {part.partition: part for part in task.ranges}
     try:
-        for batch in _scan(task, layout, read, zone or "UTC"):
+        for batch in _scan(task, layout, read, origin, zone or "UTC"):
             if zone is None and layout.uses_zone:
                 # A batch never contains two partitions.
                 part, offsets = parts[batch.column("__partition")[0].as_py()], batch.column("__offset")
                 part = replace(part, start=offsets[0].as_py(), end=offsets[-1].as_py() + 1)
-                _reject_local_times(batch, replace(task, ranges=(part,)), layout, read)
+                _reject_local_times(batch, replace(task, ranges=(part,)), layout, read, origin)
             yield batch
     except import_headwater().errors.BrokerError as error:
         if error.code != "UNKNOWN_TOPIC_OR_PARTITION":
@@ -63,9 +78,9 @@ def _read_topic(task: Task, layout: Layout, read: ReadOptions) -> Iterator[pa.Re
         report_loss(f"topic {task.ranges[0].topic} was deleted before the query read it", read)
 
 
-def _reject_local_times(batch: pa.RecordBatch, task: Task, layout: Layout, read: ReadOptions) -> None:
+def _reject_local_times(batch: pa.RecordBatch, task: Task, layout: Layout, read: ReadOptions, origin: Origin) -> None:
     """Reads the records of a batch again in another time zone, and fails if that changes a timestamp."""
-    first, again = pa.Table.from_batches([batch]), list(_scan(task, layout, read, "+01:00"))
+    first, again = pa.Table.from_batches([batch]), list(_scan(task, layout, read, origin, "+01:00"))
     if not again or instants(first) != instants(pa.Table.from_batches(again)):
         raise SourceError(
             f"{task.ranges[0]} has a time without a zone, and Spark does not tell a Python source the time zone of the "
@@ -74,16 +89,16 @@ def _reject_local_times(batch: pa.RecordBatch, task: Task, layout: Layout, read:
         )
 
 
-def _scan(task: Task, layout: Layout, read: ReadOptions, zone: str) -> Iterator[pa.RecordBatch]:
+def _scan(task: Task, layout: Layout, read: ReadOptions, origin: Origin, zone: str) -> Iterator[pa.RecordBatch]:
     """Reads ranges of one topic. `zone` applies to times without a time zone."""
     more: dict[str, Any] = {}
     if read.value_format is not None:
         more = {**read.decoding.arguments(read.value_format, *layout.schemas(zone)), "bad_rows": layout.bad_rows}
+        more["schema_registry"] = schema_cache(layout.plan_id, read.decoding.registry)
     since, until = (None if ms is None else f"@{ms}" for ms in (task.since_ms, task.until_ms))
     offsets, topic_id = import_headwater().types.Offsets, task.ranges[0].topic_id
-    plan = plan_of(
+    plan = origin.plan(
         task.ranges[0].topic,
-        read,
         start=(offsets({part.partition: part.start for part in task.ranges}, topic_id), since),
         end=(offsets({part.partition: part.end for part in task.ranges}, topic_id), until),
         partitions=[part.partition for part in task.ranges],

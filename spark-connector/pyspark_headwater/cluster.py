@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping
 from typing import Any
 
+from pyspark_headwater.clients import connections
 from pyspark_headwater.errors import OptionError, import_headwater, warn
 from pyspark_headwater.kafka_settings import admin_settings
 from pyspark_headwater.offsets import Offsets
@@ -15,36 +16,32 @@ from pyspark_headwater.subscription import Assigned, Pattern, Subscription, Topi
 #: Timeout of the first request to a cluster, unless the user sets `kafka.default.api.timeout.ms`. Shorter than the
 #: timeout of later requests, which must survive a broker restart, so that a mistyped address fails quickly.
 FIRST_REQUEST_TIMEOUT_MS = 15_000
-#: Settings that a `client.properties` file must not change, because the scans of the tasks ignore them there.
-_NOT_FROM_A_FILE = dict.fromkeys(["group_id", "group_instance_id", "enable_auto_commit", "isolation_level"])
 
 
-def open_origin(read: ReadOptions, *, first: bool = True) -> Origin:
-    """Returns the cluster or the backup of a read."""
-    return Backup(read, warns=first) if read.snapshot else Cluster(read.bootstrap, read.settings, first=first)
+def open_origin(read: ReadOptions, *, first: bool = True, only: Collection[TopicPartition] | None = None) -> Origin:
+    """Returns the cluster or the backup of a read. `Cluster` describes the arguments."""
+    return Backup(read, warns=first) if read.snapshot else Cluster(read, first=first, only=only)
 
 
 class Origin(ABC):
-    """A cluster or a backup. `place` names it at the end of a message."""
+    """A cluster or a backup at one moment. `place` names it at the end of a message."""
 
     def __init__(self, place: str) -> None:
         self._place = place
-        #: The id that each topic had at its last lookup; None if the cluster has no ids.
+        #: The id of each topic that was looked up; None if the cluster has no ids.
         self.topic_ids: dict[str, str | None] = {}
-
-    def __enter__(self) -> Origin:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
     @abstractmethod
     def topics(self) -> list[str]:
-        """Returns the names of all topics except internal ones."""
+        """Returns the names of the topics that the read may need."""
 
     @abstractmethod
-    def close(self) -> None:
-        """Closes the connections."""
+    def plan(self, topic: str, **options: Any) -> Any:
+        """Like `plan_of`, for the records of this moment."""
+
+    @abstractmethod
+    def fetch_ahead(self, ranges: Mapping[TopicPartition, tuple[int, int]]) -> None:
+        """Fetches the first records of these ranges together, if that saves the next plans some round trips."""
 
     @abstractmethod
     def partitions_of(self, topic: str) -> list[int] | None:
@@ -105,58 +102,63 @@ class Origin(ABC):
 
 
 class Cluster(Origin):
-    """Connections to one cluster. Cannot be pickled: create it in the process that uses it.
+    """The partitions and the offsets of a read. It asks for those of all topics at once, when it is created.
 
     Args:
-        bootstrap: the addresses, separated by commas.
-        settings: the result of `consumer_settings`.
         first: whether this is the first contact with the brokers, so the address may be mistyped.
+        only: the partitions to look up; default: all that the read subscribes to.
     """
 
-    def __init__(self, bootstrap: str, settings: Mapping[str, str], *, first: bool = True) -> None:
-        headwater = import_headwater()
-        super().__init__(f"on {bootstrap}")
-        if first and "default_api_timeout_ms" not in settings:
-            _check_reachable(bootstrap, admin_settings(settings))
-        self._admin: Any = headwater.Admin(bootstrap, **admin_settings(settings))
-        # A mistyped topic name must not create a topic.
-        chosen = {**_NOT_FROM_A_FILE, **settings, "allow_auto_create_topics": False}
-        self._consumer: Any = headwater.Consumer(bootstrap, **chosen)
+    def __init__(self, read: ReadOptions, *, first: bool, only: Collection[TopicPartition] | None = None) -> None:
+        from headwater._integration import ClusterSnapshot
 
-    def close(self) -> None:
-        self._admin.close()
-        self._consumer.close()
+        super().__init__(f"on {read.bootstrap}")
+        if first and "default_api_timeout_ms" not in read.settings:
+            _check_reachable(read)
+        self._read = read
+        shared = connections(read.bootstrap, read.settings)
+        subscription = read.subscription if only is None else Assigned(tuple(only))
+        self._snapshot = ClusterSnapshot(shared, _chosen(subscription, shared, read), read.scan_settings)
+        #: The first offset and the end of each partition, by topic.
+        self._ranges: dict[str, dict[int, tuple[int, int]]] = {}
+        for topic, (topic_id, ranges) in self._snapshot.topics.items():
+            self.topic_ids[topic], self._ranges[topic] = topic_id, ranges
 
     def topics(self) -> list[str]:
-        return list(self._admin.list_topics())
+        return list(self._ranges)
+
+    def plan(self, topic: str, **options: Any) -> Any:
+        return _plan(topic, self._snapshot, self._read, options)
+
+    def fetch_ahead(self, ranges: Mapping[TopicPartition, tuple[int, int]]) -> None:
+        if len({topic for topic, _ in ranges}) > 1:
+            self._snapshot.fetch_ahead(dict(ranges))
 
     def partitions_of(self, topic: str) -> list[int] | None:
-        try:
-            described = self._admin.describe_topic(topic)
-        except import_headwater().errors.BrokerError as error:
-            if error.code == "UNKNOWN_TOPIC_OR_PARTITION":
-                self.topic_ids.pop(topic, None)
-                return None
-            raise
-        self.topic_ids[topic] = described.topic_id
-        return sorted(partition.partition for partition in described.partitions)
+        return list(self._ranges[topic]) if topic in self._ranges else None
 
     def beginning(self, partitions: Collection[TopicPartition]) -> Offsets:
-        return self._offsets(self._consumer.beginning_offsets, partitions)
+        return {(topic, number): self._ranges[topic][number][0] for topic, number in partitions}
 
     def end(self, partitions: Collection[TopicPartition]) -> Offsets:
-        return self._offsets(self._consumer.end_offsets, partitions)
+        return {(topic, number): self._ranges[topic][number][1] for topic, number in partitions}
 
     def at_times(self, times: Mapping[TopicPartition, int]) -> dict[TopicPartition, int | None]:
-        if not times:
-            return {}
-        found = self._consumer.offsets_for_times(dict(times))
-        return {(tp.topic, tp.partition): None if at is None else at.offset for tp, at in found.items()}
+        return self._snapshot.offsets_for_times(dict(times))
 
-    @staticmethod
-    def _offsets(query: Any, partitions: Collection[TopicPartition]) -> Offsets:
-        found = query(sorted(partitions)) if partitions else {}
-        return {(tp.topic, tp.partition): offset for tp, offset in found.items()}
+
+def _chosen(subscription: Subscription, shared: Any, read: ReadOptions) -> dict[str, list[int] | None]:
+    """Returns the topics of a subscription with their partitions, or None for all of them."""
+    from headwater._integration import topic_names
+
+    if isinstance(subscription, Topics):
+        return dict.fromkeys(subscription.names)
+    if isinstance(subscription, Pattern):
+        return dict.fromkeys(filter(subscription.regex.search, topic_names(shared, read.scan_settings)))
+    numbers: dict[str, list[int]] = {}
+    for topic, number in subscription.partitions:
+        numbers.setdefault(topic, []).append(number)
+    return dict(numbers)
 
 
 class Backup(Origin):
@@ -166,7 +168,10 @@ class Backup(Origin):
         super().__init__(f"in the backup {read.snapshot.location}")
         self._read, self._warns = read, warns
 
-    def close(self) -> None:
+    def plan(self, topic: str, **options: Any) -> Any:
+        return plan_of(topic, self._read, **options)
+
+    def fetch_ahead(self, ranges: Mapping[TopicPartition, tuple[int, int]]) -> None:
         pass
 
     def topics(self) -> list[str]:
@@ -175,7 +180,7 @@ class Backup(Origin):
     def partitions_of(self, topic: str) -> list[int] | None:
         if topic not in self.topics():
             return None
-        for message in plan_of(topic, self._read).shortfalls if self._warns else ():
+        for message in self.plan(topic).shortfalls if self._warns else ():
             warn(message)
         return sorted(self._ranges(topic))
 
@@ -197,19 +202,29 @@ class Backup(Origin):
         return {(topic, number): ranges[topic][number][side] for topic, number in partitions}
 
     def _ranges(self, topic: str, **selection: Any) -> dict[int, tuple[int, int]]:
-        plan = plan_of(topic, self._read, **selection)
+        plan = self.plan(topic, **selection)
         self.topic_ids[topic] = plan.start_offsets.topic_id
         return dict(plan.ranges)
 
 
 def plan_of(topic: str, read: ReadOptions, **options: Any) -> Any:
     """Returns the plan that `headwater.scan` makes for these options. It leaves the reports of losses to us."""
+    return _plan(topic, read.snapshot or connections(read.bootstrap, read.settings), read, options)
+
+
+def _plan(topic: str, cluster: Any, read: ReadOptions, options: dict[str, Any]) -> Any:
     from headwater._integration import ReadPlan
 
-    return ReadPlan(topic, read.cluster, config=read.scan_settings, **options)
+    return ReadPlan(topic, cluster, config=read.scan_settings, **options)
 
 
-def _check_reachable(bootstrap: str, settings: dict[str, str]) -> None:
-    limits = {"default_api_timeout_ms": FIRST_REQUEST_TIMEOUT_MS, "request_timeout_ms": FIRST_REQUEST_TIMEOUT_MS}
-    with import_headwater().Admin(bootstrap, **{**settings, **limits}) as admin:
+def with_timeout(settings: Mapping[str, str], timeout_ms: int) -> dict[str, str]:
+    """Returns settings with which a call fails after this time at the latest."""
+    shortest = str(min(timeout_ms, int(settings.get("default_api_timeout_ms", timeout_ms))))
+    return {**settings, "default_api_timeout_ms": shortest, "request_timeout_ms": shortest}
+
+
+def _check_reachable(read: ReadOptions) -> None:
+    settings = with_timeout(admin_settings(read.settings), FIRST_REQUEST_TIMEOUT_MS)
+    with import_headwater().Admin(read.bootstrap, **settings) as admin:
         admin.describe_cluster()

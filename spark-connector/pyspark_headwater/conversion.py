@@ -6,12 +6,7 @@ types are rejected when the query is planned. A variant passes through Headwater
 
 from __future__ import annotations
 
-import base64
-import datetime as dt
-import decimal
 import inspect
-import json
-import math
 import warnings
 from typing import Any
 
@@ -34,10 +29,12 @@ from pyspark_headwater.spark_version import HAS_VARIANTS
 
 if HAS_VARIANTS:
     from pyspark.sql.pandas.types import is_variant
-    from pyspark.sql.types import VariantType, VariantVal
+    from pyspark.sql.types import VariantType
 
 #: The metadata of a string field that contains JSON text.
 _JSON = {b"ARROW:extension:name": b"arrow.json"}
+#: The key in the metadata of such a field if the user has not chosen its type.
+_INFERRED = b"headwater.inferred"
 #: The Spark types for which Spark and Headwater use the same Arrow type.
 _UNCHANGED = {
     *("boolean", "byte", "short", "integer", "long", "float", "double", "decimal"),
@@ -63,7 +60,8 @@ def _supported(column: pa.Field) -> pa.Field:
     """Replaces the types that Spark lacks."""
     kind = column.type
     if _is_json(column):
-        kind = to_arrow_type(VariantType()) if HAS_VARIANTS else pa.string()
+        is_variant_type = HAS_VARIANTS and not is_inferred_json(column)
+        kind = to_arrow_type(VariantType()) if is_variant_type else pa.string()
     elif pa.types.is_struct(kind):
         kind = pa.struct(map(_supported, kind))
     elif pa.types.is_map(kind):
@@ -76,9 +74,18 @@ def _supported(column: pa.Field) -> pa.Field:
         kind = pa.string()
     elif pa.types.is_binary_view(kind):
         kind = pa.binary()
-    elif pa.types.is_time(kind) or (pa.types.is_decimal(kind) and kind.precision > 38):
+    elif pa.types.is_time(kind):
         kind = pa.string()
+    elif pa.types.is_decimal256(kind):
+        kind = pa.float64()
     return column.with_type(kind)
+
+
+def is_inferred_json(field: pa.Field) -> bool:
+    """Returns whether a field, or one inside it, has mixed values. Like `spark.read.json`, we read them as text."""
+    if _is_json(field):
+        return _INFERRED in (field.metadata or {})
+    return any(is_inferred_json(field.type.field(index)) for index in range(field.type.num_fields))
 
 
 def headwater_field(column: StructField, written_as: str | None = None, around: str = "") -> pa.Field:
@@ -147,8 +154,7 @@ def convert(array: pa.Array, to: pa.Field, around: str = "", parent_nulls: int =
     if _is_json(to):
         array = _variants_to_json(array)
     elif HAS_VARIANTS and pa.types.is_struct(kind) and is_variant(kind):
-        variants = (None if text is None else VariantVal.parseJson(text) for text in array.to_pylist())
-        array = pa.array([found and {"value": found.value, "metadata": found.metadata} for found in variants], kind)
+        array = _variants_from_json(array, kind)
     elif pa.types.is_struct(kind):
         pairs = zip(array.flatten(), kind, strict=True)
         children = [convert(child, field, f"{path}.", array.null_count) for child, field in pairs]
@@ -166,6 +172,11 @@ def convert(array: pa.Array, to: pa.Field, around: str = "", parent_nulls: int =
         exact, array = array, pc.cast(array, options=pc.CastOptions(kind, allow_time_truncate=True))
         if array.cast(exact.type) != exact:
             warnings.warn(f"Spark has microseconds, so `{path}` loses its nanoseconds", RuntimeWarning, stacklevel=1)
+    elif pa.types.is_decimal256(array.type) and pa.types.is_floating(kind):
+        warnings.warn(
+            f"Spark's decimals have 38 digits, so `{path}` is rounded to double", RuntimeWarning, stacklevel=1
+        )
+        array = array.cast(pa.string()).cast(kind)
     else:
         array = array.cast(kind)
     return array
@@ -176,25 +187,39 @@ def _is_json(field: pa.Field) -> bool:
     return getattr(field.type, "extension_name", "") == "arrow.json" or _JSON.items() <= (field.metadata or {}).items()
 
 
-def _variants_to_json(array: pa.Array) -> pa.Array:
-    # pyspark computes decimals in the current context, which by default rounds them to 28 digits.
-    with decimal.localcontext(decimal.Context(prec=38)):
-        texts = [parts and _json_text(VariantVal(**parts).toPython()) for parts in array.to_pylist()]
-    return pa.array(texts, pa.string())
+def _variants_from_json(texts: pa.Array, kind: pa.StructType) -> pa.Array:
+    from headwater._integration import variants_from_json
+
+    plain = texts.storage if isinstance(texts, pa.ExtensionArray) else texts
+    parts = pa.record_batch(variants_from_json(pa.record_batch({"json": plain.cast(pa.string())})))
+    children = [parts.column(field.name).cast(field.type) for field in kind]
+    return pa.StructArray.from_arrays(children, fields=list(kind), mask=plain.is_null())
 
 
-def _json_text(value: Any) -> str:
-    """Encodes a value as `send_arrow` does. `VariantVal.toJson` would write `nan` and `inf`, which are not JSON."""
-    if isinstance(value, dict):
-        return "{" + ",".join(f"{_json_text(name)}:{_json_text(item)}" for name, item in value.items()) + "}"
-    if isinstance(value, list):
-        return "[" + ",".join(map(_json_text, value)) + "]"
-    if isinstance(value, decimal.Decimal):
-        return f"{value:f}"
-    if isinstance(value, bytes):
-        value = base64.b64encode(value).decode()
-    elif isinstance(value, dt.date):
-        value = value.isoformat().replace("+00:00", "Z")
-    elif isinstance(value, float) and not math.isfinite(value):
-        value = json.dumps(value)
-    return json.dumps(value, ensure_ascii=False)
+def _variants_to_json(variants: pa.StructArray) -> pa.Array:
+    from headwater._integration import variants_to_json
+
+    parts = {field.name: part.cast(pa.binary()) for field, part in zip(variants.type, variants.flatten(), strict=True)}
+    return pa.record_batch(variants_to_json(pa.record_batch(parts))).column("json")
+
+
+def without_inferred_json(batch: pa.RecordBatch) -> pa.RecordBatch:
+    """Turns the inferred JSON of a batch into text in which a string has no quotes."""
+    from headwater._integration import converted
+
+    if not any(map(is_inferred_json, batch.schema)):
+        return batch
+    return converted(batch, pa.schema(map(_as_text, batch.schema)))
+
+
+def _as_text(field: pa.Field) -> pa.Field:
+    kind = field.type
+    if not is_inferred_json(field):
+        return field
+    if pa.types.is_struct(kind):
+        return field.with_type(pa.struct(map(_as_text, kind)))
+    if pa.types.is_map(kind):
+        return field.with_type(pa.map_(kind.key_field, _as_text(kind.item_field)))
+    if pa.types.is_list(kind):
+        return field.with_type(pa.list_(_as_text(kind.value_field)))
+    return pa.field(field.name, pa.string())

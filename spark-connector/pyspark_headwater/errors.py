@@ -54,14 +54,15 @@ def import_headwater() -> ModuleType:
     Imported only when needed, because Spark imports this package even where the `headwater` wheel is missing.
 
     Raises:
-        MissingWheelError: this interpreter cannot import it.
+        MissingWheelError: this interpreter cannot import it, or pyarrow.
     """
     try:
         import headwater
+        import pyarrow  # noqa: F401
     except ImportError as error:
         raise MissingWheelError(
-            f"the Spark worker on {socket.gethostname()} runs {sys.executable}, which cannot import headwater "
-            f"({error})",
+            f"the Spark worker on {socket.gethostname()} runs {sys.executable}, which cannot import "
+            f"{error.name or 'headwater'} ({error})",
             hint="install it there, or set PYSPARK_PYTHON to an interpreter that has it before you create the session",
         ) from None
     return headwater

@@ -35,8 +35,7 @@ def find_fields(read: ReadOptions) -> Fields:
 
     topics = ["-"]  # a scan with known types does not look at its topic
     if read.infers_values or (read.decoding.key_format and read.key_schema is None):
-        with open_origin(read) as cluster:
-            topics = sorted({topic for topic, _ in cluster.subscribed(read.subscription)})
+        topics = sorted({topic for topic, _ in open_origin(read).subscribed(read.subscription)})
     if not topics:
         raise OptionError(
             "no topic matches subscribePattern, so the types cannot be inferred",

@@ -64,7 +64,7 @@ PRODUCER = CLIENT | {
     "partitioner.ignore.keys",
     "retries",
 }
-#: Ignored: tuning and metrics of the Java client, and consumer group settings, since tasks join no group.
+#: Not passed on: tuning and metrics of the Java client, and consumer group settings, since tasks join no group.
 WITHOUT_EFFECT = frozenset(
     {
         "auto.commit.interval.ms",
@@ -99,7 +99,7 @@ WITHOUT_EFFECT = frozenset(
 #: Rejected in reads, as by spark-sql-kafka, with the alternative.
 REJECTED_IN_READS = {
     "auto.offset.reset": "use startingOffsets instead",
-    "enable.auto.commit": "Spark stores the offsets of a query, none are committed to the brokers",
+    "enable.auto.commit": "a stream commits the offsets of its finished batches if you set kafka.group.id",
     "interceptor.classes": "records cannot be changed between the brokers and Spark",
     "key.deserializer": "keys are binary, decode them with Spark functions",
     "value.deserializer": "values are binary, decode them with Spark functions or valueFormat=json",

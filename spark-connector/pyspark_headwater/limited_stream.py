@@ -12,8 +12,8 @@ from pyspark.sql.streaming.datasource import (
     SupportsTriggerAvailableNow,
 )
 
+from pyspark_headwater.checkpoints import Checkpoint
 from pyspark_headwater.errors import without_traceback
-from pyspark_headwater.offsets import to_checkpoint
 from pyspark_headwater.stream import StreamReader
 
 
@@ -36,10 +36,10 @@ class LimitedStreamReader(StreamReader, SupportsTriggerAvailableNow):
     def prepareForTriggerAvailableNow(self) -> None:
         """Stores the offsets at which this run ends."""
         with without_traceback("fetching the latest offsets"):
-            cluster = self._brokers()
+            cluster = self._look_up()
             # Ignore missing topics here: planning the first batch detects them, since it has the offsets read so far.
             self._target = cluster.end(cluster.subscribed(self.read_options.subscription, gone=None))
 
     def reportLatestOffset(self) -> dict[str, Any] | None:
         """Returns the end offsets of the partitions when the last batch was planned."""
-        return None if self._latest_seen is None else to_checkpoint(self._latest_seen)
+        return None if self._latest_seen is None else Checkpoint(self._latest_seen).to_json()

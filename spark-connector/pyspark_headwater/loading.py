@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from pyspark.sql.types import StructType
 
 from pyspark_headwater.source import DefaultSource
+from pyspark_headwater.workers import warn_of_local_workers
 
 if TYPE_CHECKING:
     from pyspark.sql import DataFrame, SparkSession
@@ -29,6 +30,7 @@ def load(
     Raises:
         SourceError: an option is invalid, or the cluster cannot be read.
     """
+    warn_of_local_workers()
     given = {"kafka.bootstrap.servers": bootstrap_servers, **options}
     source = DefaultSource(_Options({name: _text(value) for name, value in given.items() if value is not None}))
     if isinstance(schema, str):

@@ -1,17 +1,13 @@
-"""Start and end of queries, and the offsets in Spark's checkpoints.
-
-A `Bound` is a start or end as given in the options; `resolve` converts it to offsets. Checkpoints contain
-`{"topic": {"0": 17}}`, the offset of the next record to read, in the format of spark-sql-kafka.
-"""
+"""Start and end of queries. A `Bound` is one of them as given in the options; `resolve` converts it to offsets."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
-from pyspark_headwater.errors import OptionError, SourceError
+from pyspark_headwater.errors import OptionError
 from pyspark_headwater.subscription import TopicPartition
 
 if TYPE_CHECKING:
@@ -22,15 +18,6 @@ Offsets: TypeAlias = dict[TopicPartition, int]
 
 #: Special values in JSON offsets: the end of the partition and its first retained record.
 LATEST, EARLIEST = -1, -2
-
-#: Key in the checkpoint of the first batch that holds its start offsets. Not a valid topic name.
-START = "(start)"
-#: Key in every checkpoint that holds the id of each topic.
-IDS = "(ids)"
-#: Key in a checkpoint that holds the last batch of each partition, by topic.
-BATCHES = "(last batches)"
-#: Key with the number of a later format. Checkpoints without it have format 1.
-FORMAT = "(format)"
 
 
 @dataclass(frozen=True)
@@ -154,26 +141,3 @@ def check_partitions(bound: Bound, read: Iterable[TopicPartition]) -> None:
         raise OptionError(f"option {option} must name every partition that is read, {named(missing[0])} is missing")
     if unread:
         raise OptionError(f"option {option} names {named(unread[0])}, which is not among the partitions that are read")
-
-
-def to_checkpoint(offsets: Mapping[TopicPartition, int]) -> dict[str, Any]:
-    """Converts offsets to the form in checkpoints. Sorted, because Spark compares them as text."""
-    topics: dict[str, Any] = {}
-    for (topic, partition), offset in sorted(offsets.items()):
-        topics.setdefault(topic, {})[str(partition)] = offset
-    return topics
-
-
-def from_checkpoint(topics: Mapping[str, Any]) -> Offsets:
-    """Converts offsets from a checkpoint; ignores `START`, `IDS` and `BATCHES`."""
-    if FORMAT in topics:
-        raise SourceError(
-            f"the checkpoint has format {topics[FORMAT]}, but this version of headwater-spark reads format 1",
-            hint="use the version that wrote it, or a newer one",
-        )
-    return {
-        (topic, int(partition)): offset
-        for topic, partitions in topics.items()
-        if topic not in (START, IDS, BATCHES)
-        for partition, offset in partitions.items()
-    }

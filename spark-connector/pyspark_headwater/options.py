@@ -110,7 +110,11 @@ OPTIONS = (
         "`earliest` in batch, `latest` in streams",
         'Where to start: `earliest`, `latest` (streams only), or `{"topic": {"0": 17, "1": -2}}` with an offset for '
         "every partition; -2 is the earliest and -1 the latest offset. A stream only uses it on its first start and "
-        "then continues from its checkpoint. Partitions that are added later are read from their beginning.",
+        "then continues from its checkpoint. Partitions that are added later are read from their beginning. The "
+        "`endOffset` of a progress report is a valid value.",
+        Relation.DIFFERENT,
+        "`latest` can begin [a few seconds before](#where-latest-begins) `start()`; in spark-sql-kafka it begins a "
+        "moment after it.",
     ),
     Option(
         "endingOffsets",
@@ -239,9 +243,10 @@ OPTIONS = (
         "kafka.group.id",
         Use.READ,
         "none",
-        "Name of the consumer group.",
+        "A stream [commits the offsets](#progress-and-lag) of its finished batches to this consumer group, so that its "
+        "lag can be seen. Batch reads ignore it.",
         Relation.DIFFERENT,
-        "Accepted but ignored, because tasks do not join a group. Queries therefore cannot interfere with each other.",
+        "The query does not join the group; spark-sql-kafka commits nothing.",
     ),
     Option(
         "kafkaConsumer.pollTimeoutMs",
@@ -404,7 +409,8 @@ OPTIONS = (
     Option(
         "badRows",
         Use.READ,
-        "`column` if inference finds bad values or the schema has one of its columns, otherwise `fail`",
+        "`column` if inference finds bad values or the schema has one of its columns, otherwise `fail`; a stream with "
+        "inferred fields [continues with a warning](#columns)",
         "What to do with values that do not fit the schema: `fail` reports topic, partition and offset; `column` sets "
         "the bad fields to null, and keeps the value in a column `__value_raw`, with the reason in `__value_error`.",
         Relation.ADDED,
@@ -430,7 +436,8 @@ class ReadOptions:
     bootstrap: str
     #: The `headwater.copies.BackupSnapshot` of a backup.
     snapshot: Any
-    settings: Mapping[str, str] = field(repr=False)  # may hold passwords
+    settings: dict[str, str] = field(repr=False)  # may hold passwords
+    group: str | None
     subscription: Subscription
     start: Bound
     end: Bound
@@ -457,11 +464,6 @@ class ReadOptions:
         from headwater._integration import is_partial
 
         return self.value_schema is None or is_partial(self.value_schema)
-
-    @property
-    def cluster(self) -> Any:
-        """The argument `cluster` of `headwater.scan`."""
-        return self.snapshot or self.bootstrap
 
     @property
     def scan_settings(self) -> dict[str, str]:
@@ -492,6 +494,7 @@ class ReadOptions:
             bootstrap="" if "backup" in options else _bootstrap(options),
             snapshot=snapshot_of(options),
             settings=consumer_settings(options),
+            group=options.get("kafka.group.id", "").strip() or None,
             subscription=subscription(options),
             start=_bound(options, "starting", default_start, fallback=strategy == "latest"),
             end=_bound(options, "ending", Latest(), fallback=True),

@@ -39,14 +39,19 @@ A typed read can have these optional columns. Name them in `includeColumns` or i
 | column | type | content |
 |---|---|---|
 | `__key_bytes`, `__value` | binary | the bytes of the key and the value |
-| `__tombstone` | boolean | whether the value is null |
+| `__tombstone` | boolean | whether the value is null; added by default if inference finds a tombstone |
 | `__schema_id` | int | the id of the value's schema |
 | `__type` | string | the full name of the value's record type; added by default if inference finds several |
 
 Inferred columns are fixed at `load()`. A query leaves out a later field of the values, and each Python worker reports
 it once in the standard error of its executor. Call `load()` again, or restart the stream, to get the new columns. A
-value that needs another type is a bad record, and so is a key with a new field. A second record type stops a query
-without `__type`, or causes a warning if you have chosen the fields.
+second record type stops a query without `__type`, or causes a warning if you have chosen the fields.
+
+A later value that needs another type, such as `19.5` after `20`, is a bad record, and so is a key with a new field. A
+batch read then fails. A stream with inferred fields continues, like an export: the fields that do not fit are null.
+Each worker warns with the offset, the reason and its count of such records, at most once a minute. To choose the types,
+set `valueSchema` to something like `price double, ...`. To keep the record in its row, set `badRows=column`, and to
+stop at it, `badRows=fail`.
 
 Writes use the columns `value` (string or binary, required), `key` (string or binary), `topic` (string), `partition`
 (int) and `headers`, and ignore other columns. With `valueFormat`, these roles belong to `__key`, `__topic` and
@@ -70,9 +75,10 @@ cannot be stored are rejected before anything is written. These rules also apply
 | other intervals, geometry, geography, maps with other keys, empty structs | rejected | rejected |
 
 A variant keeps only JSON's types: dates and bytes in it become strings, and a variant that is JSON's `null` is read as
-SQL's. Variants are converted row by row in Python, so `to_json` and `parse_json` on the column `value` are faster.
+SQL's.
 
-Inferred times of day and decimals of more than 38 digits become strings. Timestamps are cut to microseconds.
+Inferred times of day become strings, and decimals of more than 38 digits doubles. Timestamps are cut to microseconds.
+Mixed values are strings, as in `spark.read.json`, unless you choose the type `variant`.
 
 ## Time zones
 
@@ -82,6 +88,39 @@ times without a zone, and keeps them unchanged.
 
 Set `timeZone` if you use `.rdd`, `foreach` or `toJSON`. Spark does not pass the session's zone to a Python source for
 these calls. Without the option, they read the records twice to find times without a zone, and fail if there is one.
+
+## Where `latest` begins
+
+`start()` returns seconds before Spark first calls a Python source. To read what is sent in these seconds, a new stream
+with `startingOffsets=latest` begins earlier:
+
+| The stream | Begins at |
+|---|---|
+| has no `.schema(…)`, and starts within 20 s after `load()` | the end offsets at `load()` |
+| any other | the first record whose timestamp is at most 5 s older than Spark's first call of the source |
+
+The second rule needs timestamps that tell when a record was sent. If your producers set other ones, give the offsets
+in `startingOffsets`.
+
+## Progress and lag
+
+With `kafka.group.id`, a stream commits the end offsets of each finished batch to that group, at the next trigger.
+`Topic.watch()`, the console and any lag monitor then show the query. It never reads these offsets, and always continues
+from its checkpoint. Use a group that no consumer uses: a commit fails while the group has members, and otherwise
+replaces its offsets. A failed commit is a warning, and is tried again.
+
+The offsets in progress reports and checkpoints have the form of spark-sql-kafka, so its listeners can read them, and a
+query can [switch between the two sources](guides/move-spark-job.md). The checks for lost data add a note for each
+topic, which looks like a topic without partitions: `{"flights": {"0": 17}, "(flights id=… last=…)": {}}`.
+
+## Connections
+
+The planner of a stream and each Python worker keep their connections, so a running stream opens none. They are only
+reused with the same `kafka.*` options and the same files for logins. A worker keeps its producer for all tasks of a
+query. This needs `spark.python.worker.reuse`, which is the default; Spark ends a worker that is idle for a minute.
+
+Planning a micro-batch takes about five requests to each broker, and a task four, for any number of topics. Every ten
+minutes, a stream also asks for the settings of each topic, to notice losses through compaction.
 
 ## Secrets
 
@@ -108,13 +147,10 @@ or `kafka.config.file`.
 - Spark reads all columns of a Python source, even if a query uses only some of them.
 - Filters are not pushed down, as in spark-sql-kafka. To read less, set `assign`, `startingOffsets`, `endingOffsets`
   or `startingTimestamp`.
-- Offsets in checkpoints have the format of spark-sql-kafka, but a query cannot switch between the two sources and keep
-  its checkpoint. They also have the ids of the topics under `(ids)` and the last batches under `(last batches)`, and
-  may have the start of a batch under `(start)`.
 - On compacted topics `failOnDataLoss` can raise a false alarm: once the log begins after a gap left by compaction, the
   gap looks like records deleted by retention.
 - Before Spark 4.2, `Trigger.AvailableNow` reads everything in one batch. After a crash, the next run only repeats the
-  unfinished batch.
+  unfinished batch. The offsets of a run reach `kafka.group.id` when the next run starts.
 - Continuous processing is not supported. Spark's progress reports have no source `metrics`; the lag of a stream is the
   difference between `latestOffset` and `endOffset`.
 - A recreated topic is always data loss for a stream, and `failOnDataLoss=false` reads the new topic from its start.
@@ -128,7 +164,7 @@ or `kafka.config.file`.
 Reads: Spark stores the offsets of a batch in the checkpoint before reading it. After a crash, a query repeats the batch
 with the same records. With an idempotent sink (files, tables keyed by batch id) every record is processed exactly once.
 
-Writes: each task has its own idempotent producer and finishes when all its records are acknowledged; retries after
+Writes: each task uses an idempotent producer and finishes when all its records are acknowledged; retries after
 network errors do not create duplicates. If a task fails after it has sent records and Spark runs it again
 (`spark.task.maxFailures`, speculation, a lost shuffle stage, a repeated micro-batch), all its records are sent again,
 and those of the first attempt remain. If that matters, give the records a key that lets readers detect duplicates.
@@ -145,9 +181,10 @@ import os, sys
 os.environ["PYSPARK_PYTHON"] = sys.executable
 ```
 
-`pyspark_headwater.check_workers()` checks that interpreter and reports missing packages.
+`pyspark_headwater.check_workers()` checks that interpreter and reports missing packages. While a local session runs,
+`import pyspark_headwater` and its function `load` warn of them.
 
-On a cluster, every executor needs the package too. Without it, tasks fail with a message that names the host, the
+On a cluster, [every executor needs the package](guides/move-spark-job.md#install-the-packages) too. Without it, tasks fail with a message that names the host, the
 interpreter and the missing package.
 """
 

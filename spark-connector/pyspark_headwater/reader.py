@@ -51,7 +51,8 @@ class BatchReader(SentToWorkers, DataSourceReader):
     def partitions(self) -> list[InputPartition]:
         """Returns one task per partition, or more according to `minPartitions` and `maxRecordsPerPartition`."""
         read = self.read_options
-        with without_traceback("planning the read"), open_origin(read) as cluster:
+        with without_traceback("planning the read"):
+            cluster = open_origin(read)
             current = self._ranges(self._subscribed(cluster), cluster)
         wholes = {(part.topic, part.partition): part for part in current}
         shares = []
@@ -67,7 +68,9 @@ class BatchReader(SentToWorkers, DataSourceReader):
         assert isinstance(partition, Share)
         read, limits, planned = self.read_options, partition.limits, partition.planned
         operation = f"reading {limits.topic}-{limits.partition}" if limits else "looking for new records"
-        with without_traceback(operation), open_origin(read, first=False) as cluster:
+        only = [(limits.topic, limits.partition)] if limits and planned is None else None
+        with without_traceback(operation):
+            cluster = open_origin(read, first=False, only=only)
             parts = self._within(limits, cluster) if limits else []
             if planned is not None:
                 subscribed = self._subscribed(cluster, gone={topic for topic, _ in planned})
@@ -77,7 +80,7 @@ class BatchReader(SentToWorkers, DataSourceReader):
             identified = replace(part, topic_id=cluster.topic_ids.get(part.topic))
             until_ms = None if until_ms is None else max(until_ms, since_ms or 0)
             task = Task((identified,), since_ms, until_ms, partition.count)
-            yield from read_task(task, self.layout, read)
+            yield from read_task(task, self.layout, read, cluster)
 
     def _subscribed(self, cluster: Origin, gone: Collection[str] = ()) -> list[TopicPartition]:
         read = self.read_options

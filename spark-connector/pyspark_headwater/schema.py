@@ -27,7 +27,14 @@ from pyspark.sql.types import (
     TimestampType,
 )
 
-from pyspark_headwater.conversion import arrow_schema, convert, headwater_field, spark_schema
+from pyspark_headwater.conversion import (
+    arrow_schema,
+    convert,
+    headwater_field,
+    is_inferred_json,
+    spark_schema,
+    without_inferred_json,
+)
 from pyspark_headwater.errors import OptionError, warn
 from pyspark_headwater.zones import driver_zone, in_zone
 
@@ -78,7 +85,13 @@ def typed_schema(fields: Fields, read: ReadOptions) -> StructType:
     key, *columns = spark_schema(_distinct(fields.columns))
     pairs = zip(columns, spark_schema(pa.schema(fields.values)), strict=True)
     found = [_with_json_names(column, original, _default_json_name(column.name)) for column, original in pairs]
+    if mixed := [each.name for each in pa.schema(fields.values) if is_inferred_json(each)]:
+        warn(
+            f"the mixed values of {', '.join(f'`{name}`' for name in mixed)} are text, as in `spark.read.json`, and a "
+            f'write would make strings of them; to keep them, set valueSchema to "`{mixed[0]}` variant, ..."'
+        )
     by_default = ["__type"] if len(fields.values.record_types) > 1 else []
+    by_default += ["__tombstone"] if fields.values.has_tombstones else []
     found += [StructField(name, _OPTIONAL[name]) for name in dict.fromkeys([*by_default, *read.include_columns])]
     found.append(key if fields.keys is None else _with_json_names(key, spark_schema(pa.schema(fields.keys))[0], "key"))
     if keeps_bad_rows and fields.keys is not None:
@@ -148,16 +161,21 @@ class Layout:
     only_type: str | None = None
     #: Whether records have types that the DataFrame does not show, so that `record_types.py` must compare them.
     compares_types: bool = False
+    #: Whether bad records become rows with nulls although the user has not asked for that, so that they need a warning.
+    warns_of_bad_rows: bool = False
     plan_id: UUID = field(default_factory=uuid4)
     #: The session's time zone, unless it is configured.
     default_zone: str = field(default_factory=driver_zone)
 
     @classmethod
-    def of(cls, schema: StructType, read: ReadOptions, known: Fields | None = None) -> Layout:
+    def of(
+        cls, schema: StructType, read: ReadOptions, known: Fields | None = None, *, is_stream: bool = False
+    ) -> Layout:
         """Returns the layout of a DataFrame.
 
         Args:
             known: the fields that `schema` was made from, if any.
+            is_stream: whether it is for a stream, which must not stop at a record that inference could not see.
 
         Raises:
             OptionError: the user's schema has columns that do not exist, or none for bad values.
@@ -205,7 +223,9 @@ class Layout:
             only_type = None if "__type" in sources else next(iter(known.values.record_types), None)
         has_types = (read.value_format != "json" or read.decoding.envelope) and not read.decoding.value_definition
         compares_types = bool(only_type or (has_types and isinstance(values, pa.Schema) and "__type" not in sources))
-        return cls(arrow_schema(schema), tuple(sources), values, keys, bad_rows, only_type, compares_types)
+        warns = is_stream and known is not None and read.infers_values and read.bad_rows is None
+        bad_rows = "column" if warns else bad_rows
+        return cls(arrow_schema(schema), tuple(sources), values, keys, bad_rows, only_type, compares_types, warns)
 
     @property
     def columns(self) -> list[str]:
@@ -235,6 +255,7 @@ class Layout:
 
     def to_spark(self, batch: pa.RecordBatch) -> pa.RecordBatch:
         """Converts a batch from `headwater.scan` to the schema that Spark expects."""
+        batch = without_inferred_json(batch)
         first_field = len(self.columns) - 1
         arrays = []
         for source, column in zip(self.sources, self.arrow, strict=True):

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 from pyspark.sql.types import StructType
 
 from pyspark_headwater.errors import OptionError, SourceError, import_headwater, without_traceback
+from pyspark_headwater.latest import Moment
 from pyspark_headwater.options import ReadOptions, Use, WriteOptions, snapshot_of
 from pyspark_headwater.pickling import SentToWorkers
 from pyspark_headwater.secrets import check_secrets
@@ -31,8 +32,10 @@ class DefaultSource(SentToWorkers, DataSource):
 
     def __init__(self, options: Any) -> None:
         super().__init__(options)
+        self._loaded = Moment()
         # This is the only call that every `load()` makes. Later errors may quote the plan, with its options.
         with without_traceback("checking the options"):
+            import_headwater()
             check_secrets(options)
             if snapshot := snapshot_of(options):
                 # Inference, planning and all tasks must read the same manifest.
@@ -49,11 +52,11 @@ class DefaultSource(SentToWorkers, DataSource):
         from pyspark_headwater.schema import fixed_schema, typed_schema
 
         with without_traceback("determining the schema"):
-            import_headwater()
             read = ReadOptions.parse(self.options, Use.READ)
-            if read.value_format is None:
+            self._fields = None if read.value_format is None else find_fields(read)
+            self._loaded = Moment.of_load(read)
+            if self._fields is None:
                 return fixed_schema(headers=read.include_headers)
-            self._fields = find_fields(read)
             return typed_schema(self._fields, read)
 
     def reader(self, schema: StructType) -> DataSourceReader:
@@ -62,7 +65,6 @@ class DefaultSource(SentToWorkers, DataSource):
         from pyspark_headwater.schema import Layout
 
         with without_traceback("planning the read"):
-            import_headwater()
             read = ReadOptions.parse(self.options, Use.BATCH)
             layout = Layout.of(schema, read, self._fields)
             return BatchReader(layout, read)
@@ -73,13 +75,13 @@ class DefaultSource(SentToWorkers, DataSource):
         from pyspark_headwater.stream import FailingStreamReader, new_stream_reader
 
         try:
-            import_headwater()
             read = ReadOptions.parse(self.options, Use.STREAM)
             if self._fields is not None and not self._fields.values.names:
                 raise OptionError(
                     "the topic has no schema and no records to infer the fields from", hint="set the option valueSchema"
                 )
-            return new_stream_reader(Layout.of(schema, read, self._fields), read)
+            layout = Layout.of(schema, read, self._fields, is_stream=True)
+            return new_stream_reader(layout, read, self._loaded.for_query())
         except SourceError as reason:
             return FailingStreamReader(reason)
 
@@ -88,7 +90,6 @@ class DefaultSource(SentToWorkers, DataSource):
         from pyspark_headwater.writer import BatchWriter
 
         with without_traceback("planning the write"):
-            import_headwater()
             if overwrite:
                 raise OptionError("topics can only be appended to", hint="write with mode append instead of overwrite")
             return BatchWriter(schema, WriteOptions.parse(self.options))
@@ -98,5 +99,4 @@ class DefaultSource(SentToWorkers, DataSource):
         from pyspark_headwater.writer import StreamWriter
 
         with without_traceback("planning the write"):
-            import_headwater()
             return StreamWriter(schema, WriteOptions.parse(self.options))

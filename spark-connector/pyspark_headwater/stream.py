@@ -1,13 +1,11 @@
-"""Streaming reads. Spark stores the end offsets of each batch in the checkpoint: `{"flights": {"0": 17}}`.
+"""Streaming reads. Spark stores the end of each batch in its checkpoint, in the form of `checkpoints.py`.
 
 Problem: Spark does not store the start of the first batch but calls `initialOffset` again when it repeats that batch
-after a crash, and "latest" would have moved by then. So `initialOffset` always returns the placeholder
-`{"(start)": {}}`, and the end offsets of the first batch also contain its start offsets:
-`{"(start)": {"flights": {"0": 9}}, "flights": {"0": 17}}`.
+after a crash, and "latest" would have moved by then. So `initialOffset` always returns a placeholder, and the end of
+the first batch also contains its start.
 
-End offsets also have the ids of their topics under `(ids)`, and the last record batches under `(last batches)`, which
-makes them a checkpoint of `headwater`. If a batch does not start where the last one has ended, because records were
-lost or partitions added, it has a `(start)` too.
+Planning a batch takes the same few requests for any number of topics: one `Cluster` has the offsets of all of them, and
+fetches the record batches that the checks for lost data compare.
 """
 
 from __future__ import annotations
@@ -21,43 +19,41 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from pyspark.sql.datasource import DataSourceStreamReader, InputPartition
 
 from pyspark_headwater.batches import read_task
-from pyspark_headwater.cluster import Cluster, plan_of
-from pyspark_headwater.errors import OptionError, SourceError, import_headwater, without_traceback
+from pyspark_headwater.checkpoints import Checkpoint, in_topic
+from pyspark_headwater.cluster import Cluster
+from pyspark_headwater.errors import OptionError, SourceError, without_traceback
+from pyspark_headwater.group_offsets import GroupOffsets
+from pyspark_headwater.latest import Moment
 from pyspark_headwater.loss import held, report_loss, report_losses
-from pyspark_headwater.offsets import (
-    BATCHES,
-    IDS,
-    START,
-    Offsets,
-    check_partitions,
-    from_checkpoint,
-    named,
-    resolve,
-    to_checkpoint,
-)
+from pyspark_headwater.offsets import Offsets, check_partitions, named, resolve
 from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.pickling import SentToWorkers
 from pyspark_headwater.planning import Task, prorate, ranges, tasks
 from pyspark_headwater.schema import Layout
+from pyspark_headwater.subscription import TopicPartition
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
-#: The last record batch of each partition, by topic.
-Batches = dict[str, dict[str, str]]
 #: Placeholder for the start of every query.
-BEGINNING: dict[str, Any] = {START: {}}
+BEGINNING: dict[str, Any] = {"(start)": {}}
 #: How often a query checks whether it has fallen behind compaction.
 COMPACTION_CHECK_SECONDS = 600
 
 
 class StreamReader(SentToWorkers, DataSourceStreamReader):
-    """Plans and reads batches. The subclasses implement the methods that differ between Spark versions."""
+    """Plans and reads batches. The subclasses implement the methods that differ between Spark versions.
 
-    def __init__(self, layout: Layout, read: ReadOptions) -> None:
+    Args:
+        started: when "latest" is; default: when the first batch is planned.
+    """
+
+    def __init__(self, layout: Layout, read: ReadOptions, started: Moment | None = None) -> None:
         self.read_options = read
         self.layout = layout
-        self._cluster: Cluster | None = None
+        self._started = started
+        self._has_reached_cluster = False
+        self._group_offsets = GroupOffsets(read)
         #: The end offsets of a run with Trigger.AvailableNow; None with other triggers.
         self._target: Offsets | None = None
         self._latest_seen: Offsets | None = None
@@ -75,9 +71,16 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         """Returns the tasks of a batch. Deterministic, so that Spark can repeat a batch."""
         if start == end:
             return []
-        read, ids = self.read_options, end.get(IDS, {})
-        last, first = from_checkpoint(end), from_checkpoint(end.get(START, start))
-        offset_ranges = [replace(part, topic_id=ids.get(part.topic)) for part in ranges(first, last)]
+        read, last = self.read_options, Checkpoint.parse(end)
+        with without_traceback("planning the batch"):
+            if start == BEGINNING and last.offsets and not last.start:
+                raise SourceError(
+                    "the first batch in the checkpoint is unfinished, and only spark-sql-kafka knows where it starts",
+                    hint='let `format("kafka")` finish one batch, or use a new checkpoint',
+                )
+        # In a batch that spark-sql-kafka has planned, a new partition has no start.
+        first = dict.fromkeys(last.offsets, 0) | (last.start or Checkpoint.parse(start).offsets)
+        offset_ranges = [replace(part, topic_id=last.ids.get(part.topic)) for part in ranges(first, last.offsets)]
         size_max = read.max_records_per_partition
         return list(tasks(offset_ranges, count_min=read.min_partitions, size_max=size_max))
 
@@ -91,46 +94,62 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         self._reported.clear()
 
     def stop(self) -> None:
-        """Closes the connections."""
-        if self._cluster is not None:
-            self._cluster.close()
-            self._cluster = None
+        """Ends the commits to the group."""
+        self._group_offsets.close()
 
     # Planning the next batch.
 
     def _next(self, start: dict[str, Any], *, limited: bool) -> dict[str, Any]:
         """Returns the end of a batch that begins at `start`; `start` itself if there is nothing to read."""
         with without_traceback("fetching the latest offsets"):
-            beginning = self._beginning() if start == BEGINNING else None
-            first = from_checkpoint(start) if beginning is None else beginning
-            if beginning is not None and self._target is not None:
-                # Records and partitions may have been added since the target was fixed. The query starts after them.
-                self._target |= {
-                    partition: max(offset, self._target.get(partition, 0)) for partition, offset in beginning.items()
-                }
-            last = self._latest(first)
-            ids = {topic: self._brokers().topic_ids[topic] for topic, _ in sorted(last)}
-            self._check_none_removed(first, last)
-            resumed, batches = self._resumed(first, start.get(IDS, ids), start.get(BATCHES, {}), last)
-            # An open transaction or Trigger.AvailableNow can leave an end before the start.
-            last = {partition: max(offset, resumed[partition]) for partition, offset in last.items()}
-            if limited:
-                last = self._limited(resumed, last)
-            batches |= self._last_batches(resumed, last, ids, batches)
-        end = {**to_checkpoint(last), IDS: ids, BATCHES: dict(sorted(batches.items()))}
-        if beginning is not None or resumed != first or start.get(IDS, ids) != ids:
-            return {START: to_checkpoint(resumed), **end}
+            if start == BEGINNING:
+                return self._batch_after(self._beginning(), limited=limited).to_json()
+            before = Checkpoint.parse(start)
+            # The batch that ends at `start` is finished now. Spark only calls `commit` for it once there is another.
+            self._group_offsets.commit_soon(before.offsets)
+            end = self._batch_after(before, limited=limited)
+        has_other_ids = any(before.ids.get(topic) not in (None, topic_id) for topic, topic_id in end.ids.items())
+        if end.start != before.offsets or has_other_ids:
+            return end.to_json()
+        if end.offsets != before.offsets:
+            return replace(end, start={}).to_json()
+        self._group_offsets.commit_now(before.offsets)
         # Without new records, return exactly the same value, or Spark would run an empty batch.
-        return start if last == first else end
+        return start
 
-    def _beginning(self) -> Offsets:
-        read, cluster = self.read_options, self._brokers()
+    def _batch_after(self, before: Checkpoint, *, limited: bool) -> Checkpoint:
+        """Returns the end of the next batch, with its start."""
+        cluster = self._look_up()
+        last = self._latest(before.offsets, cluster)
+        self._check_none_removed(before.offsets, last)
+        resumed = self._resumed(before, last, cluster)
+        first = resumed.offsets
+        # An open transaction or Trigger.AvailableNow can leave an end before the start.
+        last = {partition: max(offset, first[partition]) for partition, offset in last.items()}
+        if limited:
+            last = self._limited(first, last)
+        last_batches = {**resumed.last_batches, **self._last_batches(resumed, last, cluster)}
+        return Checkpoint(last, resumed.ids, last_batches, start=first)
+
+    def _look_up(self) -> Cluster:
+        cluster = Cluster(self.read_options, first=not self._has_reached_cluster)
+        self._has_reached_cluster = True
+        return cluster
+
+    def _beginning(self) -> Checkpoint:
+        read, cluster = self.read_options, self._look_up()
         partitions = cluster.subscribed(read.subscription)
         check_partitions(read.start, partitions)
-        return held(read.start, resolve(read.start, partitions, cluster), cluster, read)
+        first = held(read.start, resolve(read.start, partitions, cluster), cluster, read)
+        if self._started is not None:
+            first |= self._started.latest(read.start, partitions, cluster)
+        if self._target is not None:
+            # Records and partitions may have been added since the target was fixed. The query starts after them.
+            for partition, offset in first.items():
+                self._target[partition] = max(offset, self._target.get(partition, 0))
+        return Checkpoint(first, cluster.topic_ids)
 
-    def _latest(self, first: Offsets) -> Offsets:
-        cluster = self._brokers()
+    def _latest(self, first: Offsets, cluster: Cluster) -> Offsets:
         gone = {topic for topic, _ in first} if self.read_options.fail_on_data_loss else None
         partitions = cluster.subscribed(self.read_options.subscription, gone=gone)
         last = cluster.end(partitions)
@@ -164,41 +183,39 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
 
     # Detecting lost records.
 
-    def _resumed(
-        self, first: Offsets, ids: dict[str, str | None], batches: Batches, last: Offsets
-    ) -> tuple[Offsets, Batches]:
+    def _resumed(self, before: Checkpoint, last: Offsets, cluster: Cluster) -> Checkpoint:
         """Returns where the query continues in the partitions of `last`, after reporting what it has lost."""
-        cluster, resumed = self._brokers(), {partition: first.get(partition, 0) for partition in last}
-        batches = {topic: batches[topic] for topic, _ in last if topic in batches}
-        moved = [partition for partition, offset in resumed.items() if offset != last[partition]]
-        # A plan opens its own connections, so a topic only gets one if something has happened.
-        topics = {topic for topic, _ in last if ids.get(topic) not in (None, cluster.topic_ids[topic])}
-        topics |= {topic for topic, _ in moved}
+        offsets = {partition: before.offsets.get(partition, 0) for partition in last}
+        batches = {partition: batch for partition, batch in before.last_batches.items() if partition in last}
+        ids = {topic: cluster.topic_ids[topic] for topic, _ in last}
+        moved = {partition[0] for partition, offset in offsets.items() if offset != last[partition]}
+        changed = moved | {topic for topic in ids if before.ids.get(topic) not in (None, ids[topic])}
         if checks_compaction := bool(moved) and time.monotonic() > self._compaction_due_at:
             self._compaction_due_at = time.monotonic() + COMPACTION_CHECK_SECONDS
-        for topic in sorted(topics):
-            start = _checkpoint(topic, resumed, ids, batches)
-            plan = plan_of(
-                topic,
-                self.read_options,
-                start=start,
-                partitions=[*start],
-                on_data_loss="warn",
-                check_compaction=checks_compaction,
+        compared = {partition: batch for partition, batch in batches.items() if partition[0] in changed}
+        cluster.fetch_ahead({at: (_first_offset(batch), offsets[at]) for at, batch in compared.items()})
+        starts = Checkpoint(offsets, before.ids, compared).of_topics() if changed else {}
+        batches = {partition: batch for partition, batch in batches.items() if partition not in compared}
+        for topic in sorted(changed):
+            start = starts[topic]
+            plan = cluster.plan(
+                topic, start=start, partitions=[*start], on_data_loss="warn", check_compaction=checks_compaction
             )
             report_losses([loss for loss in plan.losses if loss.message not in self._reported], self.read_options)
             self._reported |= {loss.message for loss in plan.losses}
-            resumed |= {(topic, number): offset for number, offset in plan.start_offsets.items()}
-            batches[topic] = _stored_batches(plan.start_offsets)
-        return resumed, batches
+            offsets |= in_topic(topic, plan.start_offsets)
+            batches |= in_topic(topic, plan.start_offsets.last_batches)
+        return Checkpoint(offsets, ids, batches)
 
-    def _last_batches(self, first: Offsets, last: Offsets, ids: dict[str, str | None], earlier: Batches) -> Batches:
-        """Returns the last batches before `last`, for the topics with new records."""
+    def _last_batches(self, first: Checkpoint, last: Offsets, cluster: Cluster) -> dict[TopicPartition, str]:
+        """Returns the last batches before `last`, for the partitions with new records."""
+        ends = {partition: offset for partition, offset in last.items() if offset != first.offsets[partition]}
+        cluster.fetch_ahead({partition: (end - 1, end) for partition, end in ends.items()})
+        starts = Checkpoint({partition: first.offsets[partition] for partition in ends}, first.ids).of_topics()
         found = {}
-        for topic in {topic for (topic, number), offset in last.items() if offset != first[topic, number]}:
-            start, end = _checkpoint(topic, first, ids, {}), _checkpoint(topic, last, ids, {})
-            plan = plan_of(topic, self.read_options, start=start, end=end, partitions=[*start], on_data_loss="warn")
-            found[topic] = dict(sorted((earlier.get(topic, {}) | _stored_batches(plan.end_offsets)).items()))
+        for topic, end in Checkpoint(ends, first.ids).of_topics().items():
+            plan = cluster.plan(topic, start=starts[topic], end=end, partitions=[*end], on_data_loss="warn")
+            found |= in_topic(topic, plan.end_offsets.last_batches)
         return found
 
     def _check_none_removed(self, first: Offsets, last: Offsets) -> None:
@@ -214,22 +231,9 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
             report_loss(what, self.read_options)
             self._reported.add(what)
 
-    def _brokers(self) -> Cluster:
-        # Keep the connections: the process that plans a query runs as long as the query.
-        if self._cluster is None:
-            self._cluster = Cluster(self.read_options.bootstrap, self.read_options.settings)
-        return self._cluster
 
-
-def _checkpoint(topic: str, offsets: Offsets, ids: dict[str, str | None], batches: Batches) -> Any:
-    """Returns the `headwater.types.Offsets` of one topic."""
-    own = {number: offset for (name, number), offset in offsets.items() if name == topic}
-    last_batches = {int(number): batch for number, batch in batches.get(topic, {}).items()}
-    return import_headwater().types.Offsets(own, ids.get(topic), last_batches)
-
-
-def _stored_batches(checkpoint: Any) -> dict[str, str]:
-    return {str(number): batch for number, batch in checkpoint.last_batches.items()}
+def _first_offset(batch: str) -> int:
+    return int(batch.partition("-")[0])
 
 
 class UnlimitedStreamReader(StreamReader):
@@ -239,8 +243,8 @@ class UnlimitedStreamReader(StreamReader):
     every batch, and after a restart with that of the last one, so the next batch begins at the last `end`.
     """
 
-    def __init__(self, layout: Layout, read: ReadOptions) -> None:
-        super().__init__(layout, read)
+    def __init__(self, layout: Layout, read: ReadOptions, started: Moment | None = None) -> None:
+        super().__init__(layout, read, started)
         self._planned = BEGINNING
         for option, value in (
             ("maxOffsetsPerTrigger", read.max_offsets_per_trigger),
@@ -279,10 +283,10 @@ class FailingStreamReader(SentToWorkers, DataSourceStreamReader):
     initialOffset = partitions = read = _fail
 
 
-def new_stream_reader(layout: Layout, read: ReadOptions) -> StreamReader:
+def new_stream_reader(layout: Layout, read: ReadOptions, started: Moment | None = None) -> StreamReader:
     """Creates the reader for the installed version of Spark."""
     try:
         from pyspark_headwater.limited_stream import LimitedStreamReader
     except ImportError:
-        return UnlimitedStreamReader(layout, read)
-    return LimitedStreamReader(layout, read)
+        return UnlimitedStreamReader(layout, read, started)
+    return LimitedStreamReader(layout, read, started)

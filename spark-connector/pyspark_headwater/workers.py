@@ -9,10 +9,11 @@ import os
 import shutil
 import subprocess
 import sys
+from contextlib import suppress
 
 from pyspark import SparkContext
 
-from pyspark_headwater.errors import MissingWheelError
+from pyspark_headwater.errors import MissingWheelError, warn
 
 _SECONDS_MAX = 60
 _CHECK = """
@@ -20,6 +21,18 @@ import importlib.util as util, sys
 missing = [name for name in ("headwater", "pyspark_headwater") if util.find_spec(name) is None]
 sys.exit(" and ".join(missing))
 """
+
+
+def warn_of_local_workers() -> None:
+    """Warns if a local session is running whose workers lack the packages. Other masters have other machines."""
+    running = SparkContext._active_spark_context
+    if running is None or not running.master.startswith("local"):
+        return
+    try:
+        with suppress(OSError, subprocess.SubprocessError):
+            check_workers()
+    except MissingWheelError as error:
+        warn(str(error))
 
 
 def check_workers() -> None:

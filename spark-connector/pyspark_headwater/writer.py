@@ -1,4 +1,4 @@
-"""Writes: each task sends its Arrow batches with an idempotent producer and waits until all records are acknowledged.
+"""Writes: a task sends its Arrow batches with its worker's idempotent producer, and waits for all acknowledgements.
 
 Retries within a task create no duplicates. But if a task fails after it has sent records and Spark runs it again, these
 records are written twice.
@@ -8,17 +8,20 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 from pyspark.sql import datasource
 from pyspark.sql.datasource import DataSourceArrowWriter, DataSourceStreamWriter, WriterCommitMessage
 from pyspark.sql.types import BinaryType, DataType, IntegerType, LongType, StringType, StructType, TimestampType
 
+from pyspark_headwater import clients
 from pyspark_headwater.conversion import convert, headwater_field
 from pyspark_headwater.cores import task_threads
-from pyspark_headwater.errors import OptionError, SourceError, import_headwater, warn, without_traceback
+from pyspark_headwater.errors import OptionError, SourceError, warn, without_traceback
 from pyspark_headwater.options import WriteOptions
 from pyspark_headwater.pickling import SentToWorkers
 from pyspark_headwater.schema import HEADERS, fixed_schema
@@ -109,14 +112,27 @@ class _Write(SentToWorkers):
     def write(self, iterator: Iterator[pa.RecordBatch]) -> WriterCommitMessage:
         """Writes the batches of one task and waits until all records are acknowledged."""
         write, to = self.write_options, self.write_options.topic or f"the topics in the `{self.columns.topic}` column"
-        with (
-            without_traceback(f"writing to {to}"),
-            import_headwater().Producer(write.bootstrap, **write.settings) as producer,
-        ):
+        with without_traceback(f"writing to {to}"), ExitStack() as lease:
+            producer = lease.enter_context(clients.producer(write.bootstrap, write.settings))
             for batch in iterator:
+                if self._names_new_partition(producer, batch):
+                    lease.close()
+                    producer = lease.enter_context(clients.producer(write.bootstrap, write.settings, is_new=True))
                 self._send(producer, batch)
-            producer.flush()
         return WriterCommitMessage()
+
+    def _names_new_partition(self, producer: Any, batch: pa.RecordBatch) -> bool:
+        """Returns whether a row names a partition that the producer does not know. It may have been added since."""
+        topic, partition = self.columns.topic, self.columns.partition
+        if partition is None:
+            return False
+        if topic is None:
+            highest = {self.write_options.topic: pc.max(batch.column(partition)).as_py()}
+        else:
+            rows = pa.table({"topic": batch.column(topic), "partition": batch.column(partition)}).drop_null()
+            found = rows.group_by("topic", use_threads=False).aggregate([("partition", "max")]).to_pydict()
+            highest = dict(zip(found["topic"], found["partition_max"], strict=True))
+        return any(number and number >= len(producer.partitions_for(name)) for name, number in highest.items())
 
     def _send(self, producer: Any, batch: pa.RecordBatch) -> None:
         columns, topic = self.columns, self.write_options.topic

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 from pyspark.sql import SparkSession
+from pyspark_headwater.checkpoints import Checkpoint
 from pyspark_headwater.errors import SourceError
-from pyspark_headwater.offsets import from_checkpoint
 from support import frozen
 
 
@@ -20,4 +20,4 @@ def test_a_stream_continues(spark: SparkSession, archive: Path, tmp_path: Path) 
 
 def test_a_newer_checkpoint_is_rejected() -> None:
     with pytest.raises(SourceError, match=r"(?s)format 2.*newer"):
-        from_checkpoint({"(format)": 2, "orders": {"0": 8}})
+        Checkpoint.parse({"(format)": 2, "orders": {"0": 8}})

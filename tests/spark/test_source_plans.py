@@ -224,7 +224,8 @@ def test_an_unreachable_address_fails_quickly(monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(cluster, "FIRST_REQUEST_TIMEOUT_MS", 500)
     # The timeout in the settings is longer than that of the test.
     with pytest.raises(headwater.errors.ConnectionFailedError, match=r"cannot reach 127\.0\.0\.1:1: "):
-        cluster.Cluster("127.0.0.1:1", {"request_timeout_ms": "600000"})
+        options = {"kafka.bootstrap.servers": "127.0.0.1:1", "kafka.request.timeout.ms": "600000"}
+        cluster.Cluster(ReadOptions.parse(READ | options, Use.BATCH), first=True)
 
 
 @pytest.mark.skipif(not hasattr(socket, "TCP_QUICKACK"), reason="TCP_QUICKACK only exists on Linux")

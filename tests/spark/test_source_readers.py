@@ -5,6 +5,7 @@ from __future__ import annotations
 import headwater
 import pytest
 from pyspark_headwater.batches import read_task
+from pyspark_headwater.checkpoints import Checkpoint
 from pyspark_headwater.errors import DataLossError
 from pyspark_headwater.options import ReadOptions, Use
 from pyspark_headwater.planning import OffsetRange, Task
@@ -44,8 +45,8 @@ def test_records_deleted_during_a_task(bootstrap: str, topic: str, admin: headwa
         admin.delete_topics(topic)
     rest = [(batch.column("partition")[0].as_py(), batch.column("offset").to_pylist()) for batch in batches]
     assert found == list(range(COUNT))
-    last = [offsets for partition, offsets in rest if partition == PARTITIONS - 1]
-    assert last == ([list(range(100, COUNT))] if deleted == "records" else [])
+    last = [offset for partition, offsets in rest if partition == PARTITIONS - 1 for offset in offsets]
+    assert last == (list(range(100, COUNT)) if deleted == "records" else [])
 
 
 def test_available_now_on_a_topic_that_grows(bootstrap: str, topic: str, admin: headwater.Admin) -> None:
@@ -105,13 +106,11 @@ def test_the_planner_of_a_stream_warns_once(
     reader = new_stream_reader(layout(read), read)
     start = {topic: {"0": 100, "1": 5, "2": 100}, "gone": {"0": 3}}
     end = reader.latestOffset(start, reader.getDefaultReadLimit())
-    assert list(end["(last batches)"][topic]) == ["1"]
-    assert end == {
-        "(last batches)": end["(last batches)"],
-        "(start)": {topic: {"0": 100, "1": 90, "2": 100}},
-        topic: {"0": 100, "1": 94, "2": 100},
-        "(ids)": {topic: admin.describe_topic(topic).topic_id},
-    }
+    stored = Checkpoint.parse(end)
+    assert end[topic] == {"0": 100, "1": 94, "2": 100}
+    assert list(stored.start.values()) == [100, 90, 100]
+    assert list(stored.last_batches) == [(topic, 1)]
+    assert stored.ids == {topic: admin.describe_topic(topic).topic_id}
     assert reader.partitions(start, end) == reader.partitions(start, end)
     reader.stop()
     gone, deleted = (line for line in capsys.readouterr().err.splitlines() if "WARN" in line)

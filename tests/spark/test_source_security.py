@@ -89,7 +89,7 @@ def test_planning_uses_the_security_settings(bootstrap: str, tmp_path: Path) -> 
     options |= {"kafka.security.protocol": "SASL_PLAINTEXT", "kafka.config.file": str(tmp_path / "client.properties")}
     read = ReadOptions.parse(options, Use.BATCH)
     with pytest.raises(headwater.errors.AuthenticationError, match="does not use SASL"):
-        Cluster(read.bootstrap, read.settings)
+        Cluster(read, first=True)
 
 
 @pytest.mark.slow

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -13,6 +14,8 @@ from pyspark.errors import StreamingQueryException
 from pyspark.sql import DataFrame, Row, SparkSession
 from pyspark.sql.functions import spark_partition_id
 from pyspark.sql.streaming import StreamingQuery
+from pyspark_headwater.latest import CLOCK_ERROR_SECONDS
+from support.distance import Relay
 from support.spark.rows import FIRST_MS, STEP_MS, spark_rows, write_events, write_transactions
 from support.spark.streams import Stream, finish
 
@@ -62,7 +65,8 @@ def test_small_partitions_share_a_task(
 def test_the_checkpoint_holds_offsets_by_topic_and_partition(stream: Stream, bootstrap: str, topic: str) -> None:
     write_events(bootstrap, topic, range(30))
     stream.run()
-    assert stream.offsets(0) == {"(start)": {topic: {"0": 0, "1": 0, "2": 0}}, topic: {"0": 10, "1": 10, "2": 10}}
+    assert stream.offsets(0) == {topic: {"0": 10, "1": 10, "2": 10}}
+    assert stream.start(0) == [0, 0, 0]
     write_events(bootstrap, topic, range(30, 32))
     stream.run()
     assert stream.offsets(stream.committed()[-1]) == {topic: {"0": 11, "1": 11, "2": 10}}
@@ -134,10 +138,8 @@ def test_new_partitions_are_read_from_their_beginning(
         for number in range(8):
             producer.produce(topic, f"{number}", partition=3 + number % 2)
     assert [progress["numInputRows"] for progress in stream.run()] == [8]
-    assert stream.offsets(stream.committed()[-1]) == {
-        "(start)": {topic: {"0": 10, "1": 10, "2": 10, "3": 0, "4": 0}},
-        topic: {"0": 10, "1": 10, "2": 10, "3": 4, "4": 4},
-    }
+    assert stream.offsets(stream.committed()[-1]) == {topic: {"0": 10, "1": 10, "2": 10, "3": 4, "4": 4}}
+    assert stream.start(stream.committed()[-1]) == [10, 10, 10, 0, 0]
 
 
 def test_new_topics_of_a_pattern_are_read_from_their_beginning(
@@ -228,3 +230,43 @@ def test_a_stream_splits_partitions_into_tasks(stream: Stream, bootstrap: str, t
     stream.run(includeHeaders="true", minPartitions="9", maxRecordsPerPartition="8")
     assert spark_rows(stream.rows()) == events
     assert len(list(stream.sink.glob("*.parquet"))) == 9
+
+
+@pytest.mark.every_spark
+@pytest.mark.parametrize("schema", [None, "n long"])
+def test_what_is_sent_after_start_is_read(spark: SparkSession, bootstrap: str, topic: str, schema: str | None) -> None:
+    options = {"kafka.bootstrap.servers": bootstrap, "subscribe": topic, "valueFormat": "json"}
+    found: list[Row] = []
+    with headwater.Producer(bootstrap) as producer:
+        producer.send(topic, '{"n": 0}', timestamp=FIRST_MS).result(60)
+        frame = spark.readStream.load(format="headwater", schema=schema, **options)
+        query = frame.writeStream.foreachBatch(lambda rows, _: found.extend(rows.collect())).start()
+        try:
+            # A later timestamp keeps the test independent of how long Spark needs to start.
+            producer.send(topic, '{"n": 1}', timestamp=int(1000 * (time.time() + CLOCK_ERROR_SECONDS))).result(60)
+            query.processAllAvailable()
+        finally:
+            query.stop()
+    assert [row.n for row in found] == [1]
+
+
+def test_a_stream_with_a_sink_stops_opening_connections(spark: SparkSession, tmp_path: Path) -> None:
+    with Relay(0) as relay, headwater.Broker(config={"advertised.listeners": f"PLAINTEXT://{relay.address}"}) as broker:
+        relay.target, producer = broker.bootstrap_servers, headwater.Producer(broker)
+        headwater.Admin(broker).create_topic("in", partitions=1)
+        cluster = {"kafka.bootstrap.servers": relay.address}
+        frame = spark.readStream.format("headwater").load(**cluster, subscribe="in", startingOffsets="earliest")
+        writer = frame.select("value").writeStream.format("headwater")
+        query = writer.start(**cluster, topic="out", checkpointLocation=str(tmp_path))
+        try:
+            # Spark takes its idle workers in turn, and each connects at its first read and its first write.
+            for count in range(1, 30):
+                relay.reset()
+                producer.send("in", "a").result(60)
+                query.processAllAvailable()
+                assert broker.topics["out"].count() == count
+                if relay.connections == 0:
+                    break
+        finally:
+            query.stop()
+    assert relay.connections == 0

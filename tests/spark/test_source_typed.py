@@ -126,11 +126,26 @@ def test_declared_nanoseconds_are_cut_with_a_warning() -> None:
     assert (cut, len(caught)) == ([pa.array([5, None], column.type)] * 2, 1)
 
 
-def test_objects_among_other_values_are_variants(read: Read, bootstrap: str, topic: str) -> None:
+def test_mixed_values_are_text_as_in_the_json_reader(
+    spark: SparkSession, read: Read, bootstrap: str, topic: str
+) -> None:
+    values = [{"s": x, "p": {"a": x}, "list": [x]} for x in ("http", ["http", "ssl"], {"b": 1}, 5, "80")]
+    lines = [json.dumps(value) for value in values]
+    produce(bootstrap, topic, [*lines, None])
+    ours = read()
+    assert ours.where("__tombstone").count() == 1
+    columns = ["s", "p.a", "list[0]", "s = 'http'", "get_json_object(p.a, '$.b')"]
+    theirs = spark.read.json(spark.sparkContext.parallelize(lines, 1))
+    rows = [sorted(frame.selectExpr(*columns).collect()) for frame in (ours.where("not __tombstone"), theirs)]
+    assert rows[0] == rows[1]
+
+
+def test_chosen_variants(read: Read, bootstrap: str, topic: str) -> None:
     values = [{"v": x, "p": {"a": x}, "list": [x], "cart": {}} for x in ({"b": 1}, 5, "x", None)]
     values += [{"cart": {f"sku{n}": [n] if n % 2 else "x"}} for n in range(300)]
     produce(bootstrap, topic, [json.dumps(value) for value in values])
-    frame = read().select("v", "p", "list", "cart")
+    schema = "v variant, p struct<a: variant, ...>, list array<variant>, cart map<string, variant>, ..."
+    frame = read(valueSchema=schema).select("v", "p", "list", "cart")
     kinds = ["variant", "struct<a:variant>", "array<variant>", "map<string,variant>"]
     assert [kind for _, kind in frame.dtypes] == kinds
     paths = [("v", "$.b"), ("p.a", "$.b"), ("list[0]", "$.b"), ("try_element_at(cart, 'sku7')", "$[0]")]
@@ -354,7 +369,7 @@ def test_a_stream_continues_after_a_new_field_and_reports_another_type(
     class Inferring(Stream):
         def source(self, **options: str) -> DataFrame:
             frame = self.spark.readStream.format("headwater").options(**self.options, **options).load()
-            produce(bootstrap, topic, ['{"delay": 99, "new": 1}', '{"delay": "late"}'][: 1 + len(options)])
+            produce(bootstrap, topic, ['{"delay": 99, "new": 1}', '{"delay": "late"}'][: 2 if options else 1])
             return frame
 
     options = {"kafka.bootstrap.servers": bootstrap, "subscribe": topic, "startingOffsets": "earliest"}
@@ -362,7 +377,7 @@ def test_a_stream_continues_after_a_new_field_and_reports_another_type(
     stream.run()
     assert stream.rows().where("delay = 99").count() == 1
     with pytest.raises(StreamingQueryException, match="offset 11 is bad: field `delay`: expected long"):
-        stream.run(valueSample="9")
+        stream.run(badRows="fail", valueSample="9")
     stream.run(badRows="column", valueSample="9")
     kept = stream.rows().where("__value_error is not null").selectExpr("string(__value_raw)").collect()
     # Spark 4.0 only repeats the failed batch; later versions also read the record of the second run.

@@ -17,6 +17,7 @@ from pyspark.sql.streaming import StreamingQuery
 from support.server import Server
 from support.spark.rows import PARTITIONS, TopicRow, scan_rows, sort_key, spark_rows, write_events, write_transactions
 from support.spark.session import SHORT_WAITS
+from support.spark.streams import finish
 
 Batches = list[list[TopicRow]]
 
@@ -163,3 +164,37 @@ def test_a_server_restarts_under_a_query(spark: SparkSession, own_server: Server
         assert rows(batches) == sorted(written, key=sort_key)
     finally:
         query.stop()
+
+
+@pytest.mark.slow
+def test_a_query_moves_to_headwater_and_back(
+    spark: SparkSession, bootstrap: str, admin: headwater.Admin, topic: str, tmp_path: Path
+) -> None:
+    """It keeps its checkpoint and its state, and repeats the batch that the other source has left unfinished."""
+    options = {"kafka.bootstrap.servers": bootstrap, "subscribe": topic, "startingOffsets": "earliest", **SHORT_WAITS}
+    counts: list[int] = []
+
+    def run(source: str, *, fails: bool = False, **more: str) -> StreamingQuery:
+        def keep(frame: DataFrame, _: int) -> None:
+            if fails:
+                raise RuntimeError("expected failure")
+            counts.append(frame.collect()[0][0])
+
+        total = spark.readStream.format(source).load(**options, **more).groupBy().count()
+        writer = total.writeStream.outputMode("complete").foreachBatch(keep).trigger(availableNow=True)
+        finish(query := writer.start(checkpointLocation=str(tmp_path)))
+        return query
+
+    write_events(bootstrap, topic, range(30))
+    run("kafka")
+    write_events(bootstrap, topic, range(30, 36))
+    with pytest.raises(StreamingQueryException, match="expected failure"):
+        run("kafka", fails=True)
+    write_events(bootstrap, topic, range(36, 45))
+    end = run("headwater", **{"kafka.group.id": topic}).lastProgress["sources"][0]["endOffset"]
+    assert [committed.offset for committed in admin.list_group_offsets(topic).values()] == [15, 15, 15]
+    write_events(bootstrap, topic, range(45, 48))
+    run("kafka")
+    assert counts == [30, 36, 45, 48]
+    for source in ("kafka", "headwater"):
+        assert spark.read.format(source).load(**options | {"startingOffsets": end}).count() == 3

@@ -14,6 +14,8 @@ Reads all columns of every record with `local[2]`, takes the best of `--repeat` 
 - parquet: writes all columns to Parquet with Spark's defaults.
 - stream: `Trigger.AvailableNow` in ten micro-batches into the `noop` sink.
 - batches: small micro-batches per second, by the median batch.
+- distant: the same for 20 topics behind a relay that delays each answer by 20 ms, with a new record in each topic. Also
+  prints the new connections and the requests of the median batch.
 - export: `headwater export` with its default, zstd level 1; the rate is log bytes per CPU second of the exporting
   process and the server together.
 
@@ -49,21 +51,25 @@ from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql.datasource import DataSource, DataSourceReader, InputPartition
 from results import record
 from support import REPOSITORY
+from support.distance import Relay
 from support.server import Server
 from support.spark.session import local_session
 
 KAFKA_SH = REPOSITORY / "tests/support/apache_kafka/kafka.sh"
 SMALL_BATCHES = 30
 SMALL_BATCH_RECORDS = 600
+DISTANT_TOPICS = 20
+DISTANT_SECONDS = 0.02
+DISTANT_BATCHES = 15
 # Records per partition at a time; small enough to fill the partitions of small topics evenly.
 CHUNK = 1000
 TOPIC = "events"
 SMALL_TOPIC = "small"
 JSON_SCHEMA = "number long, delay long, text string"
-WORKLOADS = ["count", "sum", "json", "parquet", "stream", "batches"]
+WORKLOADS = ["count", "sum", "json", "parquet", "stream", "batches", "distant"]
 
 # Target ratios compared with spark-sql-kafka, on either server.
-AIMS_SPARK_SQL_KAFKA = {"count": 3.0, "sum": 3.0, "parquet": 1.6, "stream": 1.0, "batches": 1.0}
+AIMS_SPARK_SQL_KAFKA = {"count": 3.0, "sum": 3.0, "parquet": 1.6, "stream": 1.0, "batches": 1.0, "distant": 1.0}
 AIM_READY_MADE = 0.8
 AIM_EXPORT_MB_PER_CORE = 200
 
@@ -124,7 +130,7 @@ def values(records: int, value_bytes: int) -> Iterator[list[str]]:
         yield chosen
 
 
-def fill(bootstrap: str, topic: str, partitions: int, records: int, value_bytes: int) -> None:
+def fill(bootstrap: str | headwater.Broker, topic: str, partitions: int, records: int, value_bytes: int) -> None:
     headwater.Admin(bootstrap).create_topic(topic, partitions=partitions, topic_config={"retention.ms": "-1"})
     with headwater.Producer(bootstrap, linger_ms=5, batch_size=131_072) as producer:
         for number, chosen in enumerate(values(records, value_bytes)):
@@ -253,6 +259,41 @@ def stream_batches(spark: SparkSession, source_name: str, topic: Topic) -> tuple
     return len(batches), len(batches) * took / 1000
 
 
+def distant_batches(spark: SparkSession, source_name: str) -> tuple[int, float]:
+    """Uses the median micro-batch of a running stream, on a broker of its own."""
+    topics = [f"distant-{number}" for number in range(DISTANT_TOPICS)]
+    with (
+        Relay(DISTANT_SECONDS) as relay,
+        headwater.Broker(config={"advertised.listeners": f"PLAINTEXT://{relay.address}"}) as broker,
+        tempfile.TemporaryDirectory() as folder,
+    ):
+        relay.target = broker.bootstrap_servers
+        for name in topics:
+            fill(broker, name, 1, DISTANT_BATCHES, 100)
+        options = {"kafka.bootstrap.servers": relay.address, "subscribe": ",".join(topics)}
+        options |= {"startingOffsets": "earliest", "maxOffsetsPerTrigger": DISTANT_TOPICS}
+        if source_name == "headwater":
+            options["kafka.headwater.local.reads"] = "false"
+        counts = []
+
+        def read(frame: DataFrame, _: int) -> None:
+            assert frame.count() == DISTANT_TOPICS
+            counts.append((relay.connections, relay.requests))
+            relay.reset()
+
+        writer = spark.readStream.format(source_name).load(**options).writeStream.foreachBatch(read)
+        query = writer.start(checkpointLocation=folder)
+        while len(counts) < DISTANT_BATCHES and not query.awaitTermination(1):
+            pass
+        query.processAllAvailable()
+        batches = [json.loads(progress.json) for progress in query.recentProgress]
+        query.stop()
+    connections, requests = map(statistics.median, zip(*counts, strict=True))
+    print(f"  distant   {source_name:<17} {connections:g} new connections and {requests:g} requests in each batch")
+    took = statistics.median(batch["durationMs"]["triggerExecution"] for batch in batches if batch["numInputRows"])
+    return DISTANT_BATCHES, DISTANT_BATCHES * took / 1000
+
+
 # --- one run ---------------------------------------------------------------------------------------------------------
 
 
@@ -291,6 +332,10 @@ def measure(spark: SparkSession, topic: Topic, arguments: argparse.Namespace, ex
                 if workload == "json" and source_name == "headwater":
                     frame = typed(spark, topic)
                 run = partial(batch_workloads[workload], frame, topic)
+            elif workload == "distant":
+                if source_name not in ("headwater", "kafka") or topic.server != "headwater":
+                    continue
+                run = partial(distant_batches, spark, source_name)
             elif source_name in ("headwater", "kafka"):
                 run = partial(stream_rows if workload == "stream" else stream_batches, spark, source_name, topic)
             else:

@@ -140,6 +140,7 @@ nav:
           - Avro, Protobuf and Debezium: guides/formats.md
           - Export to Parquet, Iceberg or Delta: guides/export.md
           - Query a backup: guides/read-backups.md
+          - Move a Spark job: guides/move-spark-job.md
           - Spark 3.5: guides/spark-3.md
       - Build pipelines:
           - Stream processing: guides/streams.md

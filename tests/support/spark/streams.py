@@ -9,6 +9,7 @@ from typing import Any
 
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql.streaming import StreamingQuery
+from pyspark_headwater.checkpoints import Checkpoint
 
 
 class Stream:
@@ -41,11 +42,15 @@ class Stream:
         return batches(self.checkpoint / "commits")
 
     def offsets(self, batch: int) -> dict[str, Any]:
-        """Returns the end offsets of a batch from the checkpoint, without the ids of the topics."""
-        found = json.loads((self.checkpoint / "offsets" / str(batch)).read_text().splitlines()[-1])
-        found.pop("(ids)", None)
-        found.pop("(last batches)", None)
-        return found
+        """Returns the end offsets of a batch from the checkpoint, without the notes about the topics."""
+        return {name: offsets for name, offsets in self._stored(batch).items() if offsets}
+
+    def start(self, batch: int) -> list[int]:
+        """Returns the start offsets that the checkpoint has for a batch."""
+        return list(Checkpoint.parse(self._stored(batch)).start.values())
+
+    def _stored(self, batch: int) -> dict[str, Any]:
+        return json.loads((self.checkpoint / "offsets" / str(batch)).read_text().splitlines()[-1])
 
 
 def batches(log: Path) -> list[int]:

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import json
 import pickle
 from typing import Any
 
+import pyarrow as pa
 from pyspark import cloudpickle
 from pyspark.sql.datasource import CaseInsensitiveDict
 from pyspark.sql.types import StructType
 from pyspark_headwater import DefaultSource
+from pyspark_headwater.conversion import arrow_schema
+from pyspark_headwater.stream import UnlimitedStreamReader
 
 
 def source(bootstrap: str, **options: str) -> DefaultSource:
@@ -27,6 +31,33 @@ class Frame:
     def rows(self, *columns: str) -> list[tuple[Any, ...]]:
         batches = (batch.select(columns) for task in self.tasks for batch in self.reader.read(task))
         return [tuple(row.values()) for batch in batches for row in batch.to_pylist()]
+
+
+class Query:
+    """A stream. It is loaded now, and Spark starts to plan it at the first `run`."""
+
+    def __init__(self, bootstrap: str, schema: StructType | None = None, **options: str) -> None:
+        self._source = source(bootstrap, **options)
+        self.schema = schema or self._source.schema()
+        self.planner: Any = None
+        self.end: dict[str, Any] = {}
+
+    def run(self) -> list[dict[str, Any]]:
+        """Runs one trigger, and returns its rows."""
+        if self.planner is None:
+            self.planner, self._reader = (_sent(_sent(self._source).streamReader(self.schema)) for _ in range(2))
+            self.end = self.planner.initialOffset()
+        start = self.end
+        limit = [] if isinstance(self.planner, UnlimitedStreamReader) else [start, self.planner.getDefaultReadLimit()]
+        self.end = json.loads(json.dumps(self.planner.latestOffset(*limit)))
+        tasks = _sent(self.planner.partitions(start, self.end))
+        return [row for task in tasks for batch in self._reader.read(task) for row in batch.to_pylist()]
+
+
+def write(bootstrap: str, schema: StructType, rows: list[dict[str, Any]], **options: str) -> None:
+    """Runs one task of a write."""
+    writer = _sent(source(bootstrap, **options).writer(schema, False))
+    writer.write(iter([pa.RecordBatch.from_pylist(rows, arrow_schema(schema))]))
 
 
 def _sent(value: Any) -> Any:

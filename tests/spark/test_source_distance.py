@@ -1,0 +1,186 @@
+"""A running stream opens no connections, and its requests do not grow with its topics. Without a JVM."""
+
+from __future__ import annotations
+
+import os
+import uuid
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import headwater
+import pytest
+from pyspark import TaskContext
+from pyspark.sql.types import IntegerType, LongType, StringType, StructType
+from pyspark_headwater import clients
+from pyspark_headwater.errors import DataLossError, SourceError
+from support.distance import Relay
+from support.spark.without_jvm import Frame, Query, write
+
+VALUES = StructType().add("value", StringType())
+REMOTE = {"kafka.headwater.local.reads": "false"}
+
+
+@pytest.fixture(scope="module")
+def distant() -> Iterator[tuple[Any, Relay]]:
+    with (
+        Relay(0.005) as relay,
+        headwater.Broker(config={"advertised.listeners": f"PLAINTEXT://{relay.address}"}) as broker,
+    ):
+        relay.target = broker.bootstrap_servers
+        yield broker, relay
+
+
+def create(broker: Any, count: int) -> list[str]:
+    stem = uuid.uuid4().hex
+    topics = [f"{stem}-{number:02}" for number in range(count)]
+    with headwater.Admin(broker) as admin:
+        for topic in topics:
+            admin.create_topic(topic, partitions=2)
+    return topics
+
+
+def send(broker: Any, topics: list[str], value: bytes) -> list[tuple[str, int, bytes]]:
+    records = [(topic, partition, value) for topic in topics for partition in range(2)]
+    with headwater.Producer(broker, compression_type="none") as producer:
+        for topic, partition, _ in records:
+            producer.produce(topic, value, partition=partition)
+    return records
+
+
+def records_of(query: Query) -> list[tuple[str, int, bytes]]:
+    return [(row["topic"], row["partition"], row["value"]) for row in query.run()]
+
+
+@pytest.mark.parametrize(
+    ("count", "value_bytes", "more", "requests_max"),
+    [
+        (1, 10, {}, 9),
+        (20, 10, {}, 9),
+        (20, 10, {"kafka.isolation.level": "read_committed"}, 11),
+        # These batches exceed what the first fetch asks of a partition.
+        (8, 100_000, {}, 12),
+    ],
+)
+def test_the_cost_of_a_batch(
+    distant: Any, count: int, value_bytes: int, more: dict[str, str], requests_max: int
+) -> None:
+    broker, relay = distant
+    topics = create(broker, count)
+    query = Query(relay.address, subscribe=",".join(topics), startingOffsets="earliest", **REMOTE, **more)
+    for number in range(3):
+        sent = send(broker, topics, bytes([number]) * value_bytes)
+        relay.reset()
+        assert records_of(query) == sent
+    assert relay.connections == 0
+    assert relay.round_trips <= relay.requests <= requests_max
+    relay.reset()
+    assert query.run() == []
+    assert (relay.connections, relay.requests) == (0, 3 + len(more))
+
+
+def test_records_that_are_fetched_ahead_follow_the_same_rules(distant: Any) -> None:
+    broker, relay = distant
+    topics = create(broker, 2)
+    options = {"subscribePattern": topics[0][:-3], "kafka.isolation.level": "read_committed", **REMOTE}
+    query = Query(relay.address, startingOffsets="earliest", **options)
+    with headwater.Producer(broker, transactional_id="t") as producer, suppress(KeyError), producer.transaction():
+        for topic in topics:
+            producer.send(topic, "aborted", partition=0).result(60)
+        raise KeyError
+    # More than one fetch holds.
+    sent = sorted(record for number in range(5) for record in send(broker, topics, bytes([number]) * 30_000))
+    found: list[Any] = []
+    while len(found) < len(sent):
+        found += records_of(query)
+    assert sorted(found) == sent
+    send(broker, topics, b"deleted")
+    headwater.Admin(broker).delete_records({(topics[1], 1): 6})
+    with pytest.raises(DataLossError, match=f"{topics[1]}-1: offset 5"):
+        query.run()
+
+
+def test_the_tasks_of_batches_and_writes_reuse_their_clients(distant: Any) -> None:
+    broker, relay = distant
+    (topic,) = create(broker, 1)
+    write(relay.address, VALUES, [{"value": "a"}], topic=topic)
+    frame = Frame(relay.address, subscribe=topic, **REMOTE)
+    frame.rows("value")
+    relay.reset()
+    write(relay.address, VALUES, [{"value": "b"}], topic=topic)
+    assert relay.requests == 1
+    assert sorted(frame.rows("value")) == [(b"a",), (b"b",)]
+    assert relay.connections == 0
+
+
+def test_a_kept_producer_finds_new_partitions_and_survives_errors(distant: Any) -> None:
+    broker, relay = distant
+    (topic,), admin = create(broker, 1), headwater.Admin(broker)
+    schema = StructType().add("value", StringType()).add("partition", IntegerType()).add("topic", StringType())
+    for partition, options in enumerate([{}, {}, {"topic": topic}], start=1):
+        write(relay.address, schema, [{"partition": partition, "topic": topic}, {"topic": topic}], **options)
+        admin.create_partitions(topic, partition + 2)
+    with pytest.raises(SourceError, match="there is no partition 9"):
+        write(relay.address, schema, [{"partition": 9}], topic=topic)
+    write(relay.address, VALUES, [{"value": "after the error"}], topic=topic)
+    assert broker.topics[topic].count() == 7
+
+
+def test_a_producer_serves_one_query(monkeypatch: pytest.MonkeyPatch) -> None:
+    def producer_of(action: str, run: str | None = None) -> Any:
+        properties = {"spark.sql.execution.id": action, "sql.streaming.queryId": run, "spark.jobGroup.id": run}
+        monkeypatch.setattr(TaskContext, "get", lambda: SimpleNamespace(getLocalProperty=properties.get))
+        with clients.producer("127.0.0.1:1", {}) as producer:
+            return producer
+
+    found = [producer_of(*ids) for ids in (["1"], ["2", "a"], ["1"], ["3", "b"], ["4", "a"], ["5"])]
+    assert [found.index(producer) for producer in found] == [0, 1, 0, 3, 1, 5]
+
+
+def test_the_tasks_of_a_stream_fetch_a_schema_once(distant: Any) -> None:
+    broker, relay = distant
+    (topic,), typed = create(broker, 1), StructType().add("n", LongType())
+    query = Query(relay.address, typed, subscribe=topic, valueFormat="avro", timeZone="UTC", **REMOTE)
+    query.run()
+    for number in range(3):
+        write(relay.address, typed, [{"n": number}], topic=topic, valueFormat="avro")
+        relay.reset()
+        assert query.run() == [{"n": number}]
+    assert (relay.connections, relay.requests <= 9) == (0, True)
+
+
+def test_clients_are_not_shared_between_logins(tmp_path: Path) -> None:
+    def clients_of(**settings: str) -> tuple[Any, Any]:
+        with clients.producer("127.0.0.1:1", settings) as producer:
+            return clients.connections("127.0.0.1:1", settings), producer
+
+    login = {"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": "PLAIN", "sasl_username": "a"}
+    found = [clients_of(**login, sasl_password=password) for password in ("1", "2", "1")]
+    assert found[0] == found[2]
+    file = tmp_path / "client.properties"
+    file.touch(0o600)
+    for user in ("a", "b"):
+        settings = login | {"sasl_username": user, "sasl_password": "1"}
+        file.write_text("".join(f"{name.replace('_', '.')}={value}\n" for name, value in settings.items()))
+        found.append(clients_of(config_file=str(file)))
+    assert len({id(client) for pair in found for client in pair}) == 8
+
+
+@pytest.mark.unix("fork")
+@pytest.mark.filterwarnings("ignore:.*fork")
+def test_a_forked_worker_has_its_own_clients(bootstrap: str, topic: str) -> None:
+    def write_and_read() -> int:
+        write(bootstrap, VALUES, [{"value": "a"}], topic=topic)
+        return len(Frame(bootstrap, subscribe=topic).rows("value"))
+
+    assert write_and_read() == 1
+    if (child := os.fork()) == 0:
+        count = 0
+        try:
+            count = write_and_read()
+        finally:
+            os._exit(count)
+    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 2
+    assert write_and_read() == 3
