@@ -8,7 +8,7 @@ from typing import Any
 
 FORMATS = ("json", "avro", "protobuf", "json-schema", "auto", "string", "short", "int", "long", "float", "double")
 #: The columns that a typed read has on request.
-OPTIONAL_COLUMNS = ("__key_bytes", "__value", "__tombstone", "__schema_id", "__type")
+OPTIONAL_COLUMNS = ("__key_bytes", "__value", "__tombstone", "__action", "__schema_id", "__type")
 
 
 def key_type(schema: str) -> str:

@@ -40,6 +40,7 @@ A typed read can have these optional columns. Name them in `includeColumns` or i
 |---|---|---|
 | `__key_bytes`, `__value` | binary | the bytes of the key and the value |
 | `__tombstone` | boolean | whether the value is null; added by default if inference finds a tombstone |
+| `__action` | string | `upsert`, `delete`, `tombstone` or `truncate`; null if that is unknown |
 | `__schema_id` | int | the id of the value's schema |
 | `__type` | string | the full name of the value's record type; added by default if inference finds several |
 
@@ -99,8 +100,9 @@ with `startingOffsets=latest` begins earlier:
 | has no `.schema(…)`, and starts within 20 s after `load()` | the end offsets at `load()` |
 | any other | the first record whose timestamp is at most 5 s older than Spark's first call of the source |
 
-The second rule needs timestamps that tell when a record was sent. If your producers set other ones, give the offsets
-in `startingOffsets`.
+`load()` waits up to 5 s for these offsets, also for a batch read without `startingOffsets`, because Spark does not say
+which of the two it is. The second rule needs timestamps that tell when a record was sent. If your producers set other
+ones, give the offsets in `startingOffsets`.
 
 ## Progress and lag
 

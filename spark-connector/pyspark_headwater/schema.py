@@ -60,6 +60,7 @@ _OPTIONAL: dict[str, DataType] = {
     "__key_bytes": BinaryType(),
     "__value": BinaryType(),
     "__tombstone": BooleanType(),
+    "__action": StringType(),
     "__schema_id": IntegerType(),
     "__type": StringType(),
 }

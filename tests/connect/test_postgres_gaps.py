@@ -112,9 +112,8 @@ def test_truncate_empties_a_copy_once(pipeline, pg, source, sink, monkeypatch):
     assert pg("select * from history") == [(1, "r"), (2, "c"), (None, "t"), (3, "c")]
     with headwater.Admin(pipeline.target) as admin:
         admin.create_partitions(sink.topic, 2)
-    with pytest.raises(PipelineError, match="several partitions"):
-        pipeline.run(replace(sink, table="other"), "-other")
-    assert "was skipped" in pipeline.run(replace(sink, table="other", on_truncate="warn"), "-other").warnings[0]
+    pipeline.run(replace(sink, table="other"), "-other")
+    assert pg("select * from other") == [(3,)]
 
 
 @pytest.mark.parametrize("schemas", [True, False])

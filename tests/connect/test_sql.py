@@ -210,14 +210,11 @@ def test_a_full_batch_among_rows_that_are_read_again(sql, monkeypatch, ties_max)
     assert sent == [2, 4, 6, 1, 3, 7]
 
 
-def test_truncate_empties_the_table_unless_it_is_skipped(pipeline, sql):
+def test_truncate_empties_the_table(pipeline, sql):
     sink = SqlSink(url=sql.url, topic=pipeline.name, table="t", mode="upsert", key=["id"], envelope="debezium")
-    sink.on_truncate = "warn"
-    pipeline.send((None, {"op": "c", "after": {"id": 1}}), (None, {"op": "t"}))
-    assert "truncate event was skipped" in str(pipeline.run(sink).warnings)
-    assert sql("select id from t") == [(1,)]
+    pipeline.send((None, {"op": "c", "after": {"id": 1}}))
+    pipeline.run(sink)
     pipeline.send((None, {"op": "t"}), (None, {"op": "c", "after": {"id": 2}}))
-    sink.on_truncate = "apply"
     pipeline.run(sink)
     assert sql("select id from t") == [(2,)]
 

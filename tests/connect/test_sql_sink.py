@@ -13,6 +13,7 @@ import pyarrow as pa
 import pytest
 from headwater import connect, streams
 from headwater.connect import PipelineError, PostgresSource, SqlSink, SqlSource
+from headwater.errors import MisuseError
 from support.cluster import until
 from support.pipelines import Pipeline, SqliteFile
 from support.server import QUICK_GROUPS
@@ -204,9 +205,9 @@ def test_timestamps_that_do_not_tell_the_order_stop_the_sink(pipeline, lite, mon
     send_versions(pipeline, 2, 0, 1000)
     send_versions(pipeline, 3, 1, later_timestamp)
     for _ in range(2):
-        with pytest.raises(PipelineError, match="its key is also in partition"):
+        with pytest.raises(MisuseError, match="is in the partitions"):
             pipeline.run(sink_of(pipeline, lite))
-    assert "may have older values" in pipeline.run(sink_of(pipeline, lite, on_unknown_order="warn")).warnings[0]
+    assert "may be outdated" in str(pipeline.run(sink_of(pipeline, lite, on_unknown_order="warn")).warnings)
 
 
 def test_the_order_check_survives_a_restart(pipeline, sql, monkeypatch):
@@ -217,7 +218,7 @@ def test_the_order_check_survives_a_restart(pipeline, sql, monkeypatch):
             producer.produce(pipeline.name, value, key='{"id": 1}', partition=partition, timestamp=1000)
     with pytest.raises(PipelineError, match="cannot read the value"):
         pipeline.run(sink_of(pipeline, sql))
-    with pytest.raises(PipelineError, match="its key is also in partition 0"):
+    with pytest.raises(MisuseError, match="is in the partitions 0 and 1"):
         pipeline.run(sink := sink_of(pipeline, sql, dead_letters=pipeline.dead))
     pipeline.reset(sink)
     assert sql("select * from headwater_keys") == []

@@ -44,6 +44,7 @@ def data_files(table: Lake) -> set[str]:
 
 def test_random_changes_between_days(anywhere: Lake) -> None:
     draw, rows = random.Random(1), {}
+    days = {} if anywhere.format == "parquet" else {"partition_by": "at"}
     for step in range(4):
         changes = [
             (
@@ -54,19 +55,17 @@ def test_random_changes_between_days(anywhere: Lake) -> None:
         ]
         send(anywhere, *changes)
         rows = {key: row for key, row in (rows | dict(changes)).items() if row}
-        anywhere.export(**{"current_state": True, "partition_by": "at"} if step == 0 else {})
+        anywhere.export(**{"current_state": True, **days} if step == 0 else {})
         expected = [(key, row["v"], str(row["at"])) for key, row in sorted(rows.items())]
-        found = anywhere.read().select(["n", "v", "at_day"]).to_pylist()
-        assert [
-            (row["n"], row["v"], str(row["at_day"]).replace("__HIVE_DEFAULT_PARTITION__", "None")) for row in found
-        ] == expected
+        found = anywhere.read().to_pylist()
+        assert [(row["n"], row["v"], str(row["at_day" if days else "at"])) for row in found] == expected
         if anywhere.is_local:
             assert sorted(anywhere.polars().collect()["n"]) == sorted(rows)
     assert lake.describe_table(anywhere.to).records == len(rows)
 
 
-@pytest.mark.parametrize("partition_by", [None, "__timestamp"])
-def test_a_table_that_becomes_empty_stays_readable(local: Lake, partition_by: str | None) -> None:
+def test_a_table_that_becomes_empty_stays_readable(local: Lake) -> None:
+    partition_by = None if local.format == "parquet" else "__timestamp"
     for changes, expected in [([(1, {"v": 1})], [1]), ([(1, None)], []), ([(2, {"v": 1})], [2])]:
         send(local, *changes)
         local.export(current_state=True, partition_by=partition_by)
@@ -119,8 +118,8 @@ def test_a_second_exporter_loses_no_change(local: Lake) -> None:
 
 def test_the_next_run_completes_a_commit_that_only_deletes(directory: Lake) -> None:
     for key in (1, 2):
-        send(directory, (key, {"at": f"2026-03-0{key}"}))
-        directory.export(current_state=True, partition_by="at")
+        send(directory, (key, {"v": 1}))
+        directory.export(current_state=True)
     send(directory, (1, None))
     with patch.object(ParquetDirectory, "_publish", side_effect=RuntimeError), pytest.raises(RuntimeError):
         directory.export()
@@ -167,12 +166,24 @@ def test_a_truncation_also_removes_older_rows_that_arrive_later(local: Lake) -> 
     assert local.column() == [3, 5]
 
 
-def test_a_key_in_two_partitions_is_refused(directory: Lake) -> None:
-    send_events(directory, (0, "c", 1, 1))
-    directory.export(current_state=True)
-    send_events(directory, (1, "u", 2, 1))
-    with pytest.raises(MisuseError, match="in the partitions 0 and 1"):
-        directory.export()
+def test_the_later_of_two_partitions_has_the_row(local: Lake) -> None:
+    send_events(local, (0, "c", 5, 1), (1, "c", 5, 2))
+    local.export(current_state=True)
+    send_events(local, (1, "u", 6, 1), (0, "u", 4, 2))
+    with pytest.warns(RuntimeWarning, match="in several partitions"):
+        local.export()
+    assert (local.column("__partition"), local.column("__source_ts_ms")) == ([1, 1], [6, 5])
+
+
+def test_a_record_without_a_key_stays_bad(local: Lake) -> None:
+    send(local, (1, {"v": 1}))
+    with headwater.Producer(local.target) as producer:
+        producer.produce(local.topic, json.dumps({"n": 2, "v": 2}))
+    assert local.export(current_state=True, bad_rows="column").bad_rows == 1
+    send(local, (1, {"v": 3}))
+    with pytest.warns(RuntimeWarning, match="still has bad rows"):
+        local.export(retype=True)
+    assert (local.column("v"), local.column("__value_error")) == ([3, None], [None, "it has no key"])
 
 
 @pytest.mark.parametrize(
@@ -207,6 +218,7 @@ def test_options_that_make_no_sense(directory: Lake, tmp_path: Path) -> None:
     send(directory, (1, {"v": 1}))
     for options, message in [
         ({"retention": "7d", "partition_by": "__timestamp"}, "still current"),
+        ({"partition_by": "__timestamp"}, "(?s)count it twice.*delta"),
         ({"start": "2026-01-01"}, "late changes"),
         ({"end": "2026-01-01"}, "late changes"),
     ]:
@@ -222,12 +234,12 @@ def test_options_that_make_no_sense(directory: Lake, tmp_path: Path) -> None:
         headwater.export(directory.topic, directory.target, tmp_path / "history", current_state=True)
 
 
-def test_events_after_plain_rows_are_refused(directory: Lake) -> None:
+def test_events_after_plain_rows(directory: Lake) -> None:
     send(directory, (1, {"v": 1}))
     directory.export(current_state=True)
     send_events(directory, (0, "u", 1, 2))
-    with pytest.raises(MisuseError, match="change events of Debezium"):
-        directory.export()
+    directory.export()
+    assert directory.column() == [1, 2]
 
 
 def test_a_late_marker_deletes_although_columns_are_chosen(local: Lake) -> None:

@@ -169,8 +169,8 @@ def test_a_key_that_changes_its_partition_between_runs(broker: Broker) -> None:
 @pytest.mark.parametrize("batch_size", [100, 1000])
 def test_every_key_of_a_table_is_checked(broker: Broker, batch_size: int) -> None:
     rows = [(f"{part}-{n}", 0, part) for part in (0, 1) for n in range(300)]
-    send(broker, "two", events(*rows, ("a", 0, 0), ("a", 0, 1)), key="k", partition="v")
-    with pytest.raises(MisuseError, match=r"'a' is in the partitions \[0, 1\]"):
+    send(broker, "two", events(*rows, ("a", 0, 0), ("a", 0, 1)), key="k", partition="v", timestamp="t")
+    with pytest.raises(MisuseError, match="'a' of `two` is in the partitions 0 and 1"):
         streams.Job("job", broker, batch_size=batch_size).table("two", EVENTS, key="k").state()
 
 
@@ -189,7 +189,7 @@ def test_a_table_that_has_lost_records_is_reported(broker: Broker, caplog: pytes
     add(broker, 1, "ab")
     Admin(broker).delete_records({("one", 0): 1})
     streams.Job("job", broker).table("one", EVENTS, key="k").state()
-    assert "the table one may lack rows" in caplog.text
+    assert "the table `one` may lack rows" in caplog.text
 
 
 def test_state_is_not_read_up_to_the_middle_of_a_commit(broker: Broker) -> None:

@@ -249,7 +249,7 @@ def test_operators_use_neither_the_cluster_nor_the_wall_clock() -> None:
     others = {
         name for name in imported if name.startswith(("headwater", "time", "datetime")) and not name.startswith(pure)
     }
-    functions = ("murmur2", "change_actions", "key_columns", "unchanged_fields")
+    functions = ("murmur2", "key_columns", "unchanged_fields")
     assert {name for name in others if "._sources.names." not in name} == {
         f"headwater._headwater.{n}" for n in functions
     }

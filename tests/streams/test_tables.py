@@ -206,17 +206,6 @@ def test_a_truncation_reaches_all_tasks(broker: Broker) -> None:
     assert current(broker) == {}
 
 
-@pytest.mark.parametrize(
-    ("second", "message"), [(("t",), "cannot apply a truncate"), (("u", 1, "b", 1), r"in the partitions \[0, 1\]")]
-)
-def test_changes_without_an_order_stop_the_job(broker: Broker, second: tuple, message: str) -> None:
-    write(broker, "two", ("c", 1, "a", 1), partition=0)
-    write(broker, "two", second, partition=1)
-    for read in (totals(broker, "two", dead_letters="dead").catch_up, table(streams.Job("other", broker), "two").state):
-        with pytest.raises(MisuseError, match=message):
-            read()
-
-
 def test_an_invalid_change_leaves_the_previous_row(broker: Broker) -> None:
     write(broker, "one", ("c", 1, "a", 1), ("u", 1, "a", "many"))
     with pytest.raises(streams.RecordError, match="offset 1"):

@@ -9,6 +9,7 @@ import weakref
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from urllib.request import Request, urlopen
 
 import headwater
 import polars as pl
@@ -18,13 +19,13 @@ from headwater import Topic
 from headwater._sources import changes
 from headwater._sources.names import DECODED
 from headwater._sources.source import TopicSource
-from headwater.errors import MisuseError
+from headwater.errors import CorruptRecordError, DataLossWarning, MisuseError
 
 pytestmark = pytest.mark.strict_warnings
 
 
 def send(target: Any, topic: str, *records: tuple[int, Any, Any]) -> None:
-    """Sends partition, key and value. Times run backwards, because only offsets may decide."""
+    """Sends partition, key and value. Timestamps run backwards, because in a partition only offsets may decide."""
     with headwater.Producer(target) as producer:
         for n, (partition, key, value) in enumerate(records):
             text = None if value is None else json.dumps(value)
@@ -45,7 +46,7 @@ def current(target: Any, topic: str, where: str = "true", **options: Any) -> lis
     "options",
     [
         {"envelope": "debezium", "key_format": "json"},
-        {"value_format": "json", "columns": ["__key", "__fields", "__partition", "__offset", "__tombstone"]},
+        {"value_format": "json", "columns": ["__key", "__fields", "__partition", "__offset"]},
     ],
 )
 def test_random_changes(broker: Any, topic: str, tmp_path: Path, monkeypatch: Any, options: Any) -> None:
@@ -80,34 +81,66 @@ def test_a_condition_does_not_bring_back_old_rows(broker: Any, topic: str) -> No
     assert raw.to_pylist()[-1] == {"value": b"{}", "__key": b'"c"'}
 
 
-def test_a_table_without_tombstones_warns(broker: Any, topic: str, tmp_path: Path) -> None:
-    send(broker, topic, (0, "a", {"n": 1}), (0, "b", {"n": 2}), (0, "a", None))
-    headwater.export(topic, broker, tmp_path, value_format="json")
-    with pytest.warns(RuntimeWarning, match="all their fields are null: 1"):
-        assert current(broker, topic, lake=tmp_path) == [2]
-    send(broker, topic, (0, "c", {"n": None}))
-    headwater.export(topic, broker, tmp_path, columns=[*DECODED[2:], "__key", "__fields", "__tombstone"])
-    with pytest.warns(RuntimeWarning, match="all their fields are null: 1"):
-        assert Topic(topic, broker).count(current_state=True, lake=tmp_path) == 2
+@pytest.mark.parametrize(
+    "options", [{}, {"value_schema": "n long"}, {"columns": [*DECODED[2:], "__key", "n"]}], ids=str
+)
+def test_a_table_tells_deletions_from_empty_values(broker: Any, topic: str, tmp_path: Path, options: Any) -> None:
+    send(broker, topic, (0, "a", {"n": 1}), (0, "b", {"n": 2}), (0, "a", None), (0, "c", {"n": None}))
+    headwater.export(topic, broker, tmp_path, **options)
+    assert current(broker, topic, lake=tmp_path) == [2, None]
+    assert "__action" not in headwater.scan(topic, broker, lake=tmp_path).columns
+    marks = headwater.scan(topic, broker, lake=tmp_path, columns=["__action", "__tombstone"]).to_polars().rows()
+    assert marks == [("upsert", False), ("upsert", False), ("tombstone", True), ("upsert", False)]
     with pytest.raises(MisuseError, match="created without `current_state`"):
         headwater.export(topic, broker, tmp_path, current_state=True)
 
 
-def test_a_moved_or_missing_key_stops_the_read(broker: Any, topic: str) -> None:
+def test_a_condition_does_not_hide_that_a_key_has_moved(broker: Any, topic: str) -> None:
     assert Topic(topic, broker).count(current_state=True) == 0
-    send(broker, topic, (0, "a", {"n": 1}), (2, "a", None))
-    with pytest.raises(MisuseError, match="is in the partitions 0 and 2"):
-        current(broker, topic, "__partition = 0")
+    send(broker, topic, (2, "a", None), (0, "a", {"n": 1}))
+    with pytest.warns(RuntimeWarning, match="in several partitions"):
+        assert current(broker, topic, "__partition = 0") == []
     send(broker, topic, (0, "a", None))
     assert current(broker, topic) == []
-    send(broker, topic, (1, None, {"n": 1}))
-    with pytest.raises(MisuseError, match="-1: the record at offset 0 has no valid key"):
+
+
+def test_a_record_without_a_key_is_bad(broker: Any, topic: str) -> None:
+    send(broker, topic, (0, "a", {"n": 1}), (1, None, {"n": 2}), (1, None, {"n": 3}))
+    with pytest.raises(CorruptRecordError, match="-1: the record at offset 0 is bad: it has no key"):
         Topic(topic, broker).to_polars(current_state=True)
+    rows = Topic(topic, broker).to_polars(current_state=True, bad_rows="column", columns=["n"]).rows()
+    assert rows == [(1, None, None), (None, "it has no key", b'{"n": 2}'), (None, "it has no key", b'{"n": 3}')]
+    assert Topic(topic, broker).count(current_state=True, bad_rows="column", value_format="bytes") == 3
+
+
+def test_an_earlier_state_of_a_compacted_topic_warns(broker: Any, topic: str) -> None:
+    with headwater.Producer(broker, transactional_id=topic) as producer:
+        for n in range(2):
+            # The markers of transactions leave gaps in the offsets, as compaction does.
+            with producer.transaction():
+                producer.produce(topic, json.dumps({"n": n}), key="a", partition=0)
+    assert current(broker, topic, end=2) == [0]
+    with headwater.Admin(broker) as admin:
+        admin.alter_topic_config(topic, {"cleanup.policy": "compact"})
+    assert current(broker, topic) == [1]
+    with pytest.warns(DataLossWarning, match="may lack the rows that have changed since"):
+        current(broker, topic, end=2)
+
+
+@pytest.mark.parametrize("options", [{}, {"value_schema": "n long"}], ids=str)
+def test_the_schema_id_of_a_key_is_ignored_if_the_registry_has_it(broker: Any, topic: str, options: Any) -> None:
+    with headwater.Producer(broker) as producer:
+        for n, id in enumerate([b"\1", b"\2"]):
+            producer.produce(topic, json.dumps({"n": n}), key=b"\0\0\0\0" + id + b"\x0e", partition=0)
+    assert current(broker, topic, **options) == [0, 1]
+    url, body = f"{broker.schema_registry_url}/subjects/{topic}-key/versions", json.dumps({"schema": '"long"'})
+    urlopen(Request(url, body.encode(), {"Content-Type": "application/json"})).close()
+    assert current(broker, topic, **options) == [1]
 
 
 def test_a_failed_query_is_freed(broker: Any, topic: str) -> None:
     send(broker, topic, (0, None, {"n": 1}))
-    with pytest.raises(MisuseError, match="no valid key") as caught:
+    with pytest.raises(CorruptRecordError, match="has no key") as caught:
         current(broker, topic)
     # Its traceback holds the database and the rows.
     error = weakref.ref(caught.value)
@@ -120,9 +153,9 @@ def test_truncations(broker: Any, topic: str) -> None:
     send(broker, topic, (0, "a", event("c", 1, 5)), (1, "b", event("c", 2, 4)), (0, None, event("t", time=5)))
     send(broker, topic, (0, "c", event("c", 3, 5)), (1, "d", event("c", 4, 6)))
     assert current(broker, topic) == [3, 4]
+    # The database's time is equal, so the later timestamp of the record decides.
     send(broker, topic, (2, "e", event("c", 5, 5)))
-    with pytest.raises(MisuseError, match="truncated at offset 1"):
-        current(broker, topic)
+    assert current(broker, topic) == [3, 4, 5]
     send(broker, topic, (1, None, event("t", time=7)))
     assert current(broker, topic) == []
 

@@ -498,7 +498,6 @@ def test_settings_of_the_consumer(broker: headwater.Broker, flights: str) -> Non
     ("options", "message"),
     [
         ({"value_format": "bytes", "value_schema": "a long"}, "`value_schema` has no effect with `value_format="),
-        ({"value_format": "bytes", "bad_rows": "column"}, "`bad_rows` has no effect with `value_format="),
         ({"value_format": "bytes", "envelope": "debezium"}, "`envelope` has no effect with `value_format="),
         ({"envelope": "maxwell"}, '`envelope` expects "auto", "none", "connect" or "debezium"'),
         ({"columns": "carrier"}, "`columns` expects a list of names"),

@@ -33,7 +33,7 @@ EVENT_KINDS = {"debezium", "debezium-in-connect", "flat"}
 RECORDS = 40
 NUMBERS = itertools.count()
 # Libraries and files differ in their types for times and headers.
-UNCOMPARED = ("timestamp", "timestamp_type", "headers", "topic", "record_topic")
+UNCOMPARED = ("timestamp", "timestamp_type", "headers", "topic", "record_topic", "action")
 
 Rows = list[dict[str, Any]]
 

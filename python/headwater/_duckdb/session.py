@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 import shutil
 import tempfile
+import warnings
 import weakref
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -97,7 +98,23 @@ def sql(
     for statement in earlier:
         session.run(statement)
     result = session.run(last, params)
-    return session.connection.sql("SELECT true AS success LIMIT 0") if result is None else result
+    if result is None:
+        return session.connection.sql("SELECT true AS success LIMIT 0")
+    if session.has_read_json:
+        _warn_of_json(result)
+    return result
+
+
+def _warn_of_json(result: duckdb.DuckDBPyRelation) -> None:
+    """DuckDB's methods lose the type without a word, and we cannot wrap them."""
+    names = [f"`{name}`" for name, kind in zip(result.columns, result.types, strict=True) if "JSON" in str(kind)]
+    if names:
+        warnings.warn(
+            f"`pl()`, `df()` and `to_arrow_table()` return the JSON in {', '.join(names)} as text with quotes, which "
+            "`send_arrow` would send as strings; to keep the values, pass it the result itself",
+            RuntimeWarning,
+            stacklevel=1,
+        )
 
 
 def split_script(text: str) -> tuple[list[str], str]:
@@ -129,6 +146,8 @@ class Session:
         self.catalog = Catalog(cluster, scans, lakes, options)
         self.connection = _connect(self.engine, options.threads)
         self._views = Views(self.connection)
+        # Whether a topic of any statement has had a `variant`.
+        self.has_read_json = False
         self._hidden_topics = {name.lower() for name in tables}
         for name in tables.keys() - scans.keys():
             try:
@@ -161,7 +180,7 @@ class Session:
         outline = Outline(self.connection, text)
         # A topic and its current state share one scan, so they have the same offsets.
         open_topic = cache(partial(self.catalog.open, outline=outline))
-        tables = [Table(view, open_topic, outline) for view in views]
+        tables = [Table(view, open_topic, outline, self.catalog.options) for view in views]
 
         def attempt() -> duckdb.DuckDBPyRelation | None:
             datasets = {table.view: ScanDataset(table, interruption) for table in tables}
@@ -234,6 +253,7 @@ class Session:
             if result is None or self._is_status(text, result):
                 return None
             call_with(datasets, result.create, RESULT)
+            self.has_read_json |= any(dataset.has_json for dataset in datasets.values())
             return self.connection.table(RESULT)
         except self.engine.Error:
             for dataset in datasets.values():

@@ -36,7 +36,7 @@ class Catalog:
     ) -> None:
         # All statements read the same snapshot of a backup.
         self._cluster = self._shared = pinned(cluster) if is_backup(cluster) else cluster
-        self._options = replace(options, catalog=None) if lakes else options
+        self.options = replace(options, catalog=None) if lakes else options
         self.scans = scans
         self.topic_options: dict[str, dict[str, Any]] = {}
         for location in lakes:
@@ -49,10 +49,10 @@ class Catalog:
         if isinstance(self._cluster, BackupSnapshot):
             return self._cluster.topics
         self._shared = pinned(self._cluster)
-        return topic_names(self._shared, self._options.config, self._options.isolation_level)
+        return topic_names(self._shared, self.options.config, self.options.isolation_level)
 
     def open(self, name: str, outline: Outline) -> Scan:
-        table, options = self.scans.get(name), self._options
+        table, options = self.scans.get(name), self.options
         if outline.may_stop_early and options.batch_size is None:
             options = replace(options, batch_size=SMALL_BATCH_ROWS)
         if isinstance(table, Topic):
@@ -73,8 +73,9 @@ class Table:
         checked: the fields that each read of a shortcut decodes, so that it fails if their types are too narrow.
     """
 
-    def __init__(self, view: View, open_topic: Callable[[str], Scan], outline: Outline) -> None:
+    def __init__(self, view: View, open_topic: Callable[[str], Scan], outline: Outline, options: ReadOptions) -> None:
         self.view, self._open_topic, self.outline = view, open_topic, outline
+        self._options = options
         self.shortcut: Source | None = None
         self.checked: Sequence[str] = ()
         self._noted: list[str] = []
@@ -97,7 +98,7 @@ class Table:
         from headwater._scans.state import current_state
 
         if self.view.is_state:
-            return current_state(self.whole)
+            return current_state(self.whole, self._options)
         self.whole.prepare(self.outline.columns)
         return self.whole
 

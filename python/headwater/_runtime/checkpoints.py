@@ -98,6 +98,14 @@ def _first_offset(batch: str) -> int:
     return int(batch.partition("-")[0])
 
 
+def describe_expired_keys(topic: str) -> str:
+    """Returns the warning for a reader that builds a table from a topic whose first records are gone."""
+    return (
+        f"the table `{topic}` may lack rows, because retention has deleted records of its topic; "
+        "`cleanup.policy=compact` keeps the last record of each key"
+    )
+
+
 def warn_of_loss(message: str) -> None:
     warnings.warn(message, DataLossWarning, stacklevel=1)
 

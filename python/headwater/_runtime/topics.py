@@ -8,6 +8,14 @@ from typing import Any, TypeVar
 from headwater._headwater import Admin, Consumer
 from headwater.errors import BrokerError
 
+_DAY_MS = 86_400_000
+# The settings of a topic that holds a table. Every change stays for Kafka's usual 7 days, and the last one of each row
+# stays for good. Tombstones stay for 10 years, because a reader that has missed one would keep the deleted row.
+TABLE_CONFIG: Mapping[str, Any] = {
+    "cleanup.policy": "compact",
+    "min.compaction.lag.ms": 7 * _DAY_MS,
+    "delete.retention.ms": 3650 * _DAY_MS,
+}
 _POLL_SECONDS = 0.02
 Batch = TypeVar("Batch")
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+import warnings
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -11,9 +13,9 @@ from typing import TYPE_CHECKING, Any, Unpack
 
 from headwater import _frames, _html, _notebook, _rows
 from headwater._extras import require
-from headwater._headwater import InferredSchema, pinned
+from headwater._headwater import InferredSchema, TableColumns, pinned
 from headwater._sources.formats import open_topic
-from headwater._sources.names import DECODED, TOMBSTONE
+from headwater._sources.names import DECODED, TOMBSTONE, renamings
 from headwater._sources.options import ReadOptions, ScanOptions, accepts
 from headwater._sources.source import Source, TopicSource, converted
 from headwater._types import ClusterOrFiles, Offsets
@@ -65,8 +67,8 @@ class Scan:
         [1, 2, 3]
 
         Integer columns with nulls have a nullable type such as `Int64`, because floats would change large numbers.
-        Columns with maps, JSON or nested nanoseconds have a `pandas.ArrowDtype`, which keeps their meaning. As
-        usual in pandas, NaN counts as a missing value.
+        A `variant` has Python objects, as in `pandas.read_json`. Other columns with maps or nested nanoseconds have a
+        `pandas.ArrowDtype`, which keeps their meaning. As usual in pandas, NaN counts as a missing value.
 
         Raises:
             MissingLibraryError: pandas or pyarrow is not installed.
@@ -81,8 +83,8 @@ class Scan:
         >>> headwater.scan("orders", broker).to_polars()["id"].to_list()
         [1, 2, 3]
 
-        Polars has no usable type for JSON, so a `variant` becomes JSON text, which `send_arrow` sends as a string. To
-        copy such fields to another topic, send the scan itself.
+        As in `polars.read_ndjson`, a `variant` becomes text in which a string has no quotes. This causes a warning,
+        because `send_arrow` would send its objects as strings.
 
         Raises:
             MissingLibraryError: polars is not installed.
@@ -154,19 +156,23 @@ class Scan:
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
         """The stream. A requested schema can select microseconds for `timestamp`, and the large and view types of
         strings and bytes (`key` and `value` as views avoid a copy). Other requested types are ignored."""
-        return self._source.stream(requested_schema, [])
+        stream = self._source.stream(requested_schema, [])
+        # Nothing tells us which library reads the stream.
+        if "duckdb" in sys.modules:
+            _warn_of_similar_names(TableColumns(self._source))
+        return stream
 
     def __arrow_c_schema__(self) -> object:
         """The schema. Reads the records if the value schema must be inferred."""
         return self._source.__arrow_c_schema__()
 
-    def _for_sending(self) -> Scan:
-        """Returns the scan with `__tombstone`, without which a tombstone would be sent as a value with no fields."""
+    def _for_sending(self) -> Source:
+        """Returns the rows with `__tombstone`, without which a tombstone would be sent as a value with no fields."""
         source, columns = self._source, self._source.columns
         is_needed = DECODED.key in columns and DECODED.value not in columns and TOMBSTONE not in columns
         if not (is_needed and TOMBSTONE in source.optional_columns):
-            return self
-        return Scan(source.narrow([*columns, TOMBSTONE]), self._topic, self._cluster)
+            return source
+        return source.narrow([*columns, TOMBSTONE])
 
     def __repr__(self) -> str:
         return f'Scan("{self._topic}", {self._cluster})'
@@ -207,15 +213,15 @@ def scan(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOptions]) ->
         cluster: a `Broker`, the address of any Kafka-compatible cluster, the data directory of a stopped broker as a
             `Path`, or a backup: its directory, `s3://BUCKET/PREFIX`, or a `BackupSnapshot`.
         columns: the columns to return, in this order; default: all. Only these fields are decoded. `a.b` selects a
-            nested field, and `__fields` all fields. `__key_bytes`, `__value`, `__tombstone`, `__schema_id` and `__type`
-            exist only on request.
+            nested field, and `__fields` all fields. `__key_bytes`, `__value`, `__tombstone`, `__action`, `__schema_id`
+            and `__type` exist only on request, except that inference adds `__tombstone` if it finds one.
         start, end: "earliest", "latest", an offset for all partitions, -5 for five offsets before the end of each,
             `{partition: offset}`, a datetime with a time zone, a date (midnight UTC), or one of them as text, such as
             "0:17,1:4", "2013-07-01T10:15Z" or "@MILLISECONDS". A number is never a time. `end` is exclusive. Times
             select exactly the records whose timestamp lies in the range. A tuple `(offsets, time)` applies both.
         partitions: the partitions to read, in this order; default: all.
         current_state: return only the last row of each key, without the keys that a tombstone or a change event has
-            deleted. Needs pyarrow, and memory for one row per key.
+            deleted. A record without a key is bad. Needs pyarrow, and memory for one row per key.
         value_format: "auto" recognizes the format, and "bytes" decodes nothing. "json", "avro", "protobuf" and
             "json-schema" accept only that format. "string", "short", "int", "long", "float" and "double" read the
             bytes of Kafka's serializers, such as `LongSerializer`, as one field.
@@ -239,6 +245,8 @@ def scan(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOptions]) ->
         on_data_loss: what to do if the topic lacks records that `start` or `end` asks for. "fail" raises an error, and
             "warn" issues a `DataLossWarning` and reads the records that exist. To accept only some kinds of loss, name
             them, with commas between: "deleted", "truncated", "recreated", "not-copied".
+        on_unknown_order: what the current state does if a key or a truncation needs the order of two partitions, and
+            the times of their records do not tell it. "fail" raises an error, and "warn" continues.
         isolation_level: "read_uncommitted" includes records of open and aborted transactions; default:
             "read_committed", unless `config` sets it. A warning says if an open transaction holds back records.
         lake: an exported table of this topic, as `to` of `headwater.export`. The scan reads its rows, in no particular
@@ -268,8 +276,9 @@ def infer_schema(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOpti
     are `long` and other numbers `double`, or `decimal` if those types would lose digits. Dates and times in ISO 8601
     are `date`, `timestamp` or, without a zone, `timestamp_ntz`. Other text is `string`.
 
-    Arrays and objects have the types of their contents. A field is `string` if it was always null, or if no
-    other type holds all of its values. If the bounds select no records, the topic's first records give the fields.
+    Arrays and objects have the types of their contents. A field is `string` if it was always null, and
+    `string` or `variant` if no other type holds all of its values.
+    If the bounds select no records, the topic's first records give the fields.
 
     Raises:
         MisuseError: the values have no fields, or their format is ambiguous.
@@ -294,13 +303,23 @@ def open_scan(topic: str, cluster: Any, options: ReadOptions) -> Scan:
     return Scan(source, topic, repr(cluster), preview)
 
 
+def _warn_of_similar_names(fields: TableColumns) -> None:
+    if renamed := renamings(fields, fields.distinct()):
+        warnings.warn(
+            "some fields differ only in case, so a query of your own DuckDB connection can read the wrong one; use "
+            f"`headwater.sql`, in which {', '.join(renamed[:2])}",
+            RuntimeWarning,
+            stacklevel=1,
+        )
+
+
 def _open(topic: str, cluster: Any, options: ReadOptions) -> Source:
     if options.current_state:
         require("pyarrow", "lake")
         from headwater._scans.state import CurrentState
 
         history = _open(topic, cluster, replace(options, current_state=None, columns=None))
-        return CurrentState(history, options.columns, options.batch_size)
+        return CurrentState(history, options.columns, options)
     if options.lake is not None:
         require("pyarrow", "lake")
         from headwater.lake._scan import TableSource

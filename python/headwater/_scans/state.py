@@ -9,40 +9,64 @@ partitions would hide a key that has moved.
 from __future__ import annotations
 
 import copy
-import warnings
+import time
 from collections.abc import Iterator, Sequence
-from functools import cached_property, reduce
+from functools import cached_property
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headwater._headwater import Plan, TableColumns
-from headwater._sources.changes import IS_DELETED, Changes, check_columns, check_format
-from headwater._sources.formats import unknown_changes
-from headwater._sources.names import MARKERS, OPERATION, SOURCE_TIME, TOMBSTONE
+from headwater._headwater import Plan
+from headwater._runtime.checkpoints import warn_of_loss
+from headwater._sources.changes import IS_DELETED, KEEP_BAD_ROWS, Changes, mark_bad_records, warn
+from headwater._sources.names import (
+    ACTION,
+    IS_TOMBSTONE,
+    KEY_ERRORS,
+    SOURCE_TIME,
+    TOMBSTONE,
+    UPSERT,
+    VALUE_ERRORS,
+)
+from headwater._sources.options import ReadOptions
+from headwater._sources.order import Order
 from headwater._sources.projection import ProjectedSource, Projection, selected
 from headwater._sources.pushdown import ALL, Where
-from headwater._sources.source import BATCH_ROWS_MAX, Source, TopicSource
+from headwater._sources.source import BATCH_ROWS_MAX, Source
 from headwater._types import Offsets
 from headwater.errors import MisuseError, OffsetError
 
+# After this long, the end of a scan no longer counts as the end of its topic.
+RECENT_SECONDS = 60
+_UNOPENED_EVENTS = "if the table of `lake` has change events as they are, export to a new table with `envelope`"
 
-def current_state(history: Source) -> Source:
-    """Returns the state of a source, with its columns."""
-    if isinstance(history, CurrentState):
-        return history
-    if isinstance(history, TopicSource) and (columns := history.plan.options["columns"]):
-        # The state also needs columns that are not selected.
-        return CurrentState(TopicSource(history.plan.select(None), history.change_format), columns)
-    return CurrentState(history)
+
+def current_state(records: Source, options: ReadOptions) -> Source:
+    """Returns the state of a source, with its columns. Only uses the options that apply to the state itself."""
+    return records if isinstance(records, CurrentState) else CurrentState(records, records.selection, options)
 
 
 class CurrentState(ProjectedSource):
-    def __init__(self, history: Source, columns: Sequence[str] | None = None, batch_size: int | None = None) -> None:
-        self._history, self._columns = history, columns
-        self._batch_size = batch_size or BATCH_ROWS_MAX
+    def __init__(self, records: Source, columns: Sequence[str] | None, options: ReadOptions) -> None:
+        self._records, self._columns = records, columns
+        self._batch_size = options.batch_size or BATCH_ROWS_MAX
+        self._on_unknown_order = options.on_unknown_order
         # The number of rows and the sum of their offsets in the first read. Narrowed copies share the list.
         self._first_read: list[int] = []
+
+    @cached_property
+    def _history(self) -> Source:
+        history = self._records.changes()
+        history.check_history()
+        # When the topic may begin to have records after the end of the scan.
+        self._outdated_at = 0.0 if history.has_end else time.time() + RECENT_SECONDS
+        return history
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Pins the history, and leaves out the source that it was made from, which would infer its columns too."""
+        history = self._history
+        return vars(self) | {"_records": history}
 
     @property
     def plan(self) -> Plan:
@@ -53,9 +77,10 @@ class CurrentState(ProjectedSource):
 
     @cached_property
     def projection(self) -> Projection:
-        self._check_format()
         optional = [name for name in self._columns or () if name in self._history.optional_columns]
-        columns = selected(self._history.columns, self._columns, self.record)
+        # No row of the state is a tombstone.
+        available = [name for name in self._history.columns if name != TOMBSTONE]
+        columns = selected(available, self._columns, self.record)
         return Projection(pa.schema(self._part([*self._history.columns, *optional])), columns)
 
     def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> CurrentState:
@@ -73,17 +98,10 @@ class CurrentState(ProjectedSource):
         yield from map(self.projection.apply, self._rows(self.projection.sources).to_batches(self._batch_size))
 
     def count(self) -> int:
-        self._check_format()
         return len(self._rows([]))
 
     def end_offsets(self) -> Offsets:
         return self._history.end_offsets()
-
-    def _check_format(self) -> None:
-        if name := self._history.change_format:
-            raise unknown_changes(self._topic, name)
-        if not self.plan.options.get("envelope"):
-            check_format(self._topic, TableColumns(self._history))
 
     def _part(self, columns: list[str]) -> Source:
         return self._history.narrow(list(dict.fromkeys(columns)))
@@ -92,65 +110,58 @@ class CurrentState(ProjectedSource):
     def _topic(self) -> str:
         return self.plan.topic
 
-    @cached_property
-    def _has_events(self) -> bool:
-        # A topic that only has tombstones has no fields, and so no operations either.
-        has_values = not isinstance(self._history, TopicSource) or bool(self._history.value_fields)
-        return self.plan.options.get("envelope") == "debezium" and has_values
+    def _rows(self, columns: list[str]) -> pa.Table:
+        plan, record = self.plan, self.record
+        keeps_bad = plan.options.get("bad_rows") == "column"
+        may_have_unopened = plan.options["value_format"] and not plan.options["envelope"]
+        hint = f"{KEEP_BAD_ROWS}; {_UNOPENED_EVENTS}" if may_have_unopened else KEEP_BAD_ROWS
+        needed = self._needed_columns()
+        # The bytes of a bad row, if the query shows them.
+        has_bytes = record.value in self._history.optional_columns
+        raw = [record.value] if keeps_bad and has_bytes and VALUE_ERRORS[1] in columns else []
+        part = self._part([*needed, *columns, *raw])
+        kept = [name for name in part.columns if name in columns or name not in (ACTION, *raw)]
 
-    @cached_property
-    def _tombstone_columns(self) -> list[str]:
-        """The columns that show a tombstone."""
-        names = self._history.columns
-        errors = [name for name in names if name == "__value_error"]
-        if self._has_events:
-            return [OPERATION, *errors, *(name for name in names if name == SOURCE_TIME)]
-        return [TOMBSTONE] if TOMBSTONE in (*names, *self._history.optional_columns) else self._value_columns
-
-    @property
-    def _value_columns(self) -> list[str]:
-        names = self.record.from_value(self._history.columns)
-        return [name for name in names if name != TOMBSTONE] or [self.record.value]
-
-    def _rows(self, columns: list[str], *, needs_values: bool = False) -> pa.Table:
-        record = self.record
-        needed = [record.key, record.partition, record.offset, *self._tombstone_columns]
-        needed += self._value_columns if needs_values else []
-        available = TableColumns(self._history)
-        check_columns(self._topic, available, needed)
-        self._history.check_history()
-        part = self._part([*needed, *(name for name in (*MARKERS, SOURCE_TIME) if name in available.names), *columns])
-        changes = Changes(self._topic, self.plan.options, self.plan.inference)
-        changes.add(pa.Table.from_batches([], pa.schema(part)), pa.chunked_array([], pa.bool_()))
+        order = Order(self._topic, max(plan.ranges, default=0) + 1, self._on_unknown_order, warn)
+        changes = Changes(plan, order)
+        changes.add(pa.Table.from_batches([], pa.schema(part)).select(kept), pa.array([], pa.string()))
+        records = 0
         for batch in part.batches():
-            rows = pa.table(pa.record_batch(batch))
-            if self._tombstone_columns == [TOMBSTONE] and rows[TOMBSTONE].null_count and not needs_values:
-                # These rows were exported before the table had the column.
-                return self._rows(columns, needs_values=True)
-            changes.add(rows, self._is_tombstone(rows))
+            rows = pa.record_batch(batch)
+            if ACTION not in rows.schema.names:
+                rows = rows.append_column(ACTION, pc.if_else(rows[record.value].is_null(), IS_TOMBSTONE, UPSERT))
+            rows = mark_bad_records(rows, plan, None if keeps_bad else hint)
+            changes.add(pa.table(rows.select(kept)), rows[ACTION])
+            records += len(rows)
         state = changes.finish()
-        self._warn_of_guesses(state)
         state = changes.without_placeholders(state.filter(pc.invert(state[IS_DELETED])))
+        if not self._first_read:
+            self._check_compaction(records)
         self._check_complete(state)
         return state
 
-    def _is_tombstone(self, rows: pa.Table) -> pa.ChunkedArray:
-        if self._tombstone_columns != [TOMBSTONE]:
-            return _are_null(rows, self._tombstone_columns)
-        known = rows[TOMBSTONE]
-        return pc.coalesce(known, _are_null(rows, self._value_columns)) if known.null_count else known
+    def _needed_columns(self) -> list[str]:
+        """Returns the columns that identify and order changes. Only a table of `lake` can lack one."""
+        record, names = self.record, self._history.columns
+        available = {*names, *self._history.optional_columns}
+        # Bytes need no decoder to show a tombstone.
+        action = ACTION if ACTION in available or self.plan.options["value_format"] else record.value
+        needed = [record.key, record.partition, record.offset, action]
+        if missing := set(needed) - available:
+            raise MisuseError(
+                f"the current state of `{self._topic}` needs the column `{min(missing)}`",
+                hint="export to a new table whose `columns` have it",
+            )
+        helpful = (record.timestamp, SOURCE_TIME, VALUE_ERRORS[0], KEY_ERRORS[0])
+        return [*needed, *(name for name in helpful if name in names)]
 
-    def _warn_of_guesses(self, state: pa.Table) -> None:
-        """An export without `TOMBSTONE` cannot tell a tombstone from a value whose fields are all null."""
-        if self._has_events or {self.record.value, "__value"} & {*self._value_columns}:
-            return
-        guessed = state.filter(state[TOMBSTONE].is_null()) if self._tombstone_columns == [TOMBSTONE] else state
-        if len(guessed) and (count := pc.sum(_are_null(guessed, self._value_columns)).as_py()):
-            warnings.warn(
-                f"keys of `{self._topic}` that count as deleted because all their fields are null: {count}; to tell "
-                f"deletions from empty values, export a new table with `{TOMBSTONE}` in `columns`",
-                RuntimeWarning,
-                stacklevel=1,
+    def _check_compaction(self, records: int) -> None:
+        """Compaction removes a row because of a later record, also if the scan ends before that one."""
+        has_gaps = records < sum(end - first for first, end in self.plan.ranges.values())
+        if has_gaps and time.time() > self._outdated_at and self.plan.is_compacted():
+            warn_of_loss(
+                f"this earlier state of `{self._topic}` may lack the rows that have changed since, because the topic "
+                "is compacted; a new scan without `end` has all rows"
             )
 
     def _check_complete(self, state: pa.Table) -> None:
@@ -158,7 +169,3 @@ class CurrentState(ProjectedSource):
         self._first_read[:] = self._first_read or read
         if read != self._first_read:
             raise OffsetError(f"compaction has removed rows of `{self._topic}` since the scan began", hint="scan again")
-
-
-def _are_null(rows: pa.Table, columns: Sequence[str]) -> pa.ChunkedArray:
-    return reduce(pc.and_, (rows[name].is_null() for name in columns))

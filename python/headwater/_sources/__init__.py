@@ -9,6 +9,7 @@ A source does each of these steps once, when it is first needed:
 It can then be narrowed to some columns and records, and read any number of times.
 
 - `source.py`: the interface of everything that a `Scan` can read, and its implementation for a topic.
+- `order.py`: the order of changes in several partitions, for all readers that keep a table.
 - `names.py`: the names of the record's columns in raw and decoded tables.
 - `projection.py`: the base of the sources that build their rows with pyarrow.
 - `pushdown.py`: turns the condition of a query into partitions, offsets and times.

@@ -1,122 +1,156 @@
 """Reduces records to the last change of each key, for the current state and for its export. Needs pyarrow.
 
-Rust says which row a record names and what it does (`formats/changes.rs` in `headwater-arrow`). The records may arrive
-in any order. So a deletion stays until the end, and so does the last value of each field that a later event leaves out.
+Rust says which row a record names and what it does (`formats/changes.rs` in `headwater-arrow`), and `order.py` which of
+two partitions has the later change. The records may arrive in any order. So a deletion stays until the end, and so does
+the last value of each field that a later event leaves out.
 """
 
 from __future__ import annotations
 
 import warnings
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable
 from functools import reduce
-from typing import Any, NamedTuple
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headwater._headwater import (
-    Inference,
-    TableColumns,
-    canonical_keys,
-    change_actions,
-    change_format,
-    unchanged_fields,
+from headwater._headwater import Plan, canonical_keys, unchanged_fields
+from headwater._sources.names import (
+    ACTION,
+    KEY_ERRORS,
+    OPERATION,
+    OPTIONAL_COLUMNS,
+    SOURCE_TIME,
+    TRUNCATE,
+    UPSERT,
+    VALUE_ERRORS,
+    record_columns,
 )
-from headwater._sources.formats import unknown_changes
-from headwater._sources.names import MARKERS, OPERATION, SOURCE_TIME, TOMBSTONE, record_columns
-from headwater.errors import MisuseError
+from headwater._sources.order import MOVES_CHECKED_MAX, Move, Order, Place, Truncation
+from headwater.errors import CorruptRecordError
 
 # New rows are collected until they are as large as the state, but at least this large.
 PENDING_BYTES_MIN = 8 << 20
 # The columns that a change has besides those of its record. Fields never have these names, in any case.
 KEY, IS_DELETED = "__KEY", "__TOMBSTONE"
+KEEP_BAD_ROWS = '`bad_rows="column"` keeps such records as rows of nulls, with the reason in `__value_error`'
+
+_ERROR, _RAW = VALUE_ERRORS
+# The value in a key that is a JSON string, or an object with one field.
+_WRAPPED_KEY = r'^(?:\{"[^"]*":"?([^",]*)"?\}|"([^"]*)")$'
 
 
-class Truncation(NamedTuple):
-    partition: int
-    offset: int
-    # The database's time in ms, if the event has it.
-    time: int | None
+def warn(message: str) -> None:
+    warnings.warn(message, RuntimeWarning, stacklevel=1)
 
 
-def check_columns(topic: str, columns: TableColumns, needed: Collection[str]) -> None:
-    """Raises a `MisuseError` unless rows with these columns can be applied to a table."""
-    if missing := set(needed) - {TOMBSTONE, *columns.names}:
-        raise MisuseError(
-            f"the current state of `{topic}` needs the column `{min(missing)}`",
-            hint="no value was read as a change event; a scan shows why in `__value_error`"
-            if OPERATION in missing and "__value_error" in columns.names
-            else "add it to `columns` or `value_schema`, also in an export",
-        )
+def mark_bad_records(rows: pa.RecordBatch, plan: Plan, hint: str | None) -> pa.RecordBatch:
+    """Makes a bad row of each record whose key or action is unknown. With a `hint`, raises an error for the first."""
+    record, names = record_columns(plan.options), rows.schema.names
+    lacks_key = _are_missing(rows[record.key])
+    if KEY_ERRORS[0] in names:
+        lacks_key = pc.or_(lacks_key, rows[KEY_ERRORS[0]].is_valid())
+    lacks_key = pc.and_(lacks_key, pc.not_equal(rows[ACTION], TRUNCATE).fill_null(True))
+    is_bad = pc.or_(lacks_key, rows[ACTION].is_null())
+    if not is_bad.true_count:
+        return rows
+
+    known = [rows[name] for name in (_ERROR, KEY_ERRORS[0]) if name in names]
+    operation = f"its `{OPERATION}` is unknown, or it is a change event that was not opened"
+    reasons = pc.coalesce(*known, pc.if_else(lacks_key, "it has no key", operation))
+    if hint:
+        at = pc.index(is_bad, True).as_py()
+        place = f"{plan.topic}-{rows[record.partition][at]}: the record at offset {rows[record.offset][at]}"
+        arguments = {"bad_rows": "column", "dead_letters": None, "envelope": None, "lake": None}
+        raise CorruptRecordError(f"{place} is bad: {reasons[at]}", hint=hint, arguments=arguments)
+
+    columns = dict(zip(names, rows.columns, strict=True))
+    for name in set(record.from_value(names)) - {record.value, *OPTIONAL_COLUMNS, *VALUE_ERRORS}:
+        columns[name] = _without(rows[name], is_bad)
+    columns[record.key] = _without(rows[record.key], lacks_key)
+    columns[ACTION] = pc.if_else(is_bad, UPSERT, rows[ACTION])
+    columns[_ERROR] = pc.if_else(is_bad, reasons, columns.get(_ERROR, pa.scalar(None, pa.string())))
+    if _RAW in names and record.value in names:
+        columns[_RAW] = pc.coalesce(rows[_RAW], _without(rows[record.value], pc.invert(is_bad)))
+    fields = [rows.schema.field(name) if name in names else pa.field(name, pa.string()) for name in columns]
+    return pa.record_batch(list(columns.values()), schema=pa.schema(fields))
 
 
-def check_format(topic: str, columns: TableColumns) -> None:
-    """Raises a `MisuseError` if the rows are change events that were not opened."""
-    if name := change_format([".".join(path) for path in columns.types()]):
-        raise unknown_changes(topic, name)
+def _are_missing(keys: pa.Array) -> pa.Array:
+    """Also finds the null in Kafka Connect's envelope."""
+    if pa.types.is_binary(keys.type) and pc.any(pc.match_substring(keys, "null")).as_py():
+        return pa.record_batch(canonical_keys(pa.table({KEY: keys}), has_schemas=False))[0].is_null()
+    return keys.is_null()
 
 
-def _markers(options: Mapping[str, Any]) -> tuple[str, ...]:
-    """Returns the fields that say what a row does. They are ordinary fields if the envelope rules out change events."""
-    return () if options.get("envelope") in ("none", "connect") else MARKERS
-
-
-def _has_key_schemas(options: Mapping[str, Any], inference: Inference | None) -> bool:
-    """Returns whether keys that begin with a zero name a schema: those of change events in Avro or Protobuf do."""
-    is_binary = options.get("value_format") in ("avro", "protobuf") or bool(inference and inference.has_schemas)
-    return options.get("envelope") == "debezium" and is_binary
+def _without(column: Any, is_removed: Any) -> Any:
+    """Returns a column of any type with nulls in the marked rows."""
+    return column.take(pc.if_else(is_removed, None, row_numbers(len(column))))
 
 
 class Changes:
-    """The last change of each key and partition, among the rows that were added.
+    """The last change of each key, among the rows that were added.
 
     Attributes:
         truncations: the last one of each partition.
+        has_key_schemas: whether a first zero of a key begins a schema id; None until a key has one.
     """
 
     def __init__(
         self,
-        topic: str,
-        options: Mapping[str, Any],
-        inference: Inference | None,
+        plan: Plan,
+        order: Order,
         truncations: Iterable[Truncation] = (),
+        has_key_schemas: bool | None = None,
     ) -> None:
-        self._topic = topic
-        self._record = record_columns(options)
-        self._markers = _markers(options)
-        self._has_schemas = _has_key_schemas(options, inference)
+        self._plan, self._order, self._topic = plan, order, plan.topic
+        self._record = record_columns(plan.options)
+        self.has_key_schemas = has_key_schemas
         self.truncations = {each.partition: each for each in truncations}
         self._reduced: list[pa.Table] = []
         self._pending: list[pa.Table] = []
         self._pending_bytes = 0
+        # Bad rows without a key. No other row replaces them.
+        self._unkeyed: list[pa.Table] = []
 
     @property
     def nbytes(self) -> int:
         """The size of the rows after the last reduction. Up to as many bytes wait for the next one."""
-        return sum(rows.nbytes for rows in self._reduced)
+        return sum(rows.nbytes for rows in (*self._reduced, *self._unkeyed))
 
-    def add(self, rows: pa.Table, is_tombstone: pa.ChunkedArray) -> None:
+    def add(self, rows: pa.Table, actions: pa.Array) -> None:
+        """Takes rows that have passed `mark_bad_records`."""
         record = self._record
-        markers = {name: rows[name] for name in self._markers if name in rows.column_names}
-        actions = pa.record_batch(change_actions(pa.table({**markers, TOMBSTONE: is_tombstone})))[0]
-        if actions.null_count:
-            at = pc.index(actions.is_null(), True).as_py()
-            raise MisuseError(f"{self._place(rows, at)} has the unknown operation {rows[OPERATION][at].as_py()!r:.20}")
-        rows = rows.append_column(IS_DELETED, pc.equal(actions, "delete"))
-        if pc.any(is_truncation := pc.equal(actions, "truncate")).as_py():
-            for event in rows.filter(is_truncation).to_pylist():
-                found = Truncation(event[record.partition], event[record.offset], event.get(SOURCE_TIME))
+        rows = rows.append_column(IS_DELETED, pc.not_equal(actions, UPSERT))
+        if (is_truncation := pc.equal(actions, TRUNCATE)).true_count:
+            events = rows.filter(is_truncation)
+            for offset, place in zip(events[record.offset].to_pylist(), self.places(events).to_pylist(), strict=True):
+                found = Truncation(offset=offset, **place)
                 known = self.truncations.get(found.partition, found)
                 self.truncations[found.partition] = max(found, known, key=lambda each: each.offset)
             rows = rows.filter(pc.invert(is_truncation))
-        self._check_keys(rows)
-        self._pending.append(rows.append_column(KEY, self.keys_of(rows)))
+        rows = rows.append_column(KEY, self.keys_of(rows))
+        if rows[KEY].null_count:
+            self._unkeyed.append(rows.filter(rows[KEY].is_null()))
+            rows = rows.filter(rows[KEY].is_valid())
+        self._pending.append(rows)
         self._pending_bytes += rows.nbytes
         if self._pending_bytes > max(PENDING_BYTES_MIN, self.nbytes):
             self._reduce()
 
     def keys_of(self, rows: pa.Table) -> pa.Array:
-        return pa.record_batch(canonical_keys(rows.select([self._record.key]), has_schemas=self._has_schemas))[0]
+        keys = rows.select([self._record.key])
+        may_have_schemas = self.has_key_schemas is None and pa.types.is_binary(keys[0].type)
+        if may_have_schemas and pc.any(pc.starts_with(keys[0], "\0")).as_py():
+            self.has_key_schemas = self._plan.has_key_schemas()
+        return pa.record_batch(canonical_keys(keys, has_schemas=bool(self.has_key_schemas)))[0]
+
+    def places(self, rows: pa.Table) -> pa.Table:
+        """Returns the fields of the `Place` of each row."""
+        timestamp = _milliseconds(rows, self._record.timestamp).fill_null(-1)
+        time = pc.coalesce(_milliseconds(rows, SOURCE_TIME), timestamp)
+        return pa.table([time, timestamp, rows[self._record.partition]], names=list(Place._fields))
 
     def finish(self) -> pa.Table:
         """Returns the changes after the truncations. They have `KEY` and `IS_DELETED`. Needs an `add` before it.
@@ -124,13 +158,15 @@ class Changes:
         A value that an event leaves out comes from an earlier change. Without one, it keeps its placeholder.
         """
         self._reduce()
-        changes = self.completed(self.after_truncations(self._reduced.pop()))
-        self._check_moves(changes)
-        return changes
+        rows = self._reduced.pop()
+        changes = self._without_moves(self.completed(rows.filter(self.survive_truncations(rows))))
+        if pa.types.is_binary(changes[self._record.key].type):
+            self.check_spellings(changes[KEY])
+        return pa.concat_tables([changes, *self._unkeyed])
 
-    def completed(self, rows: pa.Table) -> pa.Table:
-        """Returns the last change of each key and partition, with earlier values for those that it leaves out."""
-        rank, last = self._last(rows)
+    def completed(self, rows: pa.Table, rank: pa.Array | None = None) -> pa.Table:
+        """Returns the last change of each key, with earlier values for those that it leaves out. See `_last`."""
+        rank, last = self._last(rows, rank)
         if not last.keys() - {KEY}:
             return _with_ranks(rows, rank, last[KEY])
         is_partial = reduce(pc.or_, (pc.not_equal(ranks, last[KEY]).fill_null(False) for ranks in last.values()))
@@ -146,13 +182,10 @@ class Changes:
     def without_placeholders(self, rows: pa.Table) -> pa.Table:
         """Replaces the values that no change had with null, and warns of them."""
         for name, is_unknown in self.unchanged(rows).items():
-            known = pc.if_else(is_unknown, None, row_numbers(len(rows)))
-            rows = rows.set_column(rows.column_names.index(name), rows.field(name), rows[name].take(known))
-            warnings.warn(
+            rows = rows.set_column(rows.column_names.index(name), rows.field(name), _without(rows[name], is_unknown))
+            warn(
                 f"`{name}` of `{self._topic}` is null where an update left out a large value, and no earlier record "
-                "has it; `REPLICA IDENTITY FULL` makes PostgreSQL send it",
-                RuntimeWarning,
-                stacklevel=1,
+                "has it; `REPLICA IDENTITY FULL` makes PostgreSQL send it"
             )
         return rows
 
@@ -173,33 +206,80 @@ class Changes:
             name: column(name) for name in sorted({name for marks in found if marks for name in marks.schema.names})
         }
 
-    def after_truncations(self, rows: pa.Table) -> pa.Table:
-        """Drops the rows from before a truncation. In other partitions, only the database's time tells the order."""
-        record, events = self._record, self.truncations.values()
-        for partition, offset, time in sorted(events, key=lambda event: event.time or 0, reverse=True):
-            rows = rows.filter((pc.field(record.partition) != partition) | (pc.field(record.offset) > offset))
-            has_copy = pc.field(record.partition).isin([other.partition for other in events if other.time == time])
-            own_time = pc.field(SOURCE_TIME)
-            # A tombstone has no time, and deletes its key in either case.
-            is_unordered = (own_time.is_null() & ~_is_deleted(rows)) | (own_time == time)
-            if len(rows.filter(~has_copy if time is None else ~has_copy & is_unordered)):
-                raise MisuseError(
-                    f"{self._topic}-{partition}: the table was truncated at offset {offset}, and `{SOURCE_TIME}` does "
-                    "not tell which rows of the other partitions are older",
-                    hint="give the first offset after the truncation for each partition as `start`",
-                    arguments={"start": None},
-                )
-            rows = rows if time is None else rows.filter(has_copy | own_time.is_null() | (own_time > time))
-        return rows
+    def survive_truncations(self, rows: pa.Table, stored_before: Iterable[Truncation] | None = None) -> pa.Array:
+        """Marks the rows that come after all truncations.
 
-    def moved(self, key: object, partitions: Collection[int]) -> MisuseError:
-        record = self._record
-        return MisuseError(
-            f"the key {key!r:.100} of `{self._topic}` is in the partitions {min(partitions)} and {max(partitions)}, so "
-            "offsets do not tell which of its records is the last",
-            hint="choose the order in a query of the topic itself, as in "
-            f"`QUALIFY row_number() OVER (PARTITION BY {record.key} ORDER BY {record.timestamp} DESC) = 1`",
-        )
+        Args:
+            stored_before: the rows are those of a table that has already applied these truncations.
+        """
+        survives = pa.repeat(True, len(rows))
+        truncations = set(self.truncations.values()).difference(stored_before or ())
+        if not (truncations and len(rows)):
+            return survives
+        time, timestamp, partition = (column.combine_chunks() for column in self.places(rows).columns)
+        offset, ties = rows[self._record.offset].combine_chunks(), {}
+        for each in truncations:
+            is_own = pc.equal(partition, each.partition)
+            has_same_time = pc.equal(time, each.time)
+            is_later = pc.if_else(
+                has_same_time, pc.greater_equal(timestamp, each.timestamp), pc.greater(time, each.time)
+            )
+            # A stored row is older than every change of its partition, also if its topic was replaced.
+            follows = pc.greater(offset, each.offset) if stored_before is None else False
+            survives = pc.and_(survives, pc.if_else(is_own, follows, is_later))
+            ties[each] = pc.and_not(pc.and_(has_same_time, pc.equal(timestamp, each.timestamp)), is_own)
+        is_live = pc.and_not(survives, rows[IS_DELETED]) if IS_DELETED in rows.column_names else survives
+        for each, is_tie in ties.items():
+            if pc.any(pc.and_(is_tie, is_live)).as_py():
+                self._order.report_tie(each)
+        return survives
+
+    def check_moves(self, keys: pa.ChunkedArray, earlier: pa.Table, later: pa.Table) -> None:
+        """Takes the records' keys, and the `places` of their last changes in two partitions."""
+        is_tie = pc.and_(*(pc.equal(earlier[name], later[name]) for name in ("time", "timestamp")))
+        checked = pc.array_sort_indices(is_tie.combine_chunks(), order="descending")[:MOVES_CHECKED_MAX]
+        columns = (each.take(checked).to_pylist() for each in (keys, earlier, later))
+        self._order.check_moves(Move(key, Place(**old), Place(**new)) for key, old, new in zip(*columns, strict=True))
+
+    def check_spellings(self, keys: pa.ChunkedArray) -> None:
+        """Warns if canonical keys such as `7`, `"7"` and `{"id":7}` are likely meant to be one key."""
+        forms = [pc.starts_with(keys, start) for start in '{"']
+        counts = [pc.sum(form).as_py() or 0 for form in forms]
+        if max(counts) in (0, len(keys) - keys.null_count):
+            return
+        wrapped = pc.unique(keys.filter(pc.or_(*forms)))
+        wrapped = wrapped.filter(pc.match_substring_regex(wrapped, _WRAPPED_KEY))
+        values = pc.unique(pc.replace_substring_regex(wrapped, _WRAPPED_KEY, r"\1\2"))
+        if len(values) < len(wrapped) or pc.any(pc.is_in(keys, values)).as_py():
+            warn(
+                f'`{self._topic}` spells a key in several ways, such as `7`, `"7"` and `{{"id": 7}}`, and each has its '
+                'own row; `job.table` and the SQL sink treat them as one, and `key_format="string"` accepts this'
+            )
+
+    def _without_moves(self, changes: pa.Table) -> pa.Table:
+        """Keeps only the latest change of each key that is in several partitions."""
+        if len(pc.unique(changes[self._record.partition])) < 2:
+            return changes
+        counts = pc.value_counts(changes[KEY])
+        moved_keys = counts.field("values").filter(pc.greater(counts.field("counts"), 1))
+        if not len(moved_keys):
+            return changes
+        is_moved = pc.is_in(changes[KEY], moved_keys)
+        moved = changes.filter(is_moved)
+        places = self.places(moved)
+        by_time = places.append_column(KEY, moved[KEY])
+        numbers = pc.sort_indices(by_time, [(name, "ascending") for name in (KEY, *Place._fields)])
+
+        # The last two changes of each key decide.
+        keys = moved[KEY].take(numbers).combine_chunks()
+        is_last = pa.concat_arrays([pc.not_equal(keys[1:-1], keys[2:]), pa.array([True])])
+        earlier, later = numbers[:-1].filter(is_last), numbers[1:].filter(is_last)
+        matters = pc.invert(pc.and_(moved[IS_DELETED].take(earlier), moved[IS_DELETED].take(later))).combine_chunks()
+        earlier, later = earlier.filter(matters), later.filter(matters)
+        self.check_moves(moved[self._record.key].take(later), places.take(earlier), places.take(later))
+
+        latest = self.completed(moved, rank=pc.sort_indices(numbers))
+        return pa.concat_tables([changes.filter(pc.invert(is_moved)), latest])
 
     def _reduce(self) -> None:
         rows = pa.concat_tables([*self._reduced, *self._pending])
@@ -207,44 +287,25 @@ class Changes:
         rank, last = self._last(rows)
         self._reduced = [_with_ranks(rows, rank, pa.concat_arrays(list(last.values())))]
 
-    def _last(self, rows: pa.Table) -> tuple[pa.Array, dict[str, pa.Array]]:
-        """Returns the rank of each row by offset, and the highest ranks of each key and partition.
+    def _last(self, rows: pa.Table, rank: pa.Array | None = None) -> tuple[pa.Array, dict[str, pa.Array]]:
+        """Returns the rank of each row, and the highest ranks of each key.
 
-        Under `KEY` is that of all rows. Under each field with placeholders is that of the rows that have its value.
+        Without a `rank`, offsets give the order, so a key counts once for each of its partitions.
+
+        The entry `KEY` has the rank of each key's last row. The entry of a field with placeholders has the rank of the
+        last row that has its value.
         """
-        # pyarrow 18 cannot rank a column without chunks.
-        rank = pc.rank(rows[self._record.offset].combine_chunks(), tiebreaker="first")
+        groups = {"key": rows[KEY]}
+        if rank is None:
+            # pyarrow 18 cannot rank a column without chunks.
+            rank = pc.rank(rows[self._record.offset].combine_chunks(), tiebreaker="first")
+            groups["partition"] = rows[self._record.partition]
         known = {name: pc.and_not(marks, rows[IS_DELETED]) for name, marks in self.unchanged(rows).items()}
         ranks = {KEY: rank} | {name: pc.if_else(marks, None, rank) for name, marks in known.items()}
         numbered = {str(at): column for at, column in enumerate(ranks.values())}
-        groups = pa.table({"partition": rows[self._record.partition], "key": rows[KEY], **numbered})
-        last = groups.group_by(["partition", "key"], use_threads=False).aggregate([(at, "max") for at in numbered])
+        grouped = pa.table(groups | numbered).group_by(list(groups), use_threads=False)
+        last = grouped.aggregate([(at, "max") for at in numbered])
         return rank, {name: last[f"{at}_max"].combine_chunks() for at, name in enumerate(ranks)}
-
-    def _place(self, rows: pa.Table, at: int) -> str:
-        record = self._record
-        return f"{self._topic}-{rows[record.partition][at]}: the record at offset {rows[record.offset][at]}"
-
-    def _check_keys(self, rows: pa.Table) -> None:
-        is_missing = rows[self._record.key].is_null()
-        if "__key_error" in rows.column_names:
-            is_missing = pc.or_(is_missing, rows["__key_error"].is_valid())
-        if (at := pc.index(is_missing, True).as_py()) >= 0:
-            raise MisuseError(
-                f"{self._place(rows, at)} has no valid key",
-                hint="the current state needs keys, so start after this record or query the topic itself",
-            )
-
-    def _check_moves(self, changes: pa.Table) -> None:
-        partitions = changes[self._record.partition]
-        if len(pc.unique(partitions)) < 2:
-            return
-        rows = {"key": changes[KEY], "gone": changes[IS_DELETED], "at": partitions, "row": row_numbers(len(changes))}
-        groups = (
-            pa.table(rows).group_by("key").aggregate([("gone", "all"), ("at", "min"), ("at", "max"), ("row", "min")])
-        )
-        for moved in groups.filter(~pc.field("gone_all") & (pc.field("at_min") != pc.field("at_max")))[:1].to_pylist():
-            raise self.moved(changes[self._record.key][moved["row_min"]].as_py(), (moved["at_min"], moved["at_max"]))
 
 
 def row_numbers(count: int) -> pa.Array:
@@ -252,8 +313,14 @@ def row_numbers(count: int) -> pa.Array:
     return pc.indices_nonzero(pa.repeat(True, count)).view(pa.int64())
 
 
-def _is_deleted(rows: pa.Table) -> pc.Expression:
-    return pc.field(IS_DELETED) if IS_DELETED in rows.column_names else pc.scalar(False)
+def _milliseconds(rows: pa.Table, name: str) -> pa.ChunkedArray:
+    """Returns a column of times as numbers; nulls if it is missing or holds something else."""
+    type = rows[name].type if name in rows.column_names else pa.null()
+    if pa.types.is_timestamp(type):
+        return rows[name].cast(pa.timestamp("ms", type.tz), safe=False).cast(pa.int64())
+    if pa.types.is_signed_integer(type):
+        return rows[name].cast(pa.int64())
+    return pa.chunked_array([pa.nulls(len(rows), pa.int64())])
 
 
 def _with_ranks(rows: pa.Table, rank: pa.Array, wanted: pa.Array) -> pa.Table:

@@ -5,15 +5,14 @@ Rust reads a sample of the records, and has the rules (`formats/recognize.rs` in
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import Any, NamedTuple
 
 from headwater._headwater import Plan
 from headwater._notebook import note
-from headwater._sources.options import ReadOptions
+from headwater._sources.options import ReadOptions, for_changes
 from headwater._sources.source import TopicSource
-from headwater.errors import MisuseError
 
 FORMAT_OPTIONS = ("value_format", "key_format", "envelope")
 
@@ -23,8 +22,6 @@ class Formats(NamedTuple):
     options: dict[str, str | None]
     # False if the topic has no values or schema yet, so that the options are only a default.
     is_final: bool = True
-    # The name of their format, if the values are change events that cannot be applied to a table.
-    change_format: str | None = None
 
 
 def resolve(plan: Plan, report: Callable[[str], object] = note) -> Formats:
@@ -36,7 +33,7 @@ def resolve(plan: Plan, report: Callable[[str], object] = note) -> Formats:
     if found.note:
         report(found.note)
     recognized = {"value_format": found.value_format, "envelope": found.envelope}
-    return Formats(named | recognized, found.has_values, found.change_format)
+    return Formats(named | recognized, found.has_values)
 
 
 def open_topic(topic: str, cluster: Any, options: ReadOptions) -> TopicSource:
@@ -66,16 +63,9 @@ class _RecognizedSource(TopicSource):
         return self._records.with_options(**self._options | self._formats.options)
 
     @property
-    def change_format(self) -> str | None:
-        return self._formats.change_format
+    def selection(self) -> Sequence[str] | None:
+        return self._options.get("columns")
 
-
-def unknown_changes(topic: str, name: str) -> MisuseError:
-    remedy = (
-        '`envelope="debezium"` opens those with rows as objects' if name == "Debezium" else "convert them to Debezium's"
-    )
-    return MisuseError(
-        f"the values of `{topic}` are change events of {name} that cannot be applied, so deleted rows would stay",
-        hint=f'{remedy}; `envelope="none"` keeps the last event of each key as its row',
-        arguments={"envelope": None},
-    )
+    def changes(self) -> TopicSource:
+        options = for_changes(self._options | {"columns": None})
+        return _RecognizedSource(self._pinned_records().with_options(**options), options)._after(self)

@@ -7,10 +7,15 @@ from typing import Any, NamedTuple
 
 from headwater._headwater import TableColumns
 
+_LISTED_MAX = 4
+
 # In `columns`, stands for all columns that come from the value.
 ALL_FIELDS = "__fields"
 VALUE_ERRORS, KEY_ERRORS = ("__value_error", "__value_raw"), ("__key_error", "__key_raw")
 OPERATION, SOURCE_TIME, TOMBSTONE = "__op", "__source_ts_ms", "__tombstone"
+# The column that says what a record does to its table, and its values. It is null if that is unknown.
+ACTION = "__action"
+UPSERT, IS_TOMBSTONE, TRUNCATE = "upsert", "tombstone", "truncate"
 # A table of change events has these fields, also if its schema does not name them.
 EVENT_FIELDS = (OPERATION, SOURCE_TIME)
 # Either of these fields makes a row a flattened change event.
@@ -37,7 +42,7 @@ class RecordColumns(NamedTuple):
 RAW = RecordColumns(*RecordColumns._fields)
 DECODED = RecordColumns(*(f"__{name}" for name in RAW))
 # A topic has these columns on request.
-OPTIONAL_COLUMNS = (*DECODED, "__key_bytes", TOMBSTONE, "__schema_id", "__type")
+OPTIONAL_COLUMNS = (*DECODED, "__key_bytes", TOMBSTONE, ACTION, "__schema_id", "__type")
 
 
 def record_columns(options: Mapping[str, Any]) -> RecordColumns:
@@ -49,3 +54,10 @@ def renamings(fields: TableColumns, columns: TableColumns) -> list[str]:
     """Describes each field that has another name in `columns`, a result of `TableColumns.distinct`."""
     pairs = zip(fields.types(), columns.types(), strict=True)
     return [f"`{'.'.join(field)}` is `{'.'.join(column)}`" for field, column in pairs if field[-1] != column[-1]]
+
+
+def columns_with(columns: TableColumns, kind: str) -> str:
+    """Lists the first columns that have this type at any level, for a message. The text is empty if none has."""
+    names = list(dict.fromkeys(f"`{path[0]}`" for path, name in columns.types().items() if name == kind))
+    more = [f"and {len(names) - _LISTED_MAX} more"] if len(names) > _LISTED_MAX else []
+    return ", ".join(names[:_LISTED_MAX] + more)

@@ -16,6 +16,7 @@ from types import EllipsisType
 from typing import Any, Literal, ParamSpec, Protocol, TypeAlias, TypedDict, TypeVar
 
 from headwater._mistakes import explained
+from headwater._sources.order import check_on_unknown_order
 from headwater._types import Position
 from headwater.errors import MisuseError
 
@@ -31,6 +32,8 @@ DataFormat: TypeAlias = Literal[
     "auto", "bytes", "json", "avro", "protobuf", "json-schema", "string", "short", "int", "long", "float", "double"
 ]
 Envelope: TypeAlias = Literal["auto", "none", "connect", "debezium"]
+# What "auto" means to a reader that keeps a table: each record shows whether it is a change event.
+CHANGES = "changes"
 _Fields: TypeAlias = str | ArrowSchema | Mapping[Any, str | ArrowSchema | EllipsisType]
 _SchemaFile: TypeAlias = str | PathLike[str] | dict[str, Any]
 Schema: TypeAlias = _Fields | _SchemaFile | tuple[_SchemaFile, _Fields]
@@ -57,6 +60,7 @@ class TableOptions(FormatOptions, total=False):
     partitions: Sequence[int] | None
     current_state: bool | None
     on_data_loss: str | None
+    on_unknown_order: Literal["fail", "warn"] | None
     isolation_level: Literal["read_committed", "read_uncommitted"] | None
     catalog: Any
     batch_size: int | None
@@ -89,6 +93,7 @@ class ReadOptions:
     bad_rows: str | None = None
     sample: int | None = None
     on_data_loss: str = "fail"
+    on_unknown_order: str = "fail"
     isolation_level: str | None = None
     lake: Any = None
     catalog: Any = None
@@ -99,6 +104,7 @@ class ReadOptions:
     def __post_init__(self) -> None:
         if not isinstance(self.current_state, bool | None):
             raise MisuseError("`current_state` must be True or False", arguments={"current_state": None})
+        check_on_unknown_order(self.on_unknown_order)
         if isinstance(self.columns, str):
             raise MisuseError(f"`columns` expects a list of names, got {self.columns!r}", hint="write `[NAME, …]`")
 
@@ -114,8 +120,16 @@ class ReadOptions:
 
     def for_plan(self) -> dict[str, Any]:
         """Returns the options that a `Plan` takes: those that are set, without the ones that need more than a topic."""
-        beyond_topic = ("current_state", "lake", "catalog")
+        beyond_topic = ("current_state", "on_unknown_order", "lake", "catalog")
         return {name: value for name, value in vars(self).items() if value is not None and name not in beyond_topic}
+
+
+def for_changes(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the options of a `Plan` with which its records can be applied to a table."""
+    if options.get("envelope") not in (None, "auto", CHANGES):
+        return dict(options)
+    has_fields = options.get("value_format") in ("auto", "json", "avro", "protobuf", "json-schema")
+    return {**options, "envelope": CHANGES if has_fields else None}
 
 
 def accepts(options: Any) -> Callable[[Callable[_Parameters, _Result]], Callable[_Parameters, _Result]]:

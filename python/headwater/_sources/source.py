@@ -6,12 +6,20 @@ import sys
 import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
 from headwater import _notebook
 from headwater._headwater import Plan
-from headwater._runtime.checkpoints import accept
-from headwater._sources.names import ALL_FIELDS, OPTIONAL_COLUMNS, VALUE_ERRORS, RecordColumns, record_columns
+from headwater._runtime.checkpoints import accept, describe_expired_keys, warn_of_loss
+from headwater._sources.names import (
+    ALL_FIELDS,
+    OPTIONAL_COLUMNS,
+    TOMBSTONE,
+    VALUE_ERRORS,
+    RecordColumns,
+    record_columns,
+)
+from headwater._sources.options import for_changes
 from headwater._sources.pushdown import ALL, Where
 from headwater._types import Offsets
 
@@ -44,9 +52,14 @@ class Source(ABC):
         return ()
 
     @property
-    def change_format(self) -> str | None:
-        """The name of their format, if the values were recognized as change events that cannot be applied."""
+    def selection(self) -> Sequence[str] | None:
+        """The argument `columns` that the source was opened with."""
         return None
+
+    @property
+    def has_end(self) -> bool:
+        """Whether the user has left out the last records of the topic, because of which it may have lost others."""
+        return False
 
     @property
     def record(self) -> RecordColumns:
@@ -56,7 +69,7 @@ class Source(ABC):
     @property
     def value_fields(self) -> list[str]:
         """The columns that come from the values."""
-        return [name for name in self.record.from_value(self.columns) if name != "__type"]
+        return [name for name in self.record.from_value(self.columns) if name not in ("__type", TOMBSTONE)]
 
     @abstractmethod
     def __arrow_c_schema__(self) -> object: ...
@@ -72,8 +85,12 @@ class Source(ABC):
         """
         return
 
+    def changes(self) -> Source:
+        """Returns the same records with all their columns, decoded so that they can be applied to a table."""
+        return self
+
     def check_history(self) -> None:
-        """Reports a loss if an exported table no longer has all its rows."""
+        """Reports it if records are gone that the current state needs."""
         return
 
     def split(self) -> list[Source]:
@@ -103,10 +120,9 @@ class Source(ABC):
 class TopicSource(Source):
     """The records of a plan."""
 
-    def __init__(self, plan: Plan, change_format: str | None = None) -> None:
+    def __init__(self, plan: Plan) -> None:
         # A subclass may read the same records with other formats. Counting and pinning them does not need those.
         self._records = plan
-        self._change_format = change_format
         self._has_warned = False
 
     @property
@@ -114,8 +130,28 @@ class TopicSource(Source):
         return self._records
 
     @property
-    def change_format(self) -> str | None:
-        return self._change_format
+    def selection(self) -> Sequence[str] | None:
+        columns: list[str] | None = self._records.options["columns"]
+        return columns
+
+    @property
+    def has_end(self) -> bool:
+        return self._records.offset_limits[1] not in (None, "latest") or self._records.times[1] is not None
+
+    def changes(self) -> TopicSource:
+        records = self._pinned_records()
+        return TopicSource(records.with_options(**for_changes(records.options | {"columns": None})))._after(self)
+
+    def _after(self, pinned: TopicSource) -> Self:
+        """Keeps the source from repeating the warnings of another one with the same records."""
+        self._has_warned = pinned._has_warned
+        return self
+
+    def check_history(self) -> None:
+        records = self._pinned_records()
+        has_start = records.offset_limits[0] not in (None, "earliest") or records.times[0] is not None
+        if not has_start and any(first for first, _ in records.ranges.values()) and not _notebook.is_quiet():
+            warn_of_loss(describe_expired_keys(records.topic))
 
     def _pinned_records(self) -> Plan:
         if not self._has_warned:
@@ -163,7 +199,7 @@ class TopicSource(Source):
         # A row's errors are those of all its fields.
         if {*VALUE_ERRORS} & {*columns}:
             return own
-        fields = set(self.record.from_value(self.columns))
+        fields = set(self.record.from_value(self.columns)) - {TOMBSTONE}
         if fields <= {*columns}:
             # Unlike a list of all fields, `ALL_FIELDS` notices a field that inference has not seen.
             return own or [*(name for name in columns if name not in fields), ALL_FIELDS]
@@ -192,7 +228,7 @@ class TopicSource(Source):
         return self._pinned_records().end_offsets
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return TopicSource, (self._pinned(), self.change_format)
+        return TopicSource, (self._pinned(),)
 
 
 def converted(source: Source, convert: Callable[[Any], _Table]) -> _Table:

@@ -33,6 +33,13 @@ class BadRecordError(PipelineError):
     """A sink cannot store a record. It goes to the dead-letter topic, or else stops the pipeline."""
 
 
+class RewindError(Exception):
+    """A sink has stored a position with these offsets instead of the given one, and must read from there."""
+
+    def __init__(self, offsets: dict[str, int]) -> None:
+        self.offsets = offsets
+
+
 def file_id(path: Path) -> tuple[int, int] | None:
     """Returns the ids of the file system and the file, which stay when another container mounts the same volume."""
     return (volume_id(path), path.stat().st_ino) if path.exists() else None

@@ -61,6 +61,7 @@ class LakeSink(Connector):
     schema_registry: str | dict[str, Any] | None = field(default=None, repr=False)
     bad_rows: Literal["fail", "column"] | None = None
     on_data_loss: str | None = "fail"
+    on_unknown_order: Literal["fail", "warn"] | None = "fail"
     isolation_level: Literal["read_committed", "read_uncommitted"] | None = None
     batch_size: int | None = None
     threads: int | None = None

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from headwater._headwater import Consumer, Record, RowDecoder
-from headwater._sources.options import Envelope
+from headwater._sources.options import CHANGES, Envelope
 from headwater.connect._connector import BadRecordError, Sink
 
 Format = Literal["auto", "json", "avro", "protobuf", "json-schema"]
@@ -27,6 +27,7 @@ class Row:
             fields. Other records have None.
         unchanged: the fields that are None only because the event leaves out their large, unchanged values.
         record_type: the full name of the record type, as in the column `__type` of a scan.
+        source_ms: the database's time of a change event, in ms since 1970.
     """
 
     record: Record
@@ -35,6 +36,7 @@ class Row:
     op: str | None = None
     unchanged: tuple[str, ...] = ()
     record_type: str | None = None
+    source_ms: int | None = None
 
     @property
     def is_tombstone(self) -> bool:
@@ -72,7 +74,7 @@ class RowSink(Sink, ABC):
         self._warn = warn
         envelope: str | None = self.envelope
         if self._keeps_table and envelope in (None, "auto"):
-            envelope = "changes"
+            envelope = CHANGES
         formats = self.value_format or "auto", self.key_format or "auto"
         self._decoder = RowDecoder(consumer, self.topic, *formats, envelope, self.schema_registry)
 

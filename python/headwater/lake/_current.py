@@ -15,26 +15,25 @@ from functools import reduce
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headwater._headwater import TableColumns, TableRows
+from headwater._headwater import Plan, TableColumns, TableRows
 from headwater._runtime.waits import sleep
-from headwater._sources.changes import (
-    IS_DELETED,
-    KEY,
-    Changes,
-    Truncation,
-    check_columns,
-    check_format,
-    row_numbers,
-)
-from headwater._sources.names import OPERATION, SOURCE_TIME, TOMBSTONE
+from headwater._sources.changes import IS_DELETED, KEEP_BAD_ROWS, KEY, Changes, mark_bad_records, row_numbers, warn
+from headwater._sources.names import ACTION, IS_TOMBSTONE, SOURCE_TIME
+from headwater._sources.order import Order, Place, Truncation
 from headwater.lake._files import Commit, read_listed
 from headwater.lake._table import DataFile, State, Table, TooManyChangesError
 
 CHANGES_BYTES_MAX = 96 << 20
 # Each comparison hashes all changed keys again, so it covers many stored ones.
 COMPARED_ROWS_MIN = 1_000_000
-# Numbers stored rows. No field has this name.
-_ROW = "__OFFSET"
+
+
+def with_bad_records(rows: TableRows, records: Plan, *, keeps_bad: bool) -> TableRows:
+    """Marks the rows that cannot be applied to the table as bad, or raises an error for the first."""
+    hint = None if keeps_bad else f"name a topic for such records as `dead_letters`; {KEEP_BAD_ROWS}"
+    batch = pa.record_batch(rows)
+    marked = mark_bad_records(batch, records, hint)
+    return rows if marked is batch else TableRows(marked)
 
 
 class Upsert:
@@ -46,30 +45,35 @@ class Upsert:
         has_values: whether there was any record but tombstones.
     """
 
-    def __init__(self, table: Table, state: State, batches: Iterable[TableRows]) -> None:
+    def __init__(
+        self, table: Table, state: State, plan: Plan, on_unknown_order: str, batches: Iterable[TableRows]
+    ) -> None:
         """Reads the records. Raises `TooManyChangesError` if a commit with fewer records is needed."""
         self._table, record, self._fields = table, state.record, state.fields
-        has_events = state.options.get("envelope") == "debezium"
-        if not state.options.get("envelope"):
-            check_format(state.topic, state.fields)
-        earlier = {each[0]: Truncation(*each) for each in state.truncations}
-        changes = self._changes = Changes(state.topic, state.options, state.inference, earlier.values())
+        self._applied = [Truncation(*each) for each in state.truncations]
+        order = Order(state.topic, max(state.offsets, default=0) + 1, on_unknown_order, warn)
+        changes = self._changes = Changes(plan, order, self._applied, state.has_key_schemas)
         schema, records, self.bad_rows, self.has_values = pa.schema(state.fields), 0, 0, False
-        changes.add(pa.Table.from_batches([], schema), pa.chunked_array([], pa.bool_()))
+        changes.add(pa.Table.from_batches([], schema), pa.array([], pa.string()))
         for batch in batches:
             if changes.nbytes > CHANGES_BYTES_MAX:
                 raise TooManyChangesError(records)
             rows = pa.record_batch(batch.convert(state.fields, (record.topic, state.topic)))
-            if (is_tombstone := pa.record_batch(batch)[TOMBSTONE]).false_count:
-                self.has_values = True
-                check_columns(state.topic, state.fields, [OPERATION] if has_events else [])
-            changes.add(pa.table(rows), pa.chunked_array([is_tombstone]))
+            actions = pa.record_batch(batch)[ACTION]
+            changes.add(pa.table(rows), actions)
+            self.has_values |= pc.equal(actions, IS_TOMBSTONE).false_count > 0
             records, self.bad_rows = records + len(batch), self.bad_rows + batch.count_bad()
-        self._truncated = [at for at, each in changes.truncations.items() if each != earlier.get(at)]
-        self.state = replace(state, truncations=sorted(map(list, changes.truncations.values())))
+        truncations = sorted(changes.truncations.values())
+        self._is_truncated = truncations != self._applied
+        self.state = replace(state, truncations=list(map(list, truncations)), has_key_schemas=changes.has_key_schemas)
         self._stores_canonical_keys = pa.types.is_binary(schema.field(record.key).type)
+
         latest = changes.finish()
-        self._keys, self._partitions = latest[KEY].combine_chunks(), latest[record.partition].combine_chunks()
+        keyed = latest.filter(latest[KEY].is_valid()) if latest[KEY].null_count else latest
+        self._keys, self._record_keys = keyed[KEY].combine_chunks(), keyed[record.key]
+        self._places, self._partitions = changes.places(keyed), keyed[record.partition].combine_chunks()
+        # The keys whose stored row is later than their change, which is in another partition.
+        self._overtaken: list[pa.Array] = []
         live = latest.filter(pc.invert(latest[IS_DELETED]))
         self._complete, self._partial = live, live[:0]
         if marks := list(changes.unchanged(live).values()):
@@ -80,8 +84,6 @@ class Upsert:
         """Replaces the files with changed keys, and the `outdated` ones."""
         commit.append(self._rows(commit, set(outdated)))
         commit.bad_rows = self.bad_rows
-        if not (self._table.has_schema or commit.files) and len(commit.removed) == len(self._table.files()):
-            commit.add_empty_file()
 
     def _rows(self, commit: Commit, outdated: set[DataFile]) -> Iterator[TableRows]:
         filled = []
@@ -96,45 +98,56 @@ class Upsert:
                 if has_donors and len(completed := self._completed(rows.filter(pc.invert(marks)))):
                     filled.append(completed[KEY].combine_chunks())
                     yield from self._new(completed)
-        done = pa.concat_arrays([self._keys[:0], *filled])
-        yield from self._new(self._partial.filter(pc.invert(pc.is_in(self._partial[KEY], done))))
-        yield from self._new(self._complete)
+        yield from self._new(self._without_keys(self._partial, [*filled, *self._overtaken]))
+        yield from self._new(self._without_keys(self._complete, self._overtaken))
+
+    def _without_keys(self, changes: pa.Table, keys: list[pa.Array]) -> pa.Table:
+        return changes.filter(pc.invert(pc.is_in(changes[KEY], pa.concat_arrays(keys)))) if keys else changes
 
     def _compare(self, file: DataFile) -> tuple[pa.BooleanArray, bool]:
         """Returns which rows of a file stay, and whether the others may have values that their changes leave out."""
         record, stays = self.state.record, [pa.array([], pa.bool_())]
-        if not (len(self._keys) or self._truncated):
+        if not (len(self._keys) or self._is_truncated):
             return pa.repeat(True, file.rows), False
-        names = [record.key, record.partition, *([record.offset, SOURCE_TIME] if self._truncated else [])]
+        names = [record.key, record.partition, *([record.offset] if self._is_truncated else [])]
+        # Times only order the changes of different partitions.
+        names += [record.timestamp, SOURCE_TIME] if len(self.state.offsets) > 1 else []
         columns = self._fields.without([name for name in self._fields.names if name not in names])
         for rows in _joined(self._read(file, columns)):
-            changes = pc.index_in(self._keys_of(rows), self._keys)
-            is_current = self._survive_truncations(rows)
-            is_moved = pc.and_(is_current, pc.not_equal(self._partitions.take(changes), rows[record.partition]))
-            if (at := pc.index(is_moved, True).as_py()) >= 0:
-                partitions = rows[record.partition][at].as_py(), self._partitions[changes[at].as_py()].as_py()
-                raise self._changes.moved(rows[record.key][at].as_py(), partitions)
-            stays.append(pc.and_(is_current, changes.is_null()))
+            keys = self._keys_of(rows)
+            if self._stores_canonical_keys:
+                self._changes.check_spellings(pa.chunked_array([keys, self._keys]))
+            survives = self._changes.survive_truncations(rows, self._applied)
+            changes = pc.if_else(survives, pc.index_in(keys, self._keys), None)
+            stays.append(pc.and_(survives, pc.or_(changes.is_null(), self._are_later(rows, keys, changes))))
         return pa.concat_arrays(stays), len(self._partial) > 0
 
-    def _survive_truncations(self, rows: pa.Table) -> pa.Array:
-        if not self._truncated:
-            return pa.repeat(True, len(rows))
-        numbers = row_numbers(len(rows))
-        others = rows.append_column(_ROW, numbers).filter(~pc.field(self.state.record.partition).isin(self._truncated))
-        return pc.is_in(numbers, self._changes.after_truncations(others)[_ROW].combine_chunks())
+    def _are_later(self, stored: pa.Table, keys: pa.Array, changes: pa.Array) -> pa.Array:
+        """Marks the rows that are later than their change in another partition. `changes` has its number, or null."""
+        partitions = self._partitions.take(changes), stored[self.state.record.partition]
+        is_moved = pc.not_equal(*partitions).fill_null(False).combine_chunks()
+        if not is_moved.true_count:
+            return is_moved
+        changes = changes.filter(is_moved)
+        old, new = self._changes.places(stored.filter(is_moved)), self._places.take(changes)
+        is_later = pa.repeat(False, len(changes))
+        for name in reversed(Place._fields):
+            is_later = pc.if_else(pc.equal(old[name], new[name]), is_later, pc.greater(old[name], new[name]))
+        earlier = pa.table({name: pc.if_else(is_later, new[name], old[name]) for name in Place._fields})
+        later = pa.table({name: pc.if_else(is_later, old[name], new[name]) for name in Place._fields})
+        self._changes.check_moves(self._record_keys.take(changes), earlier, later)
+        is_later = pc.replace_with_mask(is_moved, is_moved, is_later.combine_chunks())
+        self._overtaken.append(keys.filter(is_later))
+        return is_later
 
     def _completed(self, replaced: pa.Table) -> pa.Table:
         """Returns the partial changes of these stored rows, with the values that they leave out."""
-        replaced = replaced.filter(self._survive_truncations(replaced))
+        replaced = replaced.filter(self._changes.survive_truncations(replaced, self._applied))
         keys = self._keys_of(replaced)
         partial = self._partial.filter(pc.is_in(self._partial[KEY], keys))
         donors = replaced.append_column(IS_DELETED, pa.repeat(False, len(keys))).append_column(KEY, keys)
         donors = donors.filter(pc.is_in(keys, partial[KEY].combine_chunks()))
-        # A stored row is older than every change, also if its topic was replaced.
-        at = donors.column_names.index(self.state.record.offset)
-        donors = donors.set_column(at, donors.field(at), pa.repeat(pa.scalar(-1, pa.int64()), len(donors)))
-        return self._changes.completed(pa.concat_tables([donors, partial]))
+        return self._changes.completed(pa.concat_tables([donors, partial]), row_numbers(len(donors) + len(partial)))
 
     def _keys_of(self, stored: pa.Table) -> pa.Array:
         if self._stores_canonical_keys:

@@ -251,6 +251,7 @@ def export(
         current_state: keep only the last row of each key, as in `scan`. A commit replaces the files with changed keys.
             Excludes `retention`, times as `start` or `end`, and `partition_by` in a Parquet directory. Experimental.
         on_data_loss: the losses since the last export that only cause a warning, as in `scan`.
+        on_unknown_order: what the current state does if times do not order two partitions, as in `scan`.
         catalog: a pyiceberg `Catalog`, or the name of one in `.pyiceberg.yaml`. An Iceberg table works without one.
         options: the other options of `scan`, such as `columns`, `value_format`, `value_schema` and `config`. `threads`
             also encode the files.

@@ -9,22 +9,25 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from headwater._headwater import Loss, Plan, TableColumns
-from headwater._runtime.checkpoints import accept
-from headwater._sources.names import OPTIONAL_COLUMNS
+from headwater._notebook import note
+from headwater._runtime.checkpoints import accept, warn_of_loss
+from headwater._sources.names import ACTION, IS_TOMBSTONE, OPTIONAL_COLUMNS, TOMBSTONE
 from headwater._sources.options import ReadOptions
 from headwater._sources.projection import ProjectedSource, Projection, selected
 from headwater._sources.pushdown import ALL, Where, intersect
 from headwater._sources.source import BATCH_ROWS_MAX, TopicSource
 from headwater._types import Offsets
 from headwater.errors import MisuseError, StorageError
+from headwater.lake._columns import RETYPE_HINT
 from headwater.lake._files import read
 from headwater.lake._formats import open_existing
 from headwater.lake._retention import report_missing
-from headwater.lake._selection import Bound, Selection
+from headwater.lake._selection import DAY_MS, Bound, Selection
 from headwater.lake._source import ERROR_COLUMNS, Feed
-from headwater.lake._table import DataFile, State, Table, warn
+from headwater.lake._table import EPOCH, DataFile, State, Table, warn
 
 
 class _Rows(NamedTuple):
@@ -92,6 +95,8 @@ class TableSource(ProjectedSource):
         if missing := self._missing([file for file in files if _may_match(state, selection, file)]):
             report_missing(table, list(missing))
             files, state = [file for file in files if file not in missing], replace(state, has_deleted_rows=True)
+        elif state.has_deleted_rows and not _begins_in_table(state, selection, files):
+            note(f"rows of the table `{table.name}` have expired or were deleted, and this scan lacks them")
         state, ends = self._feed.resume(state, table.gap, selection.offsets, checks_compaction=True)
         _fields(state.columns, selection.columns)
         firsts = {at: min(max(offset, selection.offsets(at).start), ends[at]) for at, offset in state.offsets.items()}
@@ -103,7 +108,7 @@ class TableSource(ProjectedSource):
             warn(
                 f"values that do not fit the columns of `{table.name}` are null; `__value_error` has the reason, and "
                 "`__value_raw` the record",
-                hint="for types that hold all values, export to a new table",
+                hint=RETYPE_HINT,
             )
         return _Rows(files, TopicSource(tail.narrow(tail.ranges)), whole, state)
 
@@ -114,9 +119,18 @@ class TableSource(ProjectedSource):
         newest, _ = open_existing(self._location, self._catalog)
         return set(newest.missing([file for file in newest.files() if file.path in missing]))
 
-    @cached_property
-    def change_format(self) -> str | None:
-        return self._feed.change_format(self._table[1])
+    @property
+    def selection(self) -> Sequence[str] | None:
+        return self._columns
+
+    @property
+    def optional_columns(self) -> Sequence[str]:
+        return (ACTION, TOMBSTONE) if ACTION in self._rows.whole.fields.names else ()
+
+    def changes(self) -> TableSource:
+        whole = self._copy()
+        whole.projection = self._projection(None)
+        return whole
 
     def check_history(self) -> None:
         if self._rows.whole.has_deleted_rows:
@@ -124,15 +138,23 @@ class TableSource(ProjectedSource):
                 f"rows of the table `{self._location}` have expired or were deleted, so keys may be missing or outdated"
             )
             accept([Loss("deleted", problem)], self._on_data_loss)
+        elif self._rows.whole.lacks_records:
+            warn_of_loss(f"the table `{self._location}` lacks records of its topic, so keys may be missing or outdated")
 
     @cached_property
     def projection(self) -> Projection:
-        columns = self._rows.whole.fields
-        names = columns.names
-        if "columns" not in self._rows.whole.options:
+        return self._projection(self._columns)
+
+    def _projection(self, chosen: Sequence[str] | None) -> Projection:
+        whole = self._rows.whole
+        schema = pa.schema(whole.fields)
+        names = [name for name in schema.names if name != ACTION or name in whole.options.get("columns", ())]
+        if self.optional_columns and TOMBSTONE not in names:
+            schema = schema.append(pa.field(TOMBSTONE, pa.bool_()))
+        if "columns" not in whole.options:
             # A table adds new fields at its end, but a scan has all fields first.
             names = sorted(names, key=lambda name: name in (*OPTIONAL_COLUMNS, *ERROR_COLUMNS))
-        return Projection(pa.schema(columns), selected(names, self._columns, self.record))
+        return Projection(schema, selected(names, chosen, self.record))
 
     @property
     def plan(self) -> Plan:
@@ -156,28 +178,42 @@ class TableSource(ProjectedSource):
     def batches(self, expected_rows: int | None = None) -> Iterator[pa.RecordBatch]:
         whole = self._rows.whole.fields
         # A batch without columns would lose its number of rows.
-        needed = _fields(whole, self.projection.sources or whole.names[:1])
+        needed = _fields(whole, self._stored_columns or whole.names[:1])
         tail = (pa.record_batch(rows.convert(needed)) for rows in self._rows.tail.batches())
-        for rows in map(self.projection.apply, chain(self._history(self._selection, needed.names), tail)):
+        derives_tombstones = TOMBSTONE in self.projection.sources and TOMBSTONE not in whole.names
+        for stored in chain(self._history(self._selection, needed.names), tail):
+            rows = self.projection.apply(_with_tombstones(stored) if derives_tombstones else stored)
             yield from (rows.slice(first, self._batch_size) for first in range(0, len(rows), self._batch_size))
+
+    @property
+    def _stored_columns(self) -> list[str]:
+        """The columns of the table that the selected ones come from."""
+        names = self._rows.whole.fields.names
+        return [*dict.fromkeys(name if name in names else ACTION for name in self.projection.sources)]
+
+    def _copy(self) -> TableSource:
+        """Returns a source with the same pinned rows."""
+        part = TableSource.__new__(TableSource)
+        part._rows = self._rows
+        vars(part).update(vars(self))
+        return part
 
     def pin(self) -> list[int]:
         chosen = self._selection.partitions
         return [number for number in self._rows.tail.pin() if chosen is None or number in chosen]
 
     def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> TableSource:
-        part, tail = TableSource.__new__(TableSource), self._rows.tail
-        vars(part).update(vars(self))
+        part, tail = self._copy(), self._rows.tail
         part.projection = self.projection.only(columns)
         part._selection = self._selection.within(where, self.pin())
-        decoded = [name for name in part.projection.sources if name in tail.columns]
+        decoded = [name for name in part._stored_columns if name in tail.columns]
         part._rows = self._rows._replace(tail=tail.narrow(decoded or None, where))
         return part
 
     def __getstate__(self) -> dict[str, Any]:
         """Pins the rows, but leaves out the open table."""
-        settings = ("_location", "_catalog", "_batch_size", "_on_data_loss")
-        return {name: getattr(self, name) for name in (*settings, "_selection", "_rows", "projection", "change_format")}
+        settings = ("_location", "_catalog", "_columns", "_batch_size", "_on_data_loss")
+        return {name: getattr(self, name) for name in (*settings, "_selection", "_rows", "projection")}
 
     def count(self) -> int:
         if self._selection.columns:
@@ -198,8 +234,20 @@ class TableSource(ProjectedSource):
         return Offsets(ends, self._rows.whole.topic_id, tail.last_batches)
 
 
+def _with_tombstones(rows: pa.RecordBatch) -> pa.RecordBatch:
+    return rows.append_column(TOMBSTONE, pc.equal(rows[ACTION], IS_TOMBSTONE).fill_null(False))
+
+
 def _may_match(state: State, selection: Selection, file: DataFile) -> bool:
     return state.partition_by != state.record.timestamp or not file.day or selection.has_day(file.day)
+
+
+def _begins_in_table(state: State, selection: Selection, files: list[DataFile]) -> bool:
+    """Returns whether a scan starts no earlier than the first day that the table still has."""
+    days = [file.day for file in files if file.day]
+    if state.partition_by != state.record.timestamp or not days:
+        return False
+    return selection.microseconds.start >= (min(days) - EPOCH).days * DAY_MS * 1000
 
 
 def _fields(columns: TableColumns, names: Sequence[str]) -> TableColumns:

@@ -4,26 +4,27 @@ from __future__ import annotations
 
 import json
 import warnings
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
 from headwater._extras import require
-from headwater._headwater import Loss, Migration, Plan, TableColumns, pinned
-from headwater._runtime.checkpoints import accept, check_on_data_loss, warn_of_loss
+from headwater._headwater import Inference, Loss, Migration, Plan, Retyping, TableColumns, TableRows, pinned
+from headwater._runtime.checkpoints import accept, check_on_data_loss, describe_expired_keys, warn_of_loss
 from headwater._runtime.waits import waiting
-from headwater._sources.formats import FORMAT_OPTIONS, resolve, unknown_changes
+from headwater._sources.formats import FORMAT_OPTIONS, resolve
 from headwater._sources.names import (
+    ACTION,
     ALL_FIELDS,
     DECODED,
     KEY_ERRORS,
-    MARKERS,
     SOURCE_TIME,
     TOMBSTONE,
     VALUE_ERRORS,
     record_columns,
 )
-from headwater._sources.options import ReadOptions
+from headwater._sources.options import CHANGES, ReadOptions, for_changes
 from headwater._types import Offsets
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._columns import check_chosen_json
@@ -34,6 +35,8 @@ SCHEMAS = ("value_schema", "key_schema")
 # Options that a later export may change. Any other change would mix two meanings in one table.
 CHANGEABLE = (*SCHEMAS, "bad_rows", "columns", "schema_registry")
 ERROR_COLUMNS = VALUE_ERRORS + KEY_ERRORS
+# Every row of the current state is an upsert.
+NOT_IN_STATE = (ACTION, TOMBSTONE)
 # Options that may hold secrets, or that do not affect the rows.
 NOT_STORED = ("config", "batch_size", "threads")
 # Options that each plan gets from the state of the table instead.
@@ -42,6 +45,8 @@ OF_A_RUN = ("start", "end", "on_data_loss")
 OPEN = "auto"
 # Stands in for an option that has no JSON form or is secret. Every later export must pass that option again.
 REQUIRED = {"required": True}
+# No real record has a later timestamp: the year 2109, in ms.
+TIME_MS_MAX = 1 << 42
 
 
 class Feed:
@@ -59,6 +64,7 @@ class Feed:
         check_on_data_loss(options.on_data_loss)
         self.topic, self._origin = topic, cluster
         self._on_data_loss = options.on_data_loss
+        self.on_unknown_order = options.on_unknown_order
         self._wants_current = options.current_state
         self.is_current = bool(options.current_state)
         self.sets_bad_aside = False
@@ -67,6 +73,7 @@ class Feed:
         # If the origin is a backup, each run reads one snapshot of it.
         self._cluster = cluster
         self._starts_anywhere = False
+        self._has_reported_bytes = False
         given = options.for_plan()
         # A table stores the formats that were resolved, so that later records cannot change them.
         self._named_formats = options.named_formats()
@@ -128,6 +135,8 @@ class Feed:
             warnings.warn(shortfall, RuntimeWarning, stacklevel=1)
         if stored and end is not None and any(stored.offsets.get(at, 0) > ends[at] for at in ends):
             log.warning("the table already has records after the end")
+        if self.is_current and end not in (None, "latest") and plan.is_compacted():
+            self.warn(f"the table may lack the rows that change after `end`, because `{self.topic}` is compacted")
         partition_by = column_name(partition_by or (stored.partition_by if stored else None), options)
         state = State(self.topic, firsts.topic_id, firsts, times, partition_by, options, TableColumns(), None)
         return replace(state, is_provisional=is_provisional, is_current=self.is_current), ends
@@ -137,22 +146,43 @@ class Feed:
         formats = {"value_format": "auto"} | options | self._named_formats
         if self.sets_bad_aside and formats["value_format"] != "bytes":
             formats["bad_rows"] = "column"
+        formats = for_changes(formats) if self.is_current else formats
         plan = self._plan(formats, start=start, end=end, on_data_loss="warn", columns=None)
         with waiting(f"the cluster to return the first records of `{self.topic}`", after=SLOW_SECONDS):
             found = resolve(plan, log.info)
-        if found.change_format and self.is_current:
-            raise unknown_changes(self.topic, found.change_format)
         resolved = _changed(options, found.options)
         if not found.is_final:
             # The first values choose it, also if the table has stored tombstones by then.
             resolved.setdefault("envelope", OPEN)
         return resolved, not found.is_final
 
-    def change_format(self, state: State) -> str | None:
-        """Returns the name of their format, if the topic of a table has change events that cannot be applied."""
-        if state.options.get("envelope") or not state.options.get("value_format"):
-            return None
-        return resolve(self._plan(self._options(state), columns=None), lambda _: None).change_format
+    def check_start(self, first: State) -> None:
+        """Warns if a new table of the current state lacks records, although the user has not chosen a start."""
+        if first.is_current and self._starts_anywhere and any(first.offsets.values()):
+            self.warn(describe_expired_keys(self.topic))
+
+    def ends_at_one_time(self, state: State, goal: dict[int, int], records_max: int) -> dict[int, int]:
+        """Returns offsets up to `goal` that all earlier records are before, in every partition.
+
+        They are at most `records_max` ahead of the table, unless more records than that have the first timestamp.
+        """
+        plan = self._plan(self._options(state), start=state.checkpoint, on_data_loss="warn").select([])
+        unread = {at: (offset, max(goal[at], offset)) for at, offset in state.offsets.items()}
+        # A binary search for the time. The first entry has few enough records, and the second too many.
+        (early, fitting), (late, excessive) = (0, state.offsets), (TIME_MS_MAX, goal)
+        while late - early > 1:
+            time_ms = (early + late) // 2
+            with waiting(f"the cluster to list the offsets of `{self.topic}`", after=SLOW_SECONDS):
+                later = plan.narrow(unread, (time_ms, None)).ranges
+            ends = {at: min(max(later[at][0], first), end) for at, (first, end) in unread.items()}
+            count = sum(ends.values()) - sum(state.offsets.values())
+            if count > records_max:
+                late, excessive = time_ms, ends
+            elif 4 * count >= 3 * records_max:
+                return ends
+            else:
+                early, fitting = time_ms, ends
+        return excessive if fitting == state.offsets else fitting
 
     def ends(self, state: State) -> dict[int, int]:
         """Returns the current end of each partition of a table."""
@@ -187,14 +217,17 @@ class Feed:
                 )
             if name not in CHANGEABLE:
                 check_unchanged(name, state.options.get(name), value)
-        return state.options | self._stored
+        # A table that recognizes the envelope of each record can be told which one to expect instead.
+        has_new_envelope = state.options.get("envelope") == CHANGES and "envelope" in self._named_formats
+        envelope = {"envelope": self._named_formats["envelope"]} if has_new_envelope else {}
+        return state.options | self._stored | envelope
 
     def _check_formats(self, stored: dict[str, Any]) -> None:
         """Raises a `MisuseError` if the user asks for other formats than those of the table."""
         of_table = {name: stored.get(name, "bytes") for name in ("value_format", "key_format")}
         of_table["envelope"] = stored.get("envelope", "none" if of_table["value_format"] == "bytes" else "auto")
         for name, given in self._named_formats.items():
-            if name != "envelope" or stored.get(name) != OPEN:
+            if name != "envelope" or stored.get(name) not in (OPEN, CHANGES):
                 check_unchanged(name, of_table[name], given)
         for part in ("value", "key"):
             if of_table[f"{part}_format"] == "bytes":
@@ -225,8 +258,13 @@ class Feed:
             resolved, _ = self._resolve(options, offsets, None)
             # Stored rows keep their columns, so values that turn out to be bytes are bad.
             options = resolved if state.is_provisional else {"value_format": options["value_format"]} | resolved
+        if self._named_formats.get("value_format") == "bytes":
+            state = replace(state, has_chosen_bytes=True)
         if any(loss.kind in ("recreated", "truncated") for loss in plan.losses):
             state = replace(state, truncations=[])
+        begins_late = not state.columns.names and any(offsets.values())
+        if begins_late or any(loss.kind != "compacted" for loss in losses):
+            state = replace(state, lacks_records=True)
         state = replace(state, topic_id=offsets.topic_id, offsets=dict(offsets), last_batches=offsets.last_batches)
         return replace(state, options=options, partition_by=column_name(state.partition_by, options)), ends
 
@@ -243,7 +281,7 @@ class Feed:
 
     def _read(self, state: State, ends: dict[int, int]) -> tuple[Plan, State]:
         options, sets_bad_aside = state.options, self.sets_bad_aside
-        if sets_bad_aside and not state.is_decoded:
+        if sets_bad_aside and not (state.is_decoded or state.is_current):
             warn(
                 "`dead_letters` has no effect, because the table has bytes",
                 arguments={"dead_letters": None},
@@ -254,11 +292,8 @@ class Feed:
                     f"`dead_letters` replaces the column `{min(selected)}`", arguments={"dead_letters": None}
                 )
             options = options | {"bad_rows": "column"}
-        since, until = map(_time, state.times)
-        bounds = {"start": (state.checkpoint, since), "end": (Offsets(ends, state.topic_id), until)}
         state = replace(state, inference=None) if state.is_provisional else state
-        changes = {"columns": _change_columns(state)} if state.is_current else {}
-        records = self._plan(options, **bounds, **changes, on_data_loss=self._accepted(state))
+        records = self._plan(options, **_next_records(state, ends), on_data_loss=self._accepted(state))
         records = records.for_table(state.inference, state.fields.names, state.fixed_columns)
         if self._look_up(records).topic_id != state.topic_id:
             raise OffsetError(f"the topic `{self.topic}` was recreated while it was read", retriable=True)
@@ -267,9 +302,7 @@ class Feed:
         with waiting(f"records of `{self.topic}`", after=SLOW_SECONDS):
             state = replace(state, last_batches=records.end_offsets.last_batches)
         with waiting("the inference of the columns, which reads all new records", after=6 * SLOW_SECONDS):
-            if state.is_current and ALL_FIELDS not in changes["columns"] and records.value_schema:
-                markers = [name for name in (*MARKERS, SOURCE_TIME) if name in records.value_schema.names]
-                records = records.select(list(dict.fromkeys([*changes["columns"], *markers])))
+            records = _with_source_time(records) if state.is_current else records
             if not sets_bad_aside:
                 records.prepare()
             inference = records.inference.without_counts() if records.inference else state.inference
@@ -280,7 +313,7 @@ class Feed:
             has_rows = offsets != state.offsets and not (records.inference and records.inference.records == 0)
             state = replace(blank, is_provisional=not has_rows)
         migrated = Migration(state.inference, inference).columns(state.fields)
-        hidden = [*(ERROR_COLUMNS if sets_bad_aside else ()), *([TOMBSTONE] if state.is_current else [])]
+        hidden = [*(ERROR_COLUMNS if sets_bad_aside else ()), *(NOT_IN_STATE if state.is_current else ())]
         columns = migrated.widen(TableColumns(records).without(hidden))
         # If inference has found a second type, the migration fills the column.
         is_chosen = "__type" in columns.names and not (inference and len(inference.record_types) > 1)
@@ -292,6 +325,54 @@ class Feed:
         if names := [".".join(path) for path in columns.without(ERROR_COLUMNS).types() if path not in filled]:
             warn(f"the chosen schema or columns leave out fields of the table, so new rows lack {', '.join(names)}")
         return records, replace(state, offsets=offsets, inference=inference).with_fields(columns)
+
+    def retyping(
+        self, state: State, ends: dict[int, int], kept: Sequence[str], bad_rows: Iterator[TableRows]
+    ) -> tuple[Inference | None, Retyping]:
+        """Returns the types that hold a table's rows, its `bad_rows`, and its next records up to `ends`.
+
+        The `kept` columns only change as in any export.
+        """
+        records = self._plan(state.options, **_next_records(state, ends), bad_rows="column", on_data_loss="warn")
+        records = records.for_table(state.inference, kept, state.fixed_columns)
+        with waiting("the inference of the columns, which reads all bad rows", after=6 * SLOW_SECONDS):
+            records = records.with_bad_rows(bad_rows)
+            records = _with_source_time(records) if state.is_current else records
+            inference = records.inference.without_counts() if records.inference else state.inference
+        hidden = NOT_IN_STATE if state.is_current else ()
+        return inference, records.retyping(state.fields, hidden, state.is_current)
+
+    def warn_if_decodable(self, state: State, ends: dict[int, int]) -> None:
+        """Warns once if a table has bytes only because of its first records, and those up to `ends` have a format."""
+        if state.options.get("value_format") or state.has_chosen_bytes or self._has_reported_bytes:
+            return
+        bounds = {"start": state.checkpoint, "end": Offsets(ends, state.topic_id)}
+        plan = self._plan(state.options, **bounds, value_format="auto", columns=None, on_data_loss="warn")
+        # Records whose format is ambiguous are no reason to leave bytes.
+        with suppress(MisuseError), waiting(f"records of `{self.topic}`", after=SLOW_SECONDS):
+            found = plan.recognize()
+            self._has_reported_bytes = bool(found and found.has_values and found.value_format)
+        if self._has_reported_bytes:
+            warn(
+                "the table stores its values as bytes, because its first records had no known format, but the new "
+                "ones could be decoded",
+                hint='export to a new table for a column per field; `value_format="bytes"` ends this warning',
+                arguments={"value_format": "bytes"},
+            )
+
+    def check_has_records(self, table: Table) -> None:
+        """Raises a `DataLossError` if a table certainly has rows whose records the topic has deleted."""
+        assert table.state is not None
+        firsts = self._look_up(Plan(self.topic, self._cluster, config=self._given.get("config")))
+        if (self.topic, firsts.topic_id) != (table.state.topic, table.state.topic_id):
+            return
+        left = sum(max(offset - firsts.get(at, 0), 0) for at, offset in table.state.offsets.items())
+        if (rows := sum(file.rows for file in table.files()) - left) > 0:
+            problem = (
+                f"replacing the table `{table.name}` would lose at least {rows:,} of its rows, whose records the topic "
+                "has deleted; `retype=True` changes its types and keeps them"
+            )
+            self.accept([Loss("deleted", problem)])
 
     def _compare_record_types(self, known: list[str], records: Plan) -> str | None:
         """Returns the table's first record type, and warns of a second. The decoder compares those within `records`."""
@@ -312,16 +393,34 @@ def column_name(partition_by: str | None, options: dict[str, Any]) -> str | None
     return record_columns(options).timestamp if partition_by == DECODED.timestamp else partition_by
 
 
-def _change_columns(state: State) -> list[str]:
-    """Returns the columns to read for the current state: the chosen ones, and those that identify and order changes."""
-    record = state.record
-    if state.options.keys() & {"value_format", "envelope"}:
-        usual = [ALL_FIELDS, *(name for name in record if name != record.value)]
-    else:
-        usual = list(record)
-    chosen = state.options.get("columns") or usual
-    needed = [record.key, record.partition, record.offset, TOMBSTONE]
-    return list(dict.fromkeys([*chosen, *needed]))
+def _next_records(state: State, ends: dict[int, int]) -> dict[str, Any]:
+    """Returns the options that select a table's records and columns, from its offsets up to `ends`."""
+    since, until = map(_time, state.times)
+    start, end = (state.checkpoint, since), (Offsets(ends, state.topic_id), until)
+    return {"start": start, "end": end, "columns": _columns_to_read(state)}
+
+
+def _with_source_time(records: Plan) -> Plan:
+    """Also selects the database's time if the records have it, because it orders truncations."""
+    selected = records.options["columns"]
+    lacks_time = not {ALL_FIELDS, SOURCE_TIME} & {*selected}
+    if lacks_time and records.value_schema and SOURCE_TIME in records.value_schema.names:
+        return records.select([*selected, SOURCE_TIME])
+    return records
+
+
+def _columns_to_read(state: State) -> list[str] | None:
+    """Returns the chosen columns, and those with which the records can be applied to a table. None is the default."""
+    record, chosen = state.record, state.options.get("columns")
+    has_fields = "value_format" in state.options
+    usual = [ALL_FIELDS, *(name for name in record if name != record.value)] if has_fields else list(record)
+    identity = [record.key, record.partition, record.offset]
+    if state.is_current:
+        return list(dict.fromkeys([*(chosen or usual), *identity, record.timestamp, ACTION]))
+    # Once values are decoded, nothing else tells a deletion from a row. Without keys, there is no state anyway.
+    if has_fields and (chosen is None or {*identity} <= {*chosen}):
+        return list(dict.fromkeys([*(chosen or usual), ACTION]))
+    return None if chosen is None else list(chosen)
 
 
 def _stored(name: str, value: object) -> Any:
@@ -355,6 +454,6 @@ def check_unchanged(name: str, stored: object, given: object) -> None:
         change = "another time as" if name in ("start", "end") else f"{stored!r} instead of {given!r} as"
         raise MisuseError(
             f"the table was created {'without' if stored is None else f'with {change}'} `{name}`",
-            hint="leave the option out, export to a new table, or let the export replace this one with `overwrite`",
+            hint="leave the option out, or export to a new table; `overwrite` replaces a local Parquet directory",
             arguments={name: None, "overwrite": None},
         )

@@ -105,6 +105,8 @@ class State:
     fixed_columns: list[str] = field(default_factory=list)
     # Whether the table has never had a record to recognize. The first ones then replace its formats and columns.
     is_provisional: bool = False
+    # Whether the user has asked for bytes. Otherwise a raw table has them because its first records had no format.
+    has_chosen_bytes: bool = False
     # The column that readers make of the names of folders. It has the day, or else the topic.
     folder_column: str = ""
     # `fields`, if they differ from `columns`.
@@ -113,8 +115,12 @@ class State:
     last_batches: dict[int, str] = field(default_factory=dict)
     # Whether the table has only the last row of each key.
     is_current: bool = False
-    # The partition, offset and time of its last truncations. Older rows may still follow in other partitions.
+    # The fields of its last `Truncation` in each partition. Older rows may still follow in other partitions.
     truncations: list[list[Any]] = field(default_factory=list)
+    # See `Changes.has_key_schemas`.
+    has_key_schemas: bool | None = None
+    # Whether the table began after the first record of its topic, or has continued after a loss.
+    lacks_records: bool = False
 
     @property
     def fields(self) -> TableColumns:

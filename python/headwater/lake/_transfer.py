@@ -20,7 +20,9 @@ from headwater.errors import MisuseError
 from headwater.lake._columns import (
     check_partitioning,
     retyped,
+    warn_about_added_columns,
     warn_about_hidden_columns,
+    warn_about_json,
     warn_about_misfits,
     warn_about_new_names,
 )
@@ -30,6 +32,7 @@ from headwater.lake._formats import Location, open_table
 from headwater.lake._merge import merge_files
 from headwater.lake._progress import Progress
 from headwater.lake._retention import Expiry, prune
+from headwater.lake._retype import retype
 from headwater.lake._source import Feed, check_unchanged, column_name
 from headwater.lake._table import (
     CONFLICTS_MAX,
@@ -59,6 +62,7 @@ class Settings:
     start: Any
     end: Any
     overwrite: bool
+    retype: bool
     commit_records: int | None
     merge: bool
     encoding: Encoding
@@ -103,6 +107,8 @@ class Transfer:
             if isinstance(table, ParquetDirectory) and table.scratch and not is_following:
                 self._feed.restart = "`overwrite=True` replaces the table"
             if settings.overwrite and table.state:
+                if settings.start is None:
+                    self._feed.check_has_records(table)
                 with replacing(table) as new:
                     self._fill(new, is_following)
                 table.refresh()
@@ -123,27 +129,26 @@ class Transfer:
             self._first, ends = self._feed.begin(table.state, *bounds, settings.partition_by, is_following)
             self._ends = {} if settings.end is None else ends
         state, goal = self._look(table, checks_compaction=True)
-        if settings.retention and state.is_current:
-            raise MisuseError(
-                "`retention` would delete rows that are still current",
-                arguments={"retention": None},
-            )
-        if settings.retention and not state.partition_by:
-            raise MisuseError(
-                "`retention` deletes whole days, but the table is not partitioned by day",
-                hint="export to a new table with `partition_by`",
-                arguments={"retention": None, "partition_by": None},
-            )
+        _check_combination(table, state, settings)
         if settings.retention:
             self._expiry.update(settings.retention, self._feed.time_of_source(state))
         # A single commit makes a first export complete or absent, and infers its types from all records.
         is_whole = table.scratch and not (table.state or is_following or settings.commit_records)
         conflicts = 0
-        while _needs_commit(table, state, ends := self._next_ends(state.offsets, goal, bool(is_whole))):
+        while True:
+            ends = self._next_ends(state, goal, bool(is_whole))
+            # A table without records has no types to change.
+            settings.retype = settings.retype and table.state is not None and not state.is_provisional
+            if not (settings.retype or _needs_commit(table, state, ends)):
+                break
             sleep(0)
             gap = table.gap
             try:
-                self._commit(table, state, ends)
+                if settings.retype:
+                    retype(table, self._feed, state, goal, settings.encoding)
+                    settings.retype = False
+                else:
+                    self._commit(table, state, ends)
             except TooManyChangesError as error:
                 is_whole, self._commit_records = False, max(min(error.records, self._commit_records) * 3 // 4, 1)
             except (ConflictError, MissingFileError) as error:
@@ -187,9 +192,14 @@ class Transfer:
     def _wanted(self, partition: int) -> range:
         return range(self._ends.get(partition, sys.maxsize))
 
-    def _next_ends(self, offsets: dict[int, int], goal: dict[int, int], is_whole: bool) -> dict[int, int]:
+    def _next_ends(self, state: State, goal: dict[int, int], is_whole: bool) -> dict[int, int]:
         """Advances all partitions by the same share of their lag, so that a commit covers few days."""
-        lags = {partition: max(goal[partition] - offset, 0) for partition, offset in offsets.items()}
+        offsets = state.offsets
+        lags = _lags(offsets, goal)
+        behind = sum(lag > 0 for lag in lags.values())
+        if state.is_current and behind > 1 and not is_whole and sum(lags.values()) > self._commit_records:
+            # The table forgets deleted keys, so a deletion must not overtake an older row in another partition.
+            lags = _lags(offsets, self._feed.ends_at_one_time(state, goal, self._commit_records))
         lag_left = sum(lags.values())
         records_left, ends = lag_left if is_whole else min(self._commit_records, lag_left), {}
         for partition, lag in lags.items():
@@ -202,6 +212,10 @@ class Transfer:
         records, state = self._feed.read(table, before, ends)
         check_partitioning(state, is_new=not table.state)
         warn_about_new_names(before, state)
+        warn_about_json(before, state)
+        if table.state and not table.state.is_provisional:
+            warn_about_added_columns(table.state, state)
+            self._feed.warn_if_decodable(before, ends)
         old = before.columns.types()
         changed = [f"{'.'.join(path)} {type}" for path, type in state.columns.types().items() if old.get(path) != type]
         needs_rewrite = retyped(before.columns, state.columns) if table.has_schema else changed
@@ -216,16 +230,18 @@ class Transfer:
         if state.is_current:
             from headwater.lake._current import Upsert
 
-            upsert = Upsert(table, state, self._good_rows(records))
+            upsert = Upsert(table, state, records, self._feed.on_unknown_order, self._good_rows(records, state))
             # Tombstones do not show the format.
             state = replace(upsert.state, is_provisional=before.is_provisional and not upsert.has_values)
+        if not table.state:
+            self._feed.check_start(before)
         with committing(table, state, self._settings.encoding, first_day) as commit:
             if upsert:
                 upsert.write(commit, outdated)
             else:
                 for file in outdated:
                     commit.rewrite([file])
-                commit.append(self._good_rows(records))
+                commit.append(self._good_rows(records, state))
         added, done = [file for file in commit.files if not file.replaces], self.progress
         self.progress = replace(
             done,
@@ -248,13 +264,19 @@ class Transfer:
             )
             warn(problem, arguments={"retention": None})
 
-    def _good_rows(self, records: Plan) -> Iterator[TableRows]:
+    def _good_rows(self, records: Plan, state: State) -> Iterator[TableRows]:
         topic, reader = self._feed.topic, None
+        keeps_bad = self._set_aside is not None or state.options.get("bad_rows") == "column"
+        needs_records = self._set_aside is not None or (state.is_current and keeps_bad)
         while True:
             with waiting(f"records of `{topic}`", after=SLOW_SECONDS):
-                reader = reader or records.batches(with_records=self._set_aside is not None)
+                reader = reader or records.batches(with_records=needs_records)
                 if (rows := next(reader, None)) is None:
                     return
+            if state.is_current:
+                from headwater.lake._current import with_bad_records
+
+                rows = with_bad_records(rows, records, keeps_bad=keeps_bad)
             rows, bad = rows.split_bad() if self._set_aside else (rows, [])
             done = self.progress
             if bad and self._set_aside:
@@ -264,6 +286,31 @@ class Transfer:
             )
             if rows:
                 yield rows
+
+
+def _check_combination(table: Table, state: State, settings: Settings) -> None:
+    if settings.retention and state.is_current:
+        raise MisuseError(
+            "`retention` would delete rows that are still current",
+            arguments={"retention": None},
+        )
+    if state.is_current and state.partition_by and isinstance(table, ParquetDirectory):
+        raise MisuseError(
+            "a row of the current state can move to another day, and a query of a Parquet directory could then "
+            "count it twice or not at all",
+            hint='export to a new table without `partition_by`, or with `format="delta"` or `format="iceberg"`',
+            arguments={"partition_by": None, "format": "delta"},
+        )
+    if settings.retention and not state.partition_by:
+        raise MisuseError(
+            "`retention` deletes whole days, but the table is not partitioned by day",
+            hint="export to a new table with `partition_by`",
+            arguments={"retention": None, "partition_by": None},
+        )
+
+
+def _lags(offsets: dict[int, int], ends: dict[int, int]) -> dict[int, int]:
+    return {partition: max(ends[partition] - offset, 0) for partition, offset in offsets.items()}
 
 
 def _needs_commit(table: Table, state: State, ends: dict[int, int]) -> bool:

@@ -17,7 +17,8 @@ from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.worker import Goal
 from headwater._sources.names import EVENT_FIELDS
-from headwater._sources.options import FormatOptions, ReadOptions, Schema, accepts
+from headwater._sources.options import CHANGES, FormatOptions, ReadOptions, Schema, accepts
+from headwater._sources.order import check_on_unknown_order
 from headwater._sources.source import BATCH_ROWS_MAX
 from headwater._types import ClusterLike, Position
 from headwater.errors import MisuseError
@@ -63,6 +64,8 @@ class Job(Runnable[Instance, Progress]):
         batch_timeout: how long until others replace an instance that is alive, but does not finish its batch.
         on_data_loss: the losses of input after which the job warns and continues, as in `headwater.scan`.
         on_topic_change: whether to stop or to continue if the last job with this name had other inputs or outputs.
+        on_unknown_order: whether to stop or to continue if a table needs the order of two partitions, and the times of
+            their records do not tell it.
         config: client settings for connections, such as those for TLS and SASL, or `config_file`. Also settings that
             only affect speed, such as `compression_type`. Only the connection settings of a file are used.
     """
@@ -81,6 +84,7 @@ class Job(Runnable[Instance, Progress]):
         batch_timeout: Duration = "5m",
         on_data_loss: str = "fail",
         on_topic_change: Literal["fail", "warn"] = "fail",
+        on_unknown_order: Literal["fail", "warn"] = "fail",
         config: Mapping[str, Any] | None = None,
     ) -> None:
         if not isinstance(name, str) or not re.fullmatch(r"[A-Za-z0-9._-]{1,200}", name):
@@ -88,6 +92,7 @@ class Job(Runnable[Instance, Progress]):
         if not 1 <= batch_size <= BATCH_ROWS_MAX:
             raise MisuseError(f"`batch_size` expects a number from 1 to {BATCH_ROWS_MAX}, got {batch_size}")
         check_on_data_loss(on_data_loss)
+        check_on_unknown_order(on_unknown_order)
         if on_topic_change not in ("fail", "warn"):
             raise MisuseError(f"`on_topic_change` expects `fail` or `warn`, got {on_topic_change!r}")
         super().__init__(name)
@@ -104,6 +109,7 @@ class Job(Runnable[Instance, Progress]):
             state_bytes_max=state_bytes_max,
             on_data_loss=on_data_loss,
             on_topic_change=on_topic_change,
+            on_unknown_order=on_unknown_order,
         )
         self._nodes: list[Node] = []
 
@@ -182,9 +188,9 @@ class Job(Runnable[Instance, Progress]):
             raise MisuseError("a table needs a `key`")
         key = column_names(key)
         read = ReadOptions.of(options)
-        envelope = "changes" if read.envelope == "auto" else read.envelope
+        envelope = CHANGES if read.envelope == "auto" else read.envelope
         fields, decoding = self._fields(topic, key, replace(read, value_schema=value_schema, envelope=envelope))
-        return TopicTable(self, TableSource(f"table {topic}", topic, fields, decoding, key=key))
+        return TopicTable(self, TableSource(topic, fields, decoding, key, self._settings.on_unknown_order))
 
     def catch_up(
         self,
@@ -269,7 +275,7 @@ class Job(Runnable[Instance, Progress]):
             raise MisuseError("a job needs a fixed schema", hint="`headwater.infer_schema` finds that of a topic")
         if isinstance(schema, InferredSchema) and len(schema.record_types) > 1 and "__type" not in schema.names:
             schema = f"{schema}, __type string"
-        has_changes = read.envelope in ("debezium", "changes")
+        has_changes = read.envelope in ("debezium", CHANGES)
         if isinstance(schema, InferredSchema) and has_changes and not {*EVENT_FIELDS} <= {*schema.names}:
             # The decoder adds these fields only to a schema of the user's own.
             schema = str(schema)

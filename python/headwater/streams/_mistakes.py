@@ -79,7 +79,7 @@ class Sample:
         self._job, self._source = job, source
         # The key column gets its values from the record's key.
         self._fields = [name for name in source.fields if name not in source.key]
-        self._null_fields = [path for path, _ in _leaves(source.empty[self._fields])]
+        self._null_fields = [path for path, _ in _leaves(source.empty.select(self._fields))]
         self._count = 0
         self._ends_at = float("inf")
 
@@ -92,7 +92,7 @@ class Sample:
             self._ends_at = time.monotonic() + _SAMPLE_SECONDS
             self._warn_of_seconds(records)
         self._count += len(records)
-        columns = dict(_leaves(records[self._fields]))
+        columns = dict(_leaves(records.select(self._fields)))
         self._null_fields = [path for path in self._null_fields if not columns[path].count()]
 
     @property

@@ -357,15 +357,16 @@ class Stream:
         """Writes each row as a record. A missing topic is created with the partitions and replicas of the input.
 
         Each call adds an output. The job warns if it already writes rows of the same input to this topic. When an
-        update deletes a result, its key gets a tombstone.
+        update deletes a result, its key gets a tombstone. A new topic for a table without windows is compacted.
 
         Args:
             key: one column, written as text, or several, written as JSON; default: the key that the row has. For the
                 result of a window, that is a JSON object with its key columns, `window_start` and `window_end`.
                 `top` adds the rank.
             timestamp: the column with the record's timestamp; default: now, because retention deletes by this time.
-            value_format: "avro" uses or registers a schema under the subject `TOPIC-value`, as `send_arrow` does. If
-                the registry rejects it, the job stops with a `MisuseError`.
+            value_format: "json" names the types of decimals, bytes and null fields in the header `headwater.types`.
+                "avro" uses or registers a schema under the subject `TOPIC-value`, as `send_arrow` does. If the
+                registry rejects it, the job stops with a `MisuseError`.
             schema_registry: for Avro, as in `scan`; default: the registry of the cluster.
         """
         names = column_names(key)

@@ -8,11 +8,12 @@ from itertools import zip_longest
 
 import polars as pl
 
-from headwater._sources.names import OPERATION, SOURCE_TIME
+from headwater._sources.names import IS_TOMBSTONE, OPERATION, SOURCE_TIME, TRUNCATE, UPSERT
 from headwater.errors import MisuseError
 from headwater.streams._errors import log
-from headwater.streams._operators.inputs import TOMBSTONE, Source
+from headwater.streams._operators.inputs import ACTION, TOMBSTONE, Source
 from headwater.streams._operators.node import REASON, Node, Output
+from headwater.streams._operators.order import REMOVALS
 from headwater.streams._operators.rows import KEY, RESULT, TIME, record_key, require_columns
 from headwater.streams._operators.store import Store
 from headwater.streams._operators.tables import ChangeSource
@@ -43,7 +44,7 @@ def run(
         return Output(settings.dead_letters, counts=counts, warnings=warnings)
 
     for table in plan.tables:
-        table.apply(_records(table, frames, plan), tables[table.name], new_output(), 1)
+        table.apply(_records(table, frames, plan), tables[table.name], Store(REMOVALS), new_output(), 1)
 
     def step(records: dict[Node, pl.DataFrame]) -> None:
         output = new_output()
@@ -79,6 +80,7 @@ def _records(source: Source, frames: Mapping[str, pl.DataFrame], plan: JobPlan) 
         rows = rows.with_columns(pl.lit("c").alias(OPERATION))
     if source.has_changes and SOURCE_TIME not in rows:
         rows = rows.with_columns(pl.lit(None).alias(SOURCE_TIME))
+    is_tombstone = pl.col("__tombstone").fill_null(False) if "__tombstone" in rows else pl.lit(False)
     return rows.select(
         *(pl.col(name).cast(source.fields.get(name, pl.String)) for name in source.decoded_columns),
         record_key(rows.schema, source.key) if source.key else pl.lit(None, pl.Binary).alias(KEY),
@@ -86,5 +88,16 @@ def _records(source: Source, frames: Mapping[str, pl.DataFrame], plan: JobPlan) 
         pl.lit(0, pl.Int32).alias("@@partition"),
         pl.int_range(pl.len()).alias("@@offset"),
         pl.lit(None, pl.String).alias(REASON),
-        (pl.col("__tombstone").fill_null(False) if "__tombstone" in rows else pl.lit(False)).alias(TOMBSTONE),
+        is_tombstone.alias(TOMBSTONE),
+        pl.when(is_tombstone).then(pl.lit(IS_TOMBSTONE)).otherwise(_action(source, rows)).alias(ACTION),
     )
+
+
+def _action(source: Source, rows: pl.DataFrame) -> pl.Expr:
+    """Stands in for the decoder, because test data has no encoded values."""
+    if not source.has_changes:
+        return pl.lit(UPSERT)
+    actions = dict.fromkeys("rcu", UPSERT) | {"d": "delete", "t": TRUNCATE}
+    action = pl.col(OPERATION).cast(pl.String).fill_null("u").replace_strict(actions, default=None)
+    is_deleted = pl.col("__deleted").cast(pl.String) == "true" if "__deleted" in rows else pl.lit(False)
+    return pl.when(is_deleted).then(pl.lit("delete")).otherwise(action)

@@ -154,6 +154,10 @@ pub(crate) struct TableFlags {
     /// `deleted,truncated,recreated,not-copied`
     #[arg(long, value_name = "HOW", default_value = "fail", help_heading = "Records to read")]
     on_data_loss: OnDataLoss,
+    /// What the current state does if times do not order the changes of several partitions: `fail`, or `warn` and
+    /// continue [default: fail]
+    #[arg(long, value_name = "HOW", help_heading = "Records to read")]
+    on_unknown_order: Option<String>,
     /// `read_committed`, or `read_uncommitted` to include records of open and aborted transactions [default:
     /// read_committed]
     #[arg(long, value_name = "LEVEL", help_heading = "Records to read")]

@@ -73,15 +73,15 @@ def source(database: Database, *, schemas: bool) -> dict[str, object]:
     }
 
 
-def _plugin(name: object) -> str:
+def plugin(name: object) -> str:
     """Downloads what the Maven file with this name lists, and returns the directory."""
-    plugin, pom = PLUGINS / str(name), HERE / f"{name}.xml"
-    stamp = plugin / ".complete"
+    folder, pom = PLUGINS / str(name), HERE / f"{name}.xml"
+    stamp = folder / ".complete"
     if not stamp.exists() or stamp.stat().st_mtime < pom.stat().st_mtime:
-        copy = ["dependency:copy-dependencies", "-DincludeScope=runtime", f"-DoutputDirectory={plugin}/lib"]
+        copy = ["dependency:copy-dependencies", "-DincludeScope=runtime", f"-DoutputDirectory={folder}/lib"]
         subprocess.run(["mvn", "-q", "-B", "-f", pom, *copy], check=True)
         stamp.touch()
-    return str(plugin)
+    return str(folder)
 
 
 @contextmanager
@@ -96,7 +96,7 @@ def kafka_connect(
         "value.converter": "org.apache.kafka.connect.json.JsonConverter",
         "offset.storage.file.filename": folder / "offsets",
         "plugin.discovery": "only_scan" if converter else "service_load",
-        "plugin.path": ",".join(_plugin(name) for name in (connector["name"], converter) if name),
+        "plugin.path": ",".join(plugin(name) for name in (connector["name"], converter) if name),
     }
     files = {folder / "worker.properties": worker, folder / "connector.properties": connector}
     folder.mkdir(exist_ok=True)

@@ -4,7 +4,7 @@ import json
 import tempfile
 from pathlib import Path
 
-from support.debezium import RECORDING, avro, record
+from support.debezium import RECORDING, avro, flattened, record
 from support.services import Postgres
 
 with tempfile.TemporaryDirectory() as folder, Postgres() as postgres:
@@ -19,3 +19,5 @@ for line in records:
             if current.get(part) != schema:
                 current[part] = line["schemas"][part] = schema
 RECORDING.write_text("".join(json.dumps(line, separators=(",", ":")) + "\n" for line in records))
+with tempfile.TemporaryDirectory() as folder:
+    flattened.RECORDING.write_text(flattened.record(Path(folder)))

@@ -77,6 +77,11 @@ class Events:
         self._from = f"{'only' if is_plain else ''} {quote_table(self._name_now)} t"
         self._topic = topic_name(options.prefix, self.table)
         self._types = {name: look_up(database, oid, modifier) for name, oid, modifier in relation.columns}
+        if not options.schemas and (decimals := [name for name, kind in self._types.items() if kind.is_decimal]):
+            context.warn(
+                f"without `schemas`, readers get `{self.table}.{decimals[0]}` and other decimals as base64 text, "
+                "unless their `value_schema` names the type"
+            )
         self._converters = [(name, kind.convert) for name, kind in self._types.items()]
         # Only the catalog has the order of the key columns. Use it unless the key has changed since this event.
         key = database.index_columns(self._name_now, "indisreplident") or database.primary_key(self._name_now)
@@ -127,7 +132,11 @@ class Events:
         if not self._options.truncates:
             self._warn(f"`{self.table}` was truncated, and `truncates` is false: copies of the table keep their rows")
             return []
+        # The changes of one transaction have the same time in the database. So readers need the timestamps of the
+        # records to tell which changes in other partitions come before the truncation.
+        _await_next_millisecond()
         event = self._event("t", None, None, _origin(transaction, lsn, "false"))
+        _await_next_millisecond()
         # A compacted topic rejects Debezium's null key. With a key that no row has, it keeps the latest truncation.
         key = _NO_KEY_WITH_SCHEMA if self._options.schemas else _NO_KEY
         return [event._replace(key=key) if self._is_compacted else event]
@@ -227,7 +236,13 @@ class Events:
         )
         row = after or before
         key = f"{self._key_start}{self._key_of(row)}{self._end}".encode() if self.key and row else None
-        return Message(self._topic, value.encode(), key)
+        return Message(self._topic, value.encode(), key, timestamp=int(now[:-6]))
+
+
+def _await_next_millisecond() -> None:
+    began_ms = time.time_ns() // 1_000_000
+    while time.time_ns() // 1_000_000 == began_ms:
+        time.sleep(0.0005)
 
 
 def _origin(transaction: Transaction, lsn: int, snapshot: str) -> str:

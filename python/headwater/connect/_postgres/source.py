@@ -268,7 +268,9 @@ class PostgresSource(DatabaseConnector, Source):
         database.execute(f"lock {', '.join(map(quote_table, self._tables))} in access share mode")
         yield Batch(position=self._compare_layouts(database, context, set(self._oids.values())), commit=False)
         number = database.value("select txid_snapshot_xmax(txid_current_snapshot()) % 4294967296")
-        transaction = transaction_at(time.time_ns() // 1000, number, at[0] - 1)
+        # Readers compare this with the time of a truncation, so it must come from the same clock.
+        micros = database.value("select (extract(epoch from now()) * 1000000)::bigint")
+        transaction = transaction_at(micros, number, at[0] - 1)
         first = context.position.get("row", {}).get("table", "")
         tables = [table for table in self._tables if self.start == "earliest" and table >= first]
         rows = (row for table in tables for row in self._rows(database, context, table))

@@ -12,11 +12,19 @@ from contextlib import closing
 from typing import Any
 
 from headwater._headwater import Consumer, Record
-from headwater._runtime.checkpoints import History, accept, resume
+from headwater._runtime.checkpoints import History, accept, describe_expired_keys, resume
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import sleep, waiting
 from headwater._types import Offsets
-from headwater.connect._connector import POSITION_FORMAT, START_AGAIN, BadRecordError, PipelineError, Sink, check_format
+from headwater.connect._connector import (
+    POSITION_FORMAT,
+    START_AGAIN,
+    BadRecordError,
+    PipelineError,
+    RewindError,
+    Sink,
+    check_format,
+)
 from headwater.connect._rows import RowSink
 from headwater.connect._runner.merge import Merge
 from headwater.connect._runner.topics import CLUSTER
@@ -56,6 +64,8 @@ def run_sink(sink: Sink, worker: PipelineWorker) -> None:
         while not worker.stopping.is_set():
             try:
                 delivery.round()
+            except RewindError as rewind:
+                delivery.continue_at(rewind.offsets)
             except OffsetError as error:
                 # The consumer only knows that its offset is gone. `resume` finds out why.
                 if isinstance(error, DataLossError) or not delivery.resume():
@@ -90,6 +100,11 @@ class _Delivery:
             hint=f"if another pipeline has the same name, rename this one; otherwise {START_AGAIN}",
         )
 
+    def continue_at(self, offsets: dict[str, int]) -> None:
+        """Reads from offsets that the sink has stored itself."""
+        self._offsets, self._last_batches = offsets, {}
+        self.resume()
+
     def resume(self) -> bool:
         """Adjusts the checkpoint to what the topic holds now, and reads from there. Returns whether it has changed."""
         sink, worker = self._sink, self._worker
@@ -106,6 +121,8 @@ class _Delivery:
         if is_elsewhere and any(loss.kind == "recreated" for loss in losses):
             raise self._foreign("cluster", self._cluster_id)
         accept(losses, sink.on_data_loss, worker.warn, restart=START_AGAIN)
+        if needs == "state" and start == "earliest" and any(resumed.values()):
+            worker.warn(describe_expired_keys(sink.topic))
         # The empty assignment drops what the consumer has fetched.
         self._consumer.assign([])
         self._consumer.assign([(sink.topic, partition) for partition in resumed])

@@ -13,6 +13,7 @@ from typing import Any
 from headwater._durations import milliseconds, seconds
 from headwater._runtime.checkpoints import origins_of
 from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, dead_letter, place
+from headwater._runtime.topics import TABLE_CONFIG
 from headwater._runtime.waits import waiting
 from headwater.connect._connector import POSITION_FORMAT, Context, Message, PipelineError, Source, check_format
 from headwater.connect._json import to_bytes
@@ -24,10 +25,8 @@ from headwater.errors import AuthorizationError, BrokerError, HeadwaterError
 BUFFER_BYTES_MAX = 8 << 20
 # The key of the format in the position topic.
 _FORMAT = "_format"
-_DAY_MS = 86_400_000
-# Every change stays for Kafka's usual 7 days, and the last one of each row stays for good. Tombstones stay for 10
-# years, because a sink that has missed one would keep the deleted row.
-_TABLE = {"cleanup.policy": "compact", "min.compaction.lag.ms": 7 * _DAY_MS, "delete.retention.ms": 3650 * _DAY_MS}
+# The timestamps of the source order a truncation among the changes in other partitions.
+_TABLE = {**TABLE_CONFIG, "message.timestamp.type": "CreateTime"}
 _TABLE_WITHOUT_KEY = {"cleanup.policy": "delete", "retention.ms": -1, "retention.bytes": -1}
 
 

@@ -1,8 +1,8 @@
-"""Checks the order of a key's records when they are in several partitions.
+"""Applies the order of changes in several partitions (`_sources/order.py`) to the rows of a sink.
 
-The runner interleaves partitions by timestamp. That is the order of writing unless timestamps are equal, are event
-times, or come from different clocks. This module finds such cases among the recent keys and a sample of the earlier
-ones. A sample is enough, because adding partitions moves a large share of all keys.
+The runner interleaves partitions by timestamp, which is that order unless timestamps are equal, are event times, or
+come from different clocks. This module finds such cases among the recent keys and a sample of the earlier ones. A
+sample is enough, because adding partitions moves a large share of all keys.
 
 Each batch adds its keys as one row to the table `headwater_keys`, so a restart forgets nothing. The rows are deleted
 when the sink has read the whole topic, because every later record is then newer than those that it has applied.
@@ -10,31 +10,52 @@ when the sink has read the whole topic, because every later record is then newer
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from hashlib import blake2b
-from zlib import crc32
 
-from headwater._headwater import Record, murmur2
-from headwater._runtime.dead_letters import place
+from headwater._sources.order import Move, Order, Place, Truncation
 from headwater.connect._json import dumps, loads
+from headwater.connect._rows import Row
 from headwater.connect._sql.database import MARK, Database, marks, quote_table
+from headwater.connect._sql.table import Key
 
 KEYS_MAX = 100_000
 _COLUMNS = "pipeline text, number bigint, keys text, primary key (pipeline, number)"
 
 
-class KeyOrder:
-    """Remembers the partition and the timestamp of the last `KEYS_MAX` keys, and of a sample of as many.
+def place_of(row: Row) -> Place:
+    timestamp = row.record.timestamp
+    return Place(timestamp if row.source_ms is None else row.source_ms, timestamp, row.record.partition)
 
-    For each batch, call `check`, then `store` inside its transaction, and `remember` after the commit.
+
+def after_truncations(rows: Iterable[Row], truncations: Sequence[Truncation], order: Order) -> list[Row]:
+    """Leaves out the changes that these truncations have undone, and the truncations themselves."""
+
+    def follows(row: Row, truncation: Truncation) -> bool:
+        if row.record.partition == truncation.partition:
+            return row.record.offset > truncation.offset
+        # A new truncation is always applied, because it also deletes by offset.
+        return row.op == "t" or place_of(row).times >= (truncation.time, truncation.timestamp)
+
+    later = [row for row in rows if all(follows(row, each) for each in truncations)] if truncations else list(rows)
+    for each in truncations:
+        others = (row for row in later if row.record.partition != each.partition and row.op not in ("d", "t"))
+        if any(place_of(row).times == (each.time, each.timestamp) for row in others):
+            order.report_tie(each)
+    return later
+
+
+class KeyOrder:
+    """Remembers the last change of the last `KEYS_MAX` keys, and of a sample of as many.
+
+    For each batch, call `in_order`, then `store` inside its transaction, and `remember` after the commit.
     `shrink` and `forget` need their own transactions, because that of a batch can be rolled back.
     """
 
     def __init__(self, database: Database, table: str, pipeline: str) -> None:
         self._database, self._table, self._pipeline = database, table, pipeline
         self._ours = f"from {quote_table(table)} where pipeline = {MARK}"
-        self.has_moves = False
-        # By the digest of the key, the oldest first.
+        # The `Place` of the change and whether it deletes, by the digest of the key. The oldest comes first.
         self.known: dict[str, list[int]] = {}
         self._batch: dict[str, list[int]] = {}
         # The number of stored entries. A key can be in several rows.
@@ -44,21 +65,22 @@ class KeyOrder:
                 self._batch = loads(keys)
                 self.remember()
 
-    def check(self, batch: Iterable[tuple[object, Record]], partition_count: int) -> str | None:
-        """Returns why the order of a key is in doubt, or None."""
-        self._batch, doubt = {}, None
-        for key, record in batch:
+    def in_order(self, batch: Iterable[tuple[Key, Row]], order: Order) -> list[tuple[Key, Row]]:
+        """Leaves out the changes that are older than one of their key in another partition."""
+        self._batch, kept, moves = {}, [], []
+        for key, row in batch:
             digest = blake2b(repr(key).encode(), digest_size=8).hexdigest()
+            place, is_deletion = place_of(row), row.op == "d"
             last = self._batch.get(digest) or self.known.get(digest)
-            self._batch[digest] = [record.partition, record.timestamp]
-            if last and last[0] != record.partition and not doubt:
-                self.has_moves = True
-                if record.timestamp <= last[1] or _moves_backwards(record, last[0], partition_count):
-                    doubt = (
-                        f"{place(record)}: its key is also in partition {last[0]}, as after adding partitions, and the"
-                        " timestamps do not show reliably which record is newer"
-                    )
-        return doubt
+            if last and (other := Place(*last[:-1])).partition != place.partition:
+                if not (is_deletion and last[-1]):
+                    moves.append(Move(row.record.key or key, min(other, place), max(other, place)))
+                if other > place:
+                    continue
+            self._batch[digest] = [*place, is_deletion]
+            kept.append((key, row))
+        order.check_moves(moves)
+        return kept
 
     def store(self) -> None:
         if not self._batch:
@@ -89,16 +111,3 @@ class KeyOrder:
     def forget(self) -> None:
         self._database.execute(f"delete {self._ours}", self._pipeline)
         self.known, self._stored = {}, 0
-
-
-def _moves_backwards(record: Record, earlier: int, partition_count: int) -> bool:
-    """Returns whether adding partitions moves this key only the other way, with the hash of Java or of librdkafka."""
-    if record.key is None:
-        return False
-    hashes = (murmur2(record.key) & 0x7FFFFFFF, crc32(record.key))
-    paths = [[value % count for count in range(1, partition_count + 1)] for value in hashes]
-
-    def leads(start: int, end: int) -> bool:
-        return any(start in path and end in path[path.index(start) :] for path in paths)
-
-    return leads(record.partition, earlier) and not leads(earlier, record.partition)

@@ -86,5 +86,6 @@ class RecordKeys:
         if self._other_key:
             raise BadRecordError(
                 f"a tombstone may not find its row, because {self._other_key} was not its `{'`, `'.join(columns)}`",
-                hint='set `key` to the columns that the keys hold; if quotes are text, set `key_format = "string"`',
+                hint='set `key` to the columns that the keys hold, or `key_format = "string"` if quotes are text, and '
+                "reset the pipeline; or set `dead_letters` to skip tombstones and keep their rows",
             )

@@ -9,17 +9,18 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
-from typing import Any, Literal
+from typing import Any, Literal, NoReturn
 
 from headwater._headwater import Record
 from headwater._runtime.dead_letters import place
 from headwater._runtime.waits import waiting
-from headwater.connect._connector import START_AGAIN, BadRecordError, Context, PipelineError
+from headwater._sources.order import Order, Truncation
+from headwater.connect._connector import START_AGAIN, BadRecordError, Context, PipelineError, RewindError
 from headwater.connect._rows import Row, RowSink
 from headwater.connect._sql.binary import restore_binary
 from headwater.connect._sql.constraints import act_as_replica, check_foreign_keys, check_unique, unique_hint
 from headwater.connect._sql.database import MARK, POSITIONS, Database, DatabaseConnector, quote, quote_table
-from headwater.connect._sql.key_order import KeyOrder
+from headwater.connect._sql.key_order import KeyOrder, after_truncations, place_of
 from headwater.connect._sql.record_keys import RecordKeys, field_of
 from headwater.connect._sql.state import State, StateStore, beside
 from headwater.connect._sql.table import Changes, Key, Table, latest, with_nulls
@@ -46,14 +47,13 @@ class SqlSink(DatabaseConnector, RowSink):
         password: the password for PostgreSQL.
         table: the name of the table, in PostgreSQL also `schema.table`.
         mode: "append" adds a row per record, with a column `__op` for change events, and skips tombstones. "upsert"
-            replaces the row with the same key, and deletes it for a tombstone or a delete event.
+            replaces the row with the same key, and deletes it for a tombstone or a delete event. A truncate event
+            deletes all rows of the table.
         key: the key columns for "upsert"; by default the primary key of the table, or else the fields of the record
             key. Their values come from the record's value, or else its key, which may be plain text for one column.
             A tombstone is a bad record if the key of an earlier record did not name its row.
-        on_truncate: "warn" skips a truncate event. With "apply", "upsert" deletes all rows of the table, which needs a
-            topic with one partition, and "append" adds a row that has only `__op`.
-        on_unknown_order: what "upsert" does if a key is in several partitions, and the timestamps do not show which
-            record is newer. "fail" stops the pipeline. "warn" continues, so a row may keep an older value.
+        on_unknown_order: what "upsert" does if a key or a truncation needs the order of two partitions, and the times
+            of their records do not tell it. "fail" stops the pipeline, and "warn" continues.
         replica: writes as PostgreSQL's logical replication does: without checks of foreign keys and deferrable
             constraints, without cascades, and without ordinary triggers. Tables with foreign keys need this.
     """
@@ -61,7 +61,6 @@ class SqlSink(DatabaseConnector, RowSink):
     table: str
     mode: Literal["append", "upsert"] = "append"
     key: list[str] = field(default_factory=list)
-    on_truncate: Literal["apply", "warn"] = "apply"
     on_unknown_order: Literal["fail", "warn"] = "fail"
     replica: bool = False
 
@@ -176,8 +175,8 @@ class SqlSink(DatabaseConnector, RowSink):
 
     def parse(self, record: Record) -> Row | None:
         row: Row = super().parse(record)
-        if reason := self._reason_to_skip(row):
-            self._warn(reason)
+        if self.mode == "append" and row.is_tombstone:
+            self._warn('tombstones are skipped; `mode = "upsert"` deletes their rows')
             return None
         if row.op is None:
             restore_binary(row)
@@ -189,13 +188,6 @@ class SqlSink(DatabaseConnector, RowSink):
             row.fields["__op"] = row.op
         return row
 
-    def _reason_to_skip(self, row: Row) -> str | None:
-        if row.op == "t" and self.on_truncate == "warn":
-            return f"a truncate event was skipped, so `{self.table}` keeps its rows"
-        if self.mode == "append" and row.is_tombstone:
-            return 'tombstones are skipped; `mode = "upsert"` deletes their rows'
-        return None
-
     def _with_key(self, row: Row) -> Row:
         """Takes the key columns that the value lacks from the record's key, and compares the others with it."""
         if row.is_tombstone:
@@ -204,6 +196,8 @@ class SqlSink(DatabaseConnector, RowSink):
             self._record_keys.compare(row, self._key, self.parse_key)
             return row
         key = self.parse_key(row.record)
+        if not self._key and row.record.key is None:
+            raise BadRecordError("it has no key", hint="set `dead_letters` to skip such records, or set `key`")
         if not (names := self._key or [name for name in key.fields if name]):
             raise ConfigError(f"{place(row.record)}: the key has no fields", hint="set `key` to the key columns")
         for name in [name for name in names if row.fields.get(name) is None]:
@@ -218,15 +212,22 @@ class SqlSink(DatabaseConnector, RowSink):
 
     def write(self, records: Sequence[Row | None], position: Mapping[str, Any]) -> None:
         rows, partition_count = [row for row in records if row], len(position["offsets"])
-        truncate = self._last_truncate(rows, partition_count)
-        remaining = rows if truncate is None else rows[truncate + 1 :]
-        keyed = [(self._key_of(row), row) for row in remaining]
+        order = Order(self.topic, partition_count, self.on_unknown_order, self._warn)
+        truncations = self._truncations(position["offsets"])
+        rows = after_truncations(rows, truncations, order)
+        truncates = [index for index, row in enumerate(rows) if row.op == "t" and self.mode == "upsert"]
+        if truncates and partition_count > 1:
+            self._truncate_and_rewind(rows[truncates[-1]], truncations, position)
+        keyed = [(self._key_of(row), row) for row in rows[max(truncates, default=-1) + 1 :]]
         if self._key:
-            self._check_keys(keyed, partition_count)
+            self._check_key_fields(keyed)
+        if self._key and partition_count > 1:
+            keyed = self._order.in_order(keyed, order)
         try:
             with self._store.transaction() as state:
-                bad_rows = self._change_table(latest(keyed), state, partition_count, clears=truncate is not None)
+                bad_rows = self._change_table(latest(keyed), state, partition_count, clears=bool(truncates))
                 state.position, state.lineages = position, self._decoder.lineages
+                state.truncations = list(map(list, truncations))
                 self._record_keys.store(state)
                 self._order.store()
         except Exception as error:
@@ -240,16 +241,37 @@ class SqlSink(DatabaseConnector, RowSink):
             with self._store.transaction():
                 self._order.shrink()
 
-    def _last_truncate(self, rows: list[Row], partition_count: int) -> int | None:
-        """Returns the index of the last event that deletes all rows."""
-        truncates = [index for index, row in enumerate(rows) if row.op == "t" and self.mode == "upsert"]
-        if truncates and partition_count > 1:
-            raise PipelineError(
-                f"{place(rows[truncates[0]].record)}: cannot apply a truncate event, because several partitions do not"
-                " tell which rows came before it",
-                hint='rebuild the table from a new snapshot, or keep its rows with `on_truncate = "warn"`',
-            )
-        return max(truncates, default=None)
+    def _truncations(self, offsets: Mapping[str, int]) -> list[Truncation]:
+        """Returns those that were applied, unless the position has moved back because the topic has lost records."""
+        state = self._store.state
+        if any(offsets.get(at, 0) < offset for at, offset in state.position.get("offsets", {}).items()):
+            return []
+        return [Truncation(*each) for each in state.truncations]
+
+    def _truncate_and_rewind(self, event: Row, earlier: list[Truncation], position: Mapping[str, Any]) -> NoReturn:
+        """Deletes all rows, and reads the other partitions again from the time of the event.
+
+        The table does not tell which of its rows are later than the truncation. Some can be, because partitions do not
+        arrive in step.
+        """
+        place, admin = place_of(event), self._context.admin
+        assert admin is not None
+        offsets = dict(self._store.state.position["offsets"])
+        with waiting(f"the offsets of `{self.topic}`"):
+            found = admin.list_offsets([(self.topic, int(at)) for at in offsets], at=f"@{max(min(place.times), 0)}")
+        for (_, partition), offset in found.items():
+            if offset is not None:
+                offsets[str(partition)] = min(offsets[str(partition)], offset)
+        offsets[str(place.partition)] = event.record.offset + 1
+        truncation = Truncation(place.partition, event.record.offset, *place.times)
+        with self._store.transaction() as state:
+            self._change_table({}, state, len(offsets), clears=True)
+            state.position = {**position, "offsets": offsets, "last batches": {}}
+            state.truncations = [list(each) for each in earlier if each.partition != place.partition]
+            state.truncations.append(list(truncation))
+            if self._order.known:
+                self._order.forget()
+        raise RewindError(offsets)
 
     def _change_table(self, changes: Changes, state: State, partition_count: int, *, clears: bool) -> int:
         """Writes the changes, and returns the number of bad rows.
@@ -305,22 +327,12 @@ class SqlSink(DatabaseConnector, RowSink):
             return tuple([str(row.fields[name]) for name in self._key])
         return str(row.record.partition), str(row.record.offset)
 
-    def _check_keys(self, keyed: list[tuple[Key, Row]], partition_count: int) -> None:
-        """Reports the ways in which a record could replace a row that it should not."""
+    def _check_key_fields(self, keyed: list[tuple[Key, Row]]) -> None:
         with suppress(BadRecordError):
             fields = set(self.parse_key(keyed[-1][1].record).fields if keyed else ())
             if fields > set(self._key):
                 others = "`, `".join(sorted(fields - set(self._key)))
                 self._warn(f"the table's key lacks `{others}`, so records with different keys share a row")
-        if partition_count == 1:
-            return
-        if doubt := self._order.check(((key, row.record) for key, row in keyed), partition_count):
-            if self.on_unknown_order == "fail":
-                hint = 'continue with `on_unknown_order = "warn"`, and then send the current version of each row again'
-                raise PipelineError(doubt, hint=hint)
-            self._warn("the order of some keys in several partitions is unknown, so rows may have older values")
-        if self._order.has_moves:
-            self._warn("some keys are in several partitions, so their records were applied in timestamp order")
 
     def _has_read_all(self) -> bool:
         admin, offsets = self._context.admin, self._store.state.position.get("offsets", {})

@@ -30,6 +30,7 @@ class State:
         has_rows: whether the table had rows after the last batch.
         key_kinds: the Python type of the values of each key column, unless they are text.
         other_key: the first record whose key did not name its row, if there was one.
+        truncations: the fields of the last `Truncation` of each partition, if the topic has several.
     """
 
     table: str
@@ -41,6 +42,7 @@ class State:
     has_rows: bool = False
     key_kinds: dict[str, str] = field(default_factory=dict)
     other_key: str | None = None
+    truncations: list[list[int]] = field(default_factory=list)
 
 
 def beside(table: str, name: str) -> str:

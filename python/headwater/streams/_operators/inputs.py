@@ -8,10 +8,21 @@ from typing import Any
 
 import polars as pl
 
-from headwater._headwater import change_actions, key_columns, unchanged_fields
-from headwater._sources.names import EVENT_FIELDS, MARKERS, OPERATION
+from headwater._headwater import key_columns, unchanged_fields
+from headwater._sources.names import EVENT_FIELDS, OPERATION, SOURCE_TIME, TRUNCATE, UPSERT
+from headwater._sources.options import CHANGES
+from headwater._sources.order import Order, Truncation
 from headwater.errors import MisuseError
 from headwater.streams._operators.node import REASON, Node, Output, Step
+from headwater.streams._operators.order import (
+    CHANGED,
+    PLACE,
+    PROGRESS,
+    PROGRESS_OFFSETS,
+    WRITTEN,
+    Removals,
+    after_truncations,
+)
 from headwater.streams._operators.rows import (
     CLOCK,
     CLOCK_OFFSET,
@@ -33,9 +44,8 @@ from headwater.streams._operators.transforms import apply_or_reject, require_row
 from headwater.streams._operators.updates import destinations, exchange_destinations
 
 TOMBSTONE = "@@tombstone"
-# The column that says what a record does to its table, and its values.
+# The decoder's `__action`, under a name that passes through a repartition.
 ACTION = "__action on table"
-UPSERT, TRUNCATE = "upsert", "truncate"
 _EVENT_TIME, _IS_REMOVAL, _ROW = "@@event time", "@@is removal", "@@row"
 _CHUNK_BYTES_MAX = 512 << 10
 _YEARS_1_TO_9999_MS = -62_135_596_800_000, 253_402_300_799_999
@@ -104,6 +114,8 @@ class Source(Node):
     _KEY_ADVICE = "to group by a field, use `key_by`"
     # A stream may use some of the fields, such as the key of a window's result without the window.
     _HAS_EXACT_KEY = False
+    # Whether its records replace and delete rows, and so need an `ACTION`.
+    keeps_table = False
 
     def __init__(
         self,
@@ -128,7 +140,7 @@ class Source(Node):
             self.time, self.time_name = _event_time(schema, time)
         self.name, self.topic, self.fields, self.decoding = name, topic, fields, decoding
         self.start, self._future_ms, self._only_inserts = start, future_ms, only_inserts
-        self.has_changes = decoding.get("envelope") in ("debezium", "changes")
+        self.has_changes = decoding.get("envelope") in ("debezium", CHANGES)
         # A job always decodes the operation of a change, but only shows it if the schema has it.
         self.decoded_columns = list(dict.fromkeys([*fields, *EVENT_FIELDS] if self.has_changes else fields))
         # Whether the user has neither ruled out change events, nor said how to read them.
@@ -242,58 +254,75 @@ class TableSource(Source):
     _KEY_ADVICE = "the `key` of a table must list all fields of the record's key"
     # Otherwise rows with different keys would replace each other.
     _HAS_EXACT_KEY = True
+    keeps_table = True
+
+    def __init__(
+        self, topic: str, fields: pl.Schema, decoding: Mapping[str, Any], key: tuple[str, ...], on_unknown_order: str
+    ) -> None:
+        super().__init__(f"table {topic}", topic, fields, decoding, key=key)
+        self._on_unknown_order = on_unknown_order
 
     def inputs(self) -> list[Node]:
         return []
 
     @property
     def store_schema(self) -> pl.Schema:
-        return pl.Schema({**self.schema, "@@partition": pl.Int32(), ID: pl.String(), UNTIL: pl.Int64()})
+        return pl.Schema({**self.schema, **PLACE, ID: pl.String(), UNTIL: pl.Int64()})
 
-    def apply(self, records: pl.DataFrame, store: Store, output: Output, partition_count: int) -> None:
-        """Updates the rows in `store`."""
-        latest, is_truncated = self.latest(self.changes(records, output), store, output, partition_count)
-        if is_truncated:
-            store.clear()
+    def apply(self, records: pl.DataFrame, store: Store, removals: Store, output: Output, partition_count: int) -> None:
+        """Updates stores that have no changelog."""
+        latest, truncated = self.latest(self.changes(records, output), store, removals, output, partition_count)
+        store.take(truncated)
         store.replay(latest)
+        removals.changes()
 
     def changes(self, records: pl.DataFrame, output: Output) -> pl.DataFrame:
-        """Returns the valid records, with their key columns and `ACTION`. A truncation needs no key."""
-        names = [name for name in MARKERS if name in records and self.has_changes]
-        markers = records.select(*names, __tombstone=TOMBSTONE)
-        action = pl.lit(pl.DataFrame(change_actions(markers)).to_series())
-        reason = pl.when(action.is_null()).then(pl.lit(f"its `{OPERATION}` is unknown")).when(action != TRUNCATE)
-        columns = action.alias(ACTION), reason.then(REASON).alias(REASON)
-        return self._valid(self._with_keys(records).with_columns(columns), output)
+        """Returns the valid records with their key columns and `PLACE`, and some markers. A truncation needs no key."""
+        action, written = pl.col(ACTION), _epoch_ms(records.schema, TIME).fill_null(-1)
+        unknown = pl.coalesce(REASON, pl.lit(f"its `{OPERATION}` is unknown"))
+        reason = pl.when(action.is_null()).then(unknown).when(action != TRUNCATE).then(REASON)
+        has_time = records.schema.get(SOURCE_TIME) in (pl.Int64, pl.Datetime)
+        changed = pl.coalesce(_epoch_ms(records.schema, SOURCE_TIME), written) if has_time else written
+        columns = reason.alias(REASON), changed.alias(CHANGED), written.alias(WRITTEN)
+        changes = self._valid(self._with_keys(records).with_columns(columns), output)
+        markers = changes.filter((pl.col("@@offset") + 1) % PROGRESS_OFFSETS == 0)
+        return pl.concat([changes, markers.with_columns(pl.lit(PROGRESS).alias(ACTION))])
 
     def latest(
-        self, changes: pl.DataFrame, store: Store, output: Output, partition_count: int
-    ) -> tuple[pl.DataFrame, bool]:
-        """Returns the last change of each key, and whether a truncation precedes them. A deletion has no `UNTIL`."""
-        if len(truncations := changes.filter(pl.col(ACTION) == TRUNCATE)):
-            _, partition, offset = truncations.select(ORIGIN).row(-1)
-            if partition_count > 1:
-                raise MisuseError(
-                    f"topic `{self.topic}`, partition {partition}, offset {offset}: cannot apply a truncate event, "
-                    "because several partitions do not tell which rows came before it",
-                    hint="write a new snapshot to a topic with one partition, and use that as the table",
-                )
-            changes = changes.filter(pl.col("@@offset") > offset)
-        until = pl.when(pl.col(ACTION) == UPSERT).then(END).alias(UNTIL)
+        self, batch: pl.DataFrame, store: Store, removed: Store, output: Output, partition_count: int
+    ) -> tuple[pl.DataFrame, pl.DataFrame]:
+        """Returns the last change of each key, and the stored rows that are truncated. A deletion has no `UNTIL`."""
+        order = Order(self.topic, partition_count, self._on_unknown_order, output.warnings.add)
+        removals = Removals(removed, order, has_record_keys=not self.decoding.get("key_format"))
+        action, has_partitions = pl.col(ACTION), partition_count > 1
+        changes = batch.filter(~action.is_in([TRUNCATE, PROGRESS]))
+        until = pl.when(action == UPSERT).then(END).alias(UNTIL)
         changes = changes.with_columns(identity(self.schema, self.key).alias(ID), until)
-        if partition_count > 1:
-            self._require_one_partition_per_key(changes, store)
-        if marks := unchanged_fields(changes[[name for name in self.fields if name not in self.key]]):
-            changes = self._with_unchanged_values(
-                changes, pl.DataFrame(marks), None if len(truncations) else store, output
-            )
-        return changes.filter(pl.col(ID).is_last_distinct()), len(truncations) > 0
+
+        events = batch.filter(action == TRUNCATE).filter(pl.col("@@partition").is_last_distinct())
+        new = [Truncation(*row) for row in events[["@@partition", "@@offset", CHANGED, WRITTEN]].rows()]
+        changes = after_truncations(changes, [*(removals.truncations() if has_partitions else ()), *new], order)
+        rows = store.rows() if new else pl.DataFrame(schema=store.schema)
+        truncated = rows.join(after_truncations(rows, new, order), on=ID, how="anti")
+
+        def stored(ids: pl.Series) -> pl.DataFrame:
+            return store.find(ids).filter(pl.col(ID).is_in(ids.implode())).join(truncated, on=ID, how="anti")
+
+        if has_partitions:
+            changes = removals.in_order(changes, stored(changes[ID]))
+        if found := unchanged_fields(changes[[name for name in self.fields if name not in self.key]]):
+            marks = pl.DataFrame(found)
+            earlier = stored(changes.filter(marks.max_horizontal())[ID])
+            changes = self._with_unchanged_values(changes, marks, earlier, output)
+        latest = changes.filter(pl.col(ID).is_last_distinct())
+        if has_partitions:
+            removals.update(latest, events, batch.filter(action == PROGRESS))
+        return latest, truncated
 
     def _with_unchanged_values(
-        self, changes: pl.DataFrame, marks: pl.DataFrame, store: Store | None, output: Output
+        self, changes: pl.DataFrame, marks: pl.DataFrame, stored: pl.DataFrame, output: Output
     ) -> pl.DataFrame:
         """Replaces the marked values with the previous value of their key, or else with null."""
-        stored = changes[:0] if store is None else store.find(changes.filter(marks.max_horizontal())[ID])
         for is_marked in marks:
             name = is_marked.name
             history = pl.concat(rows[[ID, UNTIL, name]] for rows in (stored, changes)).with_row_index(_ROW)
@@ -308,18 +337,6 @@ class TableSource(Source):
                     f"the table `{self.topic}` lacks large values of `{name}`; use REPLICA IDENTITY FULL"
                 )
         return changes
-
-    def _require_one_partition_per_key(self, changes: pl.DataFrame, store: Store) -> None:
-        """Partitions have no common order, so a key in two of them has no latest value."""
-        columns = [*self.key, "@@partition"]
-        places = pl.concat([store.find(changes[ID])[columns], changes[columns]]).unique()
-        if len(moved := places.filter(pl.struct(self.key).is_duplicated())):
-            *key, partitions = moved.group_by(self.key).all().row(0)
-            raise MisuseError(
-                f"the key {_listed(key)} is in the partitions {sorted(partitions)} of `{self.topic}`: the topic has "
-                "grown, or its producers use different partitioners",
-                hint="write the current rows to a new topic, and use that as the table",
-            )
 
 
 class Repartition(Node):

@@ -140,10 +140,6 @@ class Store:
         self.take(records)
         self._push(records.drop_nulls(UNTIL)[self.schema.names()])
 
-    def clear(self) -> None:
-        """Removes all rows of a table."""
-        self._runs = []
-
     def _push(self, rows: pl.DataFrame) -> None:
         while self._runs and self._runs[-1].count <= max(_RUN_GROWTH * len(rows), _RUN_ROWS_MIN):
             run = self._runs.pop()

@@ -6,29 +6,33 @@ Each row is a result that its key identifies. The old row comes from the state, 
 is often missing, and after compaction can be a version that the job has not seen.
 
 The repartition brings all changes of a key to one task. Without it, a key that is in two partitions, as in a topic that
-has grown, would count twice unnoticed.
+has grown, would count twice.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import polars as pl
 
-from headwater.streams._operators.inputs import ACTION, TRUNCATE, Repartition, Source, TableSource
+from headwater._sources.names import TRUNCATE
+from headwater.streams._operators.inputs import ACTION, Repartition, Source, TableSource
 from headwater.streams._operators.node import Node, Output, Step
+from headwater.streams._operators.order import CHANGED, PROGRESS, REMOVALS, WRITTEN
 from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, HIDDEN, RESULT, TIME, empty
-from headwater.streams._operators.store import ID, UNTIL
+from headwater.streams._operators.store import ID, UNTIL, Store
 
 
 class ChangeSource(Source):
     """Reads a table's topic partition by partition, with stored offsets. Its rows have an `ACTION`, and no time."""
 
+    keeps_table = True
+
     def __init__(self, table: TableSource) -> None:
         # A job has one position in each topic, so this name must collide with that of a stream.
         super().__init__(f"stream {table.topic}", table.topic, table.fields, table.decoding, key=table.key)
         self.table, self.definition = table, f"table with the key {table.key}"
-        self.schema = pl.Schema({**table.schema, ACTION: pl.String()})
+        self.schema = pl.Schema({**table.schema, ACTION: pl.String(), CHANGED: pl.Int64(), WRITTEN: pl.Int64()})
         self.empty = empty(self.schema)
 
     def changes(self, records: pl.DataFrame, output: Output) -> pl.DataFrame:
@@ -39,14 +43,14 @@ class ChangeSource(Source):
 
 
 class ChangeRepartition(Repartition):
-    """Sends each change to the task of its key, and a truncation to all tasks."""
+    """Sends each change to the task of its key, and truncations and markers to all tasks."""
 
     def _split(self, rows: pl.DataFrame, count: int) -> dict[int, pl.DataFrame]:
-        is_truncation = rows[ACTION] == TRUNCATE
-        if not is_truncation.any():
+        is_for_all = rows[ACTION].is_in([TRUNCATE, PROGRESS])
+        if not is_for_all.any():
             return super()._split(rows, count)
-        parts, truncations = super()._split(rows.filter(~is_truncation), count), rows.filter(is_truncation)
-        return {at: pl.concat([parts.get(at, self.empty), truncations]).sort("@@offset") for at in range(count)}
+        parts, for_all = super()._split(rows.filter(~is_for_all), count), rows.filter(is_for_all)
+        return {at: pl.concat([parts.get(at, self.empty), for_all]).sort("@@offset") for at in range(count)}
 
 
 class TableRows(Node):
@@ -54,16 +58,23 @@ class TableRows(Node):
 
     def __init__(self, name: str, parent: ChangeRepartition, source: ChangeSource) -> None:
         super().__init__("table", [parent], source.table.schema, source.key)
-        self.name, self.stores, self._source = name, {name: source.table.store_schema}, source
+        self.name, self._source, self._removals = name, source, f"{name}-removals"
+        self.stores = {name: source.table.store_schema, self._removals: REMOVALS}
         self.updaters, self.has_deletions, self.result_key = [self], True, self.key
 
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
         if batches[0].is_empty():
             return self.empty
         store, count = step.stores[self.name], step.partition_counts[self._source]
-        latest, is_truncated = self._source.table.latest(batches[0], store, step.output, count)
-        old = store.rows() if is_truncated else store.find(latest[ID]).join(latest, on=ID, how="semi")
+        latest, truncated = self._source.table.latest(
+            batches[0], store, step.stores[self._removals], step.output, count
+        )
+        replaced = store.find(latest[ID]).join(latest, on=ID, how="semi")
+        old = pl.concat([truncated, replaced.join(truncated, on=ID, how="anti")])
         new, result = latest.drop_nulls(UNTIL), (self.name + pl.col(ID)).alias(RESULT)
         store.replace(old, new)
         step.replaced[self] = old.select(result, *self.key)
         return new.with_columns(result)[self.empty.columns]
+
+    def state(self, stores: Mapping[str, Store]) -> pl.DataFrame:
+        return stores[self.name].rows()[self.schema.names()]

@@ -22,7 +22,7 @@ from typing import TypedDict
 import polars as pl
 
 from headwater._headwater import Admin, Loss
-from headwater._runtime.checkpoints import resume
+from headwater._runtime.checkpoints import describe_expired_keys, resume
 from headwater._runtime.topics import read_to_end
 from headwater.streams._errors import StateError, log
 from headwater.streams._operators.inputs import Source
@@ -142,8 +142,7 @@ def _resolve(admin: Admin, settings: Settings, source: Source) -> Start:
     first, losses = resume(settings.clients, source.topic, source.start)
     # A stream starts at the earliest record that is left, but the results of a table need all its rows.
     if isinstance(source, ChangeSource) and has_expired_records(admin, source.topic):
-        cause = "retention has deleted records of its topic, which needs `cleanup.policy=compact`"
-        losses.append(Loss("deleted", f"the table `{source.topic}` may lack rows, because {cause}"))
+        losses.append(Loss("deleted", describe_expired_keys(source.topic)))
     settings.accept(losses)
     offsets = {str(partition): offset for partition, offset in first.items()}
     return Start(argument=str(source.start), topic_id=first.topic_id or "", offsets=offsets)

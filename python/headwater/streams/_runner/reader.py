@@ -13,15 +13,16 @@ from typing import Any
 import polars as pl
 
 from headwater._headwater import Admin, Loss
-from headwater._runtime.checkpoints import History, origins_of, resume
+from headwater._runtime.checkpoints import History, describe_expired_keys, origins_of, resume
 from headwater._runtime.topics import read_to_end
 from headwater._runtime.waits import Obstacle
 from headwater._types import Offsets
 from headwater.errors import HeadwaterError
 from headwater.streams._errors import log
 from headwater.streams._mistakes import Sample
-from headwater.streams._operators.inputs import TOMBSTONE, Repartition, Source, TableSource
+from headwater.streams._operators.inputs import ACTION, TOMBSTONE, Repartition, Source, TableSource
 from headwater.streams._operators.node import RAW, RAW_KEY, REASON, Output
+from headwater.streams._operators.order import REMOVALS
 from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, KEY, TIME
 from headwater.streams._operators.store import Store
 from headwater.streams._operators.tables import ChangeSource
@@ -57,6 +58,8 @@ class Reader:
         self._columns = {"__key": KEY, "__partition": "@@partition", "__offset": "@@offset", "__timestamp": TIME}
         if isinstance(node, Source):
             self._columns["__tombstone"] = TOMBSTONE
+            if node.keeps_table:
+                self._columns["__action"] = ACTION
             if settings.dead_letters:
                 self._columns |= {"__key_bytes": RAW_KEY, "__value": RAW}
             if _TYPE in node.fields:
@@ -184,11 +187,10 @@ class TableReader(Reader):
         self._table = table
         self._topic_id, self._count = self._describe(admin)
         super().__init__(settings, table, on_gap="earliest")
-        self.store = Store(table.store_schema)
+        self.store, self._removals = Store(table.store_schema), Store(REMOVALS)
         self.consumer.assign((table.topic, partition) for partition in range(self._count))
         if has_expired_records(admin, table.topic):
-            message = "job %s: the table %s may lack rows, because retention has deleted records of its topic"
-            log.warning(message, settings.name, table.topic)
+            log.warning("job %s: %s", settings.name, describe_expired_keys(table.topic))
 
     def current(self, admin: Admin) -> TableReader:
         """Returns this reader, or a new one if the topic was recreated or has grown."""
@@ -215,7 +217,7 @@ class TableReader(Reader):
 
     def _apply(self, batches: dict[int, pl.DataFrame], output: Output) -> None:
         if batches:
-            self._table.apply(pl.concat(batches.values()), self.store, output, self._count)
+            self._table.apply(pl.concat(batches.values()), self.store, self._removals, output, self._count)
 
     def _describe(self, admin: Admin) -> tuple[str, int]:
         topic = admin.describe_topic(self._table.topic)

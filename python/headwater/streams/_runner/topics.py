@@ -11,12 +11,12 @@ from typing import Any, Literal
 from headwater._headwater import Admin, Consumer, Loss
 from headwater._runtime.checkpoints import accept
 from headwater._runtime.clients import Clients
-from headwater._runtime.topics import ensure_topic
+from headwater._runtime.topics import TABLE_CONFIG, ensure_topic
 from headwater._runtime.waits import Waits
 from headwater._types import ClusterLike
 from headwater.errors import AuthorizationError, BrokerError, MisuseError
 from headwater.streams._errors import RESET_HINT, StateError, log
-from headwater.streams._operators.inputs import Source
+from headwater.streams._operators.inputs import Source, TableSource
 from headwater.streams._operators.node import Node
 from headwater.streams._operators.task import JobPlan
 from headwater.streams._operators.transforms import Sink
@@ -45,6 +45,7 @@ class Settings:
     state_bytes_max: int
     on_data_loss: str
     on_topic_change: Literal["fail", "warn"]
+    on_unknown_order: str
 
     @property
     def changelog(self) -> str:
@@ -109,11 +110,8 @@ def has_had_records(admin: Admin, topic: str) -> bool:
 
 
 def has_expired_records(admin: Admin, topic: str) -> bool:
-    """Returns whether a topic has lost its first records, other than by compaction."""
-    if any(offsets(admin, topic, range(len(admin.describe_topic(topic).partitions)), "earliest").values()):
-        with suppress(AuthorizationError):
-            return admin.describe_topic_config(topic)["cleanup.policy"].value != "compact"
-    return False
+    """Returns whether a topic has lost its first records. Compaction does not move the start of a partition."""
+    return any(offsets(admin, topic, range(len(admin.describe_topic(topic).partitions)), "earliest").values())
 
 
 def describe_read(admin: Admin, topic: str, ends: Mapping[int, int]) -> str:
@@ -163,11 +161,39 @@ def check_changelog(admin: Admin, settings: Settings) -> None:
         )
 
 
+def _table_outputs(plan: JobPlan) -> list[str]:
+    """Returns the topics that only get updates. Windows are left to retention, because their keys never end."""
+    others = {sink.topic for sink in plan.sinks if sink.is_windowed or not _has_only_updates(sink)}
+    return sorted({sink.topic for sink in plan.sinks} - others)
+
+
+def _has_only_updates(node: Node) -> bool:
+    """False if events are merged in, whose keys may be null or repeat."""
+    parents = [parent for parent in node.parents if not isinstance(parent, TableSource)]
+    return node in node.updaters or bool(node.updaters and all(map(_has_only_updates, parents)))
+
+
+def _has_retention(admin: Admin, topic: str) -> bool:
+    with suppress(AuthorizationError):
+        config = {name: entry.value or "" for name, entry in admin.describe_topic_config(topic).items()}
+        limits = {config.get("retention.ms"), config.get("retention.bytes")}
+        return "delete" in config["cleanup.policy"] and limits != {"-1"}
+    return False
+
+
 def create_topics(admin: Admin, settings: Settings, plan: JobPlan) -> None:
     """Creates the other internal topics and the missing outputs. Other instances may do so at the same time."""
     has_run, existing = _has_run(admin, settings), set(admin.list_topics())
     outputs = [settings.tasks, *(topic for node in plan.nodes for topic in node.topics)]
     configs: dict[str, dict[str, Any]] = {topic: {} for topic in outputs if topic}
+    for topic in _table_outputs(plan):
+        configs[topic] = dict(TABLE_CONFIG)
+        if topic in existing and _has_retention(admin, topic):
+            message = (
+                "job %s: retention will delete the rows of the table `%s` that no longer change; to keep them, set "
+                "`cleanup.policy=compact` on the topic"
+            )
+            log.warning(message, settings.name, topic)
     for node in plan.repartitions:
         configs[node.topic] = {**_INTERNAL, **_KEPT}
     configs[settings.changelog] = {**_INTERNAL, "cleanup.policy": "compact", "min.compaction.lag.ms": SNAPSHOT_MS}

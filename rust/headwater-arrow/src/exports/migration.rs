@@ -21,6 +21,7 @@ use indexmap::IndexMap;
 
 use super::ExportError;
 use super::columns::TableColumns;
+use crate::formats::changes::Action;
 use crate::formats::conversion::Constant;
 use crate::formats::lineage::{Family, Lineage, Place};
 use crate::formats::options::Part;
@@ -28,7 +29,7 @@ use crate::tables::fields;
 use crate::tables::fields::row_state::RowState;
 use crate::tables::inferred::Inferred;
 use crate::tables::names::{VALUE_ERROR, column_of_field};
-use crate::tables::projection::{Column, TOMBSTONE, TYPE};
+use crate::tables::projection::{ACTION, Column, TOMBSTONE, TYPE};
 use crate::values::datum::Datum;
 
 /// What new schema versions change in the rows that were decoded before them.
@@ -145,9 +146,12 @@ impl Migration {
         let names = self.before.fields.0.keys().map(|name| column_of_field(name));
         let fields = Vec::from_iter(names.filter_map(|name| rows.column_by_name(&name)));
         let tombstones = rows.column_by_name(TOMBSTONE).and_then(|column| column.as_boolean_opt());
+        let actions = rows.column_by_name(ACTION).and_then(|column| column.as_string_opt::<i32>());
         let errors = rows.column_by_name(VALUE_ERROR);
         Vec::from_iter((0..rows.num_rows()).map(|row| {
-            let stored = tombstones.filter(|column| column.is_valid(row)).map(|column| column.value(row));
+            let action = actions.filter(|column| column.is_valid(row)).map(|column| column.value(row));
+            let flag = tombstones.filter(|column| column.is_valid(row)).map(|column| column.value(row));
+            let stored = flag.or(action.map(|action| Some(action) == Action::Tombstone.name()));
             let may_lack_value = stored.unwrap_or(self.before.has_tombstones)
                 || errors.is_some_and(|errors| errors.is_valid(row));
             !may_lack_value || fields.iter().any(|field| field.is_valid(row))
@@ -192,6 +196,8 @@ fn compare(old: &DataType, new: &DataType, places: Places<'_>, families: &[Famil
             let changes = compare_fields(old, fields, names, places, families);
             (!changes.is_empty()).then_some(Change::Fields(changes))
         }
+        // A record without fields was a map.
+        (Map(..), Struct(_)) => compare(&Struct(Fields::empty()), new, places, families),
         (List(_), List(_)) | (Map(..), Map(..)) => inside(item_type(old), item_type(new)).map(Change::Items),
         (_, List(item)) => Some(Change::Repeat(inside(old, item.data_type()))),
         _ => None,
@@ -309,6 +315,10 @@ impl Change {
                     values = items(item, &values, &offsets)?;
                 }
                 Arc::new(ListArray::try_new(field_of("element", &values), offsets, values, nulls)?)
+            }
+            (Change::Fields(_), DataType::Map(..)) => {
+                let empty: ArrayRef = Arc::new(StructArray::new_empty_fields(array.len(), nulls));
+                self.apply(&empty, families, name, warnings)?
             }
             (Change::Fields(changes), DataType::Struct(_)) => {
                 let mut columns = children(array.as_struct());

@@ -1,7 +1,8 @@
 //! The rule by which records change a table: which row a record names, what it does to it, and which fields it leaves.
 //!
 //! The current state, exports, jobs and sinks all ask this module, so one topic gives the same table in each of them.
-//! Sinks get its answers with their rows. The others pass in decoded columns, which may also come from an export.
+//! The decoder marks each record with its [`Action`], whichever fields are selected. Keys and placeholders are examined
+//! in decoded columns, which may also come from an export.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -9,14 +10,18 @@ use std::sync::Arc;
 use arrow_array::builder::{LargeBinaryBuilder, LargeStringBuilder};
 use arrow_array::cast::AsArray;
 use arrow_array::types::Int64Type;
-use arrow_array::{Array, ArrayRef, BooleanArray, LargeBinaryArray, RecordBatch, StringArray, StructArray};
+use arrow_array::{Array, ArrayRef, BooleanArray, LargeBinaryArray, StructArray};
 use arrow_cast::cast;
 use arrow_cast::display::{ArrayFormatter, FormatOptions};
 use arrow_schema::{ArrowError, DataType};
 
 use super::cell::Cell;
+use super::debezium::Evidence;
 use super::model::Progress;
+use super::options::Envelope;
+use super::writer::{Content, Writer};
 use super::{connect, debezium};
+use crate::values::datum::Datum;
 use crate::values::limit::DecodeLimit;
 
 /// What Debezium writes in place of a large value that an update has not changed.
@@ -88,6 +93,8 @@ pub fn canonical_keys(keys: &ArrayRef, has_schemas: bool) -> Result<ArrayRef, Ar
         let framed =
             key?.split_at_checked(FRAME_BYTES).filter(|(frame, _)| frame[0] == 0).map(|(_, rest)| rest);
         Some(match (Key::read(framed.unwrap_or(key?)), framed) {
+            // Kafka Connect's envelope around a missing key.
+            (Key::Json(Cell::Null), None) => return None,
             (Key::Json(cell), _)
                 if framed.is_none() || matches!(&cell, Cell::Object(fields) if !fields.is_empty()) =>
             {
@@ -177,34 +184,69 @@ impl KeyColumns<'_> {
     }
 }
 
-/// Returns `upsert`, `delete` or `truncate` for each row, or null if its operation is unknown.
-///
-/// Reads those of the columns `__tombstone`, `__op` and `__deleted` that the rows have.
-///
-/// # Errors
-/// One of them has a nested type.
-pub fn actions(rows: &RecordBatch) -> Result<ArrayRef, ArrowError> {
-    let text = |name| rows.column_by_name(name).map(|column| cast(column, &DataType::Utf8)).transpose();
-    let [operation, deleted] = debezium::MARKERS.map(text);
-    let markers = [operation?, deleted?];
-    let tombstones = rows.column_by_name("__tombstone").and_then(|column| column.as_boolean_opt());
-    let action = |row| {
-        if tombstones.is_some_and(|flags| flags.is_valid(row) && flags.value(row)) {
-            return Some("delete");
+/// What a record does to the table of its topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    /// It replaces the row of its key.
+    Upsert,
+    /// It is a change event that deletes that row.
+    Delete,
+    /// It deletes that row, because its value is null or decodes to null.
+    Tombstone,
+    /// It deletes all rows.
+    Truncate,
+    /// Its value cannot be decoded, or is a change event that cannot be applied.
+    Unknown,
+}
+
+impl Action {
+    /// Returns the value of the column `__action`.
+    pub(crate) fn name(self) -> Option<&'static str> {
+        match self {
+            Action::Upsert => Some("upsert"),
+            Action::Delete => Some("delete"),
+            Action::Tombstone => Some("tombstone"),
+            Action::Truncate => Some("truncate"),
+            Action::Unknown => None,
         }
-        let [operation, deleted] = markers.each_ref().map(|column| {
-            column
-                .as_ref()
-                .filter(|column| column.is_valid(row))
-                .map(|column| column.as_string::<i32>().value(row))
-        });
-        Some(match debezium::operation(operation, deleted).ok()? {
-            "d" => "delete",
-            debezium::TRUNCATE => "truncate",
-            _ => "upsert",
-        })
-    };
-    Ok(Arc::new((0..rows.num_rows()).map(action).collect::<StringArray>()))
+    }
+
+    /// Returns the action of a value that was read with this envelope.
+    pub(crate) fn of(content: &Content<'_>, writer: Option<&Writer>, envelope: Option<Envelope>) -> Action {
+        // Without an envelope, the reader has left change events as they are. Only a flat one is still its row.
+        let is_unopened = |evidence| !matches!(evidence, Some(Evidence::None | Evidence::Flat));
+        let operation = match content {
+            Content::Datum { datum: Datum::Null, .. } => return Action::Tombstone,
+            _ if !Action::depends_on_fields(envelope) => return Action::Upsert,
+            Content::Json(text) if envelope.is_none() => {
+                let is_wrapped = connect::split(text).is_some();
+                match Evidence::of_json(text) {
+                    evidence if is_wrapped || is_unopened(evidence) => None,
+                    Some(Evidence::Flat) => debezium::operation_of_json(text),
+                    _ => return Action::Upsert,
+                }
+            }
+            Content::Json(text) => debezium::operation_of_json(text),
+            Content::Datum { datum, .. } => match writer {
+                Some(writer) if writer.output.flattens || writer.evidence == Evidence::Flat => {
+                    debezium::operation_of_datum(datum)
+                }
+                _ if is_unopened(writer.map(|writer| writer.evidence)) => None,
+                _ => return Action::Upsert,
+            },
+        };
+        match operation {
+            None => Action::Unknown,
+            Some("d") => Action::Delete,
+            Some(debezium::TRUNCATE) => Action::Truncate,
+            Some(_) => Action::Upsert,
+        }
+    }
+
+    /// Returns false if the envelope makes every value an ordinary row.
+    pub(crate) fn depends_on_fields(envelope: Option<Envelope>) -> bool {
+        !matches!(envelope, Some(Envelope::Absent | Envelope::Connect))
+    }
 }
 
 /// Returns which rows of a column have a placeholder instead of a value; `None` if none has.

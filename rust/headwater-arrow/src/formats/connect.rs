@@ -31,7 +31,7 @@ pub(super) fn members<'a, const N: usize>(
 
 /// Returns false if the first key shows that a value is no envelope. The format `auto` asks this for each record.
 #[inline]
-pub(super) fn may_be_envelope(bytes: &[u8]) -> bool {
+pub(crate) fn may_be_envelope(bytes: &[u8]) -> bool {
     !matches!(bytes, [b'{', b'"', initial, ..] if !b"sp".contains(initial)) && has_key_of_envelope(bytes)
 }
 

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use super::connect::members;
+use super::connect::{may_be_envelope, members};
 use super::model::{Identity, Kind, Model, Record};
 use crate::types::shape::{Objects, Shape};
 use crate::values::datum::{Datum, Names};
@@ -18,7 +18,7 @@ const OPERATION: &str = "__op";
 const TIME: &str = "__source_ts_ms";
 const DELETED: &str = "__deleted";
 /// Either of these fields marks an event that is already flat.
-pub(super) const MARKERS: [&str; 2] = [OPERATION, DELETED];
+const MARKERS: [&str; 2] = [OPERATION, DELETED];
 /// The fields that follow the row in a flat event.
 pub(crate) const ADDED_FIELDS: [&str; 2] = [OPERATION, TIME];
 const EVENT_FIELDS: [&str; 4] = ["op", "before", "after", "source"];
@@ -28,7 +28,7 @@ pub(super) const NO_EVENT: &str = "not a Debezium change event: expected `op`, a
 
 /// Formats of change events that cannot be applied to a table, by the fields that give them away.
 const OTHER_FORMATS: [(&str, &[&str]); 14] = [
-    ("AWS DMS", &["metadata.record-type", "metadata.operation"]),
+    ("AWS DMS", &["data", "metadata.record-type", "metadata.operation"]),
     ("Canal", &["isDdl", "data", "type"]),
     ("CockroachDB", &["after", "updated"]),
     ("Debezium for MongoDB", &["op", "source.collection"]),
@@ -44,8 +44,23 @@ const OTHER_FORMATS: [(&str, &[&str]); 14] = [
     ("wal2json", &["action", "schema", "table", "identity"]),
 ];
 
+/// A JSON object is an ordinary row unless it has all keys of one of these sets, or may be Kafka Connect's envelope.
+pub(crate) const EVENT_KEYS: [&[&str]; 11] = [
+    &[OPERATION],
+    &[DELETED],
+    &["after"],
+    &["op", "before"],
+    &["op", "source"],
+    &["data", "metadata"],
+    &["isDdl"],
+    &["op_type", "op_ts"],
+    &["database", "table", "type", "data"],
+    &["operationType"],
+    &["action", "schema", "table"],
+];
+
 /// Returns the format of change events that have these fields. `has` takes a name, or a path such as `a.b`.
-pub fn change_format(has: &dyn Fn(&str) -> bool) -> Option<&'static str> {
+fn change_format(has: &dyn Fn(&str) -> bool) -> Option<&'static str> {
     OTHER_FORMATS.iter().find(|(_, fields)| fields.iter().all(|path| has(path))).map(|(name, _)| *name)
 }
 
@@ -148,6 +163,7 @@ impl Evidence {
             fields.iter().rfind(|(own, _)| *own == Some(name.as_bytes())).map(|(_, value)| *value)
         };
         let has = |path: &str| match path.split_once('.') {
+            Some(("payload", _)) if !may_be_envelope(text) => false,
             Some((outer, inner)) => field(outer).and_then(|object| members(object, [inner])?.0[0]).is_some(),
             None => field(path).is_some(),
         };
@@ -236,11 +252,17 @@ fn flat_operation([operation, deleted]: [Field<'_>; 2]) -> Result<&'static str, 
     }
 }
 
-/// Like [`flat_operation`], for the text of the two [`MARKERS`]. A row without either one is an update.
-pub(super) fn operation(operation: Option<&str>, deleted: Option<&str>) -> Result<&'static str, String> {
-    flat_operation(
-        [operation, deleted].map(|text| text.map_or(Field::Absent, |text| Field::Other(Some(text)))),
-    )
+/// Returns the operation in the [`MARKERS`] of a row; `None` if it is unknown. A row without either one is an update.
+pub(super) fn operation_of_json(row: &[u8]) -> Option<&'static str> {
+    flat_operation(members(row, MARKERS)?.0.map(Field::of_json)).ok()
+}
+
+/// Like [`operation_of_json`].
+pub(super) fn operation_of_datum(row: &Datum<'_>) -> Option<&'static str> {
+    let Datum::Record(names, values) = row else { return None };
+    let field = |name| names.iter().zip(values).find(|(known, _)| *known == name);
+    flat_operation(MARKERS.map(|name| field(name).map_or(Field::Absent, |(_, value)| Field::of_datum(value))))
+        .ok()
 }
 
 /// Returns whether a field of an event that is already flat belongs to its row. A sink only needs the operation.
@@ -318,12 +340,12 @@ pub(super) fn flat_datum<'a>(
     Ok(Datum::Record(names, row.into()))
 }
 
-pub(super) fn flat_json(event: &[u8], is_strict: bool) -> Result<Vec<u8>, String> {
+pub(super) fn flat_json(event: &[u8], is_strict: bool, is_for_sink: bool) -> Result<Vec<u8>, String> {
     let (all, _) = members(event, ALL_FIELDS).ok_or(NO_EVENT)?;
     let [operation, before, after, source, own_operation, deleted, time] = all;
     if Evidence::of(all.map(Field::of_json), None, (0, &|_| false)) == Evidence::Flat {
         let operation = format!("\"{}\"", flat_operation([own_operation, deleted].map(Field::of_json))?);
-        return Ok(json_event(&json_row(event, is_strict).ok_or(NO_EVENT)?, operation.as_bytes(), time));
+        return Ok(json_event(&json_row(event, is_for_sink).ok_or(NO_EVENT)?, operation.as_bytes(), time));
     }
     if after.or(before).or(source).is_none() && Field::of_json(operation) != Field::Other(Some(TRUNCATE)) {
         return Err(NO_EVENT.to_owned());
@@ -357,4 +379,18 @@ fn json_event(fields: &[u8], operation: &[u8], time: Option<&[u8]>) -> Vec<u8> {
     let comma: &[u8] = if fields.is_empty() { b"" } else { b"," };
     let ([first, second], time) = (ADDED_FIELDS.map(str::as_bytes), time.unwrap_or(b"null"));
     [b"{", fields, comma, b"\"", first, b"\":", operation, b",\"", second, b"\":", time, b"}"].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_fast_path_notices_every_other_format() {
+        for (name, paths) in OTHER_FORMATS {
+            let keys = Vec::from_iter(paths.iter().filter_map(|path| path.split('.').next()));
+            let is_noticed = EVENT_KEYS.iter().any(|set| set.iter().all(|key| keys.contains(key)));
+            assert!(is_noticed || keys.contains(&"payload"), "{name}");
+        }
+    }
 }

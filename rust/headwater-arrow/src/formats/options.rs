@@ -41,8 +41,22 @@ impl Decoding {
 
     /// Returns whether each value may name its own record type. A given schema describes all of them.
     pub fn values_name_types(&self) -> bool {
-        let has_envelope = matches!(self.envelope, Some(Envelope::Connect | Envelope::Debezium));
+        let has_envelope = self.envelope.is_some_and(Envelope::is_opened);
         self.value.definition.is_none() && (self.value.format.has_schemas() || has_envelope)
+    }
+
+    /// Returns whether the registry has schemas for the keys of a topic. Blocking.
+    ///
+    /// # Errors
+    /// The registry has failed.
+    pub fn has_key_schemas(&self, topic: &str) -> Result<bool, Explanation> {
+        let Some(registry) = &self.registry else { return Ok(false) };
+        let subject = format!("{topic}-key");
+        match registry.wait(registry.ids(&subject))? {
+            Ok(ids) => Ok(!ids.is_empty()),
+            Err(error) if matches!(error.status(), 403 | 404) => Ok(false),
+            Err(error) => Err(error.context(&format!("cannot get subject `{subject}` from the registry"))),
+        }
     }
 
     /// Returns whether records may name schemas of a registry.

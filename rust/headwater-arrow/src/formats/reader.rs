@@ -17,7 +17,6 @@ use super::schemas::{CACHED_MAX, Schemas, is_full};
 use super::writer::{Content, Output, Writer};
 use super::{connect, primitive};
 use crate::types::warnings::Warnings;
-use crate::values::datum::Datum;
 use crate::values::limit::{DecodeLimit, TOO_LARGE};
 
 /// The most unknown ids that a reader asks a registry for. Bytes of another format can name billions.
@@ -42,7 +41,7 @@ pub(crate) struct Reader {
     registry: Option<Schemas>,
     output: Output,
     opens_connect: bool,
-    /// Whether the format accepts JSON without a schema, and neither wraps nor flattens it.
+    /// Whether the format accepts JSON without a schema, and neither wraps nor flattens every value.
     reads_plain_json: bool,
     /// Whether a schema that the user may not read only makes its own records bad.
     pub(super) tolerates_denials: bool,
@@ -125,7 +124,7 @@ impl Reader {
         let reads_plain_json = matches!(encoding.format, Format::Json | Format::JsonSchema | Format::Auto)
             && given.is_none()
             && output.part == Part::Value
-            && !(output.flattens || output.detects_events);
+            && !output.flattens;
         let (schemas, unknown, writers) = Default::default();
         let is_number =
             matches!(encoding.format, Format::Int | Format::Long | Format::Float | Format::Double);
@@ -166,7 +165,8 @@ impl Reader {
         (self.answers, self.had_frame)
     }
 
-    /// Returns whether a key or value is JSON that [`Reader::read`] would return as it is.
+    /// Returns whether a key or value is JSON that [`Reader::read`] would return as it is, unless it is a change event
+    /// and the reader [opens those](Reader::opens_events).
     #[inline]
     pub(crate) fn is_plain(&self, bytes: &[u8], header: Option<&[u8]>) -> bool {
         self.reads_plain_json
@@ -174,6 +174,11 @@ impl Reader {
             && bytes.starts_with(b"{")
             && !self.is_too_large(bytes)
             && !(self.opens_connect && connect::may_be_envelope(bytes))
+    }
+
+    /// Returns whether each value that is a change event is flattened or rejected, although other values are rows.
+    pub(crate) fn opens_events(&self) -> bool {
+        self.output.detects_events
     }
 
     /// Returns whether a record has the same schema as one that was skimmed.
@@ -342,7 +347,7 @@ impl Reader {
                 frames.insert(0, frame.to_vec());
                 frames.truncate(SKIMMED_MAX);
             }
-            return Ok((Content::Datum { datum: Datum::Null, has_invalid: false }, Some(writer)));
+            return Ok((Content::NULL, Some(writer)));
         }
         decode(writer, if header.is_some() { bytes } else { rest.0 }, decoder)
             .inspect(|_| self.had_frame = Some(true))
@@ -378,15 +383,15 @@ impl Reader {
         }
         let is_key = output.part == Part::Key;
         match self.opens_connect.then(|| connect::split(bytes)).flatten() {
+            Some((schema, b"null")) if schema.is_none() || output.has_tombstones() => {
+                return Ok((Content::NULL, None));
+            }
             Some((Some(schema), payload)) => {
                 return decode(
                     self.writers.get(schema, output.limit, || Writer::of_connect(schema, output)),
                     payload,
                     decoder,
                 );
-            }
-            Some((None, b"null")) => {
-                return Ok((Content::Datum { datum: Datum::Null, has_invalid: false }, None));
             }
             Some((None, payload)) => bytes = payload,
             None if is_key && format == Format::Auto && output.is_row && !bytes.starts_with(b"{") => {

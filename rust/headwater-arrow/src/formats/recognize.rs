@@ -43,7 +43,8 @@ impl Choices {
 
     /// Returns whether the values may turn out to be bytes.
     pub fn allow_bytes(self) -> bool {
-        self.format == Format::Auto && !self.has_schema && !self.envelope.is_some_and(Envelope::is_opened)
+        let has_envelope = matches!(self.envelope, Some(Envelope::Connect | Envelope::Debezium));
+        self.format == Format::Auto && !self.has_schema && !has_envelope
     }
 }
 
@@ -56,8 +57,6 @@ pub struct Recognized {
     pub envelope: Option<Envelope>,
     /// What they are, for the user; `None` if the options say enough.
     pub description: Option<String>,
-    /// The name of their format, if they are change events that cannot be applied to a table.
-    pub change_format: Option<&'static str>,
 }
 
 impl Recognized {
@@ -188,8 +187,9 @@ impl Recognizer {
                 return Ok(());
             }
             (Some((id, _)), _) => self.registered(id, value, header)?,
-            // Kafka Connect's tombstone.
+            // These are tombstones.
             (None, Some((_, b"null"))) => return Ok(()),
+            (None, None) if value.trim_ascii() == b"null" => return Ok(()),
             (None, Some((_, payload))) if self.choices.envelope != Some(Envelope::Absent) => {
                 Kind::Decodable(CONNECT_JSON, Evidence::of_json(payload).unwrap_or(Evidence::None))
             }
@@ -269,12 +269,7 @@ impl Recognizer {
     pub fn finish(&self) -> Result<Recognized, Ambiguity> {
         if !self.is_decoded()? {
             let description = "bytes, because its values are not JSON objects and name no schema".to_owned();
-            return Ok(Recognized {
-                format: None,
-                envelope: None,
-                description: Some(description),
-                change_format: None,
-            });
+            return Ok(Recognized { format: None, envelope: None, description: Some(description) });
         }
         let mut formats = Vec::from_iter(self.formats.iter().copied()).join(" and ");
         if formats.is_empty() {
@@ -282,20 +277,20 @@ impl Recognizer {
         }
         // Not the format that we have seen: other records of the topic may have another one.
         let format = Some(self.choices.format);
+        let events = format!("Debezium's change events in {formats}");
         if let envelope @ Some(_) = self.choices.envelope {
-            return Ok(Recognized { format, envelope, description: Some(formats), change_format: None });
+            let opens_events = envelope == Some(Envelope::Changes)
+                && self.evidence.iter().any(|evidence| evidence.is_event());
+            let description = Some(if opens_events { events } else { formats });
+            return Ok(Recognized { format, envelope, description });
         }
         let envelope = self.envelope()?;
         let description = match envelope {
-            Some(Envelope::Debezium) => Some(format!("Debezium's change events in {formats}")),
+            Some(Envelope::Debezium) => Some(events),
             None if !self.choices.allow_bytes() => None,
             _ => Some(formats),
         };
-        let change_format = self.evidence.iter().find_map(|evidence| match evidence {
-            Evidence::Other(name) => Some(*name),
-            _ => None,
-        });
-        Ok(Recognized { format, envelope, description, change_format })
+        Ok(Recognized { format, envelope, description })
     }
 
     fn is_decoded(&self) -> Result<bool, Ambiguity> {

@@ -19,6 +19,7 @@ use super::resolver::Resolver;
 use super::sql_types::{SqlField, sql_fields, sql_type};
 use super::writer::{Content, Output, Writer};
 use super::{changes, debezium};
+use crate::values::datum::Datum;
 
 /// The names of the fields that a schema declares, each with the name of its type in PostgreSQL.
 pub type SqlTypes = Arc<[(String, String)]>;
@@ -30,8 +31,10 @@ pub struct DecodedRow {
     pub fields: Vec<(String, Cell)>,
     /// The declared types. Consecutive rows of the same schema share them.
     pub types: SqlTypes,
-    /// The operation of a change event.
+    /// The operation of a change event. A value that decodes to null has `d`, and no fields.
     pub operation: Option<String>,
+    /// The database's time of a change event, in ms.
+    pub source_ms: Option<i64>,
     /// The fields that are null because the event leaves them out.
     pub unchanged: Vec<String>,
     /// The full name of the record type.
@@ -126,6 +129,9 @@ impl RowDecoder {
             });
         }
         let (content, writer) = reader.read(bytes, header)?;
+        if output.has_tombstones() && matches!(content, Content::Datum { datum: Datum::Null, .. }) {
+            return Ok(DecodedRow { operation: Some("d".to_owned()), ..DecodedRow::default() });
+        }
         let mut is_event = writer.map_or(output.flattens, |writer| writer.output.flattens);
         let mut row = DecodedRow { types: no_types.clone(), ..DecodedRow::default() };
         row.record_type = writer.and_then(|writer| writer.record_type(&content)).map(str::to_owned);
@@ -173,8 +179,11 @@ impl DecodedRow {
     fn finish_event(&mut self, own_count: usize) -> Result<(), RowError> {
         let added = own_count.saturating_sub(ADDED_FIELDS.len())..own_count;
         self.fields.get(added.clone()).ok_or(debezium::NO_EVENT)?;
-        let added = self.fields.drain(added).next();
-        let Some((_, Cell::Text(operation))) = added else { return Err(debezium::NO_EVENT.into()) };
+        let mut added = self.fields.drain(added).map(|(_, cell)| cell).collect::<Vec<_>>().into_iter();
+        let Some(Cell::Text(operation)) = added.next() else { return Err(debezium::NO_EVENT.into()) };
+        if let Some(Cell::Integer(source_ms)) = added.next() {
+            self.source_ms = Some(source_ms);
+        }
         if operation == debezium::TRUNCATE {
             self.fields.clear();
         }
@@ -188,7 +197,6 @@ fn fields(mut cell: Cell, part: Part) -> Result<Vec<(String, Cell)>, &'static st
     match (part, if part == Part::Key { cell.take(part.name()) } else { cell }) {
         (_, Cell::Object(fields)) => Ok(fields),
         (Part::Key, single) => Ok(vec![(String::new(), single)]),
-        (Part::Value, Cell::Null) => Err("expected an object, got null"),
         (Part::Value, _) => Err("expected an object"),
     }
 }

@@ -25,6 +25,10 @@ pub(crate) enum Content<'a> {
     },
 }
 
+impl Content<'_> {
+    pub(super) const NULL: Self = Content::Datum { datum: Datum::Null, has_invalid: false };
+}
+
 /// The form in which a reader wants its contents.
 #[derive(Clone, Copy)]
 pub(super) struct Output {
@@ -35,7 +39,7 @@ pub(super) struct Output {
     pub(super) detects_events: bool,
     /// Whether the reader keeps a table: see [`Envelope::Changes`].
     pub(super) keeps_table: bool,
-    /// Whether the rows become cells. Such a change event must have the row that its operation needs.
+    /// Whether the rows become cells.
     pub(super) is_for_sink: bool,
     /// Whether contents must have fields. A key, or a value that is not a record, then becomes one field.
     pub(super) is_row: bool,
@@ -67,11 +71,24 @@ impl Output {
         self.detects_events && evidence.is_event()
     }
 
+    /// Returns whether a change event must have a known operation, and the row that this operation needs.
+    fn is_strict(self) -> bool {
+        self.is_for_sink || self.keeps_table
+    }
+
+    /// Returns whether a content that decodes to null is a tombstone.
+    pub(super) fn has_tombstones(self) -> bool {
+        self.part == Part::Value && self.is_row
+    }
+
     pub(super) fn json(self, text: &[u8], wraps: bool) -> Result<Content<'_>, String> {
+        if self.has_tombstones() && text.trim_ascii() == b"null" {
+            return Ok(Content::NULL);
+        }
         let evidence = self.detects_events.then(|| Evidence::of_json(text)).flatten();
         evidence.filter(|_| self.keeps_table).map_or(Ok(()), Evidence::check)?;
         Ok(Content::Json(if self.flattens || evidence.is_some_and(|evidence| self.detects(evidence)) {
-            debezium::flat_json(text, self.is_for_sink)?.into()
+            debezium::flat_json(text, self.is_strict(), self.is_for_sink)?.into()
         } else if wraps && self.is_row {
             let mut json = Json::new(text);
             let value = json.value().and_then(|value| json.end().map(|()| value.source()));
@@ -94,6 +111,10 @@ pub(crate) struct Writer {
     /// The fields of its rows; `None` if there are too many.
     pub(crate) fields: Option<Objects>,
     pub(crate) record_types: RecordTypes,
+    /// Whether it has decimals whose type comes from their values.
+    pub(crate) has_open_decimals: bool,
+    /// What the user must know before trusting its rows.
+    pub(super) warning: Option<String>,
     /// Names the schema in messages.
     label: String,
     codec: Codec,
@@ -119,6 +140,7 @@ impl Writer {
         output: Output,
     ) -> Result<Writer, String> {
         let record_types = record_type::of_schema(schema, message.as_ref());
+        let warning = message.as_ref().and_then(protobuf::ambiguous_index);
         let (codec, model) = match schema {
             Schema::Avro(schema) => (Codec::Avro, avro::model(schema)),
             Schema::Protobuf(_) => {
@@ -137,7 +159,8 @@ impl Writer {
                 );
             }
         };
-        Writer::new(codec, model.shape(), model, record_types, label, output)
+        let writer = Writer::new(codec, model.shape(), model, record_types, label, output)?;
+        Ok(Writer { warning, ..writer })
     }
 
     pub(super) fn of_connect(schema: &[u8], output: Output) -> Result<Writer, String> {
@@ -169,6 +192,8 @@ impl Writer {
             (Some(Shape::Object(fields)), [name]) => Evidence::of_schema(fields, name.as_deref()),
             _ => Evidence::None,
         };
+        let has_open_decimals =
+            !matches!(codec, Codec::Json) && shape.as_ref().is_some_and(Shape::has_numbers);
         let is_for_sink = output.is_for_sink;
         let flat_record = || debezium::flat_record(&model, evidence, is_for_sink);
         output.flattens |= output.detects(evidence) && flat_record().is_some();
@@ -201,6 +226,8 @@ impl Writer {
         Ok(Writer {
             fields,
             record_types,
+            has_open_decimals,
+            warning: None,
             label,
             codec,
             model,
@@ -225,14 +252,15 @@ impl Writer {
 
     /// Returns whether the schema alone decides the columns, so that inference does not have to decode the records.
     pub(super) fn declares_all(&self) -> bool {
-        self.has_identities() && !self.model.has_database_times
+        self.has_identities() && !self.model.has_database_times && !self.has_open_decimals
     }
 
     /// Returns the names of the fields that [`Writer::decode_only`] can skip; `None` if it cannot.
     pub(crate) fn skippable_fields(&self) -> Option<&Names> {
         match self.model.root {
             Type { kind: Kind::Record(index), logical: None, .. }
-                if self.has_identities() && self.names.is_none() =>
+                // The action of a flat event is in fields that may not be selected.
+                if self.has_identities() && self.names.is_none() && self.evidence != Evidence::Flat =>
             {
                 Some(&self.model.records[index].names)
             }
@@ -260,11 +288,12 @@ impl Writer {
         let datum = datum.map_err(|reason| format!("cannot be decoded with {}: {reason}", self.label))?;
         let datum = match &self.names {
             None => datum,
+            Some(_) if self.output.has_tombstones() && matches!(datum, Datum::Null) => datum,
             Some(names) if self.output.flattens && self.evidence == Evidence::Flat => {
                 debezium::reordered_datum(datum, names, self.output.is_for_sink)?
             }
             Some(names) if self.output.flattens => {
-                debezium::flat_datum(datum, names, self.output.is_for_sink)?
+                debezium::flat_datum(datum, names, self.output.is_strict())?
             }
             Some(names) => Datum::Record(names, [datum].into()),
         };

@@ -10,6 +10,7 @@ use super::error::ScanError;
 use super::extent::Extent;
 use crate::interrupt::Interrupt;
 use crate::sources::error::SourceError;
+use crate::sources::topic_state::Needs;
 use crate::sources::{Reading, TopicSource};
 
 impl Extent {
@@ -28,6 +29,21 @@ impl Extent {
         let mut found = batches_at(source, &lasts, interrupt)?;
         found.retain(|partition, batch| batch.base_offset <= lasts[partition]);
         Ok(self.earlier_batches.clone().into_iter().chain(found).collect())
+    }
+
+    /// Returns whether the topic is compacted; false if the source does not tell. Blocking.
+    ///
+    /// # Errors
+    /// [`ScanError`].
+    pub fn is_compacted(
+        &self,
+        source: &mut dyn TopicSource,
+        interrupt: &dyn Interrupt,
+    ) -> Result<bool, ScanError> {
+        let Some(cluster) = source.cluster() else { return Ok(false) };
+        let first = self.partitions.first().map_or(0, |part| part.partition);
+        let settings = cluster.compaction(&self.topic, Needs::State, interrupt);
+        Ok(settings.map_err(|error| ScanError::source(&self.topic, (first, error)))?.is_some())
     }
 
     /// Returns the time according to the cluster, or else to the last records. Blocking.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::{ArrayRef, RecordBatch, StructArray, new_empty_array};
+use arrow_array::{Array, ArrayRef, RecordBatch, StructArray, new_empty_array};
 use arrow_schema::{ArrowError, DataType, Field, FieldRef, Schema};
 use headwater_client::RecordHeader;
 
@@ -20,7 +20,8 @@ use super::numbers::{PartitionColumn, TimestampColumn, is_partition, is_timestam
 use crate::formats::schemas::Schemas;
 use crate::pool::Pool;
 use crate::tables::names::{KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, field_of_column};
-use crate::tables::projection::{Column, KEY_BYTES, TOMBSTONE};
+use crate::tables::projection::{ACTION, Column, KEY_BYTES, TOMBSTONE};
+use crate::types::warnings::Warnings;
 
 /// How a value is encoded.
 #[derive(Clone, Debug, Default)]
@@ -59,6 +60,8 @@ pub struct SendColumns {
     pub timestamp: Option<String>,
     /// The threads that encode the values (default: only the calling one).
     pub pool: Pool,
+    /// Receives the warnings.
+    pub warnings: Warnings,
 }
 
 impl SendColumns {
@@ -120,6 +123,8 @@ pub(super) struct SendPlan {
     /// The bytes of the keys and the values that a scan could not decode. They replace the other columns of their row.
     bad_keys: Option<SourceColumn>,
     bad_values: Option<SourceColumn>,
+    /// Whether the rows come from a scan, and nothing tells its tombstones from values without fields.
+    hides_tombstones: bool,
     json: Json,
     format: ValueFormat,
     /// The topic of all rows; empty if a column names it.
@@ -178,6 +183,7 @@ impl SendPlan {
         {
             avro::check(&new_empty_array(field.data_type())).map_err(PlanError::NoAvro)?;
         }
+        let hides_tombstones = is_from_scan && key.is_some() && tombstone.is_none();
         let (format, only_topic) = (columns.value_format.clone(), columns.topic.clone().unwrap_or_default());
         Ok(Self {
             topic,
@@ -189,6 +195,7 @@ impl SendPlan {
             tombstone,
             bad_keys,
             bad_values,
+            hides_tombstones,
             json,
             format,
             only_topic,
@@ -215,6 +222,30 @@ impl SendPlan {
             partition: of(&self.partition, batch, PartitionColumn::new)?,
             timestamp: of(&self.timestamp, batch, TimestampColumn::new)?,
         })
+    }
+
+    /// Warns if a batch has rows whose records differ from what their fields show.
+    pub(super) fn check_rows(&self, batch: &RecordBatch, warnings: &Warnings) {
+        let ValuePlan::Object(fields, _) = &self.value else { return };
+        let has_values = |at: &SourceColumn| batch.column(at.index).logical_null_count() < batch.num_rows();
+        if self.bad_values.as_ref().is_some_and(has_values) {
+            warnings.add(format!(
+                "bad rows are sent as the bytes in `{VALUE_RAW}`, without any changes to their fields; to send the \
+                 fields, drop that column"
+            ));
+        }
+        if !self.hides_tombstones {
+            return;
+        }
+        let parts = fields.iter().copied().chain(self.bad_values.as_ref().map(|at| at.index));
+        let nulls: Option<Vec<_>> = parts.map(|index| batch.column(index).logical_nulls()).collect();
+        let Some(nulls) = nulls else { return };
+        if (0..batch.num_rows()).any(|row| nulls.iter().all(|column| column.is_null(row))) {
+            warnings.add(format!(
+                "rows whose fields are all null are sent with an empty value, which does not delete their key; if \
+                 they were tombstones, read them with `{TOMBSTONE}` in `columns`, and keep that column"
+            ));
+        }
     }
 
     /// Returns whether the values must be encoded, and are not just bytes.
@@ -293,7 +324,7 @@ fn value_plan(schema: &Schema, columns: &SendColumns, json: &Json) -> Result<Val
     let is_sent = |index: &usize| {
         let field = schema.field(*index);
         Column::from_prefixed_name(field.name()).is_none()
-            && ![KEY_BYTES, KEY_ERROR, KEY_RAW, TOMBSTONE, VALUE_ERROR, VALUE_RAW]
+            && ![ACTION, KEY_BYTES, KEY_ERROR, KEY_RAW, TOMBSTONE, VALUE_ERROR, VALUE_RAW]
                 .contains(&field.name().as_str())
             && index_level(schema, field).is_none()
     };

@@ -15,17 +15,19 @@ use super::error::DecodeError;
 use super::inferred::Inferred;
 use super::options::{FieldSource, TableOptions};
 use super::poll::{RawRange, Unread, decode_fetched};
-use super::projection::{Column, Projection};
+use super::projection::{Column, Projection, Slot};
 use super::screen::{Examined, Screen, Sieve};
 use super::selection::Selection;
 use crate::formats::lineage::is_default;
-use crate::formats::options::Part;
+use crate::formats::options::{Decoding, Part};
 use crate::formats::reader::{Reader, framing_hint};
 use crate::formats::resolver::Resolver;
 use crate::formats::writer::{Content, Writer};
 use crate::types::comparison::Comparison;
+use crate::types::header;
 use crate::types::maps::find_maps;
 use crate::types::shape::{Objects, Shape, Survey};
+use crate::values::datum::Datum;
 use crate::values::json::Json;
 use crate::values::limit::DecodeLimit;
 
@@ -36,7 +38,8 @@ const RECORD_TYPES_MAX: usize = 64;
 pub(crate) struct Inferrer<'a> {
     pub(crate) inferred: &'a mut Inferred,
     examiners: Vec<Examiner>,
-    has_headers: bool,
+    uses_registry: bool,
+    decoding: Decoding,
 }
 
 /// Reads the keys or the values.
@@ -92,14 +95,15 @@ impl<'a> Inferrer<'a> {
                 limit,
             });
         }
-        Ok(Inferrer { inferred, examiners, has_headers: table.decoding.uses_registry() })
+        let decoding = table.decoding.clone();
+        Ok(Inferrer { inferred, examiners, uses_registry: decoding.uses_registry(), decoding })
     }
 
     /// Returns the columns that the batches must begin with.
     pub(crate) fn columns(&self) -> Vec<Column> {
         let parts =
             self.examiners.iter().map(|one| if one.part == Part::Key { Column::Key } else { Column::Value });
-        parts.chain(self.has_headers.then_some(Column::Headers)).collect()
+        parts.chain([Column::Headers]).collect()
     }
 
     pub(crate) fn version(&self) -> ReaderVersion {
@@ -114,13 +118,15 @@ impl<'a> Inferrer<'a> {
 
     /// Returns a screen for the records that add nothing to what is known now. It decodes the selected fields too.
     pub(crate) fn screen(&self, selection: Option<&Selection>) -> Screen {
+        let needs_actions = selection
+            .is_some_and(|selection| selection.records.iter().any(|(slot, _)| *slot == Slot::Action));
         let sieve = |one: &Examiner| {
             let shapes = if one.part == Part::Key { &self.inferred.key } else { &self.inferred.fields };
             let fields =
                 selection.filter(|_| one.part == Part::Value).map(|selection| selection.fields(shapes));
-            Sieve::new(one.part, &one.reader, &one.resolver, shapes, fields, one.limit)
+            Sieve::new(one.part, &one.reader, &one.resolver, shapes, fields, needs_actions, &self.decoding)
         };
-        Screen::new(self.examiners.iter().map(sieve).collect(), self.has_headers, self.inferred.has_untyped)
+        Screen::new(self.examiners.iter().map(sieve).collect(), self.uses_registry, self.inferred.has_untyped)
     }
 
     /// Adds these rows of a batch, without counting them. Returns those that may have changed the result.
@@ -129,8 +135,9 @@ impl<'a> Inferrer<'a> {
         batch: &RecordBatch,
         rows: impl Iterator<Item = usize>,
     ) -> Result<Vec<u32>, DecodeError> {
-        let (examined, mut notable) =
-            (Examined::new(batch, self.examiners.len(), self.has_headers), Vec::new());
+        let (mut examined, mut notable) =
+            (Examined::new(batch, self.examiners.len(), self.uses_registry), Vec::new());
+        let has_values = self.examiners.iter().any(|examiner| examiner.part == Part::Value);
         for row in rows {
             let (before, mut is_new, mut is_bad) =
                 ((self.version(), self.inferred.has_untyped), false, false);
@@ -146,6 +153,11 @@ impl<'a> Inferrer<'a> {
                         }
                     }
                 }
+            }
+            if has_values && let Some(types) = examined.new_types(row).and_then(header::shapes) {
+                let before = self.inferred.fields.clone();
+                self.inferred.merge(Part::Value, types)?;
+                is_new |= self.inferred.fields != before;
             }
             self.inferred.bad += u64::from(is_bad);
             if is_new || is_bad || before != (self.version(), self.inferred.has_untyped) {
@@ -243,21 +255,39 @@ impl Inferred {
             Ok(found) => found,
             Err(reason) => return Ok(bad(&reason.to_string())),
         };
+        if let (Part::Value, Content::Datum { datum: Datum::Null, .. }, None) = (*part, &content, writer) {
+            let is_known = std::mem::replace(&mut self.has_tombstones, true);
+            return Ok(if is_known { Finding::Nothing } else { Finding::New });
+        }
         let index = writer.map(|writer| self.declare(*part, writer, resolver)).transpose()?;
         let finding = match (content, index) {
             (Content::Json(text), _) => self.add_json(*part, &text, comparison, *limit)?,
-            (Content::Datum { mut datum, has_invalid: true }, Some(index)) => {
-                let failure = resolver.get(index).conversion.apply(&mut datum, bytes.len(), *limit).err();
-                failure.or_else(|| self.of(*part).admit(&datum, *widens)).map_or(Finding::New, bad)
+            (Content::Datum { mut datum, has_invalid }, Some(index))
+                if has_invalid || writer.is_some_and(|writer| writer.has_open_decimals) =>
+            {
+                match resolver.get(index).conversion.apply(&mut datum, bytes.len(), *limit) {
+                    Err(reason) => bad(reason),
+                    Ok(()) => {
+                        let wider = self.of(*part).wider_decimals(&datum);
+                        let is_new = has_invalid || wider.is_some();
+                        self.merge_record(*part, wider.unwrap_or_default())?;
+                        let finding = if is_new { Finding::New } else { Finding::Nothing };
+                        self.of(*part).admit(&datum, *widens).map_or(finding, bad)
+                    }
+                }
             }
             _ => Finding::Nothing,
         };
-        let has_invalid_time = std::mem::take(&mut comparison.has_invalid_time);
+        let has_invalid_text = std::mem::take(&mut comparison.has_invalid_text);
         if matches!(finding, Finding::Bad(_)) {
             return Ok(finding);
         }
         self.has_untyped |= *part == Part::Value && writer.is_none_or(|writer| writer.is_untyped());
-        Ok(if has_invalid_time { bad("a date or timestamp is not valid") } else { finding })
+        Ok(if has_invalid_text {
+            bad("the text of bytes, a date or a timestamp is not valid")
+        } else {
+            finding
+        })
     }
 
     fn add_json(

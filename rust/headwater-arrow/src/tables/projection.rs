@@ -131,8 +131,10 @@ pub(crate) enum Slot {
     Error(Part),
     /// The bytes of a key or value that has errors.
     Raw(Part),
-    /// Whether the value is null.
+    /// Whether the value is null, or decodes to null.
     Tombstone,
+    /// What the record does to the table of its topic.
+    Action,
     /// The id of the value's schema.
     SchemaId,
     /// The full name of the value's record type.
@@ -141,13 +143,15 @@ pub(crate) enum Slot {
 
 pub(crate) const TYPE: &str = "__type";
 pub(crate) const TOMBSTONE: &str = "__tombstone";
+pub(crate) const ACTION: &str = "__action";
 /// The bytes of the key, also if `__key` is decoded.
 pub(crate) const KEY_BYTES: &str = "__key_bytes";
 
 /// The columns that a table has only if they are selected by name.
-static OPTIONAL_COLUMNS: [(&str, Slot, DataType); 4] = [
+static OPTIONAL_COLUMNS: [(&str, Slot, DataType); 5] = [
     (KEY_BYTES, Slot::Record(Column::Key), DataType::Binary),
     (TOMBSTONE, Slot::Tombstone, DataType::Boolean),
+    (ACTION, Slot::Action, DataType::Utf8),
     ("__schema_id", Slot::SchemaId, DataType::Int32),
     (TYPE, Slot::Type, DataType::Utf8),
 ];
@@ -308,9 +312,12 @@ impl Projection {
             if has_errors {
                 return self;
             }
-            // Without fields, a bad value is no reason to fail.
-            let typed = self.names_schemas().then(|| {
-                let (fields, bad_rows) = (Fields::empty(), BadRows::Column);
+            // Without fields, a bad value is no reason to fail, unless it hides its action.
+            let bad_rows = if self.has_actions() { typed.bad_rows } else { BadRows::Column };
+            let needs_decoder =
+                self.names_schemas() || self.has_actions() || self.slots.contains(&Slot::Tombstone);
+            let typed = needs_decoder.then(|| {
+                let fields = Fields::empty();
                 Arc::new(TypedValues { fields, bad_rows, guard: None, ..TypedValues::clone(typed) })
             });
             return Projection { typed, ..self };
@@ -366,6 +373,12 @@ impl Projection {
         Projection { slots: slots.into(), schema: Arc::new(Schema::new(fields)), ..self.clone() }
     }
 
+    /// Returns these columns, followed by `__tombstone`.
+    pub(super) fn with_tombstones(&self) -> Projection {
+        let fields = self.schema.fields().iter().map(|field| Field::clone(field));
+        self.with_slots(self.slots.iter().cloned().zip(fields).chain(optional_column(TOMBSTONE)))
+    }
+
     /// Returns the column names, in order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.schema.fields().iter().map(|field| field.name().as_str())
@@ -383,6 +396,11 @@ impl Projection {
     /// Returns whether `__schema_id` or `__type` is selected.
     pub(crate) fn names_schemas(&self) -> bool {
         self.slots.iter().any(|slot| matches!(slot, Slot::SchemaId | Slot::Type))
+    }
+
+    /// Returns whether `__action` is selected.
+    pub(crate) fn has_actions(&self) -> bool {
+        self.slots.contains(&Slot::Action)
     }
 
     /// Returns how to decode the keys or values, if a column needs it.

@@ -11,13 +11,17 @@ use arrow_schema::{ArrowError, Fields};
 use super::fields::fast_path::FastPath;
 use super::fields::row::Row;
 use super::fields::row_state::{RowState, width};
-use super::value_decoder::{Values, schema_header, values_of};
-use crate::formats::options::Part;
+use super::value_decoder::{Values, last_header, schema_header, values_of};
+use crate::formats::changes::Action;
+use crate::formats::connect::may_be_envelope;
+use crate::formats::options::{Decoding, Envelope, Part};
 use crate::formats::reader::Reader;
 use crate::formats::resolver::Resolver;
 use crate::formats::writer::Content;
 use crate::types::comparison::Comparison;
+use crate::types::header::TYPES_HEADER;
 use crate::types::shape::Objects;
+use crate::values::datum::Datum;
 use crate::values::json::Json;
 use crate::values::limit::DecodeLimit;
 
@@ -25,13 +29,24 @@ use crate::values::limit::DecodeLimit;
 pub(super) struct Examined<'a> {
     parts: Vec<&'a dyn Values>,
     headers: Option<&'a ListArray>,
+    /// Whether the headers can name schemas.
+    uses_registry: bool,
+    /// The last result of [`Examined::new_types`].
+    types: Option<&'a [u8]>,
 }
 
 impl<'a> Examined<'a> {
-    pub(super) fn new(batch: &'a RecordBatch, parts: usize, has_headers: bool) -> Examined<'a> {
-        let headers =
-            has_headers.then(|| batch.column(parts).as_list()).filter(|lists| !lists.values().is_empty());
-        Examined { parts: batch.columns()[..parts].iter().map(|column| values_of(column)).collect(), headers }
+    pub(super) fn new(batch: &'a RecordBatch, parts: usize, uses_registry: bool) -> Examined<'a> {
+        let headers = Some(batch.column(parts).as_list()).filter(|lists| !lists.values().is_empty());
+        let parts = batch.columns()[..parts].iter().map(|column| values_of(column)).collect();
+        Examined { parts, headers, uses_registry, types: None }
+    }
+
+    /// Returns the header with the types of a row's value, unless it is the same as the last one.
+    #[inline]
+    pub(super) fn new_types(&mut self, row: usize) -> Option<&'a [u8]> {
+        let types = last_header(self.headers?, row, TYPES_HEADER)?;
+        (self.types.replace(types) != Some(types)).then_some(types)
     }
 
     /// Returns the bytes in the column with this index, and the header with their schema id.
@@ -39,7 +54,7 @@ impl<'a> Examined<'a> {
     pub(super) fn get(&self, index: usize, part: Part, row: usize) -> Option<(&'a [u8], Option<&'a [u8]>)> {
         Some((
             self.parts[index].get(row)?,
-            self.headers.and_then(|headers| schema_header(headers, row, part)),
+            self.headers.filter(|_| self.uses_registry).and_then(|headers| schema_header(headers, row, part)),
         ))
     }
 }
@@ -56,7 +71,7 @@ pub(crate) struct Screened {
 /// Screens consecutive batches.
 pub(crate) struct Screen {
     sieves: Vec<Sieve>,
-    has_headers: bool,
+    uses_registry: bool,
     has_untyped: bool,
     /// Whether a record has changed how later ones are read, so that inference must see all of them.
     is_outdated: bool,
@@ -72,8 +87,8 @@ enum Verdict {
 }
 
 impl Screen {
-    pub(super) fn new(sieves: Vec<Sieve>, has_headers: bool, has_untyped: bool) -> Screen {
-        Screen { sieves, has_headers, has_untyped, is_outdated: false }
+    pub(super) fn new(sieves: Vec<Sieve>, uses_registry: bool, has_untyped: bool) -> Screen {
+        Screen { sieves, uses_registry, has_untyped, is_outdated: false }
     }
 
     /// Returns whether the screen lets all further records through, so that a new one is needed.
@@ -82,11 +97,11 @@ impl Screen {
     }
 
     pub(crate) fn read(&mut self, batch: &RecordBatch) -> Result<Screened, ArrowError> {
-        let examined = Examined::new(batch, self.sieves.len(), self.has_headers);
+        let mut examined = Examined::new(batch, self.sieves.len(), self.uses_registry);
         self.sieves.iter_mut().try_for_each(Sieve::begin)?;
         let mut unusual = Vec::new();
         for row in 0..batch.num_rows() {
-            let mut is_unusual = self.is_outdated;
+            let mut is_unusual = self.is_outdated || examined.new_types(row).is_some();
             for (index, sieve) in self.sieves.iter_mut().enumerate().filter(|_| !self.is_outdated) {
                 match sieve.read(examined.get(index, sieve.part, row), self.has_untyped) {
                     Verdict::Usual => {}
@@ -114,6 +129,9 @@ pub(super) struct Sieve {
     part: Part,
     reader: Reader,
     resolver: Resolver,
+    envelope: Option<Envelope>,
+    /// Whether the rows need their actions. Only a decoder finds those of change events.
+    needs_actions: bool,
     json: JsonSieve,
 }
 
@@ -137,19 +155,22 @@ impl Sieve {
         resolver: &Resolver,
         shapes: &Objects,
         fields: Option<Fields>,
-        limit: DecodeLimit,
+        needs_actions: bool,
+        decoding: &Decoding,
     ) -> Sieve {
         let json = JsonSieve {
             shapes: shapes.clone(),
             fast_path: FastPath::new(&fields.clone().unwrap_or_default(), Some(shapes), false),
             comparison: Comparison::default(),
             state: RowState::default(),
-            limit,
+            limit: decoding.limit,
             fields: fields.map(|fields| (fields.clone(), fields.iter().map(width).sum())),
             row: None,
             bytes: 0,
         };
-        Sieve { part, reader: reader.fork(), resolver: resolver.fork(), json }
+        let envelope = decoding.envelope;
+        let needs_actions = needs_actions && part == Part::Value && Action::depends_on_fields(envelope);
+        Sieve { part, reader: reader.fork(), resolver: resolver.fork(), envelope, needs_actions, json }
     }
 
     fn begin(&mut self) -> Result<(), ArrowError> {
@@ -178,7 +199,13 @@ impl Sieve {
                 Verdict::Usual
             }
             Some((bytes, header)) if has_untyped && self.reader.is_plain(bytes, header) => {
-                self.json.read(bytes, bytes.len())
+                if !(self.needs_actions || self.reader.opens_events()) {
+                    self.json.read(bytes, bytes.len())
+                } else if !may_be_envelope(bytes) && self.json.read_ordinary(bytes) {
+                    Verdict::Usual
+                } else {
+                    self.read_other(bytes, header, has_untyped)
+                }
             }
             Some((bytes, header)) if self.reader.has_skimmed(bytes, header) => {
                 self.json.row = None;
@@ -189,13 +216,15 @@ impl Sieve {
     }
 
     fn read_other(&mut self, bytes: &[u8], header: Option<&[u8]>, has_untyped: bool) -> Verdict {
-        let Sieve { part, reader, resolver, json } = self;
+        let Sieve { part, reader, resolver, envelope, needs_actions, json } = self;
         if reader.prepare(bytes, header).is_err() || resolver.ambiguity(reader, bytes, header) != Ok(None) {
             return Verdict::Outdates;
         }
         let (version, row) = (reader.version(), json.row.take());
         let verdict = match reader.read(bytes, header) {
             Err(_) => Verdict::Unusual,
+            // A tombstone that only decoding shows.
+            Ok((Content::Datum { datum: Datum::Null, .. }, None)) if *part == Part::Value => Verdict::Unusual,
             Ok((_, Some(writer))) if resolver.find(writer).is_none() => Verdict::Outdates,
             Ok((_, writer))
                 if *part == Part::Value
@@ -205,8 +234,22 @@ impl Sieve {
                 Verdict::Unusual
             }
             Ok((Content::Json(text), writer)) => {
-                json.row = row.filter(|_| writer.is_none());
+                let is_event = *needs_actions
+                    && Action::of(&Content::Json((&*text).into()), None, *envelope) != Action::Upsert;
+                json.row = row.filter(|_| writer.is_none() && !is_event);
                 json.read(&text, bytes.len())
+            }
+            Ok((Content::Datum { mut datum, has_invalid: false }, Some(writer)))
+                if writer.has_open_decimals =>
+            {
+                let conversion = resolver.find(writer).map(|index| &resolver.get(index).conversion);
+                let is_valid =
+                    conversion.is_some_and(|how| how.apply(&mut datum, bytes.len(), json.limit).is_ok());
+                if is_valid && json.shapes.wider_decimals(&datum).is_none() {
+                    Verdict::Usual
+                } else {
+                    Verdict::Unusual
+                }
             }
             Ok((Content::Datum { has_invalid, .. }, _)) => {
                 if has_invalid {
@@ -225,6 +268,24 @@ impl JsonSieve {
         self.row.iter_mut().for_each(Row::null);
         self.state.bytes = 0;
         self.count_row();
+    }
+
+    /// Reads a value if it is usual and cannot be a change event. Otherwise adds nothing, and returns false.
+    #[inline]
+    fn read_ordinary(&mut self, text: &[u8]) -> bool {
+        let Some(row) = &mut self.row else {
+            return self.fast_path.check(text, &mut self.state) && !self.fast_path.may_be_event();
+        };
+        self.state.begin(text.len(), self.limit);
+        if !self.fast_path.read(text, row, &mut self.state) {
+            return false;
+        }
+        if self.fast_path.may_be_event() {
+            row.truncate(row.rows() - 1);
+            return false;
+        }
+        self.count_row();
+        true
     }
 
     /// Reads the JSON text of a key or value that has `length` bytes.

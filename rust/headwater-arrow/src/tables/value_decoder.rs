@@ -1,5 +1,6 @@
 //! Decodes a column of keys or values into one column per field.
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -13,6 +14,8 @@ use super::fields::fast_path::FastPath;
 use super::fields::row::Row;
 use super::fields::row_state::{RowState, width};
 use super::{BadRows, TypedValues};
+use crate::formats::changes::Action;
+use crate::formats::connect::may_be_envelope;
 use crate::formats::debezium::ADDED_FIELDS;
 use crate::formats::options::{Decoding, Envelope, Part};
 use crate::formats::reader::{Reader, framing_hint};
@@ -48,6 +51,17 @@ pub(crate) struct Decoded {
     pub(crate) raw: ArrayRef,
     /// The columns `__schema_id` and `__type`, if one of them is selected.
     pub(crate) schemas: Option<(ArrayRef, ArrayRef)>,
+    /// The action of each row. Without [`Extras::actions`], only [`Action::Tombstone`] is reliable.
+    pub(crate) actions: Vec<Action>,
+}
+
+/// What a decoder must find out about each value besides its fields.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Extras {
+    /// Its schema id and its record type.
+    pub(crate) schemas: bool,
+    /// Its action.
+    pub(crate) actions: bool,
 }
 
 /// Decodes values of one schema.
@@ -61,7 +75,9 @@ pub(crate) struct ValueDecoder {
     resolver: Resolver,
     comparison: Comparison,
     fast_path: FastPath,
-    names_schemas: bool,
+    extras: Extras,
+    /// Whether a JSON object with the keys of a change event must leave the fast path.
+    looks_for_events: bool,
     /// The first two record types of the current topic, if the schema is chosen.
     record_types: Vec<String>,
 }
@@ -102,13 +118,13 @@ pub(super) fn values_of(column: &dyn Array) -> &dyn Values {
 }
 
 impl ValueDecoder {
-    pub(crate) fn new(typed: &TypedValues, part: Part, names_schemas: bool) -> ValueDecoder {
+    pub(crate) fn new(typed: &TypedValues, part: Part, extras: Extras) -> ValueDecoder {
         let (reader, known) =
             (Reader::new(&typed.decoding, part, true), typed.lineages.clone().unwrap_or_default());
         let place = (&Arc::default(), part);
         let resolver =
             Resolver::new(&typed.decoding, place, &known, Some(&typed.fields), typed.guard.clone());
-        ValueDecoder::with(typed.clone(), part, reader, resolver, names_schemas && part == Part::Value)
+        ValueDecoder::with(typed.clone(), part, reader, resolver, extras)
     }
 
     fn with(
@@ -116,13 +132,15 @@ impl ValueDecoder {
         part: Part,
         reader: Reader,
         resolver: Resolver,
-        names_schemas: bool,
+        extras: Extras,
     ) -> ValueDecoder {
         let guard = typed.guard.as_ref();
         let new_fields =
             guard.filter(|guard| guard.allows_new_fields).map(|_| typed.decoding.warnings.clone());
         let ignores_others = guard.is_none_or(|guard| guard.is_partial);
         ValueDecoder {
+            looks_for_events: reader.opens_events()
+                || extras.actions && Action::depends_on_fields(typed.decoding.envelope),
             fast_path: FastPath::new(&typed.fields, guard.map(Guard::widest).as_ref(), ignores_others),
             typed,
             row: None,
@@ -130,7 +148,7 @@ impl ValueDecoder {
             reader,
             resolver,
             comparison: Comparison::new(new_fields),
-            names_schemas,
+            extras,
             record_types: Vec::new(),
         }
     }
@@ -140,13 +158,8 @@ impl ValueDecoder {
         let decoding =
             Decoding { warnings: self.typed.decoding.warnings.fork(), ..self.typed.decoding.clone() };
         let typed = TypedValues { decoding, ..self.typed.clone() };
-        let fork = ValueDecoder::with(
-            typed,
-            self.part,
-            self.reader.fork(),
-            self.resolver.fork(),
-            self.names_schemas,
-        );
+        let fork =
+            ValueDecoder::with(typed, self.part, self.reader.fork(), self.resolver.fork(), self.extras);
         ValueDecoder { record_types: self.record_types.clone(), ..fork }
     }
 
@@ -166,7 +179,8 @@ impl ValueDecoder {
             width: self.typed.fields.iter().map(width).sum(),
             errors: StringBuilder::with_capacity(0, 0),
             raw: BinaryBuilder::with_capacity(0, 0),
-            schemas: self.names_schemas.then(Default::default),
+            schemas: self.extras.schemas.then(Default::default),
+            actions: Vec::with_capacity(values.len()),
             values: values_of(values),
             headers,
             state: RowState::default(),
@@ -174,7 +188,7 @@ impl ValueDecoder {
         })
     }
 
-    /// Adds a row for `value`, and the problems of its fields to `state`.
+    /// Adds a row for `value`, and the problems of its fields to `state`. Returns its action.
     fn read(
         &mut self,
         columns: &mut Row,
@@ -183,7 +197,7 @@ impl ValueDecoder {
         state: &mut RowState,
         types: Option<&mut StringBuilder>,
         has_tried_fast_path: bool,
-    ) -> Result<(), Undecodable> {
+    ) -> Result<Action, Undecodable> {
         if let Some(reason) =
             self.resolver.ambiguity(&self.reader, value, header).map_err(Undecodable::Registry)?
         {
@@ -221,9 +235,13 @@ impl ValueDecoder {
             self.record_types.push(name.clone());
             self.typed.decoding.warnings.check_record_type(&self.resolver.topic, name);
         }
+        let envelope =
+            if self.extras.actions { self.typed.decoding.envelope } else { Some(Envelope::Absent) };
+        let action = Action::of(&found.0, found.1.map(Arc::as_ref), envelope);
+        let is_rewritten = matches!(found.0, Content::Json(Cow::Owned(_)));
         match found {
             (Content::Json(text), _)
-                if !has_tried_fast_path && self.fast_path.read(&text, columns, state) => {}
+                if (is_rewritten || !has_tried_fast_path) && self.fast_path.read(&text, columns, state) => {}
             (Content::Json(text), _) => {
                 let (mut json, rows) = (Json::new(&text), columns.rows());
                 let read = columns
@@ -262,7 +280,7 @@ impl ValueDecoder {
                 columns.put(names, fields, state);
             }
         }
-        Ok(())
+        Ok(action)
     }
 }
 
@@ -278,6 +296,7 @@ pub(crate) struct RowsInProgress<'a> {
     raw: BinaryBuilder,
     /// The schema ids and the record types.
     schemas: Option<(Int32Builder, StringBuilder)>,
+    actions: Vec<Action>,
     state: RowState,
 }
 
@@ -300,15 +319,23 @@ impl RowsInProgress<'_> {
         let RowsInProgress { decoder, columns, state, .. } = self;
         let Some(value) = self.values.get(index) else {
             columns.null();
+            self.actions.push(Action::Tombstone);
             return Ok(self.width);
         };
         let header = self.headers.and_then(|headers| schema_header(headers, index, decoder.part));
         state.begin(value.len(), decoder.typed.decoding.limit);
-        let is_plain = decoder.reader.is_plain(value, header);
-        if is_plain && decoder.fast_path.read(value, columns, state) {
-            return Ok(self.width + state.bytes);
+        let is_plain =
+            decoder.reader.is_plain(value, header) && !(decoder.looks_for_events && may_be_envelope(value));
+        if !(is_plain && decoder.fast_path.read(value, columns, state)) {
+            return self.add_other(value, header, is_plain);
         }
-        self.add_other(value, header, is_plain)
+        if decoder.looks_for_events && decoder.fast_path.may_be_event() {
+            columns.truncate(columns.rows() - 1);
+            state.begin(value.len(), decoder.typed.decoding.limit);
+            return self.add_other(value, header, false);
+        }
+        self.actions.push(Action::Upsert);
+        Ok(self.width + state.bytes)
     }
 
     fn add_other(
@@ -326,9 +353,11 @@ impl RowsInProgress<'_> {
             ids.append_option(decoder.reader.schema_number(value, header));
             types
         });
-        let reason: Explanation = match decoder.read(columns, value, header, state, types, is_plain) {
-            Ok(()) if state.problems.is_empty() => return Ok(self.width + state.bytes),
-            Ok(()) => state.problems.to_string().into(),
+        let action = decoder.read(columns, value, header, state, types, is_plain);
+        self.actions.push(action.as_ref().map_or(Action::Unknown, |action| *action));
+        let reason: Explanation = match action {
+            Ok(_) if state.problems.is_empty() => return Ok(self.width + state.bytes),
+            Ok(_) => state.problems.to_string().into(),
             Err(failure @ Undecodable::Registry(_)) => return Err(failure),
             Err(Undecodable::Row(reason)) => {
                 columns.null();
@@ -391,9 +420,8 @@ impl RowsInProgress<'_> {
         let header = |row| self.headers.and_then(|headers| schema_header(headers, row, Part::Value));
         if values.any(|(row, value)| reader.has_unopened_envelope(value, header(row))) {
             typed.decoding.warnings.add(
-                "some values are change events or have another envelope, so the chosen fields are null and their \
-                 deletions do not count; read them with the envelope `debezium` or `connect`, or accept this with \
-                 the envelope `none`"
+                "some values are change events or have another envelope, so the chosen fields are null; read them \
+                 with the envelope `debezium` or `connect`, or accept this with the envelope `none`"
                     .to_owned(),
             );
         }
@@ -428,6 +456,7 @@ impl RowsInProgress<'_> {
         Ok(Decoded {
             columns,
             schemas,
+            actions: self.actions,
             errors: Arc::new(self.errors.finish()),
             raw: Arc::new(self.raw.finish()),
         })
@@ -437,11 +466,17 @@ impl RowsInProgress<'_> {
 /// Returns the header of a row that holds the schema id of its key or value.
 #[inline]
 pub(crate) fn schema_header(headers: &ListArray, row: usize, part: Part) -> Option<&[u8]> {
+    last_header(headers, row, part.header())
+}
+
+/// Returns the value of a row's last header with this name.
+#[inline]
+pub(super) fn last_header<'a>(headers: &'a ListArray, row: usize, name: &str) -> Option<&'a [u8]> {
     let offsets = headers.value_offsets();
     (offsets[row] as usize..offsets[row + 1] as usize).rev().find_map(|index| {
         let pairs = headers.values().as_struct();
-        let is_id = pairs.column(0).as_string::<i32>().value(index) == part.header();
-        pairs.column(1).as_binary::<i32>().get(index).filter(|_| is_id)
+        let has_name = pairs.column(0).as_string::<i32>().value(index) == name;
+        pairs.column(1).as_binary::<i32>().get(index).filter(|_| has_name)
     })
 }
 

@@ -218,7 +218,7 @@ fn case() -> impl Strategy<Value = Case> {
 const HOSTILE: &[&[u8]] = &[
     b"",
     b" ",
-    b"null",
+    b"nul",
     b"[]",
     b"[{}]",
     b"1",
@@ -592,7 +592,7 @@ fn schemas_are_inferred_in_order_of_appearance() {
     assert_eq!(
         inferred.schema(Coverage::All).to_string(),
         "z double, a string, n array<variant>, when timestamp, b boolean, o struct<x: decimal(20, 0), y: array<string>>, \
-         mixed string, e string, `odd name` boolean, late long"
+         mixed string, e map<string, string>, `odd name` boolean, late long"
     );
     assert_eq!((inferred.records, inferred.bad), (5, 1));
     assert_eq!(

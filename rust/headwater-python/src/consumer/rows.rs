@@ -131,7 +131,8 @@ impl PartDecoder {
             _ => row.types.iter().cloned().into_py_dict(py)?.unbind(),
         };
         self.types = Some((row.types, types.clone_ref(py)));
-        (fields, types, row.operation, PyTuple::new(py, row.unchanged)?, row.record_type).into_py_any(py)
+        let unchanged = PyTuple::new(py, row.unchanged)?;
+        (fields, types, row.operation, unchanged, row.record_type, row.source_ms).into_py_any(py)
     }
 }
 

@@ -54,11 +54,6 @@ pub(crate) fn key_columns(
 }
 
 #[pyfunction]
-pub(crate) fn change_actions(rows: &Bound<'_, PyAny>) -> PyResult<Option<TableRows>> {
-    compute(rows, |rows| Ok(vec![("action".to_owned(), changes::actions(rows)?)]))
-}
-
-#[pyfunction]
 pub(crate) fn unchanged_fields(rows: &Bound<'_, PyAny>) -> PyResult<Option<TableRows>> {
     compute(rows, |rows| {
         let mut found = Vec::new();
@@ -69,9 +64,4 @@ pub(crate) fn unchanged_fields(rows: &Bound<'_, PyAny>) -> PyResult<Option<Table
         }
         Ok(found)
     })
-}
-
-#[pyfunction]
-pub(crate) fn change_format(fields: Vec<String>) -> Option<&'static str> {
-    headwater_arrow::change_format(&|path| fields.iter().any(|field| field == path))
 }

@@ -64,7 +64,6 @@ pub(crate) struct Recognition {
     envelope: Option<&'static str>,
     note: Option<String>,
     has_values: bool,
-    change_format: Option<&'static str>,
 }
 
 impl Recognition {
@@ -75,7 +74,6 @@ impl Recognition {
             envelope: found.envelope.map(Envelope::name),
             note: found.note(topic),
             has_values: !recognizer.is_empty(),
-            change_format: found.change_format,
         })
     }
 }

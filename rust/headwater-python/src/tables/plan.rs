@@ -6,25 +6,26 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use headwater_arrow::exports;
 use headwater_arrow::sources::Source;
 use headwater_arrow::{
-    BatchLimits, Coverage, Decoding, Envelope, Extent, FieldSource, InferenceScan, Inferred, Keep, Kept,
-    Needs, Part, PartitionExtent, Peek, Projection, Recognizer, ScanBound, ScanError, ScanPlan, TableOptions,
-    sample_topic,
+    BatchLimits, Coverage, DecodeError, Decoding, Envelope, Extent, FieldSource, InferenceScan, Inferred,
+    Keep, Kept, Needs, Part, PartitionExtent, Peek, Projection, Recognizer, ScanBound, ScanError, ScanPlan,
+    TableOptions, sample_topic,
 };
 use headwater_client::checkpoint::LastBatches;
 use headwater_env::sync::Mutex;
 use headwater_error::Explain;
 use pyo3::conversion::FromPyObjectOwned;
 use pyo3::prelude::*;
-use pyo3::types::{PyCapsule, PyDict, PyList, PyTuple};
+use pyo3::types::{PyCapsule, PyDict, PyIterator, PyList, PyTuple};
 
 use crate::broker::Broker;
 use crate::errors::{IntoPyErr, choice, invalid_argument, misuse};
 use crate::runtime::OwnerProcess;
 use crate::signals::python_interrupt;
 use crate::tables::connections::Recent;
-use crate::tables::export::TableReader;
+use crate::tables::export::{self, Retyping, TableColumns, TableReader};
 use crate::tables::inference::{Inference, Recognition};
 use crate::tables::loss::Loss;
 use crate::tables::scan::{ROWS, Stream};
@@ -331,6 +332,17 @@ impl Plan {
         })
     }
 
+    fn has_key_schemas(&self, py: Python<'_>) -> PyResult<bool> {
+        let found = without_gil(py, || self.table.decoding.has_key_schemas(&self.topic));
+        found.map_err(|reason| ScanError::from(DecodeError::Registry(reason)).into_py_err(py))
+    }
+
+    fn is_compacted(&self, py: Python<'_>) -> PyResult<bool> {
+        let ((_, mut source), extent) = (self.open(py)?, self.extent(py)?);
+        let found = without_gil(py, || extent.is_compacted(&mut *source, &*self.records.interrupt));
+        found.map_err(|error| error.into_py_err(py))
+    }
+
     fn first_record_type(&self, py: Python<'_>) -> PyResult<Option<String>> {
         let decoding = &self.table.decoding;
         if self.table.infers(Part::Value) || !decoding.values_name_types() {
@@ -391,6 +403,28 @@ impl Plan {
             Arc::make_mut(earlier).publish(&columns, &fixed);
         }
         Ok(plan)
+    }
+
+    fn with_bad_rows(&self, py: Python<'_>, batches: Py<PyIterator>) -> PyResult<Plan> {
+        let mut inferred = self.earlier.as_deref().cloned().unwrap_or_default();
+        let (table, topic) = (&self.table, Arc::from(self.topic.as_str()));
+        export::run(py, |_| {
+            let mut batches = std::iter::from_fn(|| export::next_rows(&batches));
+            exports::infer_bad_rows(&mut inferred, table, &topic, &mut batches)
+        })?;
+        Ok(Plan { earlier: Some(Arc::new(inferred)), ..self.after(py, None, self.nanoseconds)? })
+    }
+
+    fn retyping(
+        &self,
+        py: Python<'_>,
+        stored: &TableColumns,
+        hidden: Vec<String>,
+        is_current: bool,
+    ) -> PyResult<Retyping> {
+        let (topic, projection) = (self.topic.as_str().into(), self.projection(py)?.clone());
+        let retyping = exports::Retyping::new(topic, projection, &stored.0, &hidden, is_current);
+        retyping.map(Retyping).map_err(|error| error.into_py_err(py))
     }
 
     fn select(&self, py: Python<'_>, columns: Option<Vec<String>>) -> PyResult<Plan> {

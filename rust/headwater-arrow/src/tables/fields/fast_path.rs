@@ -15,6 +15,7 @@ use super::primitives::Leaf;
 use super::row::Row;
 use super::row_state::RowState;
 use super::{Column, Content};
+use crate::formats::debezium::EVENT_KEYS;
 use crate::types::comparison::Comparison;
 use crate::types::shape::{Objects, Shape};
 use crate::values::decimal::Decimal;
@@ -37,6 +38,10 @@ const NEARBY_KEYS: usize = 4;
 pub(crate) struct FastPath {
     root: Object,
     scratch: Scratch,
+    /// The members of each set of [`EVENT_KEYS`] that the root has completely.
+    event_members: Vec<Vec<usize>>,
+    /// How many members the root had when these were looked up.
+    examined_members: usize,
 }
 
 #[derive(Default)]
@@ -68,7 +73,7 @@ impl FastPath {
     /// a record may have further fields.
     pub(crate) fn new(fields: &Fields, shapes: Option<&Objects>, ignores_others: bool) -> FastPath {
         let root = Object { ignores_others, ..Object::new(Some(fields), shapes, usize::MAX) };
-        FastPath { root, scratch: Scratch::default() }
+        FastPath { root, scratch: Scratch::default(), event_members: Vec::new(), examined_members: 0 }
     }
 
     /// Adds a record to `row`, which has the columns of the fields. Returns false, and adds nothing, if it is unusual.
@@ -88,6 +93,18 @@ impl FastPath {
     #[inline]
     pub(crate) fn check(&mut self, text: &[u8], state: &mut RowState) -> bool {
         self.read_root(text, None, state)
+    }
+
+    /// Returns whether the last record, which was usual, has the keys of a change event.
+    #[inline]
+    pub(crate) fn may_be_event(&mut self) -> bool {
+        let Object { members, index, count, .. } = &self.root;
+        if self.examined_members != members.len() {
+            let of_set = |keys: &&[&str]| keys.iter().map(|key| index.get(*key).copied()).collect();
+            self.event_members = EVENT_KEYS.iter().filter_map(of_set).collect();
+            self.examined_members = members.len();
+        }
+        self.event_members.iter().any(|set| set.iter().all(|member| members[*member].seen_in == *count))
     }
 
     /// If a record is only unusual because its numbers have more digits, such numbers are usual from now on.

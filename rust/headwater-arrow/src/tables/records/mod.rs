@@ -4,11 +4,13 @@ mod binary;
 mod constants;
 mod headers;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::{
-    ArrayRef, BooleanArray, Int64Array, RecordBatch, RecordBatchOptions, TimestampMillisecondArray,
+    ArrayRef, BooleanArray, Int64Array, RecordBatch, RecordBatchOptions, StringArray,
+    TimestampMillisecondArray,
 };
 use arrow_buffer::Buffer;
 use arrow_schema::ArrowError;
@@ -20,7 +22,8 @@ use headwater_record::{RecordView, TopicPartition};
 use super::error::DecodeError;
 use super::projection::{Column, Projection, Slot};
 use super::requested_types::cast_column;
-use super::value_decoder::{Decoded, Undecodable, ValueDecoder, Version};
+use super::value_decoder::{Decoded, Extras, Undecodable, ValueDecoder, Version};
+use crate::formats::changes::Action;
 use crate::formats::options::Part;
 
 /// The buffer that contains a record's bytes, for columns that point into it.
@@ -54,8 +57,9 @@ pub(crate) struct Columns {
 
 impl Columns {
     pub(crate) fn new(projection: Projection) -> Columns {
-        let [key, value] = [Part::Key, Part::Value]
-            .map(|part| Some(ValueDecoder::new(projection.typed(part)?, part, projection.names_schemas())));
+        let extras = Extras { schemas: projection.names_schemas(), actions: projection.has_actions() };
+        let [key, value] = [(Part::Key, Extras::default()), (Part::Value, extras)]
+            .map(|(part, extras)| Some(ValueDecoder::new(projection.typed(part)?, part, extras)));
         Columns::with_decoders(projection, key, value)
     }
 
@@ -82,7 +86,8 @@ impl Columns {
             .iter()
             .filter_map(|part| projection.typed(*part))
             .any(|typed| typed.decoding.uses_registry());
-        let needs_values = typed.is_some() || projection.slots().contains(&Slot::Tombstone);
+        let needs_values =
+            typed.is_some() || projection.has_actions() || projection.slots().contains(&Slot::Tombstone);
         Columns {
             rows: 0,
             bytes: 0,
@@ -221,6 +226,10 @@ impl Columns {
         let (rows, [keys, values]) = self.decode(&all, start)?;
         let decoded =
             |part: &Part| if *part == Part::Key { &keys } else { &values }.as_ref().ok_or_else(absent);
+        let actions = || match &values {
+            Some(decoded) => Ok(decoded.actions.clone()),
+            None => all.actions(start..start + rows),
+        };
         let schema = self.projection.schema();
         let mut arrays: Vec<ArrayRef> = Vec::with_capacity(schema.fields().len());
         for (slot, field) in self.projection.slots().iter().zip(schema.fields()) {
@@ -236,10 +245,11 @@ impl Columns {
                 Slot::Error(part) => decoded(part)?.errors.clone(),
                 Slot::Raw(part) => decoded(part)?.raw.clone(),
                 Slot::Tombstone => {
-                    let values = all.value.as_ref().ok_or_else(absent)?;
-                    let flags: Vec<bool> = (start..start + rows).map(|row| values.is_null(row)).collect();
+                    let flags =
+                        Vec::from_iter(actions()?.into_iter().map(|action| action == Action::Tombstone));
                     Arc::new(BooleanArray::from(flags))
                 }
+                Slot::Action => Arc::new(StringArray::from_iter(actions()?.into_iter().map(Action::name))),
                 Slot::SchemaId => decoded(&Part::Value)?.schemas.clone().ok_or_else(absent)?.0,
                 Slot::Type => decoded(&Part::Value)?.schemas.clone().ok_or_else(absent)?.1,
             };
@@ -321,6 +331,12 @@ impl Collected {
             Column::Timestamp => Arc::new(self.timestamps.clone().with_timezone("UTC")),
             Column::Headers => self.headers.clone()?,
         })
+    }
+
+    /// Returns the actions of records whose values are not decoded.
+    fn actions(&self, rows: Range<usize>) -> Result<Vec<Action>, ArrowError> {
+        let values = self.value.as_ref().ok_or_else(absent)?;
+        Ok(rows.map(|row| if values.is_null(row) { Action::Tombstone } else { Action::Upsert }).collect())
     }
 
     /// Adds the position of a row to its error.

@@ -1,0 +1,392 @@
+"""For each error with which a reader stops on its data, following the hint gives the right result.
+
+`tests/spark/test_stream_stops.py` does the same for Spark.
+"""
+
+from __future__ import annotations
+
+import json
+import random
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+import duckdb
+import headwater
+import polars as pl
+import pytest
+from headwater import connect, streams
+from support.pipelines import Pipeline, SqliteFile
+
+pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning", "ignore::headwater.errors.DataLossWarning")
+
+LIMIT = "headwater.decoded.bytes.max"
+MAXWELL = {"database": "shop", "table": "t", "type": "insert", "data": {}}
+Options = dict[str, Any]
+
+
+def row(id: int, v: object, **more: object) -> tuple[Any, Any]:
+    return str(id), {"id": id, "v": v, **more}
+
+
+class Topic(Pipeline):
+    """Has the row 1 when a reader first runs."""
+
+    def __init__(self, pipeline: Pipeline, folder: Path) -> None:
+        super().__init__(pipeline.target, pipeline.name)
+        self.folder, self.database = folder, SqliteFile(folder / "db")
+        self.admin = headwater.Admin(self.target)
+        self.admin.create_topic(self.name, partitions=1, topic_config={"retention.ms": -1})
+        self.send(row(1, 1))
+
+    def send(self, *pairs: tuple[Any, Any], partition: int = 0) -> None:
+        with headwater.Producer(self.target, compression_type="lz4", max_request_size=32 << 20) as producer:
+            for pair in pairs:
+                key, value = (json.dumps(part) if isinstance(part, dict) else part for part in pair)
+                producer.produce(self.name, value, key=key, partition=partition, timestamp=1000)
+
+    def export(self, **options: Any) -> list[Any]:
+        headwater.export(self.name, self.target, self.folder / "table", **options)
+        rows = duckdb.sql(f"FROM '{self.folder}/table/**/*.parquet'").pl()
+        if "value" in rows:
+            rows = (
+                rows["value"]
+                .cast(pl.String)
+                .str.json_decode(pl.Struct({"id": pl.Int64, "v": pl.Int64}))
+                .struct.unnest()
+            )
+        return rows["id", "v"].rows()
+
+    def job(self, build: Callable[..., Any] | None = None, *, resets: bool = False, **options: Any) -> list[Any]:
+        job = streams.Job(self.name, self.target, **options)
+        if resets:
+            job.reset()
+        (build or table)(job, self.name).to(f"{self.name}-out")
+        job.catch_up()
+        results = headwater.scan(f"{self.name}-out", self.target, current_state=True, value_schema="id long, v double")
+        return results.to_polars()["id", "v"].rows()
+
+    def sink(self, *, resets: bool = False, config: Any = None, **options: Any) -> list[Any]:
+        settings = {"url": self.database.url, "topic": self.name, "table": "t", "mode": "upsert", "key": ["id"]}
+        sink = connect.SqlSink(**settings | options)
+        if resets:
+            self.reset(sink)
+        connect.Runner({self.name: sink}, self.target, config=config).catch_up()
+        return self.database("select id, v from t")
+
+
+def table(job: streams.Job, topic: str, schema: str = "id long, v long", **options: Any) -> Any:
+    return job.table(topic, schema, key="id", **options)
+
+
+def stream(job: streams.Job, topic: str, schema: str = "id long, v long", **options: Any) -> Any:
+    return job.stream(topic, schema, key="id", **options)
+
+
+def sending(*pairs: tuple[Any, Any]) -> Callable[[Topic], None]:
+    """A good row follows the records, so that the result shows whether the reader has continued."""
+    return lambda topic: topic.send(*pairs, row(2, 2))
+
+
+def delete_unread_records(topic: Topic) -> None:
+    topic.send(row(9, 9), row(2, 2))
+    topic.admin.delete_records({(topic.name, 0): 2})
+
+
+def recreate(topic: Topic) -> None:
+    topic.admin.delete_topics(topic.name)
+    topic.admin.create_topic(topic.name, partitions=1, topic_config={"retention.ms": -1})
+    topic.send(row(2, 2))
+
+
+def grow(topic: Topic) -> None:
+    topic.admin.create_partitions(topic.name, 2)
+    topic.send(row(2, 2), partition=1)
+
+
+def move_a_key(topic: Topic) -> None:
+    grow(topic)
+    topic.send(row(3, 0), partition=0)
+    topic.send(row(3, 3), partition=1)
+
+
+def limit_topic(suffix: str, bytes_max: int) -> Callable[[Topic], None]:
+    return lambda topic: topic.admin.alter_topic_config(topic.name + suffix, {"max.message.bytes": bytes_max})
+
+
+@dataclass
+class Stop:
+    """After a first run with `options`, `cause` makes the next one fail. The hint leads to `repair` and `fix`."""
+
+    cause: Callable[[Topic], object]
+    error: str
+    hint: str
+    fix: Options
+    options: Options = field(default_factory=dict)
+    rows: list[Any] = field(default_factory=lambda: [(1, 1), (2, 2)])
+    # Options that only the run that fails has.
+    mistake: Options = field(default_factory=dict)
+    repair: Callable[[Topic], object] = lambda _: None
+    has_first_run: bool = True
+
+
+DEAD = {"dead_letters": "dead"}
+STATE = {"current_state": True}
+BAD_ROW = [(1, 1), (2, 2), (None, None)]
+LARGE = row(3, 3, text=" " * (3 << 20))
+ALL_THREE = [(1, 1), (2, 2), (3, 3)]
+ANY_READER = {
+    "deleted records": Stop(
+        delete_unread_records, "was deleted", 'on_data_loss="deleted"', {"on_data_loss": "deleted"}
+    ),
+    "a recreated topic": Stop(recreate, "was recreated", 'on_data_loss="recreated"', {"on_data_loss": "recreated"}),
+    "records that are too large": Stop(
+        sending(LARGE),
+        "expand to more than",
+        LIMIT,
+        {"config": {LIMIT: 64 << 20}},
+        rows=ALL_THREE,
+        mistake={"config": {LIMIT: 1 << 20}},
+    ),
+}
+NO_KEY = sending((None, {"id": 3, "v": 3}))
+UNKNOWN_OPERATION = sending(row(3, 3, __op="x"))
+MOVED = Stop(move_a_key, "have the same time", 'on_unknown_order="warn"', {"on_unknown_order": "warn"}, rows=ALL_THREE)
+
+EXPORT = ANY_READER | {
+    "a recreated topic, replaced": Stop(
+        recreate, "was recreated", "overwrite=True", {"overwrite": True}, rows=[(2, 2)]
+    ),
+    "a bad value": Stop(
+        sending(("3", "text")), "is bad", 'bad_rows="column"', {"bad_rows": "column"}, {"bad_rows": "fail"}, BAD_ROW
+    ),
+    "a value of another type": Stop(
+        sending(row(3, "x")),
+        "expected long",
+        'bad_rows="column"',
+        {"bad_rows": "column"},
+        {"value_schema": "id long, v long"},
+        [(1, 1), (2, 2), (3, None)],
+    ),
+    "too many fields": Stop(
+        sending(*(row(3, 3, **{f"f{part}_{n}": 1 for n in range(1000)}) for part in range(5))),
+        "different fields",
+        "value_schema",
+        {"value_schema": "id long, v long"},
+        STATE,
+        ALL_THREE,
+    ),
+    "no key": Stop(NO_KEY, "has no key", "dead_letters", DEAD, STATE),
+    "no key, kept": Stop(NO_KEY, "has no key", 'bad_rows="column"', {"bad_rows": "column"}, STATE, BAD_ROW),
+    "no key, in bytes": Stop(NO_KEY, "has no key", "dead_letters", DEAD, STATE | {"value_format": "bytes"}),
+    "a null in the envelope of a key": Stop(
+        sending(({"schema": None, "payload": None}, {"id": 3, "v": 3})), "has no key", "dead_letters", DEAD, STATE
+    ),
+    "a bad key": Stop(
+        sending(("{", {"id": 3, "v": 3})), "is bad", "dead_letters", DEAD, STATE | {"key_format": "json"}
+    ),
+    "a bad value in a state": Stop(sending(("3", "text")), "is bad", "dead_letters", DEAD, STATE),
+    "an unknown operation": Stop(UNKNOWN_OPERATION, "unknown format", "dead_letters", DEAD, STATE),
+    "events of another format": Stop(
+        sending(row(3, 3, **MAXWELL | {"data": 1})),
+        "Maxwell",
+        "envelope `none`",
+        {"envelope": "none"},
+        STATE,
+        ALL_THREE,
+    ),
+    "events without a source": Stop(
+        lambda topic: topic.send(("2", {"op": "c", "after": {"id": 2, "v": 2}})),
+        "perhaps a change event",
+        "envelope `debezium`",
+        {"envelope": "debezium"},
+        STATE,
+    ),
+    "a moved key": replace(MOVED, options=STATE),
+    "a mix of formats": Stop(
+        sending(("3", "text")),
+        "cannot tell",
+        'bad_rows="column"',
+        {"bad_rows": "column"},
+        {},
+        BAD_ROW,
+        has_first_run=False,
+    ),
+}
+
+
+def fails_at_three(job: streams.Job, topic: str) -> Any:
+    return stream(job, topic).with_columns(v=pl.col("v").replace_strict({1: 1, 2: 2}))
+
+
+def with_text(job: streams.Job, topic: str) -> Any:
+    return stream(job, topic, "id long, v long, text string")
+
+
+def summed(*, repartitions: bool) -> Callable[..., Any]:
+    def build(job: streams.Job, topic: str) -> Any:
+        rows = stream(job, topic)
+        return (rows.key_by("id") if repartitions else rows).agg(v=streams.sum("v"))
+
+    return build
+
+
+def summed_rows(type: Any) -> Callable[..., Any]:
+    def build(job: streams.Job, topic: str) -> Any:
+        rows = table(job, topic).select(pl.col("v").cast(type), id=pl.lit(0))
+        return rows.key_by("id").agg(v=streams.sum("v"))
+
+    return build
+
+
+RANDOM_TEXT = random.Random(0).randbytes(3000).hex()
+JOB = ANY_READER | {
+    "a bad value": Stop(sending(("3", "text")), "not a JSON object", "dead_letters", DEAD),
+    "no key": Stop(NO_KEY, "key is missing", "dead_letters", DEAD),
+    "an unknown operation": Stop(UNKNOWN_OPERATION, "unknown format", "dead_letters", DEAD),
+    "events of another format": Stop(
+        sending(row(3, 3, **MAXWELL)),
+        "Maxwell",
+        "envelope `none`",
+        {"build": lambda job, topic: table(job, topic, envelope="none")},
+        rows=ALL_THREE,
+    ),
+    "a function that fails": Stop(sending(row(3, 3)), "raised", "dead_letters", DEAD, {"build": fails_at_three}),
+    "no event time": Stop(
+        sending(row(3, None)),
+        "event time `v` is null",
+        "dead_letters",
+        DEAD,
+        {"build": lambda job, topic: stream(job, topic, time="v")},
+    ),
+    "change events in a stream": Stop(
+        lambda topic: topic.send(("1", {"op": "d", "before": {"id": 1}, "source": {}})),
+        "has the changes of a database table",
+        "job.table",
+        {"build": table, "resets": True},
+        {"build": stream},
+        [],
+    ),
+    "a result that the topic rejects": Stop(
+        lambda topic: (limit_topic("-out", 1000)(topic), sending(row(3, 3, text=RANDOM_TEXT))(topic)),
+        "larger|too large",
+        "dead_letters",
+        DEAD,
+        {"build": with_text},
+    ),
+    "too much state": Stop(
+        sending(), "state_bytes_max", "raise the limit", {"state_bytes_max": 1 << 20}, mistake={"state_bytes_max": 1}
+    ),
+    "a sum that overflows": Stop(
+        lambda topic: topic.send(row(1, 2**62), row(2, 2**62)),
+        "cannot compute",
+        "a float, and reset",
+        {"build": summed_rows(pl.Float64), "resets": True},
+        {"build": summed_rows(pl.Int64)},
+        [(0, 2.0**63)],
+    ),
+    "added partitions": Stop(grow, "no longer fits its state", "job.reset()", {"resets": True}),
+    "a key in another partition": Stop(
+        grow,
+        "not partitioned alike",
+        "key_by('id')",
+        {"build": summed(repartitions=True), "resets": True},
+        {"build": summed(repartitions=False)},
+        has_first_run=False,
+    ),
+    "a moved key": replace(MOVED, has_first_run=False),
+    "retention before the first run": Stop(
+        delete_unread_records,
+        "may lack rows",
+        'on_data_loss="deleted"',
+        {"on_data_loss": "deleted"},
+        rows=[(2, 2)],
+        has_first_run=False,
+    ),
+}
+
+
+def with_table(columns: str, *pairs: tuple[Any, Any]) -> Callable[[Topic], object]:
+    return lambda topic: (topic.database(f"create table t ({columns})"), sending(*pairs)(topic))
+
+
+SINK = ANY_READER | {
+    "a bad value": Stop(sending(("3", "text")), "cannot read the value", "dead_letters", DEAD),
+    "a bad key": Stop(sending((b"\xff", None)), "cannot read the key", "dead_letters", DEAD),
+    "no key": Stop(sending((None, {"v": 3})), "missing or null", "dead_letters", DEAD),
+    "keys without fields": Stop(
+        sending(), "the key has no fields", "set `key`", {"key": ["id"]}, {"key": []}, has_first_run=False
+    ),
+    "an unknown operation": Stop(UNKNOWN_OPERATION, "unknown format", "dead_letters", DEAD),
+    "events of another format": Stop(
+        sending(row(3, 3, **MAXWELL)), "Maxwell", "envelope `none`", {"envelope": "none"}, rows=ALL_THREE
+    ),
+    "a tombstone after another key": Stop(
+        sending(("user:3", {"id": 3, "v": 3}), ("user:3", None)),
+        "may not find its row",
+        "dead_letters",
+        DEAD,
+        rows=ALL_THREE,
+    ),
+    "a name that no column can have": Stop(sending(row(3, 3, **{"x" * 70: 1})), "1 to 63 bytes", "dead_letters", DEAD),
+    "names that differ in case": Stop(sending(row(3, 3, V=1)), "only in case", "dead_letters", DEAD),
+    "a check of the table": Stop(
+        with_table("id integer primary key, v integer check (v < 3)", row(3, 3)),
+        "CHECK",
+        "dead_letters",
+        DEAD,
+        has_first_run=False,
+    ),
+    "a conflict with another row": Stop(
+        lambda topic: (topic.database("create unique index one on t (v)"), sending(row(3, 1))(topic)),
+        "conflicts with another row",
+        "drop",
+        {},
+        rows=[(1, 1), (2, 2), (3, 1)],
+        repair=lambda topic: topic.database("drop index one"),
+    ),
+    "a duplicate among appended rows": Stop(
+        with_table("id integer primary key, v integer", row(1, 5)),
+        "UNIQUE",
+        'mode = "upsert"',
+        {"mode": "upsert", "key": ["id"]},
+        {"mode": "append", "key": []},
+        [(1, 5), (2, 2)],
+        has_first_run=False,
+    ),
+    "a dropped table": Stop(
+        lambda topic: (topic.database("drop table t"), sending()(topic)), "was dropped", "reset", {"resets": True}
+    ),
+    "a moved key": MOVED,
+}
+
+
+def follow(topic: Topic, run: Callable[..., list[Any]], stop: Stop) -> None:
+    with topic.admin:
+        if stop.has_first_run:
+            assert len(run(**stop.options)) == 1
+        stop.cause(topic)
+        with pytest.raises(headwater.HeadwaterError, match=stop.error) as raised:
+            run(**stop.options | stop.mistake)
+        assert stop.hint in str(raised.value)
+        stop.repair(topic)
+        assert sorted(run(**stop.options | stop.fix), key=str) == stop.rows
+
+
+@pytest.mark.parametrize("stop", EXPORT)
+def test_an_export(pipeline: Pipeline, tmp_path: Path, stop: str) -> None:
+    topic = Topic(pipeline, tmp_path)
+    follow(topic, topic.export, EXPORT[stop])
+
+
+@pytest.mark.parametrize("stop", JOB)
+def test_a_job(pipeline: Pipeline, tmp_path: Path, stop: str) -> None:
+    topic = Topic(pipeline, tmp_path)
+    follow(topic, topic.job, JOB[stop])
+
+
+@pytest.mark.parametrize("stop", SINK)
+def test_a_sink(pipeline: Pipeline, tmp_path: Path, stop: str) -> None:
+    topic = Topic(pipeline, tmp_path)
+    follow(topic, topic.sink, SINK[stop])

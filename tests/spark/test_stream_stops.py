@@ -1,0 +1,83 @@
+"""For each error with which a stream stops on its data, following the hint gives the right result."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import headwater
+import pytest
+from pyspark.errors import StreamingQueryException
+from pyspark.sql import SparkSession
+from support.spark.streams import Stream
+
+LIMIT = "kafka.headwater.decoded.bytes.max"
+
+
+class Topic:
+    def __init__(self, admin: headwater.Admin, bootstrap: str, name: str) -> None:
+        self.admin, self.bootstrap, self.name = admin, bootstrap, name
+        admin.create_topic(name, partitions=1)
+
+    def send(self, *values: dict[str, object] | str) -> None:
+        with headwater.Producer(self.bootstrap, compression_type="lz4", max_request_size=32 << 20) as producer:
+            for value in values:
+                producer.produce(self.name, value if isinstance(value, str) else json.dumps(value))
+
+    def delete_unread_records(self) -> None:
+        self.send({"n": 9}, {"n": 2})
+        self.admin.delete_records({(self.name, 0): 2})
+
+    def recreate(self) -> None:
+        self.admin.delete_topics(self.name)
+        self.admin.create_topic(self.name, partitions=1)
+        self.send({"n": 2})
+
+
+@dataclass
+class Stop:
+    """After a first run with `options`, `cause` makes the next one fail. The hint leads to `fix`."""
+
+    cause: Callable[[Topic], None]
+    hint: str
+    fix: dict[str, str]
+    rows: list[int | None]
+    options: dict[str, str] = field(default_factory=dict)
+
+
+STOPS = {
+    "deleted": Stop(Topic.delete_unread_records, "failOnDataLoss=false", {"failOnDataLoss": "false"}, [1, 2]),
+    "recreated": Stop(Topic.recreate, "failOnDataLoss=false", {"failOnDataLoss": "false"}, [1, 2]),
+    "bad-values": Stop(
+        lambda topic: topic.send("text", {"n": "x"}, {"n": 2}),
+        "badRows=column",
+        {"badRows": "column"},
+        [1, 2, None, None],
+    ),
+    "too-large": Stop(
+        lambda topic: topic.send({"n": 2, "text": " " * (3 << 20)}),
+        "headwater.decoded.bytes.max",
+        {LIMIT: str(64 << 20)},
+        [1, 2],
+        {LIMIT: str(1 << 20)},
+    ),
+}
+
+
+def test_following_each_hint(
+    spark: SparkSession, admin: headwater.Admin, bootstrap: str, fresh: Callable[[str], str], tmp_path: Path
+) -> None:
+    for name, stop in STOPS.items():
+        topic = Topic(admin, bootstrap, fresh(name))
+        source = {"kafka.bootstrap.servers": bootstrap, "subscribe": topic.name, "startingOffsets": "earliest"}
+        stream = Stream(spark, tmp_path / name, source | {"valueFormat": "json", "valueSchema": "n long"})
+        topic.send({"n": 1})
+        stream.run(**stop.options)
+        stop.cause(topic)
+        with pytest.raises(StreamingQueryException) as raised:
+            stream.run(**stop.options)
+        assert stop.hint in str(raised.value).partition("hint: ")[2], name
+        stream.run(**stop.options | stop.fix)
+        assert sorted((row.n for row in stream.rows().collect()), key=str) == stop.rows, name
