@@ -25,8 +25,18 @@ def shell() -> Any:
     return found if getattr(found, "kernel", None) is not None else None
 
 
+def marimo() -> Any:
+    """Returns the module `marimo` if this thread runs the cells of one of its notebooks, otherwise None."""
+    module = sys.modules.get("marimo")
+    return module if getattr(module, "running_in_notebook", lambda: False)() else None
+
+
+def is_notebook() -> bool:
+    return shell() is not None or marimo() is not None
+
+
 class _NoteHandler(logging.Handler):
-    """Shows a note in small gray text in a notebook, and otherwise on stderr."""
+    """Shows a note in small gray text in Jupyter, on stdout in marimo, and otherwise on stderr."""
 
     def emit(self, record: logging.LogRecord) -> None:
         text = record.getMessage()
@@ -37,6 +47,9 @@ class _NoteHandler(logging.Handler):
             # Without this class, JupyterLab would take the text between two dollar signs for a formula.
             markup = f'<div class="mathjax_ignore tex2jax_ignore">{markup}</div>'
             notebook.display_pub.publish({"text/plain": f"headwater: {text}", "text/html": markup})
+        elif type(sys.stdout).__module__.startswith("marimo."):
+            # This also works in our own threads. marimo shows stderr as a problem.
+            print(f"headwater: {text}")
         elif sys.stderr is not None:
             print(f"headwater: {text}", file=sys.stderr)
 

@@ -115,6 +115,72 @@ def test_a_new_group_says_what_it_skips(broker: Any, topic: str) -> None:
     assert all("starts at the end, and skips 5 earlier records\nhint: " in text for text in found.values()), found
 
 
+def test_a_forgotten_consumer_is_named(broker: Any, topic: str) -> None:
+    with headwater.Producer(broker) as producer:
+        producer.produce_many(topic, ["x"] * 5)
+
+    def join(group: str, cluster: Any = broker, **settings: Any) -> headwater.Consumer:
+        return headwater.Consumer(cluster, topic, group=group, auto_offset_reset="earliest", **settings)
+
+    def in_a_variable(group: str, **settings: Any) -> None:
+        with join(group, **settings) as old:
+            old.poll(timeout=60)
+            with join(group, **settings) as new:
+                new.poll(timeout=600)
+
+    def in_a_list() -> None:
+        consumers = [join("list")]
+        consumers[0].poll(timeout=60)
+        join("list").poll(timeout=600)
+
+    def with_kafka_python() -> None:
+        settings = {"bootstrap_servers": broker, "group_id": "kafka", "auto_offset_reset": "earliest"}
+        first = kafka.KafkaConsumer(topic, **settings)
+        next(first)
+        next(kafka.KafkaConsumer(topic, **settings))
+
+    def on_another_cluster() -> object:
+        with headwater.Broker() as other, join("elsewhere") as old:
+            old.poll(timeout=60)
+            with headwater.Consumer(other, group="elsewhere") as new:
+                new.subscribe(pattern="nothing")
+                return new.poll(timeout=5)
+
+    def in_another_thread() -> object:
+        with ThreadPoolExecutor(1) as worker, join("busy") as busy:
+            worker.submit(busy.poll, 60).result()
+            with join("busy") as new:
+                return new.poll(timeout=5)
+
+    found = first_warnings(
+        {
+            "classic": lambda: in_a_variable("classic"),
+            "consumer": lambda: in_a_variable("consumer", group_protocol="consumer"),
+            "list": in_a_list,
+            "kafka-python": with_kafka_python,
+            "cluster": on_another_cluster,
+            "thread": in_another_thread,
+        }
+    )
+    assert (found["cluster"], found["thread"]) == ("returned []", "returned []")
+    for group in ("classic", "consumer"):
+        assert f'the consumer `old` is still a member of the group "{group}"' in found[group]
+        assert re.search(r"\nhint: call close\(\) .* 300 s", found[group])
+    assert re.search(r"the consumer from line \d+ of .*test_first_hour.py is still", found["list"])
+    assert "the consumer `first` is still" in found["kafka-python"]
+
+
+def test_a_consumer_that_has_the_other_partitions_gets_a_note(notebook: Notebook) -> None:
+    notebook.value("import time; headwater.Admin(broker).create_topic('two', partitions=2)")
+    join = "headwater.Consumer(broker, 'two', group='two', heartbeat_interval_ms=100, auto_offset_reset='earliest')"
+    notebook.value(f"kept = [{join}]; used = {join}")
+    notebook.run("while not (kept[0].assignment() and used.assignment()): kept[0].poll(0.05), used.poll(0.05)")
+    [note] = notebook.run("time.sleep(3); records = used.poll(timeout=1)")
+    assert re.match(
+        r'no records: the consumer from line 1 of In\[\d+] has other partitions of the group "two"', note.text
+    )
+
+
 def test_a_cell_with_a_fixed_port_can_run_again() -> None:
     address = f"localhost:{free_port()}"
     with headwater.Broker(listen=address) as first, headwater.Producer(address) as producer:

@@ -4,6 +4,7 @@
 //! of them the program has received. `headwater.kafka` iterates with `_read_ahead` and `_take_ahead`.
 
 mod close;
+mod forgotten;
 mod formats;
 pub(crate) mod listener;
 mod poll;
@@ -33,6 +34,7 @@ use pyo3::{IntoPyObjectExt, PyTraverseError, PyVisit};
 use tokio::sync::Notify;
 
 use crate::call::{Client, Outcome, Style, call, run_blocking};
+use crate::consumer::forgotten::Member;
 use crate::consumer::listener::Listener;
 use crate::consumer::poll::{Turn, deadline};
 use crate::consumer::poll_arrow::{Decoding, poll_arrow};
@@ -71,6 +73,7 @@ pub(crate) struct Consumer {
     /// Shared by all calls of `poll_arrow`, so that each warning is issued once.
     decoding_warnings: headwater_arrow::Warnings,
     warning: PollWarning,
+    member: Option<Arc<Member>>,
     style: Style,
     /// Held by the asyncio task that polls.
     polling: tokio::sync::Mutex<Option<Decoding>>,
@@ -148,6 +151,7 @@ impl Consumer {
         let consumer = Self {
             style: Style::new(inner.client()),
             ahead: ReadAhead::new(inner.clone()),
+            member: Member::register(py, &inner)?,
             inner,
             deserializers,
             state: Mutex::default(),

@@ -93,6 +93,7 @@ impl Consumer {
             return Err(misuse(py, message));
         }
         let began = now();
+        let _polling = self.member.as_ref().map(|member| member.polling());
         self.ahead.set_polled(&[]);
         self.notify_listener(py).await?;
         let mut polled = self.inner.try_poll(limits).map_err(|error| error.into_py_err(py))?;
@@ -109,6 +110,11 @@ impl Consumer {
             self.warning
                 .warn(py, &self.style, self.inner.client(), self.inner.missing_topics(), now())
                 .await?;
+            if let Some(member) = &self.member
+                && self.warning.has_waited(now())
+            {
+                member.report_forgotten(py, &self.style).await?;
+            }
             self.warning.explain_start(py, &self.style, &self.inner, now()).await?;
             let left = deadline.saturating_duration_since(now());
             if left.is_zero() {

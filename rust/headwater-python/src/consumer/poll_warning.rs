@@ -62,6 +62,11 @@ impl PollWarning {
         self.state.lock().since.get_or_insert(now);
     }
 
+    /// Returns whether polls have been without records for long enough to look for a cause.
+    pub(crate) fn has_waited(&self, now: Instant) -> bool {
+        self.state.lock().since.is_some_and(|since| now >= since + UNREACHABLE_AFTER)
+    }
+
     /// A poll returned records.
     pub(crate) fn end(&self) {
         let mut state = self.state.lock();
@@ -175,13 +180,12 @@ impl PollWarning {
 }
 
 /// Shows a note, but only in a notebook. In a service, the situation is normal.
-fn note(py: Python<'_>, text: &str) -> PyResult<()> {
+pub(super) fn note(py: Python<'_>, text: &str) -> PyResult<()> {
     let notebook = py.import("headwater._notebook")?;
-    if notebook.call_method0("shell")?.is_none() {
-        Ok(())
-    } else {
-        notebook.call_method1("note", (text,)).map(drop)
+    if notebook.call_method0("is_notebook")?.is_truthy()? {
+        notebook.call_method1("note", (text,))?;
     }
+    Ok(())
 }
 
 /// Returns the names of the existing topics; none if the broker does not answer soon.
