@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 import sys
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -32,7 +33,10 @@ def marimo() -> Any:
 
 
 def is_notebook() -> bool:
-    return shell() is not None or marimo() is not None
+    """Returns whether this thread runs the cells of a notebook. The output of others would land below any cell."""
+    if shell() is not None:
+        return threading.current_thread() is threading.main_thread()
+    return marimo() is not None
 
 
 class _NoteHandler(logging.Handler):

@@ -130,7 +130,7 @@ class Replay(LiveView):
             HeadwaterError: a row could not be sent.
         """
         deadline = math.inf if timeout is None else clock.monotonic() + seconds("timeout", timeout)
-        terminal = Display[Any](self._topic, _notebook.shell() is None)
+        terminal = Display[Any](self._topic, not _notebook.is_notebook())
         try:
             while not self._ended.is_set():
                 if (left := deadline - clock.monotonic()) <= 0:
@@ -153,6 +153,7 @@ class Replay(LiveView):
             # Connecting and creating the topic do not count, so that the replay does not begin with a burst.
             self._began = min(self._began, clock.monotonic())
         if self.sent == self.total:
+            self._last_words = "✓ done"
             self._stopping.set()
         elif clock.monotonic() < self._shown_at + PICTURE_SECONDS:
             return self._picture
@@ -191,23 +192,20 @@ class Replay(LiveView):
         waited = clock.monotonic() - self._step_began
         if self._stopping.is_set() and waited > STOP_SECONDS / 2:
             raise Stopped
-        if waited > TIMEOUT_MS / 1000 and not self._problem:
+        if waited > TIMEOUT_MS / 1000:
             self._problem = "the cluster does not acknowledge the rows; still trying"
             self._update()
 
     def _fail(self, error: Exception) -> None:
         # Sending the rows again could repeat some of them.
         self._error = error
+        self._problem = f"{type(error).__name__}: {error}"
         self._stopping.set()
-        super()._fail(error)
 
-    def _status(self) -> str:
-        return "✓ done" if self.sent == self.total else super()._status()
-
-    def _update(self) -> None:
+    def _update(self, *, is_last: bool = False) -> None:
         if self._stopping.is_set():
             self._picture = self._drawn()
-        super()._update()
+        super()._update(is_last=is_last)
 
     def _close_producer(self) -> None:
         # Only rows that do not count as sent can be left.

@@ -1,6 +1,6 @@
 """Live views in JupyterLab, in a real browser.
 
-With `HEADWATER_TEST_PICTURES=DIR`, it saves screenshots there, and the recording `watch.gif` of docs/assets.
+With `HEADWATER_TEST_PICTURES=DIR`, it saves screenshots there, and the recordings of docs/assets.
 """
 
 from __future__ import annotations
@@ -14,20 +14,23 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from urllib.request import ProxyHandler, build_opener
 
 import nbformat
 import pytest
 from playwright.sync_api import Locator, Page, expect
-from support.browser import TIMEOUT_MS, launch
+from support import REPOSITORY
+from support.browser import TIMEOUT_MS, answers, launch, save_tall_screenshot, says_live
 from support.cluster import until
 from support.server import free_port
+from support.snippets import snippets
 
 pytestmark = pytest.mark.external
 
 PICTURES = os.environ.get("HEADWATER_TEST_PICTURES")
+[README_VIEW] = [each.code for each in snippets(REPOSITORY / "README.md") if ".watch()" in each.code]
 CELLS = {
     "nothing": "pass",
+    "readme": f"import headwater, pandas as pd\nbroker = headwater.Broker()\n{README_VIEW}",
     "setup": """
 import random, threading, time, headwater, pandas as pd
 broker = headwater.Broker()
@@ -80,14 +83,9 @@ def jupyterlab(folder: Path, theme: str) -> Iterator[str]:
     options = ["--allow-root", "--no-browser", "--ip=127.0.0.1", f"--port={port}", "--IdentityProvider.token=secret"]
     command = [sys.executable, "-m", "jupyterlab", *options, "--LabApp.extension_manager=readonly"]
 
-    def is_up() -> bool:
-        with suppress(OSError), build_opener(ProxyHandler({})).open(f"http://127.0.0.1:{port}/api"):
-            return True
-        return False
-
     with subprocess.Popen(command, cwd=folder, env=environment, stderr=subprocess.DEVNULL) as server:
         try:
-            until(is_up, "JupyterLab does not answer")
+            until(lambda: answers(f"http://127.0.0.1:{port}/api"), "JupyterLab does not answer")
             yield f"http://127.0.0.1:{port}/doc/tree/views.ipynb?token=secret"
         finally:
             server.terminate()
@@ -119,53 +117,74 @@ def wait_for_kernel(page: Page) -> None:
     until(has_run, "the kernel does not answer")
 
 
-def record(page: Page, frames: list[bytes], view: Locator, seconds: float) -> None:
+def record(page: Page, frames: list[str], view: Locator, seconds: float) -> None:
+    """Keeps the HTML of a view, because screenshots would be too slow for an even pace."""
     for _ in range(int(2 * seconds) if PICTURES else 0):
-        frames.append(view.screenshot())
-        page.wait_for_timeout(350)
+        frames.append(view.inner_html())
+        page.wait_for_timeout(450)
 
 
-def save_recording(frames: list[bytes], path: Path) -> None:
+def save_recording(frames: list[str], screen: Locator, path: Path) -> None:
+    """Plays the frames in an output that no longer changes."""
     from PIL import Image
 
-    images = [Image.open(io.BytesIO(frame)) for frame in frames]
+    images = []
+    for frame in frames:
+        screen.evaluate("(screen, html) => screen.innerHTML = html", frame)
+        images.append(Image.open(io.BytesIO(screen.screenshot())))
     size = tuple(map(max, zip(*(image.size for image in images), strict=True)))
     pages = [Image.new("RGB", size, "white") for _ in images]
     for page, image in zip(pages, images, strict=True):
         page.paste(image)
-    first, *others = (page.quantize(48, dither=Image.Dither.NONE) for page in pages)
+    first, *others = (page.quantize(128, Image.Quantize.FASTOCTREE, dither=Image.Dither.NONE) for page in pages)
     first.save(path, save_all=True, append_images=others, duration=500, loop=0, optimize=True)
 
 
 @pytest.mark.parametrize("theme", ["light", pytest.param("dark", marks=pytest.mark.slow)])
 def test_views(tmp_path: Path, theme: str) -> None:
     with jupyterlab(tmp_path, theme) as address, launch() as browser:
-        page, frames = browser.new_page(viewport={"width": 1100, "height": 2700}), list[bytes]()
+        page, frames = browser.new_page(viewport={"width": 1100, "height": 800}), list[str]()
         page.set_default_timeout(TIMEOUT_MS)
         page.goto(address)
         wait_for_kernel(page)
+        view = run(page, "readme").nth(2)
+        record(page, readme_frames := list[str](), view, 10)
+        expect(view).to_contain_text(re.compile("P0.*[a-z]{4}.*next.*P1.*[a-z]{4}.*next.*P2.*[a-z]{4}.*next"))
+
         run(page, "setup")
         outputs = run(page, "watch")
-        expect(outputs).to_have_count(2)
+        # The replay and the topic each have a picture and a status.
+        expect(outputs).to_have_count(4)
         run(page, "first")
-        record(page, frames, view := outputs.last, 8)
+        record(page, frames, view := outputs.nth(2), 8)
         expect(view).to_contain_text("member 1 (P0 P1 P2)")
         run(page, "second")
         expect(view).to_contain_text("has rebalanced, and has 2 members")
         record(page, frames, view, 6)
 
-        expect(run(page, "attack")).to_contain_text("<img src=x onerror=")
-        table, chart = (charts := run(page, "chart")).first, charts.last.locator("img")
+        expect(run(page, "attack").first).to_contain_text("<img src=x onerror=")
+        table, chart = (charts := run(page, "chart")).first, charts.nth(2).locator("img")
         expect(table).to_contain_text("$5 or $6")
         expect(chart).not_to_have_attribute("src", chart.get_attribute("src") or "")
         expect(run(page, "tables").last).to_contain_text("item")
         assert page.evaluate("window.attacked") is None
         assert page.locator("[data-mime-type='application/vnd.jupyter.stderr']").count() == 0
         if PICTURES:
-            page.screenshot(path=Path(PICTURES, f"{theme}.png"))
-        if PICTURES and theme == "light":
-            save_recording(frames, Path(PICTURES, "watch.gif"))
+            save_tall_screenshot(page, Path(PICTURES, f"{theme}.png"))
 
-        expect(run(page, "watch")).to_have_count(2)
+        expect(run(page, "watch")).to_have_count(4)
+        until(lambda: says_live(outputs.last), "the view does not say that it is live")
         page.keyboard.press("Control+s")
         until(lambda: "The newest records" in (tmp_path / "views.ipynb").read_text(), "the picture is not saved")
+
+        # The new page shows the saved picture, and gets no updates.
+        page.reload()
+        expect(view).to_contain_text("The newest records")
+        expect(outputs.last.get_by_text("no update since")).to_be_visible()
+        assert not says_live(outputs.last)
+        if PICTURES:
+            outputs.last.scroll_into_view_if_needed()
+            page.screenshot(path=Path(PICTURES, f"{theme}-reloaded.png"))
+        if PICTURES and theme == "light":
+            save_recording(readme_frames, view, Path(PICTURES, "watch.gif"))
+            save_recording(frames, view, Path(PICTURES, "watch-group.gif"))

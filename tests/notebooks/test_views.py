@@ -1,4 +1,4 @@
-"""Live views and the replay, in a real kernel and without one. `test_jupyterlab.py` looks at them in a browser."""
+"""Live views and the replay, in a real kernel and without one. `test_jupyterlab.py` uses a browser."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ import polars as pl
 import pyarrow as pa
 import pytest
 from headwater import Topic
+from headwater._live.keys import labels
 from headwater.errors import MisuseError
 from support.apache_kafka import Kafka
 from support.cluster import until
@@ -49,35 +50,94 @@ def notebook(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Notebook]:
 
 
 def test_a_view_follows_its_topic_until_its_cell_runs_again(notebook: Notebook) -> None:
-    [first] = notebook.run("admin.create_topic('a', partitions=2); broker.topics['a'].watch(interval=0.1)", "cell")
+    first, status = notebook.run(
+        "admin.create_topic('a', partitions=2); broker.topics['a'].watch(interval=0.1)", "cell"
+    )
     notebook.value(f"send('a', {json.dumps({HOSTILE: HOSTILE})!r}, key={HOSTILE!r}, partition=1)")
-    notebook.shows(first, "P1 0 <img … 1 next .*The newest records .* ● live")
+    notebook.shows(first, "P1 0 <img … 1 next .*The newest records")
+    assert "● live" in status.html
     assert ("<img" in first.html, "\u202e" in first.html) == (False, False)
-    [second] = notebook.run("view = broker.topics['a'].watch()", "cell")
-    assert (first.text.endswith("■ stopped"), notebook.value("views()")) == (True, "1")
+    second, second_status = notebook.run("view = broker.topics['a'].watch()", "cell")
+    assert (status.text, notebook.value("views()")) == ("■ stopped", "1")
     notebook.value("admin.delete_topics('a')")
-    notebook.shows(second, "⚠ BrokerError: .*does not exist.* P1 0")
+    notebook.shows(second_status, "⚠ BrokerError: .*does not exist")
+    assert "P1 0" in second.text
     assert notebook.run("pass", "cell") == []
     assert notebook.value("views(), view.is_running, admin.list_groups()") == "(0, False, [])"
 
 
 def test_a_replay_feeds_a_query_and_a_chart(notebook: Notebook) -> None:
-    [table] = notebook.run("headwater.watch_sql('SELECT sum(n) AS total FROM b', broker, interval=0.1)", "table")
-    [chart] = notebook.run("headwater.watch_sql('FROM b', broker, chart=lambda rows: f'{len(rows)} points')", "chart")
+    table, _ = notebook.run("headwater.watch_sql('SELECT sum(n) AS total FROM b', broker, interval=0.1)", "table")
+    chart, _ = notebook.run("headwater.watch_sql('FROM b', broker, chart=lambda rows: f'{len(rows)} points')", "chart")
     assert table.text.startswith("waiting for records")
     cell = "replay = headwater.replay(pl.DataFrame({'n': [1] * 40}), broker, 'b', rate=%s)"
-    [slow] = notebook.run(cell % 0.001, "replay")
-    notebook.shows(slow, "Replay to b 1 of 40 11 h left; the next row follows in 17 min ● live")
-    [quick] = notebook.run(cell % 100, "replay")
+    slow, slow_status = notebook.run(cell % 0.001, "replay")
+    notebook.shows(slow, "Replay to b 1 of 40 11 h left; the next row follows in 17 min")
+    quick, quick_status = notebook.run(cell % 100, "replay")
     for output, text in [
-        (slow, "1 of 40 ■ stopped"),
-        (quick, "40 of 40 ✓ done"),
-        (table, "total 41 "),
+        (slow, "1 of 40$"),
+        (slow_status, "■ stopped"),
+        (quick, "40 of 40"),
+        (quick_status, "✓ done"),
+        (table, "total 41$"),
         (chart, "41 points"),
     ]:
         notebook.shows(output, text)
     assert notebook.run("pass", "table") == notebook.run("pass", "chart") == []
     assert "Referenced column" in notebook.run("headwater.watch_sql('SELECT m FROM b', broker)")[-1].text
+
+
+def test_a_resting_view_renews_its_status_and_ends_with_its_broker(notebook: Notebook) -> None:
+    notebook.value("own = headwater.Broker(); headwater.Producer(own).send('c', 'x', key='k').result(60)")
+    _, resting = notebook.run("own.topics['c'].watch(interval='1h')", "resting")
+    first = resting.text
+    notebook.until(lambda: resting.text != first)
+    topic, status, _, query_status = notebook.run("own.topics['c'].watch(); headwater.watch_sql('FROM c', own)", "both")
+    notebook.value("own.close()")
+    for each in (status, query_status):
+        notebook.shows(each, "^■ the broker is stopped$")
+    assert "P0 0 k" in topic.text
+    assert notebook.run("pass", "resting") == []
+
+
+def test_a_query_follows_the_clock_on_an_idle_topic(notebook: Notebook) -> None:
+    query = "SELECT count(*) AS recent FROM d WHERE __timestamp > ago(INTERVAL 1 SECOND)"
+    notebook.value("import time; headwater.sql('SELECT 1', broker)")
+    code = f"send('d', '{{}}', timestamp=int(time.time() * 1000) + 1000); headwater.watch_sql({query!r}, broker)"
+    table, _ = notebook.run(code, "clock")
+    notebook.shows(table, "recent 0")
+    assert notebook.run("pass", "clock") == []
+
+
+@pytest.mark.parametrize(
+    ("keys", "expected"),
+    [
+        (["oslo", "amsterdam", ""], ["oslo", "amste…", ""]),
+        (["customer-1", "customer-10", "customer-11"], ["…1", "…10", "…11"]),
+        (["customer-10", "customer-20"], ["…10", "…20"]),
+        (["customer-1", "customer-2", "supplier-1", "supplier-2"], ["c…1", "c…2", "s…1", "s…2"]),
+        (['{"id":7,"shop":"a"}', '{"id":12,"shop":"a"}'], ["…7", "…12"]),
+        (["1700000123", "1700000124"], ["…00123", "…00124"]),
+        (["sensor/north/1", "sensor/north/2", "sensor/south/1"], ["…rth/1", "…rth/2", "…uth/1"]),
+        ([b"\x80\0\0\1", b"\x80\0\0\2"], ["…00001", "…00002"]),
+        (["x" * 600 + "a", "x" * 600 + "b"], ["…#1", "…#2"]),
+    ],
+)
+def test_labels_show_what_tells_keys_apart(keys: list[Any], expected: list[str]) -> None:
+    raw = [key.encode() if isinstance(key, str) else key for key in keys]
+    found = labels(raw)
+    assert [found[key] for key in raw] == expected
+
+
+def test_no_label_or_color_is_in_two_partitions(notebook: Notebook) -> None:
+    notebook.value("admin.create_topic('e', partitions=3); [send('e', 'x', key=f'customer-{n}') for n in range(12)]")
+    picture, _ = notebook.run("broker.topics['e'].watch().stop()")
+    rows = picture.html.split('title="partition ')[1:]
+    colors = [set(re.findall(r"border:1px solid rgb\((.*?)\)", row)) for row in rows]
+    assert (len(rows), min(map(len, colors))) == (3, 2)
+    assert sum(map(len, colors)) == len(set().union(*colors))
+    assert sorted(map(int, re.findall(r"<b>…(\d+)</b>", picture.html))) == list(range(12))
+    assert "keys are shortened: …0 is customer-0" in picture.text
 
 
 def test_partitions_groups_and_their_changes(target: Any, broker: Any, topic: str) -> None:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from urllib.parse import urlsplit
+from urllib.request import ProxyHandler, build_opener
 
 from playwright.sync_api import Browser, ConsoleMessage, Locator, Page, expect, sync_playwright
 
@@ -33,6 +34,28 @@ def launch() -> Iterator[Browser]:
     expect.set_options(timeout=TIMEOUT_MS)
     with sync_playwright() as playwright:
         yield playwright.chromium.launch(executable_path=executable, args=arguments)
+
+
+def answers(url: str) -> bool:
+    with suppress(OSError), build_opener(ProxyHandler({})).open(url):
+        return True
+    return False
+
+
+def save_tall_screenshot(page: Page, path: Path) -> None:
+    """Notebooks scroll inside the page, and a window that is always this tall would make a test slow."""
+    size = page.viewport_size
+    page.set_viewport_size({"width": size["width"], "height": 3000})
+    page.screenshot(path=path)
+    page.set_viewport_size(size)
+
+
+def says_live(output: Locator) -> bool:
+    """Returns whether the reader of a live view sees "live" instead of the time of its last update."""
+    return output.get_by_text("no update since").last.evaluate("""line => {
+        const [stale, live] = [getComputedStyle(line), getComputedStyle(line, "::before")];
+        return stale.visibility == "hidden" && live.visibility == "visible" && live.content.includes("live");
+    }""")
 
 
 @contextmanager

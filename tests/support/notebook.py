@@ -30,7 +30,7 @@ class Output(dict[str, Any]):
     def text(self) -> str:
         """What a reader sees."""
         if self.html:
-            return " ".join(unescape(re.sub("<[^>]*>", " ", self.html)).split())
+            return " ".join(unescape(re.sub("<style>.*?</style>|<[^>]*>", " ", self.html)).split())
         lines = self.get("traceback") or [self.get("text") or self["data"]["text/plain"]]
         return re.sub(r"\x1b\[[\d;]*m", "", "\n".join(lines))
 

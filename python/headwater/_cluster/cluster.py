@@ -151,9 +151,9 @@ class Cluster:
         events, last = deque[str](maxlen=EVENTS_MAX), list[ClusterStatus]()
 
         def draw() -> Picture:
-            # Unlike `status`, this raises once the cluster is stopped.
-            _ = self.bootstrap_servers
             status = self.status(*topics)
+            # Unlike `status`, this raises once the cluster is stopped. Its shutdown is not a failure to show.
+            _ = self.bootstrap_servers
             events.extend(
                 f"{time.strftime('%H:%M:%S')} {event}" for before in last for event in changes(before, status)
             )

@@ -25,8 +25,10 @@ from headwater._types import ClusterLike
 from headwater.errors import MissingLibraryError, MisuseError, QueryError
 
 SHOWN_ROWS = 20
-# A query with a clock or a file can have a new result without new records.
-OTHER_INPUTS = re.compile(r"\b(now|today|random|\w*current_(date|time\w*)|localtime\w*|read_\w+)\b|\.\w+'", re.I)
+# A query that reads a clock or a file has new results without new records. So every query runs again after this
+# many seconds, or after this multiple of its duration if that is longer.
+IDLE_SECONDS = 2.0
+IDLE_FACTOR = 20
 NUMBERS = re.compile(r"U?(TINY|SMALL|BIG|HUGE)INT|U?INTEGER|FLOAT|DOUBLE|DECIMAL\([\d, ]*\)")
 
 
@@ -48,7 +50,8 @@ def watch_sql(
     Experimental: it may change in any release.
 
     Each run reads the topics as `headwater.sql` does. After a run, the view rests at least four times as long as
-    that took, so a slow query refreshes less often. It waits for topics that do not exist yet, or are empty.
+    that took, so a slow query refreshes less often. Without new records, it runs every two seconds, or rests 20 times
+    as long as it took, so `ago` and `now` move on. It waits for topics that do not exist yet, or are empty.
 
     Args:
         query, cluster, tables, params, lake, sample, options: as in `headwater.sql`.
@@ -67,7 +70,9 @@ def watch_sql(
     if not isinstance(query, str):
         raise MisuseError(f"`query` expects SQL, got {query!r}", hint="the query comes first, then the cluster")
     arguments = {"tables": tables, "params": params, "lake": lake, "sample": sample, **options}
-    return LiveView(_Query(query, cluster, chart, arguments).draw, seconds("interval", interval, 0.1))._start()
+    rest = seconds("interval", interval, 0.1)
+    watched = _Query(query, cluster, chart, arguments)
+    return LiveView(watched.draw, rest, is_due=watched.is_due)._start()
 
 
 class _Query:
@@ -76,25 +81,41 @@ class _Query:
         self._config = Clients(
             cluster, {"default_api_timeout_ms": TIMEOUT_MS, **(options.get("config") or {})}
         ).for_scans
-        # The id and the offsets of each topic that the picture shows.
-        self._offsets: dict[str, Any] = {}
-        self._picture: Picture | None = None
+        # Only the thread of the cell can tell.
+        self._marimo = _notebook.marimo()
+        # The id and the offsets of each topic at the last look.
+        self._offsets = self._look_up()
+        self._due_at = 0.0
+        self._took = 0.0
+
+    def is_due(self) -> bool:
+        before, self._offsets = self._offsets, self._look_up()
+        return self._offsets != before or time.monotonic() >= self._due_at
 
     def draw(self) -> Picture:
-        offsets, began = self._look_up(), time.monotonic()
-        has_other_inputs = not offsets or self._options.get("tables") or OTHER_INPUTS.search(self._text)
-        if self._picture and offsets == self._offsets and not has_other_inputs:
-            return self._picture
+        began = time.monotonic()
+        picture = self._run()
+        ended = time.monotonic()
+        # One slow run does not count, such as the first, which imports libraries.
+        usual = min(self._took, ended - began)
+        self._took = ended - began
+        self._due_at = ended + max(IDLE_SECONDS, IDLE_FACTOR * usual)
+        return picture
+
+    def _run(self) -> Picture:
+        began = time.monotonic()
         try:
             result = sql(self._text, self._cluster, **self._options)
         except QueryError as error:
-            is_empty = any(all(start == end for start, end in ranges.values()) for _, ranges in offsets.values())
+            # Records may have arrived since the query, or have been deleted since the last look.
+            topics = [*self._offsets.values(), *self._look_up().values()]
+            self._offsets = {}
+            is_empty = any(all(start == end for start, end in ranges.values()) for _, ranges in topics)
             if not ((is_empty and "Binder Error" in error.message) or "Table with name" in error.message):
                 raise
             text = f"waiting for records; so far: {error}"
             return Picture(f"<div>{_html.dim(text)}</div>", text)
-        self._picture, self._offsets = self._drawn(result, time.monotonic() - began), offsets
-        return self._picture
+        return self._drawn(result, time.monotonic() - began)
 
     def _look_up(self) -> dict[str, Any]:
         words = set(WORD.findall(self._text.lower()))
@@ -118,7 +139,7 @@ class _Query:
             note = f"showing the first {SHOWN_ROWS}" if count > SHOWN_ROWS else ""
             return Picture(_rows.arrow_table(title, columns, note), text)
         return (
-            _picture_of(_call(self._chart, result), text)
+            _picture_of(_call(self._chart, result), text, self._marimo)
             if count
             else Picture(f"<div>{_html.dim('no rows yet')}</div>", text)
         )
@@ -149,7 +170,7 @@ def _figure_class() -> Any:
         raise MissingLibraryError("a `chart` with axes needs Matplotlib", hint="pip install matplotlib") from error
 
 
-def _picture_of(drawn: Any, text: str) -> Picture:
+def _picture_of(drawn: Any, text: str, marimo: Any) -> Picture:
     if drawn is None:
         raise MisuseError("`chart` has returned None", hint="return the chart, or draw on axes: `lambda rows, axes: …`")
     if hasattr(figure := getattr(drawn, "figure", drawn), "savefig"):
@@ -158,6 +179,9 @@ def _picture_of(drawn: Any, text: str) -> Picture:
             pyplot.close(figure)
         source = f"data:image/png;base64,{base64.b64encode(image.getvalue()).decode()}"
         return Picture(f'<img src="{source}" alt="{_html.escape(text)}" style="max-width:100%">', text)
+    if marimo:
+        # Its interactive tables would lose their state in each refresh.
+        return Picture(marimo.as_html(marimo.plain(drawn) if hasattr(drawn, "_repr_html_") else drawn).text, text)
     if (shell := _notebook.shell()) is None:
         return Picture("", str(drawn))
     if hasattr(drawn, "_repr_mimebundle_") and isinstance(bundle := drawn._repr_mimebundle_(), dict):

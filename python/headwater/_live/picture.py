@@ -6,21 +6,20 @@ Colors only repeat what the text says, and are translucent, so that the page's o
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import pairwise
+from itertools import islice, pairwise
 
 from headwater import _html, _rows
+from headwater._live import keys
 from headwater._live.survey import FIRST_OFFSETS, LAST_OFFSETS, Group, Partition, Scene, Slot
 from headwater._live.view import Picture
 
-# Okabe and Ito's colors, which stay distinct with the common kinds of color blindness.
-_COLORS = ("230,159,0", "86,180,233", "0,158,115", "240,228,66", "0,114,178", "213,94,0", "204,121,167")
 _GRAY = "128,128,128"
-_KEY_CHARACTERS = 6
 _MEMBERS_MAX = 8
 # The deleted records, the first ones, a gap, the last ones, and the next offset.
 _BOXES = 1 + FIRST_OFFSETS + 1 + LAST_OFFSETS + 1
-_GRID = f"display:grid;grid-template-columns:2.6em repeat({_BOXES},minmax(0,4.2em)) minmax(13em,1fr);gap:1px 2px"
-_BOX = "box-sizing:border-box;border-radius:3px;padding:1px 0;text-align:center;white-space:nowrap;overflow:hidden"
+# A narrow page scrolls, because a clipped label could look like that of another key.
+_GRID = f"display:grid;gap:1px 2px;grid-template-columns:2.6em repeat({_BOXES},minmax(min-content,4.2em)) minmax(0,1fr)"
+_BOX = "box-sizing:border-box;border-radius:3px;padding:1px;text-align:center;white-space:nowrap"
 
 
 def draw(scene: Scene) -> Picture:
@@ -30,15 +29,18 @@ def draw(scene: Scene) -> Picture:
     parts = [f"<div>{_html.heading('Topic', scene.topic, summary)} {_sparkline(scene.rates)}</div>"]
     lines = [f"{scene.topic}: {summary}", *map(_group_line, scene.groups)]
     parts += [f"<div>{_html.heading('Group', group.name, _group_summary(group))}</div>" for group in scene.groups]
-    rows = "".join(_partition(each, scene.groups) for each in scene.partitions)
-    parts.append(f'<div style="{_GRID};font-size:85%;line-height:1.25;margin:.5em 0;min-width:46em">{rows}</div>')
-    lines += map(_partition_line, scene.partitions)
+    slots = [slot for partition in scene.partitions for slot in partition.slots.values()]
+    labels = keys.labels(slot.key for slot in slots if slot.key is not None)
+    rows = "".join(_partition(each, scene.groups, labels) for each in scene.partitions)
+    parts.append(f'<div style="{_GRID};font-size:85%;line-height:1.25;margin:.5em 0">{rows}</div>')
+    lines += [_partition_line(each, labels) for each in scene.partitions]
     left_out = [
         f"{_html.counted(count, f'more {what}')}; choose with `{what}s`"
         for count, what in [(len(scene.offsets) - len(scene.partitions), "partition"), (scene.other_groups, "group")]
         if count
     ]
     left_out += [f"the group {name} does not read this topic so far" for name in scene.absent_groups]
+    left_out += _legend(labels)
     parts += [f"<div>{_html.dim(text)}</div>" for text in [*left_out, *scene.events]]
     if scene.newest:
         parts.append(_rows.records_table("The newest records", scene.newest, scene.fields))
@@ -53,7 +55,7 @@ def _sparkline(rates: list[float]) -> str:
     top = max(rates, default=0)
     if not top:
         return ""
-    style = f"display:inline-block;width:3px;margin-right:1px;background:rgb({_COLORS[1]})"
+    style = f"display:inline-block;width:3px;margin-right:1px;background:rgb({keys.COLORS[1]})"
     return "".join(f'<span style="{style};height:{max(rate / top, 0.06):.2f}em"></span>' for rate in rates)
 
 
@@ -73,24 +75,32 @@ def _group_line(group: Group) -> str:
     return f"group {group.name}: {_group_summary(group)}"
 
 
-def _key(slot: Slot) -> str:
-    return "·" if slot.key is None else _html.text_of(slot.key)[0]
+def _label(slot: Slot, labels: dict[bytes, str]) -> str:
+    return "·" if slot.key is None else labels[slot.key]
 
 
-def _partition_line(partition: Partition) -> str:
+def _whole(key: bytes) -> str:
+    return _html.shortened(keys.text_of(key), 80)
+
+
+def _legend(labels: dict[bytes, str]) -> list[str]:
+    """Explains shortened labels with one example."""
+    examples = (
+        f"keys are shortened: {label} is {_whole(key)}" for key, label in labels.items() if label != _whole(key)
+    )
+    return list(islice(examples, 1))
+
+
+def _partition_line(partition: Partition, labels: dict[bytes, str]) -> str:
     def record(offset: int) -> str:
         slot = partition.slots.get(offset)
-        return (
-            f"{offset}:{_html.shortened(_key(slot), _KEY_CHARACTERS)}{'∅' * slot.is_tombstone}"
-            if slot
-            else f"({offset})"
-        )
+        return f"{offset}:{_label(slot, labels)}{'∅' * slot.is_tombstone}" if slot else f"({offset})"
 
     windows = " … ".join(" ".join(map(record, window)) for window in partition.windows)
     return f"P{partition.offsets.partition} | {windows}".rstrip()
 
 
-def _boxes(partition: Partition) -> Iterator[tuple[range, str]]:
+def _boxes(partition: Partition, labels: dict[bytes, str]) -> Iterator[tuple[range, str]]:
     """Yields the offsets of each box from left to right, and its HTML."""
     start, end = partition.offsets.start, partition.offsets.end
     if start:
@@ -98,7 +108,7 @@ def _boxes(partition: Partition) -> Iterator[tuple[range, str]]:
         yield range(start), _box(f"&lt; {_offset(start)}", "deleted", hatched, f"offsets 0 to {start - 1} were deleted")
     for window, following in pairwise([*partition.windows, range(end, end)]):
         for offset in window:
-            yield range(offset, offset + 1), _record(offset, partition.slots.get(offset))
+            yield range(offset, offset + 1), _record(offset, partition.slots.get(offset), labels)
         if skipped := range(window.stop, following.start):
             yield (
                 skipped,
@@ -107,14 +117,14 @@ def _boxes(partition: Partition) -> Iterator[tuple[range, str]]:
     yield range(end, end + 1), _box(_offset(end), "next", "opacity:.55", f"the next record gets offset {end}")
 
 
-def _record(offset: int, slot: Slot | None) -> str:
+def _record(offset: int, slot: Slot | None, labels: dict[bytes, str]) -> str:
     if slot is None:
         reason = "no committed record: removed by compaction, or a part of a transaction"
         return _box(_offset(offset), "gap", f"border:1px dashed rgb({_GRAY});opacity:.6", f"offset {offset}: {reason}")
-    color = _GRAY if slot.key is None else _COLORS[slot.color % len(_COLORS)]
+    color = slot.color or _GRAY
     style = f"background:rgba({color},{0.1 if slot.is_tombstone else 0.35});border:1px solid rgb({color})"
-    label = f"<b>{_html.escape(_html.shortened(_key(slot), _KEY_CHARACTERS))}</b>"
-    about = f"offset {offset}, {'no key' if slot.key is None else f'key {_html.shortened(_key(slot), 80)}'}"
+    label = f"<b>{_html.escape(_label(slot, labels))}</b>"
+    about = f"offset {offset}, {'no key' if slot.key is None else f'key {_whole(slot.key)}'}"
     if slot.is_tombstone:
         label, about = f"<s>{label}</s> ∅", f"{about}, a tombstone"
     return _box(_offset(offset), label, style, about)
@@ -134,8 +144,8 @@ def _amount(count: int) -> str:
     return f"{count // unit}{letter}"
 
 
-def _partition(partition: Partition, groups: list[Group]) -> str:
-    number, boxes = partition.offsets.partition, list(_boxes(partition))
+def _partition(partition: Partition, groups: list[Group], labels: dict[bytes, str]) -> str:
+    number, boxes = partition.offsets.partition, list(_boxes(partition, labels))
     name = (
         f'<div style="grid-column:1;align-self:center;margin-top:3px" title="partition {number}"><b>P{number}</b></div>'
     )
@@ -148,12 +158,18 @@ def _marker(group: Group, partition: int, boxes: list[range]) -> str:
     committed, lag = group.positions.get(partition, (None, None))
     readers = [str(number) for number, partitions in group.members.items() if partition in partitions]
     who = f"member{'s' * (len(readers) > 1)} {', '.join(readers[:_MEMBERS_MAX])}" if readers else "no member"
-    if committed is None:
-        column, arrow, where = 0, "", "nothing committed"
-    else:
-        column = next((at for at, offsets in enumerate(boxes) if committed < offsets.stop), len(boxes) - 1)
-        arrow, where = '<span style="margin:0 .3em 0 1.6em">▲</span>', f"at {committed}, lag {lag or 0:,}"
-    style = f"grid-column:{column + 2}/-1;white-space:nowrap;overflow:hidden;text-overflow:ellipsis"
-    name, about = _html.escape(_html.shortened(group.name, 16)), _html.escape(f"{where}, {who}")
+    where = "nothing committed" if committed is None else f"at {committed}, lag {lag or 0:,}"
+    about = _html.escape(f"{where}, {who}")
+    text = f"<b>{_html.escape(_html.shortened(group.name, 16))}</b> {about}"
+    place = "grid-column:2/-1"
+    if committed is not None:
+        box = next((at for at, offsets in enumerate(boxes) if committed < offsets.stop), len(boxes) - 1)
+        # The text is on the side that has more room. The first box is in column 2.
+        if box < _BOXES / 2:
+            place, text = f"grid-column:{box + 2}/-1", f'<span style="margin:0 .3em 0 1.6em">▲</span>{text}'
+        else:
+            place = f"grid-column:2/{box + 3};text-align:right"
+            text = f'{text}<span style="margin:0 1.6em 0 .3em">▲</span>'
+    style = f"{place};white-space:nowrap;overflow:hidden;text-overflow:ellipsis"
     # The empty element begins a new row.
-    return f'<div style="grid-column:1"></div><div style="{style}" title="{about}">{arrow}<b>{name}</b> {about}</div>'
+    return f'<div style="grid-column:1"></div><div style="{style}" title="{about}">{text}</div>'

@@ -6,11 +6,13 @@ The cost of a survey has a limit: it reads a few offsets of a few partitions, an
 from __future__ import annotations
 
 import time
+import zlib
 from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from headwater._headwater import Broker, Record, partition_bounds, pinned, read_records
+from headwater._live.keys import Colors
 from headwater._live.view import TIMEOUT_MS
 from headwater._rows import Fields
 from headwater._runtime.clients import Clients
@@ -26,7 +28,6 @@ CANDIDATES_MAX = 5
 FIRST_OFFSETS, LAST_OFFSETS = 3, 9
 NEWEST_RECORDS = 5
 KEY_BYTES_MAX = 500
-COLORED_KEYS_MAX = 1000
 # Compaction changes records without changing the ends of their partition.
 REREAD_SECONDS = 3.0
 RATE_SECONDS = 5.0
@@ -39,8 +40,8 @@ class Slot(NamedTuple):
 
     key: bytes | None
     is_tombstone: bool
-    # The same for equal keys, and as far as possible not for others.
-    color: int
+    # None without a key.
+    color: str | None
 
 
 class Partition(NamedTuple):
@@ -97,8 +98,7 @@ class Survey:
         self._admin, self._cluster, self._config = clients.admin(), pinned(cluster), clients.for_scans
         self._scene = Scene(topic, [], [], [], 0, [], [], [], [], {})
         self._read_at = 0.0
-        # By the hash of a key, in the order in which the keys have appeared.
-        self._colors: dict[int, int] = {}
+        self._colors = Colors([])
         self._ends = deque[tuple[float, int]]()
         self._rates, self._events = deque[float](maxlen=RATES_MAX), deque[str](maxlen=EVENTS_MAX)
         # The groups that are known to read the topic, and those that wait to be asked.
@@ -152,6 +152,8 @@ class Survey:
     def _read(self, shown: list[PartitionOffsets]) -> tuple[list[Partition], list[Record]]:
         self._read_at = time.monotonic()
         partitions = {each.partition: Partition(each, _windows(each), {}) for each in shown}
+        if self._colors.partitions != list(partitions):
+            self._colors = Colors(list(partitions))
         newest: list[Record] = []
         for index in (0, 1):
             windows = {at: each.windows[index] for at, each in partitions.items() if len(each.windows) > index}
@@ -168,9 +170,13 @@ class Survey:
 
     def _slot(self, record: Record) -> Slot:
         key = record.key
-        if key is not None and len(self._colors) < COLORED_KEYS_MAX:
-            self._colors.setdefault(hash(key), len(self._colors))
-        return Slot(key and key[:KEY_BYTES_MAX], record.value is None, self._colors.get(hash(key), hash(key)))
+        if key is None:
+            return Slot(None, record.value is None, None)
+        color = self._colors.of(key, record.partition)
+        if len(key) > KEY_BYTES_MAX:
+            # The checksum tells apart long keys with the same start.
+            key = b"%s%08x" % (key[:KEY_BYTES_MAX], zlib.crc32(key))
+        return Slot(key, record.value is None, color)
 
     def _groups(self) -> list[Group]:
         try:

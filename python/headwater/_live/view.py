@@ -5,13 +5,13 @@ from __future__ import annotations
 import atexit
 import threading
 import time
-import uuid
 from collections.abc import Callable
-from contextlib import suppress
-from typing import Any, NamedTuple, Self
+from typing import NamedTuple, Self
 
 from headwater import _html, _notebook
 from headwater._headwater import set_stop_check
+from headwater._live import status
+from headwater._live.outputs import Bundle, MarimoOutput, Output, open_output
 from headwater._runtime.waits import Stopped
 from headwater.errors import ClosedError
 
@@ -19,6 +19,9 @@ from headwater.errors import ClosedError
 STOP_SECONDS = 2.0
 # An outage should show, and not block a view for a minute.
 TIMEOUT_MS = 3000
+# How often a resting view confirms that it is live, and for how long a page believes that.
+BEAT_SECONDS = 1.0
+LIVE_SECONDS = 5
 
 _running: set[LiveView] = set()
 
@@ -28,16 +31,17 @@ class Picture(NamedTuple):
 
     html: str
     text: str
-    other: dict[str, Any] | None = None
+    other: Bundle | None = None
 
 
 class LiveView:
-    """A picture below a notebook's cell that keeps itself up to date, while you run other cells.
+    """A picture below a cell of Jupyter or marimo that keeps itself up to date, while you run other cells.
 
     Experimental: it may change in any release.
 
-    It ends when you call `stop`, run its cell again or delete it, or close the notebook's kernel. The last picture
-    stays, also in the saved notebook. If a refresh fails, the picture shows the error, and the view keeps trying.
+    It ends when you call `stop`, run its cell again or delete it, or close its `Broker` or the notebook's kernel. The
+    last picture stays, also in the saved notebook. A line below the picture says whether it is live. If a refresh
+    fails, that line shows the error, and the view keeps trying.
 
     Outside a notebook, nothing runs in the background: `refresh` draws the picture, and `print` shows it as text.
     As a context manager, it stops at the end of the block.
@@ -48,33 +52,40 @@ class LiveView:
         draw: Callable[[], Picture],
         rest_min: float,
         close: Callable[[], object] = lambda: None,
+        *,
         rest_factor: float = 4,
+        is_due: Callable[[], bool] = lambda: True,
     ) -> None:
         # After a refresh, it rests at least `rest_factor` times as long as that took.
-        self._draw, self._rest_min, self._close, self._rest_factor = draw, rest_min, close, rest_factor
-        self._picture, self._problem, self._sent = Picture("", ""), "", dict[str, Any]()
-        self._stopping, self._drawing = threading.Event(), threading.RLock()
-        self._shell, self._display_id = _notebook.shell(), uuid.uuid4().hex
+        self._rest_min, self._rest_factor = rest_min, rest_factor
+        self._draw, self._close, self._is_due = draw, close, is_due
+        self._picture = Picture("", "")
+        self._problem = ""
+        self._last_words = "■ stopped"
+        # The seconds of the last refresh.
+        self._took = 0.0
+        # The time in the status line, and how often it has changed.
+        self._clock, self._beats = "", 0
+        self._output: Output | None = None
         self._thread: threading.Thread | None = None
+        self._stopping = threading.Event()
         # After Ctrl-C in `Thread.join`, Python 3.11 takes the thread for ended.
         self._ended = threading.Event()
-        self._cell, self._request = _current_cell(self._shell), None
+        self._drawing, self._sending = threading.RLock(), threading.Lock()
 
     def _start(self, *, only_in_notebook: bool = True) -> Self:
         """Draws the first picture, whose error the caller gets, and then starts the thread."""
         try:
-            with _notebook.quiet():
-                self._picture = self._draw()
+            self.refresh()
+            self._output = open_output(self.stop)
+            self._ipython_display_()
         except BaseException:
             self._close()
             raise
-        self._ipython_display_()
-        if self._shell or not only_in_notebook:
+        if self._output or not only_in_notebook:
             self._thread = threading.Thread(target=self._run, name="headwater-view", daemon=True)
             _running.add(self)
             self._thread.start()
-        if self._shell and _stop_views_of_cell not in self._shell.events.callbacks["pre_run_cell"]:
-            self._shell.events.register("pre_run_cell", _stop_views_of_cell)
         return self
 
     @property
@@ -85,7 +96,9 @@ class LiveView:
     def refresh(self) -> None:
         """Draws the picture now, and raises the error if that fails."""
         with self._drawing, _notebook.quiet():
+            began = time.monotonic()
             self._picture, self._problem = self._draw(), ""
+            self._took = time.monotonic() - began
             self._update()
 
     def stop(self) -> None:
@@ -101,61 +114,79 @@ class LiveView:
         set_stop_check(self._check_stop)
         try:
             took = 0.0
-            while not self._stopping.wait(self._rest(took)):
+            while self._wait(self._rest(took)):
                 began = time.monotonic()
                 try:
-                    self.refresh()
+                    if self._problem or self._is_due():
+                        self.refresh()
                 except Exception as error:
                     self._fail(error)
                 took = time.monotonic() - began
+                self._update()
         except Stopped:
             pass
         finally:
             self._stopping.set()
             _running.discard(self)
-            self._update()
+            self._update(is_last=True)
             self._close()
             self._ended.set()
+
+    def _wait(self, seconds: float) -> bool:
+        """Rests, and keeps the status up to date. Returns False if the view was stopped."""
+        end = time.monotonic() + seconds
+        while (left := end - time.monotonic()) > BEAT_SECONDS:
+            if self._stopping.wait(BEAT_SECONDS):
+                return False
+            self._update()
+        return not self._stopping.wait(left)
 
     def _rest(self, took: float) -> float:
         # After an error, most of the time was a timeout, and the user waits for the recovery.
         return self._rest_min if self._problem else max(self._rest_min, self._rest_factor * took)
 
     def _fail(self, error: Exception) -> None:
-        self._problem = f"{type(error).__name__}: {error}"
         if isinstance(error, ClosedError):
+            # Closing the broker is the usual end of a notebook.
+            self._problem, self._last_words = "", f"■ {error.message}"
             self._stopping.set()
-        self._update()
+        else:
+            self._problem = f"{type(error).__name__}: {error}"
 
     def _check_stop(self) -> None:
         if self._stopping.is_set():
             raise Stopped
 
-    def _status(self) -> str:
-        return "■ stopped" if self._stopping.is_set() else "● live" if self._shell else ""
+    def _parts(self) -> list[Bundle]:
+        picture = self._picture.other or {"text/html": _html.block(self._picture.html)}
+        return [picture | {"text/plain": self._picture.text}, self._status()]
 
-    def _bundle(self) -> dict[str, Any]:
-        text = {"text/plain": str(self)}
-        if self._picture.other and not self._problem:
-            return self._picture.other | text
-        problem = _html.problem(self._problem) if self._problem else ""
-        status = f'<div style="font-size:80%;opacity:.7">{self._status()}</div>'
-        return {"text/html": _html.block(f"{problem}{self._picture.html}{status}")} | text
+    def _status(self) -> Bundle:
+        if self._stopping.is_set():
+            return status.ended(self._last_words, self._problem)
+        if (clock := time.strftime("%H:%M:%S")) != self._clock:
+            self._clock = clock
+            self._beats += 1
+        # Nothing is sent during a refresh.
+        return status.live(clock, self._beats, LIVE_SECONDS + int(2 * self._took), self._problem)
 
-    def _update(self) -> None:
-        if self._shell and (bundle := self._bundle()) != self._sent:
-            self._sent = bundle
-            # The kernel may be shutting down.
-            with suppress(Exception):
-                self._shell.display_pub.publish(bundle, transient={"display_id": self._display_id}, update=True)
+    def _update(self, *, is_last: bool = False) -> None:
+        if self._output:
+            with self._sending:
+                self._output.update(self._parts(), is_last=is_last)
 
     def _ipython_display_(self) -> None:
         """Shows the view once in each run of a cell, so that it does not appear again as the value of that cell."""
-        if self._shell is None:
-            return
-        if (request := self._shell.get_parent().get("header", {}).get("msg_id", "")) != self._request:
-            self._request, self._sent = request, self._bundle()
-            self._shell.display_pub.publish(self._sent, transient={"display_id": self._display_id})
+        if self._output:
+            with self._sending:
+                self._output.show(self._parts())
+
+    def _mime_(self) -> tuple[str, str]:
+        """marimo calls this for the value of a cell."""
+        if not isinstance(self._output, MarimoOutput):
+            return "text/plain", repr(self)
+        self._ipython_display_()
+        return "text/html", self._output.html
 
     def __enter__(self) -> Self:
         return self
@@ -165,22 +196,6 @@ class LiveView:
 
     def __repr__(self) -> str:
         return "\n".join(filter(None, [self._problem, self._picture.text]))
-
-
-def _current_cell(shell: Any) -> str | None:
-    """Returns the id of the running cell, or its code if the front end sends no ids."""
-    request = shell.get_parent() if shell else {}
-    metadata = request.get("metadata") or {}
-    found = metadata.get("cellId") or metadata.get("colab", {}).get("cell_id") or request.get("content", {}).get("code")
-    return str(found) if found else None
-
-
-def _stop_views_of_cell(*_: object) -> None:
-    shell = _notebook.shell()
-    cells = {_current_cell(shell), *(shell.get_parent().get("metadata") or {}).get("deletedCells", ())}
-    for view in list(_running):
-        if view._cell is not None and view._cell in cells:
-            view.stop()
 
 
 @atexit.register
