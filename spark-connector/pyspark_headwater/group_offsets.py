@@ -1,6 +1,6 @@
 """Commits the progress of a stream to the group in `kafka.group.id`, for the tools that show the lag of groups.
 
-The query never reads these offsets. So a thread commits them while the stream goes on, and a failure is only a warning.
+The query never reads these offsets. So a thread commits them in the background, and a failure is only a warning.
 """
 
 from __future__ import annotations

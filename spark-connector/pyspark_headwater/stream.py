@@ -212,7 +212,7 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         ends = {partition: offset for partition, offset in last.items() if offset != first.offsets[partition]}
         cluster.fetch_ahead({partition: (end - 1, end) for partition, end in ends.items()})
         starts = Checkpoint({partition: first.offsets[partition] for partition in ends}, first.ids).of_topics()
-        found = {}
+        found: dict[TopicPartition, str] = {}
         for topic, end in Checkpoint(ends, first.ids).of_topics().items():
             plan = cluster.plan(topic, start=starts[topic], end=end, partitions=[*end], on_data_loss="warn")
             found |= in_topic(topic, plan.end_offsets.last_batches)

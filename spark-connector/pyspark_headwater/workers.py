@@ -26,7 +26,7 @@ sys.exit(" and ".join(missing))
 def warn_of_local_workers() -> None:
     """Warns if a local session is running whose workers lack the packages. Other masters have other machines."""
     running = SparkContext._active_spark_context
-    if running is None or not running.master.startswith("local"):
+    if running is None or not str(running.master).startswith("local"):
         return
     try:
         with suppress(OSError, subprocess.SubprocessError):

@@ -260,7 +260,7 @@ def stream_batches(spark: SparkSession, source_name: str, topic: Topic) -> tuple
 
 
 def distant_batches(spark: SparkSession, source_name: str) -> tuple[int, float]:
-    """Uses the median micro-batch of a running stream, on a broker of its own."""
+    """Uses the median micro-batch of a running stream, on a separate broker."""
     topics = [f"distant-{number}" for number in range(DISTANT_TOPICS)]
     with (
         Relay(DISTANT_SECONDS) as relay,
