@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import json
+import re
 import signal
 import sys
 import warnings
@@ -52,7 +53,7 @@ def cluster_to_read(
 def with_flags(problem: object) -> str:
     """Returns the text of an error or a warning, with options instead of Python's arguments."""
     text = problem.describe(as_flag) if isinstance(problem, HeadwaterError) else str(problem)
-    return text.replace("`overwrite=True`", "`--overwrite`")
+    return re.sub("`(overwrite|retype)=True`", r"`--\1`", text)
 
 
 def as_flag(name: str, value: str | None) -> str:

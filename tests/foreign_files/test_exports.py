@@ -106,7 +106,7 @@ def test_the_current_state(table: Lake, monkeypatch: pytest.MonkeyPatch) -> None
     for n in range(5):
         with headwater.Producer(table.target) as producer:
             producer.produce(table.topic, f'{{"n": {n}, "at": "2026-03-0{n + 1}"}}', key="k")
-        table.export(current_state=True, partition_by="at")
+        table.export(current_state=True, partition_by=None if table.format == "parquet" else "at")
         plant(foreign, table)
     assert stored(table) == [4]
     assert len(own_files(foreign, table)) <= 2

@@ -54,6 +54,15 @@ def test_follow_until_a_signal_and_continue_without_options(directory: Lake) -> 
     assert directory.column() == list(range(1, 8))
 
 
+def test_the_hint_about_types_names_a_flag_that_works(directory: Lake) -> None:
+    for value in (1, "a"):
+        directory.send([{"x": value}])
+        ended = run(directory)
+    assert "an export with `--retype`" in ended.stderr
+    assert "changed types: `x` from long to string" in run(directory, "--retype").stderr
+    assert directory.column("x") == ["1", "a"]
+
+
 @pytest.mark.parametrize("options", [[], ["--value-format=bytes"]])
 def test_the_same_plain_command_continues(directory: Lake, options: list[str]) -> None:
     for count in (3, 2):

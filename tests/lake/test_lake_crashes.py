@@ -15,6 +15,9 @@ from pathlib import Path
 from typing import Any
 
 import duckdb
+import headwater
+import polars as pl
+import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 from headwater import lake
@@ -87,6 +90,64 @@ def check_after_crash(table: Lake, earlier: list[int]) -> list[int]:
     return numbers
 
 
+def visible_rows(table: Lake, column: str) -> list[Any] | None:
+    """Returns the values that a reader finds, or None if it fails at an unfinished commit of a Parquet directory."""
+    if table.format != "parquet":
+        return table.column(column)
+    try:
+        rows = duckdb.sql(f"SELECT {column} FROM '{table.to}/*/*.parquet' ORDER BY n").fetchall()
+    except duckdb.InvalidInputException as error:
+        if "unfinished-commit" not in str(error):
+            raise
+        for read in (pq.read_table, lambda to: pl.read_parquet(f"{to}/*/*.parquet")):
+            with pytest.raises((pa.ArrowInvalid, pl.exceptions.PolarsError)):
+                read(table.to)
+        return None
+    return [value for (value,) in rows]
+
+
+@pytest.mark.filterwarnings("ignore:.*do not fit")
+def test_power_fails_while_the_types_change(local: Lake, tmp_path: Path) -> None:
+    for values in ([{"x": 1}, {"x": 2}], [{"x": "a"}]):
+        local.send(values, days=[0, 1])
+        local.export(partition_by="__timestamp")
+    with ExitStack() as descriptors, pytest.MonkeyPatch.context() as patch:
+        disk = Disk(tmp_path, descriptors)
+        disk.watch(patch)
+        local.export(retype=True)
+    disk.crash()
+    old, new, seen = [1, 2, None], ["1", "2", "a"], []
+    for image in disk.images:
+        disk.restore(image)
+        seen.append(visible_rows(local, "x"))
+        assert seen[-1] in (old, None, new)
+        assert local.scan()["x"].to_pylist() in (old, new)
+        local.export(retype=True)
+        assert visible_rows(local, "x") == new
+    assert old in seen
+    assert new in seen
+
+
+@pytest.mark.parametrize("options", [{"merge": True}, {"current_state": True}], ids=str)
+def test_readers_miss_no_row_without_an_atomic_exchange(
+    directory: Lake, monkeypatch: pytest.MonkeyPatch, options: dict[str, bool]
+) -> None:
+    def send() -> None:
+        with headwater.Producer(directory.target) as producer:
+            producer.produce(directory.topic, '{"n": 1}', key="a")
+
+    send()
+    directory.export(**options)
+    send()
+    seen = []
+    monkeypatch.setattr("headwater.lake._directory.CAN_EXCHANGE_PATHS", False)
+    monkeypatch.setattr("headwater._platform.sync_path", lambda _: seen.append(visible_rows(directory, "n")))
+    directory.export(**options)
+    counts = [len(rows) for rows in seen if rows is not None]
+    assert (None in seen, counts, counts[0]) == (True, sorted(counts), 1)
+    assert seen[-1] == ([1, 1] if "merge" in options else [1])
+
+
 def test_power_fails_at_each_step(local: Lake, tmp_path: Path) -> None:
     local.send([{"amount": 1}] * 2)
     local.export()
@@ -138,8 +199,8 @@ def test_a_power_failure_leaves_the_old_or_the_new_table(directory: Lake, tmp_pa
     for image in disk.images:
         disk.restore(image)
         counts.add(getattr(lake.describe_table(directory.to), "records", None))
-        visible = [n for file in Path(directory.to).glob("*=*/*") for n in pq.ParquetFile(file).read()["n"].to_pylist()]
-        assert len(visible) == len(set(visible))
+        if old:
+            assert visible_rows(directory, "n") in (None, [0, 1], [0, 1, 2, 3])
         directory.export()
         assert directory.column() == [0, 1, 2, 3]
         assert len(list(Path(directory.to).rglob("table.parquet"))) == 1
@@ -285,3 +346,32 @@ def test_random_kills(directory: Lake) -> None:
 @pytest.mark.slow
 def test_random_kills_everywhere(anywhere: Lake) -> None:
     kill_two_exporters(anywhere, rounds=3)
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:.*do not fit")
+@pytest.mark.parametrize("format", FORMATS)
+def test_retype_is_killed_after_each_write_to_s3(new_lake: Callable[..., Lake], format: str) -> None:
+    call = S3Store._call
+
+    def call_and_die(store: S3Store, request: Any, *arguments: Any) -> object:
+        nonlocal writes_left
+        response = call(store, request, *arguments)
+        if request.__name__ not in ("download", "names", "paths") and (writes_left := writes_left - 1) == 0:
+            raise Killed
+        return response
+
+    for step in itertools.count(1):
+        table, writes_left = new_lake(format, "s3"), step
+        for value in (1, "a"):
+            table.send([{"x": value}], days=[0, 1])
+            table.export(partition_by="__timestamp")
+        with pytest.MonkeyPatch.context() as patch, suppress(Killed):
+            patch.setattr(S3Store, "_call", call_and_die)
+            table.export(retype=True)
+            break
+        if not any("unfinished-commit" in path for path in S3Store(table.to).paths()):
+            assert table.column("x") in ([1, None], ["1", "a"])
+        table.export(retype=True)
+        assert table.column("x") == ["1", "a"]
+    assert step > 3

@@ -110,7 +110,7 @@ def test_iceberg_appends_only_new_rows(directory: Lake, tmp_path: Path) -> None:
     lake.merge(iceberg.to, catalog=catalog)
     table = catalog.load_table(iceberg.to)
     found = [(each.summary.operation.value, int(each.summary["added-records"])) for each in table.snapshots()]
-    assert found == [("append", 2), ("replace", 2), *[("append", 2)] * 3, ("replace", 8)]
+    assert found == [("append", 2), ("overwrite", 2), *[("append", 2)] * 3, ("replace", 8)]
     assert len(table.metadata.metadata_log) == 4
     table.manage_snapshots().rollback_to_snapshot(table.snapshots()[1].snapshot_id).commit()
     assert iceberg.export(catalog=catalog).records == 6

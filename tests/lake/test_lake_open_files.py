@@ -44,7 +44,9 @@ def test_one_export(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("case", "rows"), [("history", 730), ("current state", 365)])
-@pytest.mark.parametrize("format", FORMATS)
+@pytest.mark.parametrize(
+    ("format", "case", "rows"),
+    [*((format, "history", 730) for format in FORMATS), *((format, "current state", 365) for format in FORMATS[1:])],
+)
 def test_later_commits_merges_and_scans(tmp_path: Path, format: str, case: str, rows: int) -> None:
     assert files_and_rows(tmp_path, format, case) == [365, rows]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from datetime import date, datetime
 from decimal import Decimal
 from pathlib import Path
@@ -11,7 +12,7 @@ from typing import Any
 
 import duckdb
 import headwater
-import polars as pl
+import pandas as pd
 import pyarrow as pa
 import pytest
 from support.lakes import Lake
@@ -44,7 +45,7 @@ def test_a_value_that_does_not_fit_leaves_its_column_alone(local: Lake) -> None:
     local.send([new | {"nested": new | {"added": 1}, "price": 8}, {"price": 9}])
     with pytest.warns(RuntimeWarning, match="do not fit the columns .* are null"):
         with_tail = local.scan()
-    with pytest.warns(RuntimeWarning, match="(?s)do not fit the table's columns: 1; .*`boolean`.*new table"):
+    with pytest.warns(RuntimeWarning, match="(?s)do not fit the table's columns: 1; .*`boolean`.*retype"):
         assert local.export().bad_rows == 1
     with pytest.warns(RuntimeWarning, match="do not fit the columns .* are null"):
         assert local.scan() == with_tail
@@ -70,7 +71,7 @@ def test_a_stray_value_does_not_keep_a_column_from_widening(directory: Lake, com
     assert directory.column("x") == [7, None, 7.5, None, 8]
 
 
-@pytest.mark.filterwarnings("ignore:.*do not fit", "ignore:no type holds")
+@pytest.mark.filterwarnings("ignore:.*do not fit", "ignore:no type holds", "ignore:the table stores JSON")
 @pytest.mark.parametrize(
     ("values", "expected"),
     [
@@ -81,7 +82,7 @@ def test_a_stray_value_does_not_keep_a_column_from_widening(directory: Lake, com
         (["a", 7, True], ["a", "7", "true"]),
         (["NaN", 7], ["NaN", "7"]),
         ([None, [], [None], [1.5]], [None, [], [None], [1.5]]),
-        ([{}, {"a": 1}, "x"], ["{}", '{"a":1}', '"x"']),
+        ([{}, "x", {"a": 1}], ["{}", "x", '{"a":1}']),
         (["2024-05-01", "2024-05-02 10:00"], [datetime(2024, 5, 1), datetime(2024, 5, 2, 10)]),
     ],
     ids=range(8),
@@ -113,7 +114,8 @@ def test_only_the_columns_of_a_table_keep_their_types(directory: Lake) -> None:
         assert directory.export(columns=["n", "p.a"]).bad_rows == 0
     assert "__value_raw" not in directory.scan().column_names
     directory.send([{"other": "y"}])
-    directory.export(columns=["n", "p.a", "other"])
+    with pytest.warns(RuntimeWarning, match="earlier rows were exported without `other`"):
+        directory.export(columns=["n", "p.a", "other"])
     assert directory.column("other") == [None, None, "y"]
 
 
@@ -128,29 +130,69 @@ def test_a_struct_stays_a_struct(local: Lake) -> None:
 
 
 def test_fields_beyond_the_limit_do_not_stop_an_export(directory: Lake) -> None:
-    directory.send([{"cart": {"a": 1}}])
+    directory.send([{"a": 1}])
     directory.export()
-    directory.send([{"cart": {"a": 2} | {f"k{n}": n for n in range(5000)}}, {"cart": {"a": 3}}])
+    directory.send([{"a": 2} | {f"k{n}": n for n in range(5000)}, {"a": 3}])
     with pytest.warns(RuntimeWarning, match="do not fit the table's columns: 1;"):
         directory.export()
-    assert directory.column("cart") == [{"a": 1}, {"a": 2}, {"a": 3}]
+    assert directory.column("a") == [1, 2, 3]
+
+
+@pytest.mark.filterwarnings("ignore:Iceberg scan planning")
+def test_an_empty_object_says_nothing_about_a_type(local: Lake) -> None:
+    local.send([{"x": {}, "p": {"x": {}}, "list": [{}], "map": {}}, {}])
+    local.export()
+    local.send({"x": {"v": n}, "p": {"x": {"v": n}}, "list": [{"v": n}], "map": {f"k{n}": n}} for n in range(11))
+    with_tail = local.scan()
+    assert local.export().bad_rows == 0
+    rows = local.read()
+    query = "SELECT max(x.v), max(p.x.v), max(list[1].v), max(map['k10']), count(x) FROM rows"
+    assert duckdb.sql(query).fetchall() == [(10, 10, 10, 10, 12)]
+    assert (rows["x"][0].as_py(), local.scan()) == ({"v": None}, with_tail)
 
 
 @pytest.mark.filterwarnings("ignore:no type holds", "ignore:Iceberg scan planning")
-def test_json_stays_json(local: Lake) -> None:
-    values, texts = [{"b": 1}, 5, "x", [True]], ['{"b":1}', "5", '"x"', "[true]"]
-    for part in (values[:2], values[2:]):
-        local.send({"v": value, "p": {"a": value}, "list": [value]} for value in part)
-        local.export(merge=True)
-    for rows in (local.read().to_pydict(), local.scan().to_pydict(), local.polars().sort("n").collect().to_dict()):
-        assert list(rows["v"]) == [p["a"] for p in rows["p"]] == [items[0] for items in rows["list"]] == texts
-    assert local.polars().collect_schema()["v"] == pl.String
-    query = "SELECT count(p->>'$.a.b'), count(v.b), count(list[1].b) FROM {}"
-    assert headwater.sql(query.format(f'"{local.topic}"'), local.target, lake=local.to).fetchall() == [(1, 1, 1)]
+def test_mixed_values_compare_as_text(local: Lake) -> None:
+    values = [{"b": 1}, 5, "x", [True], '"x"', "null"]
+    texts = ['{"b":1}', "5", "x", "[true]", '"x"', "null"]
+    local.send({"v": value, "p": {"a": value}, "list": [value]} for value in values[:2])
+    with pytest.warns(RuntimeWarning, match="the table stores JSON as text") as caught:
+        local.export()
+    local.send({"v": value, "p": {"a": value}, "list": [value]} for value in values[2:])
+    local.export(merge=True)
+    for found in (local.read().to_pydict(), local.polars().sort("n").collect().to_dict()):
+        assert list(found["v"]) == [p["a"] for p in found["p"]] == [items[0] for items in found["list"]] == texts
+    assert list(map(json.loads, local.scan()["v"].to_pylist())) == values
+    query = f"""SELECT count(p->>'$.a.b'), count(v.b), count(list[1].b) FROM "{local.topic}" """
+    assert headwater.sql(query, local.target, lake=local.to).fetchall() == [(1, 1, 1)]
+    hint = next(str(each.message) for each in caught if "DuckDB" in str(each.message))
+    path = re.findall("`([^`]*)` in DuckDB", hint)[0].replace("$.a", "$.b")
+    query = f"SELECT count({path}), count(*) FILTER (v = 'x') FROM "
+    assert duckdb.from_arrow(local.read()).query("rows", f"{query} rows").fetchall() == [(1, 1)]
     if local.format == "parquet":
-        assert duckdb.sql(query.format(f"'{local.to}/*/*.parquet'")).fetchall() == [(1, 1, 1)]
+        assert duckdb.sql(f"{query} '{local.to}/*/*.parquet'").fetchall() == [(1, 1)]
+        assert (pd.read_parquet(local.to)["v"] == "x").sum() == 1
 
 
+@pytest.mark.filterwarnings("ignore:no type holds", "ignore:the table stores JSON")
+def test_a_string_that_looks_like_another_value_is_reported(directory: Lake) -> None:
+    directory.send([{"v": "80"}, {"v": ["80"]}])
+    with pytest.warns(RuntimeWarning, match="`v` becomes text, in which a string such as"):
+        directory.export()
+    assert directory.column("v") == ["80", '["80"]']
+
+
+@pytest.mark.filterwarnings("ignore:no type holds", "ignore:the table stores JSON")
+def test_a_current_state_keeps_the_text_of_mixed_values(directory: Lake) -> None:
+    for records in ({"a": "x", "b": [1], "c": '"x"'}, {"b": "y"}):
+        with headwater.Producer(directory.target) as producer:
+            for key, value in records.items():
+                producer.produce(directory.topic, json.dumps({"n": key, "v": value}), key=key)
+        directory.export(current_state=True)
+    assert directory.column("v") == ["x", "y", '"x"']
+
+
+@pytest.mark.filterwarnings("ignore:the table stores JSON")
 def test_chosen_types_do_not_respell_stored_values(directory: Lake) -> None:
     directory.send([{"number": 7, "text": "a", "json": "a", "object": {"a": 1}}])
     types = {"n": "long", "number": "long", "text": "string", "json": "variant", "object": "struct<a: long>"}
@@ -158,7 +200,7 @@ def test_chosen_types_do_not_respell_stored_values(directory: Lake) -> None:
     directory.send(1)
     changes = [("number", "string"), ("text", "variant"), ("json", "string"), ("object", "map<string, long>")]
     for name, kind in changes:
-        with pytest.raises(headwater.errors.MisuseError, match=f"(?s)`{name}` cannot change.*new table"):
+        with pytest.raises(headwater.errors.MisuseError, match=f"(?s)`{name}` cannot change.*retype"):
             directory.export(value_schema=types | {name: kind})
 
 
@@ -166,7 +208,7 @@ def random_value(draw: Random, depth: int) -> Any:
     if depth and draw.random() < 0.4:
         fields = {draw.choice("abc"): random_value(draw, depth - 1) for _ in range(draw.randrange(3))}
         return fields if draw.random() < 0.7 else list(fields.values())
-    return draw.choice([None, None, 1, -7, 0.5, 2**63, True, "x", "true"])
+    return draw.choice([None, None, 1, -7, 0.5, 2**63, True, "x", "null"])
 
 
 def holds(cell: Any, kind: pa.DataType, value: Any, is_bad: bool) -> bool:
@@ -176,6 +218,8 @@ def holds(cell: Any, kind: pa.DataType, value: Any, is_bad: bool) -> bool:
     if pa.types.is_struct(kind):
         has_fields = isinstance(value, dict) and value.keys() <= cell.keys()
         return has_fields and all(holds(cell[one.name], one.type, value.get(one.name), is_bad) for one in kind)
+    if pa.types.is_map(kind):
+        return cell == [] and value == {}
     if pa.types.is_list(kind):
         pairs = zip(cell, value, strict=True)
         return isinstance(value, list) and all(holds(one, kind.value_type, other, is_bad) for one, other in pairs)
@@ -184,7 +228,7 @@ def holds(cell: Any, kind: pa.DataType, value: Any, is_bad: bool) -> bool:
     return cell == value and isinstance(cell, bool) == isinstance(value, bool)
 
 
-@pytest.mark.filterwarnings("ignore:.*do not fit", "ignore:no type holds")
+@pytest.mark.filterwarnings("ignore:.*do not fit", "ignore:no type holds", "ignore:the table stores JSON")
 @pytest.mark.parametrize("seed", range(5))
 def test_random_values_in_runs_of_random_sizes(directory: Lake, seed: int) -> None:
     draw, values, bad_rows = Random(seed), [], 0

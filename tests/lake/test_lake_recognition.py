@@ -36,7 +36,7 @@ def test_the_first_records_decide(broker: Any, topic: str, tmp_path: Path, forma
     scan = getattr(pl, f"scan_{format}")
     for to in (early, late):
         # Polars adds the column of a directory's folder.
-        assert scan(to).collect().drop("record_topic", strict=False).to_dicts() == before.to_dicts()
+        assert scan(to).collect().drop("record_topic", "__action", strict=False).to_dicts() == before.to_dicts()
 
 
 def test_a_table_keeps_its_format_and_later_bad_records(broker: Any, topic: str, tmp_path: Path) -> None:
@@ -48,6 +48,19 @@ def test_a_table_keeps_its_format_and_later_bad_records(broker: Any, topic: str,
     with pytest.warns(RuntimeWarning, match="cannot be decoded"):
         headwater.export(topic, broker, tmp_path)
     assert set(pl.read_parquet(tmp_path).select("n", "__value_raw").rows()) == {(1, None), (None, b"text")}
+
+
+@pytest.mark.filterwarnings("error::RuntimeWarning")
+def test_a_table_that_began_with_unknown_bytes_says_so(broker: Any, topic: str, tmp_path: Path) -> None:
+    for _ in range(2):
+        send(broker, topic, ["hello"])
+        headwater.export(topic, broker, tmp_path)
+    send(broker, topic, [ROW])
+    with pytest.warns(RuntimeWarning, match='(?s)stores its values as bytes.*value_format="bytes"'):
+        headwater.export(topic, broker, tmp_path)
+    for options in ({"value_format": "bytes"}, {}):
+        send(broker, topic, [ROW])
+        assert headwater.export(topic, broker, tmp_path, **options).records == 1
 
 
 def test_recognized_avro_keeps_the_type_of_a_column(broker: Any, topic: str, tmp_path: Path) -> None:
@@ -96,5 +109,5 @@ def test_a_table_does_not_hide_change_events_of_other_formats(broker: Any, topic
         producer.produce(topic, json.dumps(event), key="1")
     with pytest.warns(RuntimeWarning, match="some values are change events"):
         headwater.export(topic, broker, tmp_path, value_schema="n long")
-    with pytest.raises(headwater.errors.MisuseError, match="Maxwell"):
+    with pytest.raises(headwater.errors.CorruptRecordError, match='envelope="none"'):
         headwater.scan(topic, broker, lake=tmp_path, current_state=True).count()

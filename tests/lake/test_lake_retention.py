@@ -7,7 +7,7 @@ import shutil
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import headwater
 import pytest
@@ -53,6 +53,16 @@ def test_days_expire(anywhere: Lake, clock: Mock) -> None:
     clock.return_value += 100 * DAY
     anywhere.export()
     assert anywhere.column() == [3, 4]
+
+
+def test_a_scan_says_that_it_lacks_expired_rows(directory: Lake) -> None:
+    directory.send(2, days=[0, 3])
+    directory.export(partition_by="__timestamp")
+    directory.export(retention="2d")
+    for start, count in [(None, 1), ("2026-03-01", 1), ("2026-03-04", 0)]:
+        with patch("headwater.lake._scan.note") as note:
+            assert directory.scan(start=start)["n"].to_pylist() == [1]
+        assert note.call_count == count
 
 
 def test_late_records_and_an_empty_table(local: Lake) -> None:

@@ -43,8 +43,11 @@ with SparkSession.builder.master("local[1]").config(map=settings).getOrCreate() 
         rows = []
         stream = spark.readStream.format("iceberg").load(sys.argv[2], **json.loads(line))
         writer = stream.select("n", "amount").writeStream.foreachBatch(lambda batch, _: rows.extend(batch.collect()))
-        writer.trigger(availableNow=True).start(checkpointLocation="checkpoint").awaitTermination()
-        print(json.dumps(sorted(rows)), flush=True)
+        try:
+            writer.trigger(availableNow=True).start(checkpointLocation="checkpoint").awaitTermination()
+            print(json.dumps(sorted(rows)), flush=True)
+        except Exception as error:
+            print(json.dumps(str(error)), flush=True)
 """
 
 
@@ -119,7 +122,7 @@ def test_spark_reads_an_iceberg_table(new_lake: Callable[..., Lake], tmp_path: P
 
 
 def test_spark_streams_from_an_iceberg_table(new_lake: Callable[..., Lake], tmp_path: Path) -> None:
-    def new_rows(options: dict[str, str]) -> object:
+    def new_rows(options: dict[str, str]) -> Any:
         print(json.dumps(options), file=process.stdin, flush=True)
         return json.loads(process.stdout.readline())
 
@@ -128,7 +131,10 @@ def test_spark_streams_from_an_iceberg_table(new_lake: Callable[..., Lake], tmp_
         for n, amount in enumerate([20, 30, 0.5, 7]):
             table.send([{"amount": amount}])
             table.export(partition_by="__timestamp", merge=True)
-            assert new_rows({}) == [[n, amount]]
+            is_wider = amount == 0.5
+            if is_wider:
+                assert "overwrite snapshot" in new_rows({})
+            assert new_rows({"streaming-skip-overwrite-snapshots": str(is_wider).lower()}) == [[n, amount]]
         table.send([{"amount": 8}], days=[today()])
         table.export(retention="1d")
         assert table.column() == [4]

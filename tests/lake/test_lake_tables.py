@@ -315,7 +315,7 @@ def test_types_that_not_every_reader_has(directory: Lake) -> None:
         "uint64": (2**64 - 1, 2**64 - 1, "decimal128(20, 0)"),
         "uint32": (2**32 - 1, 2**32 - 1, "int64"),
         "decimal32(5,2)": (1.25, 1.25, "decimal128(5, 2)"),
-        "decimal256(76,0)": (10**70, str(10**70), "string"),
+        "decimal256(76,0)": (10**70 + 1, 1e70, "double"),
         "string_view": ("a", "a", "string"),
         "large_list<byte>": ([1], [1], "list<element: int32>"),
         "timestamp[ms, tz=Asia/Tokyo]": (
@@ -325,7 +325,7 @@ def test_types_that_not_every_reader_has(directory: Lake) -> None:
         ),
     }
     directory.send([{type: sent for type, (sent, _, _) in cases.items()}])
-    with pytest.warns(RuntimeWarning, match="is stored as text"):
+    with pytest.warns(RuntimeWarning, match="is rounded to `double`"):
         directory.export(value_schema={type: type for type in cases})
     rows = pq.read_table(directory.to)
     for type, (_, *expected) in cases.items():

@@ -120,11 +120,7 @@ class Lake:
             table = deltalake.DeltaTable(self.to, storage_options={} if self.is_local else {"AWS_ALLOW_HTTP": "true"})
             rows = pl.DataFrame(deltalake.QueryBuilder().register("t", table).execute("SELECT * FROM t")).to_arrow()
         elif self.is_local:
-            files = duckdb.sql(f"FROM '{self.to}/**/*.parquet'")
-            if duckdb.__version__.startswith("1.") and (day := files.columns[-1]).endswith("_day"):
-                # DuckDB 1.5 reads the days as text, because of the manifest's `__HIVE_DEFAULT_PARTITION__`.
-                files = files.select(f'* REPLACE ("{day}"::DATE AS "{day}")')
-            rows = pa.table(files)
+            rows = pa.table(duckdb.sql(f"FROM '{self.to}/**/*.parquet'"))
         else:
             s3 = S3FileSystem(endpoint_override=os.environ["AWS_ENDPOINT_URL"], region="us-east-1")
             rows = ds.dataset(self.to.removeprefix("s3://"), filesystem=s3, partitioning="hive").to_table()

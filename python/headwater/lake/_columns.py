@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from headwater._headwater import Plan, TableColumns
-from headwater._sources.names import renamings
+from headwater._schemas import is_partial
+from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS, renamings
 from headwater.errors import MisuseError
 from headwater.lake._table import State, listed, warn
 
+RETYPE_HINT = "an export with `retype=True` gives the table types that hold all values, and repairs these rows"
 
-def _changes(old: TableColumns, new: TableColumns) -> list[tuple[tuple[str, ...], str, str]]:
+
+def changed_types(old: TableColumns, new: TableColumns) -> list[tuple[tuple[str, ...], str, str]]:
     """Returns the path, the old type and the new type of each field whose type differs."""
     after = new.types()
     return [(path, type, after[path]) for path, type in old.types().items() if after.get(path, type) != type]
@@ -16,21 +19,22 @@ def _changes(old: TableColumns, new: TableColumns) -> list[tuple[tuple[str, ...]
 
 def retyped(old: TableColumns, new: TableColumns) -> list[str]:
     """Returns the columns of `old` whose values are now stored in another type. New nested fields do not count."""
-    return sorted({path[0] for path, _, _ in _changes(old.without_json(), new.without_json())})
+    return sorted({path[0] for path, _, _ in changed_types(old.without_json(), new.without_json())})
 
 
 def with_wider_numbers(old: TableColumns, new: TableColumns) -> list[str]:
     """Returns the columns in which numbers get a type that may not hold all of them."""
-    return sorted({path[0] for path, type, _ in _changes(old, new) if type.startswith(("long", "double", "decimal"))})
+    changes = changed_types(old, new)
+    return sorted({path[0] for path, type, _ in changes if type.startswith(("long", "double", "decimal"))})
 
 
 def check_chosen_json(old: TableColumns, new: TableColumns) -> None:
     """Rejects a chosen `variant` for a column of text, whose stored strings have no quotes."""
-    for path, _, type in _changes(old, new):
+    for path, _, type in changed_types(old, new):
         if type == "variant":
             raise MisuseError(
                 f"column `{'.'.join(path)}` cannot change from string to variant without changing values",
-                hint="keep it a `string`, or export to a new table",
+                hint="keep it a `string`, or convert the stored values with `retype=True`",
             )
 
 
@@ -41,9 +45,25 @@ def warn_about_misfits(records: Plan, rows: int) -> None:
         warn(
             f"rows with values that do not fit the table's columns: {rows:,}; these values of {names} are null, and "
             "`__value_raw` or `__key_raw` has each record",
-            hint="for types that hold all values, export to a new table or replace this one with `overwrite`; "
-            "`value_schema` chooses them",
-            arguments={"overwrite": None, "value_schema": None},
+            hint=RETYPE_HINT,
+        )
+
+
+def warn_about_added_columns(stored: State, after: State) -> None:
+    """Reports the new columns of a table whose options have left out fields so far."""
+    options = stored.options
+    has_chosen_fields = not (stored.has_schemas or is_partial(str(options.get("value_schema", "..."))))
+    has_other_options = any(options.get(name) != after.options.get(name) for name in ("columns", "value_schema"))
+    if not (has_other_options and (has_chosen_fields or "columns" in options)):
+        return
+    known = stored.fields.types()
+    # `__type` has its own rules.
+    paths = after.fields.without([*VALUE_ERRORS, *KEY_ERRORS, "__type"]).types()
+    added = [path for path in paths if path not in known and (len(path) == 1 or known.get(path[:-1]) == "struct")]
+    if names := [f"`{'.'.join(path)}`" for path in added]:
+        warn(
+            f"the earlier rows were exported without {listed(names)}, so they have null even if their records do not",
+            hint="to fill these columns, export to a new table while the topic has the records",
         )
 
 
@@ -72,6 +92,24 @@ def check_partitioning(state: State, *, is_new: bool) -> None:
             hint="make it a `timestamp` with `value_schema`",
             arguments={"value_schema": None},
         )
+
+
+def warn_about_json(before: State, after: State) -> None:
+    """Says how to query the new columns of the type `variant`, which files store as text."""
+    known, types = before.columns.types(), after.columns.types()
+    paths = [path for path, type in types.items() if type == "variant" and known.get(path) != type]
+    if not paths:
+        return
+    # The items of arrays and maps have no name in a query.
+    in_structs = [path for path in paths if all(types[path[:end]] == "struct" for end in range(1, len(path)))]
+    name = ".".join(in_structs[0]) if in_structs else "ITEM"
+    names = listed([f"`{'.'.join(path)}`" for path in paths])
+    warn(
+        f"the table stores JSON as text in which a string has no quotes: {names}",
+        hint=f"compare it with text as usual; for a path inside it, write `TRY_CAST({name} AS JSON)->>'$.a'` in "
+        f"DuckDB, `get_json_object({name}, '$.a')` in Spark, `.str.json_path_match('$.a')` in Polars, and in pandas "
+        "`.map(json.loads)` for the values that begin with `{` or `[`",
+    )
 
 
 def warn_about_new_names(before: State, after: State) -> None:

@@ -236,7 +236,7 @@ class DeltaTable(Table):
             metadata = metadata | {
                 "configuration": skipping | kept | metadata["configuration"] | {STATE_PROPERTY: stored}
             }
-            actions += _definition(state, metadata)
+            actions += _definition(state, metadata, is_new=self._version < 0)
         for at, end in state.offsets.items():
             versions = {"": end, ":batch": _packed(state.last_batches.get(at), end)}
             actions += [
@@ -288,18 +288,16 @@ def _partition(state: State, day: date | None) -> dict[str, str | None]:
     return {state.day_column: day.isoformat() if day else None} if state.day_column else {}
 
 
-def _definition(state: State, metadata: Action) -> list[Action]:
+def _definition(state: State, metadata: Action, *, is_new: bool) -> list[Action]:
     """Returns the actions that set the columns and the properties."""
     schema = _schema(state)
-    protocol: Action = {"minReaderVersion": 1, "minWriterVersion": 2}
+    # A table keeps a feature that its columns no longer need.
+    protocol: list[Action] = [{"protocol": {"minReaderVersion": 1, "minWriterVersion": 2}}] if is_new else []
     if '"timestamp_ntz"' in schema:
         features = {"readerFeatures": ["timestampNtz"], "writerFeatures": sorted(WRITER_FEATURES)}
-        protocol = {"minReaderVersion": 3, "minWriterVersion": 7, **features}
+        protocol = [{"protocol": {"minReaderVersion": 3, "minWriterVersion": 7, **features}}]
     columns = {"schemaString": schema, "partitionColumns": [state.day_column] if state.day_column else []}
-    return [
-        {"protocol": protocol},
-        {"metaData": metadata | columns | {"format": {"provider": "parquet", "options": {}}}},
-    ]
+    return [*protocol, {"metaData": metadata | columns | {"format": {"provider": "parquet", "options": {}}}}]
 
 
 def _statistics_columns(state: State) -> list[str]:

@@ -12,6 +12,9 @@ decoded table, `topic` may be a field, so the folder is `record_topic=NAME`.
 
 `overwrite` is a commit that replaces all files. If the new table has other folders, the manifest then moves.
 
+Some commits take several steps, between which readers would miss rows or get them twice. Until the last step, each of
+their folders has a file `unfinished-commit-7.parquet` that is not Parquet, so that such a query fails instead.
+
 Only the files that a manifest lists are replaced or deleted, and the staged ones, whose names prove that they are ours.
 
 Given a directory, Polars reads every file that is not empty, and rejects other formats. So the manifest is the footer
@@ -37,12 +40,14 @@ from headwater._platform import CAN_EXCHANGE_PATHS
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._names import is_own_name, new_data_path, new_name
 from headwater.lake._store import OWN_FOLDER, LocalStore, Store, remove_unfinished, rename, scratch_directory, sync
-from headwater.lake._table import CONFLICTS_MAX, ConflictError, DataFile, NewFile, State, Table, warn
+from headwater.lake._table import CONFLICTS_MAX, EPOCH, ConflictError, DataFile, NewFile, State, Table, warn
 
 MANIFEST = "table.parquet"
 # An empty file that shows which folder the manifest has or will have.
 RESERVED = "reserved"
 STAGED = f"{OWN_FOLDER}/staged"
+BARRIER = re.compile(r"[^/]+=[^/]+/unfinished-commit-([0-9]+)\.parquet")
+BARRIER_TEXT = b"An export is replacing the files of this folder. If it was killed, run it again.\n"
 
 
 class _Manifest(NamedTuple):
@@ -62,6 +67,8 @@ class ParquetDirectory(Table):
         self._manifest: dict[str, Any] = {}
         # Where the loaded manifest is.
         self._folder: str | None = None
+        # A killed writer may have left some.
+        self._may_have_barriers = True
 
     def _folders_with(self, name: str) -> Iterator[tuple[str, bytes]]:
         """Yields the folders of `OWN_FOLDER` that have this file, and its content."""
@@ -118,10 +125,10 @@ class ParquetDirectory(Table):
         return [file for file in files if file.path not in paths]
 
     def remove(self, state: State, files: Sequence[DataFile]) -> None:
-        self.commit(state, [], files)
+        self._commit(state, [], files, deletes_removed=False)
 
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
-        self._commit(state, files, removed, deletes_removed=state.is_current)
+        self._commit(state, files, removed, deletes_removed=True)
 
     def _commit(
         self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile], *, deletes_removed: bool
@@ -146,6 +153,7 @@ class ParquetDirectory(Table):
                 self.store.upload(file.local, staged[path])
             manifest = {"commit": number, "state": state.to_json(), "files": listed, "first_folder": folder}
             manifest |= {"staged": staged, "replaced": sorted(dropped if deletes_removed else replaced)}
+            manifest["moves_rows"] = deletes_removed and bool(removed)
             content = manifest_file(self.begin(state), json.dumps(manifest))
             self.store.write_if(folder + MANIFEST, content, self._stored)
         self.refresh()
@@ -157,7 +165,7 @@ class ParquetDirectory(Table):
             self.refresh()
             self.recover()
             with suppress(ConflictError):
-                self._commit(state, files, self.files(), deletes_removed=True)
+                self.commit(state, files, self.files())
                 return
         raise ConflictError
 
@@ -189,33 +197,62 @@ class ParquetDirectory(Table):
             remove_unfinished(self.store.root / OWN_FOLDER)
         with self.store.locked(self._folder):
             numbers, home = self._staged(), _manifest_folder(self.state)
-            if (numbers or self._folder != home) and self.store.read(self._folder + MANIFEST) != self._stored:
+            has_work = numbers or self._folder != home or self._may_have_barriers
+            if has_work and self.store.read(self._folder + MANIFEST) != self._stored:
                 # Another writer has already completed the loaded commit.
                 return
             # Files with a higher number belong to a commit that another writer is preparing.
             left = {staged for staged, number in numbers.items() if number <= self._manifest["commit"]}
-            folders: dict[str, dict[str, str]] = defaultdict(dict)
-            added: dict[str, str] = {}
-            old = set(self._manifest["replaced"])
-            gone = old - self._manifest["files"].keys()
-            for path, staged in self._manifest["staged"].items():
-                if staged in left:
-                    (folders[dirname(path)] if gone or path in old else added)[path] = staged
-            # The folders that only lose files come first, because their rows may have moved to the others.
-            for folder in sorted(set(map(dirname, gone)) - set(map(dirname, self._manifest["staged"]))):
-                if any(f"{folder}/{name}" in gone for name in self.store.names(folder)):
-                    self._publish(folder, {})
-                    self.store.delete_if_empty(folder)
-            # Readers take the columns from the first file, so replace that file last. Add new records after it,
-            # because otherwise DuckDB would round their values to the old types.
-            for folder in sorted(folders, reverse=True):
-                self._publish(folder, folders[folder])
-            for path, staged in added.items():
-                self.store.move(staged, path)
+            self._publish_all(left)
+            self._remove_barriers()
             for staged in left:
                 self.store.delete(staged)
             if self._folder != home:
                 self._move_manifest(self._folder, home)
+
+    def _publish_all(self, left: set[str]) -> None:
+        """Gives these staged files their names, and deletes the files that the loaded commit has replaced."""
+        folders: dict[str, dict[str, str]] = defaultdict(dict)
+        added: dict[str, str] = {}
+        old = set(self._manifest["replaced"])
+        gone = old - self._manifest["files"].keys()
+        for path, staged in self._manifest["staged"].items():
+            if staged in left:
+                (folders[dirname(path)] if gone or path in old else added)[path] = staged
+        for folder in set(map(dirname, gone)) - set(map(dirname, self._manifest["staged"])):
+            if any(f"{folder}/{name}" in gone for name in self.store.names(folder)):
+                folders[folder] = {}
+        if self._manifest.get("moves_rows") and len(folders) > 1:
+            for folder in folders:
+                self._add_barrier(folder)
+        # Readers take the columns from the first file, so replace that file last. Add new records after it,
+        # because otherwise DuckDB would round their values to the old types.
+        for folder in sorted(folders, reverse=True):
+            self._publish(folder, folders[folder])
+            self.store.delete_if_empty(folder)
+        for path, staged in added.items():
+            self.store.move(staged, path)
+
+    def _barrier(self, folder: str) -> str:
+        return f"{folder}/unfinished-commit-{self._manifest['commit']}.parquet"
+
+    def _add_barrier(self, folder: str) -> None:
+        self._may_have_barriers = True
+        self.store.write(self._barrier(folder), BARRIER_TEXT)
+
+    def _remove_barriers(self) -> None:
+        """Removes those of the loaded commit, which must be complete, and of earlier ones."""
+        if not self._may_have_barriers:
+            return
+        # A listing does not enter a folder that is a link.
+        changed = [*self._manifest["replaced"], *self._manifest["staged"]] if self._manifest["replaced"] else []
+        paths = {self._barrier(dirname(path)) for path in changed}
+        for path in sorted(paths | self.store.paths()):
+            found = BARRIER.fullmatch(path)
+            if found and int(found[1]) <= self._manifest["commit"] and self.store.read(path) == BARRIER_TEXT:
+                self.store.delete(path)
+                self.store.delete_if_empty(dirname(path))
+        self._may_have_barriers = False
 
     def _move_manifest(self, source: str, folder: str) -> None:
         self.store.write(folder + RESERVED, b"")
@@ -235,7 +272,8 @@ class ParquetDirectory(Table):
                     return
             except OSError as error:
                 warn(f"cannot replace the files of `{self.name}` atomically ({error}); replacing them one by one")
-        # In this order, readers miss rows for a moment, but never see one twice.
+        if removed:
+            self._add_barrier(folder)
         for path in removed:
             self.store.delete(path)
         for path in sorted(staged, reverse=True):
@@ -270,7 +308,8 @@ def _folder(state: State, day: date | None) -> str:
 
 
 def _manifest_folder(state: State) -> str:
-    return f"{OWN_FOLDER}/{_folder(state, None)}"
+    # DuckDB 1.5 reads all days as text if a folder has none.
+    return f"{OWN_FOLDER}/{_folder(state, EPOCH)}"
 
 
 def _exchange_folder(store: LocalStore, folder: str, staged: dict[str, str], removed: set[str]) -> bool:

@@ -111,7 +111,7 @@ class Commit:
         self.bad_rows = 0
         self._first_day = first_day
         self._table, self._state, self._scratch, self._encoding = table, state, scratch, encoding
-        self._columns = table.begin(state)
+        self._columns = table.begin(state).without_json()
         self._open: dict[date | None, _OpenFile] = {}
 
     def rewrite(self, files: Sequence[DataFile]) -> None:
@@ -137,12 +137,14 @@ class Commit:
                 self._open[day].writer.end_row_group()
         for day in list(self._open):
             self._finish(day)
-        if not (self.files or column or self._table.state or self._table.has_schema):
-            self.add_empty_file()
+        if not (self.files or self._table.has_schema) and self._leaves_no_file():
+            # Readers of a directory need at least one file, even if it has no rows. pyarrow also needs one day.
+            self._finish(EPOCH if column else None)
 
-    def add_empty_file(self) -> None:
-        """Readers of a directory need at least one file, even if it has no rows. pyarrow also needs one day."""
-        self._finish(EPOCH if self._state.partition_by else None)
+    def _leaves_no_file(self) -> bool:
+        if self.removed:
+            return len(self.removed) == len(self._table.files())
+        return not (self._table.state or self._state.partition_by)
 
     def _file(self, day: date | None) -> _OpenFile:
         if day not in self._open:

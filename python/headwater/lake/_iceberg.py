@@ -4,7 +4,8 @@ The state is a table property, because snapshots expire. Each snapshot also has 
 correctly after a rollback. A commit requires that the current snapshot is still the one that was loaded.
 
 Streams read `append` snapshots and skip `replace` snapshots. So a commit with both rewritten files and new rows has two
-snapshots, and the first one still has the old offsets.
+snapshots, and the first one still has the old offsets. If a column gets another type, that is an `overwrite` snapshot,
+which stops streams: the column has a new id, so they would read null.
 """
 
 from __future__ import annotations
@@ -227,7 +228,9 @@ class IcebergTable(Table):
             if rewritten:
                 assert self.state is not None
                 earlier = replace(self.state, columns=state.columns)
-                self._snapshot(Operation.REPLACE, earlier, rewritten, [old for file in files for old in file.replaces])
+                has_new_ids = retyped(self.state.columns, state.columns)
+                operation = Operation.OVERWRITE if has_new_ids else Operation.REPLACE
+                self._snapshot(operation, earlier, rewritten, [old for file in files for old in file.replaces])
             if added or not rewritten or state != self.state:
                 self._snapshot(Operation.OVERWRITE if removed else Operation.APPEND, state, added, removed)
 

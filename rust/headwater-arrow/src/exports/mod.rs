@@ -1,13 +1,14 @@
 //! The rows and files of an exported table.
 //!
 //! ```text
-//!  Scan ─► split_bad ─► split_by_day ─┬─► TableColumns::convert ─► TableFile
-//!  FileRows ─► Migration::rows ───────┘
+//!  Scan ─► split_bad ─► split_by_day ─────────────┬─► TableColumns::convert ─► TableFile
+//!  FileRows ─► Migration::rows ─► Retyping::rows ─┘
 //! ```
 //!
 //! Deliberately absent: which records to export, and commits. `headwater.lake` has one loop for Parquet, Iceberg and
 //! Delta, and passes the batches between these steps without looking into them, so it needs no Arrow library.
 
+mod bare;
 mod columns;
 mod convert;
 pub(crate) mod download;
@@ -15,6 +16,7 @@ mod file;
 mod footer;
 mod migration;
 mod read;
+mod retyping;
 mod split;
 
 use std::io;
@@ -25,7 +27,10 @@ pub use file::{TableFile, manifest_file};
 use headwater_error::{Explain, Explanation};
 pub use migration::Migration;
 pub use read::{FileRows, manifest_text};
+pub use retyping::{Retyping, infer_bad_rows};
 pub use split::{BadRecord, count_bad, split_bad, split_by_day};
+
+use crate::tables::error::DecodeError;
 
 /// Why rows could not be converted, written or read.
 #[derive(Debug, thiserror::Error)]
@@ -40,6 +45,25 @@ pub enum ExportError {
         /// The type that cannot hold them.
         to: String,
     },
+    /// The type that a column should get does not hold one of its values.
+    #[error("{}", self.explain())]
+    Unconvertible {
+        /// The path of the column.
+        column: String,
+        /// The new type.
+        to: String,
+        /// Describes the value.
+        value: String,
+    },
+    /// The types that a table should get lack one of its columns.
+    #[error("{}", self.explain())]
+    LeftOut {
+        /// The path of the column.
+        column: String,
+    },
+    /// The bytes of a bad row could not be decoded, for example because the registry does not answer.
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
     /// A file could not be written.
     #[error("cannot write {}: {source}", path.display())]
     Write {
@@ -66,10 +90,25 @@ impl Explain for ExportError {
                 format!("column `{column}` cannot change from {from} to {to} without changing values")
                     .with_hint(
                         "name the table's type in `value_schema`, and keep values that do not fit with \
-                 `bad_rows=\"column\"`; for other types, export to a new table",
+                 `bad_rows=\"column\"`; or convert the stored values with `retype=True`",
                     )
                     .mentions("value_schema", None)
                     .mentions("bad_rows", Some("column"))
+            }
+            Self::Unconvertible { column, to, value } => {
+                format!("column `{column}` cannot become {to}, which does not hold {value}")
+                    .with_hint(
+                        "choose a type that holds all its values, such as `string`, with `value_schema`",
+                    )
+                    .mentions("value_schema", None)
+            }
+            Self::LeftOut { column } => {
+                format!("the new types leave out the column `{column}`, so its values would be lost")
+                    .with_hint(
+                        "name it in `value_schema` and in any `columns`; a final `...` keeps inferred fields",
+                    )
+                    .mentions("value_schema", None)
+                    .mentions("columns", None)
             }
             _ => self.to_string().into(),
         }

@@ -90,21 +90,26 @@ pub fn split_bad(rows: &RecordBatch) -> Result<(RecordBatch, Vec<BadRecord<'_>>)
     for (row, is_good) in is_good.iter_mut().enumerate() {
         let Some(errors) = errors.into_iter().flatten().find(|errors| errors.is_valid(row)) else { continue };
         *is_good = false;
-        let lists = rows["__headers"].as_list::<i32>();
-        let (pairs, ends) = (lists.values().as_struct(), lists.value_offsets());
-        let header = |at| (pairs.column(0).as_string::<i32>().value(at), bytes(pairs.column(1), at));
         bad.push((
             rows["__partition"].as_primitive::<Int32Type>().value(row),
             rows["__offset"].as_primitive::<Int64Type>().value(row),
             bytes(&rows[KEY_BYTES], row),
             bytes(&rows["__value"], row),
-            (ends[row] as usize..ends[row + 1] as usize).map(header).collect(),
+            headers(&rows["__headers"], row),
             errors.as_string::<i32>().value(row),
         ));
     }
     Ok((filter_record_batch(rows, &BooleanArray::from(is_good))?, bad))
 }
 
-fn bytes(array: &dyn Array, row: usize) -> Bytes<'_> {
+/// Returns the names and values in a row of the column `__headers`.
+pub(super) fn headers(column: &dyn Array, row: usize) -> Vec<(&str, Bytes<'_>)> {
+    let lists = column.as_list::<i32>();
+    let (pairs, ends) = (lists.values().as_struct(), lists.value_offsets());
+    let header = |at| (pairs.column(0).as_string::<i32>().value(at), bytes(pairs.column(1), at));
+    (ends[row] as usize..ends[row + 1] as usize).map(header).collect()
+}
+
+pub(super) fn bytes(array: &dyn Array, row: usize) -> Bytes<'_> {
     array.is_valid(row).then(|| array.as_binary::<i32>().value(row))
 }

@@ -2,8 +2,8 @@
 //!
 //! There are three signs, of which an object needs two: it has many different keys, each record has only a small part
 //! of them, and one type holds all their values. The decision waits for the end of an inference, so that the order of
-//! the records does not matter, unless the fields exceed their limit before. A map stays a map, and
-//! a struct of an exported table stays a struct.
+//! the records does not matter, unless the fields exceed their limit before. A map stays a map. A struct of an exported
+//! table stays a struct, but gets no further fields once its keys turn out to be data.
 
 use super::shape::{FIELDS_MAX, Objects, Shape, Undeclared};
 
@@ -19,11 +19,34 @@ impl Undeclared {
 
     fn is_map(&self) -> bool {
         let keys = self.fields.0.len();
-        match (keys > MANY_KEYS, keys > self.keys_max.saturating_mul(SPARSE_FACTOR)) {
-            (true, true) => true,
-            (false, false) => false,
-            _ => !has_mixed(&self.values()),
+        is_data(keys > MANY_KEYS, is_sparse(keys, self.keys_max), || self.values())
+    }
+
+    /// Returns whether the unknown keys of `new` are data that would take too many columns of a table.
+    pub(super) fn has_too_many_keys(&self, new: &Undeclared) -> bool {
+        let added = new.fields.0.keys().filter(|key| !self.fields.0.contains_key(*key)).count();
+        if added == 0 {
+            return false;
         }
+        let keys = self.fields.0.len() + added;
+        // Each key is assumed to take as many columns as the known ones do.
+        let columns = keys * self.fields.count().max(1) / self.fields.0.len().max(1);
+        let are_many = keys > MANY_KEYS || keys > SPARSE_FACTOR && columns > FIELDS_MAX / 4;
+        let is_sparse = is_sparse(keys, self.keys_max.max(new.keys_max));
+        columns > MANY_KEYS && is_data(are_many, is_sparse, || self.values().merge(new.values()))
+    }
+}
+
+fn is_sparse(keys: usize, keys_max: usize) -> bool {
+    keys > keys_max.saturating_mul(SPARSE_FACTOR)
+}
+
+/// Returns whether two of the three signs hold.
+fn is_data(are_many: bool, is_sparse: bool, values: impl FnOnce() -> Shape) -> bool {
+    match (are_many, is_sparse) {
+        (true, true) => true,
+        (false, false) => false,
+        _ => !has_mixed(&values()),
     }
 }
 
@@ -44,7 +67,8 @@ pub(crate) fn find_maps(fields: &mut Objects, published: &Objects) {
 
 fn convert(fields: &mut Objects, published: &Objects, is_map: &dyn Fn(&Undeclared) -> bool) {
     for (name, shape) in &mut fields.0 {
-        match (published.0.get(name).and_then(Shape::inner), shape.inner_mut()) {
+        let stored = published.0.get(name).and_then(Shape::inner).filter(|stored| !stored.0.is_empty());
+        match (stored, shape.inner_mut()) {
             (Some(published), Some(inner)) => convert(inner, published, is_map),
             _ => shape.visit(&|shape| {
                 if let Shape::Undeclared(objects) = shape

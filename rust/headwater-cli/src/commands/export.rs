@@ -27,6 +27,7 @@ use crate::values::TableFlags;
     "headwater export flights --to flights",
     "headwater export flights --to july --start 2013-07-01 --end 2013-08-01",
     "headwater export flights --to flights --value-schema 'carrier string, delay long'",
+    "headwater export flights --to flights --retype",
     "headwater export flights --to flights --data ./data --overwrite",
     "headwater export flights --to lake/flights --follow --partition-by __timestamp",
     "headwater export shop.public.orders --to lake/orders --follow --current-state --format delta",
@@ -51,6 +52,9 @@ pub(crate) struct Export {
     /// Replace an existing local Parquet export instead of continuing it
     #[arg(long, help_heading = "Target table")]
     overwrite: bool,
+    /// First give the table the types that hold all its values, or those of `--value-schema`, and repair its bad rows
+    #[arg(long, conflicts_with = "overwrite", help_heading = "Target table")]
+    retype: bool,
     /// Keep the table up to date until Ctrl-C
     #[arg(short, long, conflicts_with_all = ["end", "data"], help_heading = "Commits and maintenance")]
     follow: bool,
@@ -61,7 +65,7 @@ pub(crate) struct Export {
     /// Maximum number of records in one commit [default: 2000000, or all for a new local table without `--follow`]
     #[arg(long, value_name = "COUNT", help_heading = "Commits and maintenance")]
     commit_records: Option<u64>,
-    /// Merge small files into large ones
+    /// Merge small files into large ones; a file stream on a Parquet directory then repeats their rows
     #[arg(long, help_heading = "Commits and maintenance")]
     merge: bool,
     /// Delete a day of `--partition-by` from the table when all of it is older than this [default: never]

@@ -11,7 +11,7 @@ use headwater_env::Disk;
 use headwater_env::sync::Mutex;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
-use pyo3::types::{PyCapsule, PyDict, PyTuple};
+use pyo3::types::{PyCapsule, PyDict, PyIterator, PyTuple};
 
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::runtime::Owned;
@@ -22,7 +22,7 @@ use crate::tables::{capsule, engine, values};
 use crate::wait::without_gil;
 
 /// Runs `work` without the GIL, and issues the warnings that it adds to its argument.
-fn run<T: Send>(
+pub(super) fn run<T: Send>(
     py: Python<'_>,
     work: impl FnOnce(&mut Vec<String>) -> Result<T, ExportError> + Send,
 ) -> PyResult<T> {
@@ -34,7 +34,7 @@ fn run<T: Send>(
 /// The columns of a table.
 #[pyclass(frozen, eq, module = "headwater._headwater")]
 #[derive(PartialEq)]
-pub(crate) struct TableColumns(exports::TableColumns);
+pub(crate) struct TableColumns(pub(super) exports::TableColumns);
 
 #[pymethods]
 impl TableColumns {
@@ -84,6 +84,10 @@ impl TableColumns {
 
     fn without_json(&self) -> Self {
         Self(self.0.without_json())
+    }
+
+    fn without_wide_decimals(&self) -> Self {
+        Self(self.0.without_wide_decimals())
     }
 
     fn without_maps(&self) -> Self {
@@ -208,6 +212,31 @@ impl Migration {
     }
 }
 
+/// Converts the rows of a table to the types of a plan.
+#[pyclass(frozen, module = "headwater._headwater")]
+pub(crate) struct Retyping(pub(super) exports::Retyping);
+
+#[pymethods]
+impl Retyping {
+    #[getter]
+    fn columns(&self) -> TableColumns {
+        TableColumns(self.0.columns().clone())
+    }
+
+    fn rows(&self, py: Python<'_>, rows: &TableRows) -> PyResult<TableRows> {
+        run(py, |warnings| self.0.rows(&rows.0, warnings)).map(TableRows)
+    }
+}
+
+/// Returns the next batch of an iterator over `TableRows`. Takes the GIL.
+pub(super) fn next_rows(batches: &Py<PyIterator>) -> Option<Result<RecordBatch, ExportError>> {
+    let next = Python::attach(|py| {
+        let rows = batches.bind(py).clone().next()?;
+        Some(rows.and_then(|rows| Ok(rows.cast::<TableRows>()?.get().0.clone())))
+    });
+    Some(next?.map_err(|error| ExportError::Read(error.into())))
+}
+
 /// Iterates over the batches of a scan or a file.
 #[pyclass(module = "headwater._headwater")]
 pub(crate) struct TableReader(Batches);
@@ -308,9 +337,12 @@ pub(crate) fn manifest_text(file: &[u8]) -> Option<String> {
 
 impl IntoPyErr for ExportError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
-        match &self {
-            Self::Read(error) if let Some(error) = error.downcast_ref::<PyErr>() => error.clone_ref(py),
-            Self::Incompatible { .. } => misuse(py, &self),
+        match self {
+            Self::Read(ref error) if let Some(error) = error.downcast_ref::<PyErr>() => error.clone_ref(py),
+            Self::Decode(error) => headwater_arrow::ScanError::from(error).into_py_err(py),
+            Self::Incompatible { .. } | Self::Unconvertible { .. } | Self::LeftOut { .. } => {
+                misuse(py, &self)
+            }
             _ => ExceptionClass::Storage.error(py, &self, None, false, false),
         }
     }
