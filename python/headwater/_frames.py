@@ -6,6 +6,7 @@ import sys
 from typing import Any
 from uuid import UUID
 
+from headwater import _variants
 from headwater.errors import MisuseError
 
 
@@ -15,6 +16,8 @@ def to_send(data: Any) -> tuple[Any, bool]:
         return data._for_sending(), False
     if _is(data, "pandas", "DataFrame"):
         return _from_pandas(data), True
+    if _is(data, "duckdb", "DuckDBPyRelation"):
+        return _variants.from_duckdb(data), False
     if _is(data, "polars", "LazyFrame"):
         data = data.collect()
     if _is(data, "polars", "DataFrame"):
@@ -36,6 +39,7 @@ def _from_pandas(frame: Any) -> Any:
         if copies := [name for name in in_both if frame.index.get_level_values(name).equals(pd.Index(frame[name]))]:
             frame = frame.reset_index(copies, drop=True)
         frame = _without_masks(frame)
+        with_json = _variants.take_columns(frame)
         # By default, pyarrow leaves out an index of consecutive numbers, even if it has a name.
         table = pa.Table.from_pandas(frame, preserve_index=True if named else None)
     except (pa.ArrowException, ValueError, TypeError, OverflowError) as error:
@@ -43,6 +47,8 @@ def _from_pandas(frame: Any) -> Any:
         raise MisuseError(
             f"cannot convert the DataFrame to Arrow: {reason}", hint="give each column one type"
         ) from error
+    for field, column in with_json:
+        table = table.set_column(table.column_names.index(field.name), field, column)
     for index, field in enumerate(table.schema):
         # Arrow's import would drop the extension type of a dictionary's values, such as the intervals of `pandas.cut`.
         if pa.types.is_dictionary(field.type) and isinstance(field.type.value_type, pa.BaseExtensionType):
@@ -99,7 +105,9 @@ def to_pandas(table: Any) -> Any:
     exact = {}
     for field, column in zip(table.schema, table.columns, strict=True):
         nested = _nested_types(field.type)
-        if pa.types.is_integer(field.type) and column.null_count:
+        if _variants.has_json(field):
+            exact[field.name] = pd.Series(_variants.to_objects(column, field), dtype=object)
+        elif pa.types.is_integer(field.type) and column.null_count:
             nullable = pd.api.types.pandas_dtype(str(field.type).replace("int", "Int").replace("uI", "UI"))
             exact[field.name] = column.to_pandas(types_mapper={field.type: nullable}.get)
         elif any(isinstance(kind, pa.BaseExtensionType | pa.MapType) for kind in (field.type, *nested)) or any(
@@ -114,6 +122,7 @@ def to_pandas(table: Any) -> Any:
     frame = table.drop_columns(list(exact)).to_pandas(integer_object_nulls=True)
     for name, column in exact.items():
         frame.insert(table.column_names.index(name), name, column)
+    _variants.remember_types(frame, table.schema)
     return frame
 
 

@@ -1020,7 +1020,7 @@ components:
     end: {name: end, in: query, description: "Like `start`, but exclusive.", schema: {type: string}}
     search: {name: search, in: query, description: "Only records that contain this text, in upper or lower case. Escapes in JSON are resolved first.", schema: {type: string, maxLength: 1000}}
     decode: {name: decode, in: query, description: "Adds `decoded` to records that have a schema, and searches that instead of their bytes.", schema: {type: boolean, default: false}}
-    filter: {name: filter, in: query, description: "Only records whose JSON meets these conditions, such as `customer.city = Oslo and price >= 10`.", schema: {type: string, maxLength: 1000}}
+    filter: {name: filter, in: query, description: "Only records whose JSON meets these conditions, such as `customer.city = Oslo and price >= 10`. Implies `decode`.", schema: {type: string, maxLength: 1000}}
     key_format: {name: key_format, in: query, description: "Decodes the keys in this format instead of `auto`. Implies `decode`.", schema: {$ref: "#/components/schemas/Format"}}
     value_format: {name: value_format, in: query, description: "The same for the values.", schema: {$ref: "#/components/schemas/Format"}}
     search_in: {name: search_in, in: query, description: Where to search., schema: {enum: [all, key, value, headers], default: all}}

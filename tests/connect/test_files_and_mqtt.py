@@ -41,7 +41,7 @@ def test_each_row_of_each_format_arrives_once(pipeline, tmp_path, monkeypatch):
     source.dead_letters = pipeline.dead
     assert pipeline.run(interrupted(source, 1, 3)).dead_letters == 4
     rows = [{"n": 1, "zip": "007"}, {"n": 2, "zip": "a\nb"}, {"n": 3}, {"n": 4}]
-    assert pipeline.values() == [*rows, {"n": 5, "d": "2020-01-02", "p": "1.10"}]
+    assert pipeline.values() == [*rows, {"n": 5, "d": "2020-01-02", "p": 1.1}]
     (tmp_path / "a.csv").write_text("n\n6\n")
     append(tmp_path / "b.jsonl", '\n{"n":7}')
     (tmp_path / "c.parquet").touch()

@@ -99,7 +99,7 @@ def test_values_are_exact_or_reported(pipeline, pg, source):
         "timetz '01:00-05:30:15'": "01:00:00-05:30:15",
         "timestamp(3) '1969-12-31 23:59:59.999'": -1,
         "float8 '0.30000000000000004'": 0.30000000000000004,
-        "money '1234.5'": "$1,234.50",
+        "money '-1234.5'": "/h3G",
         "varbit '001'": "001",
         "int4range(1, 3)": "[1,3)",
         "row(1)::public.date": "(1)",
@@ -115,10 +115,22 @@ def test_values_are_exact_or_reported(pipeline, pg, source):
     pg("alter table t replica identity full")
     for change in ("select", "insert into t select * from t"):
         pg(change)
-        warnings = pipeline.run(source).warnings
+        decimals, *warnings = pipeline.run(source).warnings
+        assert "`public.t.c0` and other decimals as base64 text" in decimals
         assert [warning.split("`")[1] for warning in warnings] == [f"public.t.c{number}" for number in range(4)]
     rows = [list(event["after"].values()) for event in pipeline.values(f"{pg.name}.public.t")]
     assert rows == 2 * [list((reported | exact).values())]
+
+
+def test_numbers_are_numbers_in_sql_and_exports(pipeline, pg, broker, tmp_path):
+    pg("create table sales (id int primary key, plain numeric, wide numeric(78, 0), price money)")
+    pg("insert into sales values (1, 9.5, 9, 9.5), (2, 100, 100, 100), (3, 1.0 / 3, -1, -0.01)")
+    pipeline.run(PostgresSource(url=pg.url, tables=["sales"]))
+    topic = f"{pipeline.name}.public.sales"
+    headwater.export(topic, broker, tmp_path / "sales", progress=False)
+    query = "select sum(plain), max(plain), max(wide), sum(price::decimal(19, 2)) from "
+    for lake in (None, tmp_path / "sales"):
+        assert headwater.sql(f'{query} "{topic}"', broker, lake=lake).fetchall() == pg(f"{query} sales")
 
 
 def test_topics_keep_all_rows(pipeline, pg, source, broker):

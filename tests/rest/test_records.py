@@ -109,6 +109,15 @@ def test_other_spellings_and_json_within_json(rest):
         assert offsets(rest, topic, filter=condition) == [0], condition
 
 
+def test_a_filter_compares_instants_and_decodes(rest, broker):
+    topic = rest.topic()
+    rest.produce(topic, *(json.dumps({"at": at}) for at in ("2026-07-01T11:00:00+02:00", "2026-07-01T10:30:00Z")))
+    assert offsets(rest, topic, filter="at < 2026-07-01T10:00Z") == [0]
+    with headwater.Producer(broker) as producer:
+        producer.send_arrow(topic, pa.table({"n": [1, 2]}), value_format="avro")
+    assert offsets(rest, topic, filter="n = 2") == [3]
+
+
 def test_a_long_is_not_taken_for_a_schema_id(rest, broker):
     topic = rest.topic()
     like_avro = register(rest, "unrelated-key", '"string"') << 24 | int.from_bytes(b"\x04ab")

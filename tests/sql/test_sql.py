@@ -716,13 +716,12 @@ def test_wide_decimals_are_exact_numbers(broker: headwater.Broker, topic: str) -
     assert rows(f'SELECT id FROM "{topic}" WHERE price = 0', broker) == [(3,)]
 
 
-@pytest.mark.parametrize("price", ["1e20", "-1e34", "1e-19", str(2**128 + 1) + "e-18"])
-def test_a_decimal_that_duckdb_cannot_hold_is_an_error(broker: headwater.Broker, topic: str, price: str) -> None:
+def test_a_decimal_that_duckdb_cannot_hold_is_rounded(broker: headwater.Broker, topic: str) -> None:
+    price = str(2**128 + 1) + "e-18"
     send_prices(broker, topic, price)
     assert rows(f'SELECT id FROM "{topic}"', broker) == [(0,)]
-    for column in ("price", "items"):
-        with pytest.raises(QueryError, match=f"a value of `{column}` does not fit"):
-            rows(f'SELECT {column} FROM "{topic}"', broker)
-    assert rows(f'SELECT price FROM "{topic}"', broker, value_schema="price double, ...") == [(float(price),)]
+    for column in ("price", "items[1].price"):
+        with pytest.warns(RuntimeWarning, match="is rounded to `double`"):
+            assert rows(f'SELECT {column} FROM "{topic}"', broker) == [(float(price),)]
     [(text,)] = rows(f'SELECT price FROM "{topic}"', broker, value_schema="price string, ...")
     assert Decimal(text) == Decimal(price)

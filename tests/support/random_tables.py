@@ -6,6 +6,7 @@ import datetime as dt
 import math
 import random
 import struct
+from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any
 
@@ -76,6 +77,20 @@ def differences(written: pa.Table, read: pa.Table, *, nan_is_null: bool = False)
     return found
 
 
+@dataclass(eq=False)
+class _Wide:
+    """A decimal that also equals the nearest double."""
+
+    number: Decimal | float
+
+    def __eq__(self, other: Any) -> bool:
+        if not isinstance(other, _Wide):
+            return False
+        return (float(self.number) if isinstance(other.number, float) else self.number) == other.number
+
+    __hash__ = None
+
+
 def _plain(value: Any, kind: pa.DataType, nan_is_null: bool) -> Any:
     if value is None or (nan_is_null and pa.types.is_floating(kind) and math.isnan(value)):
         return None
@@ -88,11 +103,11 @@ def _plain(value: Any, kind: pa.DataType, nan_is_null: bool) -> Any:
         value = [_plain(item, kind.value_type, nan_is_null) for item in value]
     elif pa.types.is_floating(kind):
         value = repr(float(value))  # distinguishes -0.0 from 0.0, and makes NaN equal to itself
-    # Spark and exports have text for times of day, and for decimals with more than 38 digits.
+    # Spark and exports have text for times of day, and doubles for decimals with more than 38 digits.
     elif pa.types.is_time(kind) and isinstance(value, str):
         value = dt.time.fromisoformat(value)
     elif pa.types.is_decimal256(kind):
-        value = Decimal(value)
+        value = _Wide(value)
     elif isinstance(value, dt.datetime) and value.tzinfo:
         value = value.astimezone(dt.UTC)
     return value

@@ -259,6 +259,23 @@ def test_a_registry_with_tls_and_login(broker, topic):
                 rows(topic, broker, value_format="avro", schema_registry=wrong, bad_rows="column")
 
 
+def test_a_protobuf_value_is_a_variant(broker, registry, topic, tmp_path):
+    proto = 'syntax = "proto3"; import "google/protobuf/struct.proto"; message M { google.protobuf.Value v = 1; }'
+    message = message_class(tmp_path / "m.proto", proto, "M")
+    for value in ({"string_value": "http"}, {"struct_value": {}}):
+        send(broker, topic, message(v=value), value_serializer=ProtobufSerializer(message, registry))
+    assert sorted(headwater.scan(topic, broker).to_pandas()["v"], key=str) == ["http", {}]
+
+
+def test_an_index_that_serializers_disagree_on_is_reported(broker, registry, topic, tmp_path):
+    proto = """syntax = "proto3";
+        message M { map<string, int32> counts = 1; message A { int32 a = 1; } message B { int32 b = 1; } }"""
+    message = message_class(tmp_path / "m.proto", proto, "M.A")
+    send(broker, topic, message(a=1), value_serializer=ProtobufSerializer(message, registry))
+    with pytest.warns(RuntimeWarning, match="read as `M.A`, but Java's serializer gives `M.B` the same index"):
+        assert rows(topic, broker) == [{"a": 1}]
+
+
 def test_change_events_in_avro(broker, registry, topic):
     def record(name, **types):
         return {"type": "record", "name": name, "fields": [{"name": key, "type": one} for key, one in types.items()]}
@@ -279,7 +296,7 @@ def test_change_events_in_avro(broker, registry, topic):
             change | {"source": {"ts_ms": 7}},
             value_serializer=AvroSerializer(registry, json.dumps(schema)),
         )
-    row |= {"amount": "-0.001", "at": dt.datetime(1970, 1, 1, microsecond=5), "__source_ts_ms": 7}
+    row |= {"amount": Decimal("-0.001"), "at": dt.datetime(1970, 1, 1, microsecond=5), "__source_ts_ms": 7}
     assert rows(topic, broker, value_format="avro", envelope="debezium") == [row | {"__op": op} for op in "cd"]
 
 

@@ -45,7 +45,7 @@ def read_in_every_way(
     with urlopen(f"{url}.parquet?{query}") as response:
         yield "records.parquet", pq.read_table(pa.BufferReader(response.read()))
 
-    with pytest.warns(RuntimeWarning, match="decimals of up to 38 digits"):
+    with pytest.warns(RuntimeWarning, match="is rounded to `double`"):
         headwater.export(topic, broker, folder, progress=False, **options)
     with duckdb.connect() as database:
         yield "export in DuckDB", pa.table(database.read_parquet(f"{folder}/*/*.parquet"))

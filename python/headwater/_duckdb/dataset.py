@@ -20,18 +20,15 @@ import pyarrow.dataset as ds
 from pyarrow import acero
 from pyarrow.fs import LocalFileSystem
 
+from headwater import _variants
 from headwater._duckdb.interruption import Interruption
 from headwater._duckdb.tables import Table
 from headwater._duckdb.views import COUNTED
-from headwater._headwater import Plan
+from headwater._headwater import Plan, TableColumns, TableRows
 from headwater._sources.pushdown import ALL, Where, where_of
 from headwater._sources.source import Source
-from headwater.errors import QueryError
 
 MICROSECONDS = pa.timestamp("us", "UTC")
-DECIMAL_DIGITS_MAX = 38
-# How many of them a wider decimal keeps after the point, if it has that many.
-KEPT_SCALE_MIN = 18
 
 
 class InexactConditionError(Exception):
@@ -43,11 +40,13 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
 
     Attributes:
         failures: why reads have failed. DuckDB only passes on the text.
+        has_json: whether DuckDB has got a `variant` from it.
     """
 
     def __init__(self, table: Table, interruption: Interruption) -> None:
         self.table, self._interruption = table, interruption
         self.failures: list[Any] = []
+        self.has_json = False
         # The columns that have lost nanoseconds.
         self._cut: set[str] = set()
 
@@ -68,6 +67,7 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
 
     def scanner(self, columns: list[str] | None = None, filter: ds.Expression | None = None) -> Any:
         schema = self.schema if columns is None else pa.schema(map(self.schema.field, columns))
+        self.has_json |= any(map(_variants.has_json, schema))
         return SimpleNamespace(to_reader=partial(self._reader, schema, filter))
 
     def _reader(self, schema: pa.Schema, condition: ds.Expression | None) -> pa.RecordBatchReader:
@@ -114,16 +114,11 @@ class ScanDataset(ds.Dataset):  # type: ignore[misc]
                 self._interruption.watch()
 
     def _cast(self, column: pa.Array, field: pa.Field) -> pa.Array:
-        """Returns the column with the type that it has in DuckDB, and warns if times lose digits. Decimals never do."""
-        try:
-            column = column.cast(_with_types(field.with_type(column.type), _narrow_decimal).type)
-        except pa.ArrowInvalid:
-            raise QueryError(
-                f"in SQL, decimals have up to {DECIMAL_DIGITS_MAX} digits, "
-                f"and a value of `{field.name}` does not fit into {field.type}",
-                hint="choose `double`, `string` or another decimal for the field with `value_schema`",
-                arguments={"value_schema": None},
-            ) from None
+        """Returns the column with the type that it has in DuckDB, and warns if it loses digits."""
+        own = field.with_type(column.type)
+        if (narrow := _with_types(own, _narrow_decimal)) != own:
+            rows = TableRows(pa.record_batch([column], pa.schema([own])))
+            column = pa.record_batch(rows.convert(TableColumns(pa.schema([narrow]))))[0]
         try:
             return column.cast(field.type, safe=field.name not in self._cut)
         except pa.ArrowInvalid:
@@ -155,10 +150,7 @@ def _narrow_time(kind: pa.DataType) -> pa.DataType:
 
 def _narrow_decimal(kind: pa.DataType) -> pa.DataType:
     """DuckDB rejects `decimal256`, even in a column that the query does not use."""
-    if not pa.types.is_decimal256(kind):
-        return kind
-    whole_digits = kind.precision - kind.scale
-    return pa.decimal128(DECIMAL_DIGITS_MAX, min(kind.scale, max(DECIMAL_DIGITS_MAX - whole_digits, KEPT_SCALE_MIN)))
+    return pa.float64() if pa.types.is_decimal256(kind) else kind
 
 
 def _with_types(field: pa.Field, change: Callable[[pa.DataType], pa.DataType]) -> pa.Field:

@@ -7,18 +7,22 @@ and times. So units, time zones and rounding are always those of Polars.
 from __future__ import annotations
 
 import operator
+import warnings
 from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
 from headwater._extras import require
-from headwater._headwater import TableColumns
-from headwater._sources.names import RecordColumns
+from headwater._headwater import TableColumns, TableRows
+from headwater._sources.names import RecordColumns, columns_with
 from headwater._sources.pushdown import ALL, Condition, where_of
 from headwater._sources.source import Source
 
 pl = require("polars", "polars")
 
+KEEP_RECORDS = (
+    'to send records unchanged, add `__value` to `columns`, and pass `key="__key", value="__value"` to `send_arrow`'
+)
 # The comparisons of `is_between` with its two limits.
 BETWEEN = {
     "both": (operator.ge, operator.le),
@@ -28,8 +32,8 @@ BETWEEN = {
 }
 
 
-class _WithoutJson:
-    """A batch whose JSON is text. Polars would make it an extension type, which it cannot even compare."""
+class _Retyped:
+    """A batch with other types that have the same layout in memory."""
 
     def __init__(self, batch: Any, columns: TableColumns) -> None:
         self._batch, self._columns = batch, columns
@@ -38,20 +42,42 @@ class _WithoutJson:
         return self._columns.__arrow_c_schema__(), self._batch.__arrow_c_array__()[1]
 
 
+def _usable(columns: TableColumns) -> TableColumns:
+    """JSON becomes text, as in `polars.read_ndjson`. Polars cannot even compare its extension type for JSON."""
+    return columns.without_json().without_wide_decimals()
+
+
 def _columns(source: Source) -> TableColumns:
-    columns = TableColumns(source).without_json()
+    columns = _usable(TableColumns(source))
     # Polars 1 reads maps as lists. Some of its versions turn a null map into an empty list.
     return columns if hasattr(pl, "Map") else columns.without_maps()
 
 
 def _frames(source: Source, expected_rows: int | None = None) -> Iterator[Any]:
-    columns = _columns(source)
-    return (pl.DataFrame(_WithoutJson(batch, columns)) for batch in source.batches(expected_rows))
+    own, columns = TableColumns(source), _columns(source)
+    usable = _usable(own)
+    for batch in source.batches(expected_rows):
+        rows = batch if usable == own else TableRows(batch).convert(usable)
+        yield pl.DataFrame(_Retyped(rows, columns))
 
 
 def _schema(source: Source) -> Any:
     source.pin()
+    _warn_of_lost_types(TableColumns(source))
     return pl.Schema(_columns(source))
+
+
+def _warn_of_lost_types(columns: TableColumns) -> None:
+    lost = {"variant": "has no usable type for JSON, so it reads {} as text"}
+    if not hasattr(pl, "Map"):
+        lost["map"] = "1 has no maps, so it reads {} as lists of keys and values"
+    for kind, problem in lost.items():
+        if names := columns_with(columns, kind):
+            warnings.warn(
+                f"Polars {problem.format(names)}, and `send_arrow` would send the values in that form; {KEEP_RECORDS}",
+                RuntimeWarning,
+                stacklevel=1,
+            )
 
 
 def data_frame(source: Source) -> Any:

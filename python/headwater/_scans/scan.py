@@ -276,9 +276,9 @@ def infer_schema(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOpti
     are `long` and other numbers `double`, or `decimal` if those types would lose digits. Dates and times in ISO 8601
     are `date`, `timestamp` or, without a zone, `timestamp_ntz`. Other text is `string`.
 
-    Arrays and objects have the types of their contents. A field is `string` if it was always null, and
-    `string` or `variant` if no other type holds all of its values.
-    If the bounds select no records, the topic's first records give the fields.
+    Arrays and objects have the types of their contents. A field is `string` if it was always null, and `string` or
+    `variant` if no other type holds all of its values. If the bounds select no records, the topic's first records give
+    the fields.
 
     Raises:
         MisuseError: the values have no fields, or their format is ambiguous.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -24,21 +25,24 @@ class Projection:
     def sources(self) -> list[str]:
         return list(dict.fromkeys(path[0] for path in self._paths.values()))
 
-    @property
+    @cached_property
     def schema(self) -> pa.Schema:
-        return self.apply(
-            pa.record_batch([pa.nulls(0, field.type) for field in self._schema], self._schema.names)
-        ).schema
+        return pa.schema(_field(self._schema, path).with_name(name) for name, path in self._paths.items())
 
     def only(self, names: Sequence[str] | None) -> Projection:
         return self if names is None else Projection(self._schema, names)
 
     def apply(self, rows: pa.RecordBatch) -> pa.RecordBatch:
-        columns = {
-            name: pc.struct_field(rows[top], inner) if inner else rows[top]
-            for name, (top, *inner) in self._paths.items()
-        }
-        return pa.record_batch(columns) if columns else rows.select([])
+        columns = [pc.struct_field(rows[top], inner) if inner else rows[top] for top, *inner in self._paths.values()]
+        return pa.record_batch(columns, self.schema) if columns else rows.select([])
+
+
+def _field(schema: pa.Schema, path: Sequence[str]) -> pa.Field:
+    """Returns a field with its metadata, which marks JSON in pyarrow 18."""
+    field = schema.field(path[0])
+    for name in path[1:]:
+        field = field.type.field(name)
+    return field.with_nullable(True)
 
 
 class ProjectedSource(Source):

@@ -25,7 +25,7 @@ from headwater.connect._connector import (
     PipelineError,
     Source,
 )
-from headwater.connect._json import dumps, loads, to_bytes
+from headwater.connect._json import document, dumps, loads, to_bytes
 from headwater.connect._secrets import rewritten
 from headwater.errors import ConfigError
 
@@ -198,7 +198,7 @@ class FileSource(Source):
             group = reader.metadata.row_group(index)
             count = min(_PARQUET_ROWS_MAX, 1 + BATCH_BYTES_MAX * group.num_rows // max(1, group.total_byte_size))
             for batch in reader.iter_batches(count, [index], use_threads=False):
-                yield from (self._message(row, dumps(row)) for row in batch.to_pylist())
+                yield from (self._message(row, document(row)) for row in batch.to_pylist())
 
 
 def _version(stat: os.stat_result) -> list[int]:

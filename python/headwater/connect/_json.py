@@ -10,16 +10,15 @@ from datetime import date, time
 from decimal import Decimal
 from typing import Any
 
+from headwater._variants import loads
+
+__all__ = ["document", "dumps", "loads", "to_bytes"]
+
 
 def _text(value: object) -> str:
     if isinstance(value, bytes | memoryview):
         return base64.b64encode(value).decode()
     return value.isoformat() if isinstance(value, date | time) else str(value)
-
-
-def _fraction(text: str) -> float | Decimal:
-    number = float(text)
-    return number if repr(number) == text or Decimal(repr(number)) == Decimal(text) else Decimal(text)
 
 
 def _finite(value: Any) -> Any:
@@ -32,7 +31,6 @@ def _finite(value: Any) -> Any:
 
 _encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_text).encode
 _encode_plain = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
-loads = json.JSONDecoder(parse_float=_fraction).decode
 
 
 def dumps(value: Any) -> str:

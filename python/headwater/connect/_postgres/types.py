@@ -22,6 +22,7 @@ UNAVAILABLE = "__debezium_unavailable_value"
 _EPOCH_DAY = EPOCH.toordinal()
 _DAY_MICROS = 86400 * 10**6
 _DAYS_IN_400_YEARS = 146097
+_MONEY_DIGITS = 19
 _INFINITE = {"infinity": 2**63 - 1, "-infinity": -(2**63)}
 _INTERVAL = re.compile(r"P(?:(-?\d+)Y)?(?:(-?\d+)M)?(?:(-?\d+)D)?(?:T(?:(-?\d+)H)?(?:(-?\d+)M)?(?:(-?[\d.]+)S)?)?")
 _ARRAY_TOKEN = re.compile(r'"((?:[^"\\]|\\.)*)"|[{}]|[^{},]+', re.S)
@@ -39,6 +40,10 @@ class Type(NamedTuple):
 
     schema: dict[str, Any]
     convert: Callable[[str], Any]
+
+    @property
+    def is_decimal(self) -> bool:
+        return str(self.schema.get("items", self.schema).get("name")).endswith("Decimal")
 
     def placeholder(self) -> Any:
         """Returns what stands for an unchanged TOAST value, or None if the type cannot hold that."""
@@ -73,6 +78,17 @@ def _unscaled(scale: int, text: str) -> str:
 def _variable_decimal(text: str) -> dict[str, Any]:
     scale = len(text.partition(".")[2])
     return {"scale": scale, "value": _unscaled(scale, text)}
+
+
+def _money(text: str) -> str:
+    """Every locale prints all places of an amount, so its digits are the unscaled number."""
+    sign = "-" if "-" in text or "(" in text else ""
+    return _unscaled(0, sign + re.sub("[^0-9]", "", text))
+
+
+def _decimal_schema(precision: int, scale: int) -> dict[str, Any]:
+    parameters = {"scale": str(scale), "connect.decimal.precision": str(precision)}
+    return {"type": "bytes", "name": "org.apache.kafka.connect.data.Decimal", "version": 1, "parameters": parameters}
 
 
 def _days(text: str) -> int:
@@ -188,6 +204,8 @@ def look_up(database: Postgres, oid: int, modifier: int) -> Type:
         return Type({"type": "array", "items": items.schema | {"optional": True}}, partial(_array, items.convert))
     if labels:
         return Type(logical("string", "data.Enum", parameters={"allowed": labels}), str)
+    if name == "money":
+        return Type(_decimal_schema(_MONEY_DIGITS, database.value("select scale(0::money::numeric)")), _money)
     return _scalar(name, modifier)
 
 
@@ -195,9 +213,7 @@ def _scalar(name: str, modifier: int) -> Type:
     if name == "numeric" and modifier >= 0:
         # The scale is a signed number of 11 bits.
         precision, scale = (modifier - 4) >> 16, (((modifier - 4) & 0x7FF) ^ 0x400) - 0x400
-        parameters = {"scale": str(scale), "connect.decimal.precision": str(precision)}
-        schema = {"type": "bytes", "name": "org.apache.kafka.connect.data.Decimal", "version": 1}
-        return Type({**schema, "parameters": parameters}, partial(_unscaled, scale))
+        return Type(_decimal_schema(precision, scale), partial(_unscaled, scale))
     if name == "timestamptz":
         return Type(
             logical("string", "time.ZonedTimestamp"), partial(_zoned_timestamp, 6 if modifier < 0 else modifier)

@@ -13,6 +13,7 @@ import polars as pl
 from headwater.errors import MisuseError
 from headwater.streams._operators.node import REASON, Node, Output, Step
 from headwater.streams._operators.rows import HIDDEN, KEY, ORIGIN, RESULT, partitions_of, record_key
+from headwater.streams._operators.type_header import type_header
 from headwater.streams._operators.updates import destinations, exchange_destinations
 
 BatchFunction = Callable[[pl.DataFrame], pl.DataFrame]
@@ -193,6 +194,9 @@ class Sink(Node):
         if len(rows):
             if self.stores:
                 self._check_keys(step, rows)
+            # Only Avro has an `encoding`, and its schema has the types.
+            if not self.encoding and (headers := type_header(rows, self.schema)) is not None:
+                columns["headers"] = headers
             step.output.write(self.topic, rows, **columns)
             step.output.counts["written"] += len(rows)
         return self.empty

@@ -47,12 +47,23 @@ impl TableColumns {
 
     /// Returns these columns with lists of entries instead of maps, which have the same layout in memory.
     pub fn without_maps(&self) -> TableColumns {
-        let as_list = |data_type| match data_type {
+        self.with_types(&|data_type| match data_type {
             DataType::Map(entries, _) => DataType::List(entries),
             other => other,
-        };
+        })
+    }
+
+    /// Returns these columns with `double` instead of `decimal256`.
+    pub fn without_wide_decimals(&self) -> TableColumns {
+        self.with_types(&|data_type| match data_type {
+            DataType::Decimal256(..) => stored(&data_type),
+            other => other,
+        })
+    }
+
+    fn with_types(&self, change: &dyn Fn(DataType) -> DataType) -> TableColumns {
         let retyped =
-            |field: &FieldRef| Field::clone(field).with_data_type(map_types(field.data_type(), &as_list));
+            |field: &FieldRef| Field::clone(field).with_data_type(map_types(field.data_type(), change));
         let fields: Fields = self.0.fields().iter().map(retyped).collect();
         TableColumns(Arc::new(Schema::new_with_metadata(fields, self.0.metadata().clone())))
     }
@@ -87,7 +98,7 @@ fn add_types(field: &Field, parent: &[String], found: &mut Vec<(Vec<String>, Str
     children.iter().for_each(|child| add_types(child, &path, found));
 }
 
-fn name_of(field: &Field) -> String {
+pub(super) fn name_of(field: &Field) -> String {
     if is_json(field) { "variant".to_owned() } else { type_name(field.data_type()) }
 }
 
@@ -112,17 +123,20 @@ fn wider_fields(old: &Fields, new: &Fields, parent: &str) -> Result<Fields, Expo
     Ok(fields.into_values().collect())
 }
 
-/// An `old` string accepts any type, because it is also the type of a new column and of one that was always null. The
-/// conversion of its values checks that.
+/// An `old` string accepts any type, because it is also the type of a new column and of one that was always null.
+/// Likewise, a map of strings may only have `{}`. The conversion of the values checks both.
 fn wider_field(old: &Field, new: &Field, path: &str) -> Result<Field, ExportError> {
     use DataType::{LargeList, List, Map, Struct, Utf8};
     let refused =
         || ExportError::Incompatible { column: path.to_owned(), from: name_of(old), to: name_of(new) };
+    let may_be_empty = matches!(old.data_type(), Map(..)) && *map_value(old).data_type() == Utf8;
     let data_type = match (old.data_type(), new.data_type()) {
-        (Utf8, _) if is_json(new) => return Ok(json_field(old.name())),
+        (own, _) if is_json(new) && (*own == Utf8 || may_be_empty) => return Ok(json_field(old.name())),
         _ if is_json(old) || is_json(new) => return Err(refused()),
         (Struct(old), Struct(new)) => Struct(wider_fields(old, new, &format!("{path}."))?),
-        (Utf8, Struct(new)) => Struct(wider_fields(&Fields::empty(), new, &format!("{path}."))?),
+        (own, Struct(new)) if *own == Utf8 || may_be_empty => {
+            Struct(wider_fields(&Fields::empty(), new, &format!("{path}."))?)
+        }
         (Utf8 | List(_), List(new) | LargeList(new)) => {
             let old = if let List(item) = old.data_type() { item } else { old };
             List(Arc::new(wider_field(old, new, path)?.with_name("element")))

@@ -1,4 +1,5 @@
-//! Converts rows to the columns of a table. A value that would change is an error, or for timestamps a warning.
+//! Converts rows to the columns of a table. A value that would change is an error. Only
+//! nanoseconds and digits beyond 38 are cut, with a warning.
 
 use std::sync::Arc;
 
@@ -8,14 +9,17 @@ use arrow_array::{
     Array, ArrayRef, Int64Array, ListArray, MapArray, RecordBatch, StringArray, StructArray, new_null_array,
 };
 use arrow_cast::cast;
-use arrow_schema::{DataType, Fields, TimeUnit};
+use arrow_schema::{DataType, Field, Fields, TimeUnit};
 
 use super::ExportError;
+use super::bare::{bare, quoted};
 use super::columns::{TableColumns, incompatible};
+use crate::values::encoding::is_json;
 use crate::values::numbers::Numbers;
 
 impl TableColumns {
-    /// Returns the rows with these columns, and adds to `warnings`. Missing columns are null.
+    /// Returns the rows with these columns, and adds to `warnings`. Missing columns are null. JSON becomes bare text
+    /// in a string column, and such text becomes JSON again in a JSON column.
     ///
     /// # Errors
     /// [`ExportError::Incompatible`].
@@ -37,12 +41,39 @@ fn convert_struct(
 ) -> Result<StructArray, ExportError> {
     let mut children = Vec::with_capacity(fields.len());
     for field in fields {
-        children.push(match array.column_by_name(field.name()) {
-            Some(child) => convert(child, field.data_type(), &format!("{parent}{}", field.name()), warnings)?,
+        children.push(match array.fields().find(field.name()) {
+            Some((index, own)) => {
+                let name = format!("{parent}{}", field.name());
+                convert_field(array.column(index), [own, field], &name, warnings)?
+            }
             None => new_null_array(field.data_type(), array.len()),
         });
     }
     Ok(StructArray::try_new_with_length(fields.clone(), children, array.nulls().cloned(), array.len())?)
+}
+
+fn convert_field(
+    array: &ArrayRef,
+    [from, to]: [&Field; 2],
+    name: &str,
+    warnings: &mut Vec<String>,
+) -> Result<ArrayRef, ExportError> {
+    let converted = convert(array, to.data_type(), name, warnings)?;
+    if is_json(from) == is_json(to) || converted.null_count() == converted.len() {
+        return Ok(converted);
+    }
+    let texts = cast(&converted, &DataType::Utf8)?;
+    if is_json(to) {
+        return Ok(cast(&quoted(texts.as_string()), to.data_type())?);
+    }
+    let (texts, has_lookalike) = bare(texts.as_string());
+    if has_lookalike {
+        warnings.push(format!(
+            "`{name}` becomes text, in which a string such as \"80\" or \"true\" cannot be told from the value \
+             without quotes"
+        ));
+    }
+    Ok(cast(&texts, to.data_type())?)
 }
 
 fn convert(
@@ -61,15 +92,33 @@ fn convert(
         (DataType::List(own) | DataType::LargeList(own), DataType::List(item)) => {
             let lists = cast(array, &DataType::List(own.clone()))?;
             let lists = lists.as_list::<i32>();
-            let values = convert(lists.values(), item.data_type(), name, warnings)?;
+            let values = convert_field(lists.values(), [own, item], name, warnings)?;
             Arc::new(ListArray::try_new(item.clone(), lists.offsets().clone(), values, nulls)?)
         }
         (DataType::Map(..), DataType::Map(field, _)) if let DataType::Struct(pair) = field.data_type() => {
             let maps = array.as_map();
+            let (own, entries) = (maps.entries().fields(), maps.entries().columns());
             let [keys, values] =
-                [0, 1].map(|at| convert(maps.entries().column(at), pair[at].data_type(), name, warnings));
+                [0, 1].map(|at| convert_field(&entries[at], [&own[at], &pair[at]], name, warnings));
             let entries = StructArray::try_new(pair.clone(), vec![keys?, values?], None)?;
             Arc::new(MapArray::try_new(field.clone(), maps.offsets().clone(), entries, nulls, false)?)
+        }
+        (DataType::Map(..), DataType::Struct(fields)) if has_only_empty_objects(array) => {
+            let empty = StructArray::new_empty_fields(array.len(), nulls);
+            Arc::new(convert_struct(&empty, fields, name, warnings)?)
+        }
+        (DataType::Map(..), DataType::Utf8) if has_only_empty_objects(array) => {
+            let texts = (0..array.len()).map(|row| array.is_valid(row).then_some("{}"));
+            Arc::new(texts.collect::<StringArray>())
+        }
+        (DataType::Decimal256(..), DataType::Float64) => {
+            let texts = cast(array, &DataType::Utf8)?;
+            if !survive_double(texts.as_string()) {
+                warnings.push(format!(
+                    "`{name}` is rounded to `double`, because only Arrow and pandas have decimals of over 38 digits"
+                ));
+            }
+            cast(&texts, to)?
         }
         (DataType::Timestamp(unit, _), DataType::Timestamp(..)) => {
             let (micros, loss) = microseconds(cast(array, &DataType::Int64)?.as_primitive(), *unit);
@@ -77,14 +126,19 @@ fn convert(
             cast(&micros, to)?
         }
         _ => {
-            if matches!((from, to), (DataType::Decimal256(..), DataType::Utf8)) {
-                warnings
-                    .push(format!("tables store decimals of up to 38 digits, so `{name}` is stored as text"));
-            }
             let converted = convert_scalars(array, to).filter(|new| new.null_count() == array.null_count());
             converted.ok_or_else(|| incompatible(name, from, to))?
         }
     })
+}
+
+fn survive_double(numbers: &StringArray) -> bool {
+    let survives = |number: Numbers| number.keep_digits_in(&DataType::Float64);
+    numbers.iter().flatten().all(|text| Numbers::of(text.as_bytes()).is_some_and(survives))
+}
+
+fn has_only_empty_objects(maps: &ArrayRef) -> bool {
+    maps.as_map().offsets().lengths().all(|entries| entries == 0)
 }
 
 /// Returns `None`, or additional nulls, if a value does not fit.
@@ -100,9 +154,7 @@ fn convert_scalars(array: &ArrayRef, to: &DataType) -> Option<ArrayRef> {
         }
         (DataType::Decimal128(..), DataType::Float64) => {
             let texts = cast(array, &DataType::Utf8).ok()?;
-            let is_exact =
-                |text: &str| Numbers::of(text.as_bytes()).is_some_and(|one| one.keep_digits_in(to));
-            texts.as_string::<i32>().iter().flatten().all(is_exact).then(|| cast(&texts, to).ok())?
+            survive_double(texts.as_string()).then(|| cast(&texts, to).ok())?
         }
         (from, _) if from.is_numeric() && to.is_numeric() && !(from.is_floating() && to.is_floating()) => {
             let converted = cast_number(array, to)?;

@@ -9,16 +9,16 @@ use std::sync::Arc;
 use arrow_array::{ArrayRef, RecordBatch};
 use arrow_schema::{DataType, Field, Schema, SchemaRef};
 use headwater_env::{Disk, DiskFile, OpenMode};
+use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_writer::{
-    ArrowColumnChunk, ArrowColumnWriter, ArrowRowGroupWriterFactory, ArrowWriterOptions, compute_leaves,
+    ArrowColumnChunk, ArrowColumnWriter, ArrowRowGroupWriterFactory, compute_leaves,
 };
-use parquet::arrow::{ArrowSchemaConverter, ArrowWriter, add_encoded_arrow_schema_to_metadata};
-use parquet::basic::{Compression, Encoding, LogicalType, ZstdLevel};
+use parquet::basic::{Compression, Encoding, ZstdLevel};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::KeyValue;
 use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterPropertiesBuilder};
 use parquet::file::writer::SerializedFileWriter;
-use parquet::schema::types::{ColumnPath, SchemaDescriptor, Type, TypePtr};
+use parquet::schema::types::ColumnPath;
 
 use super::ExportError;
 use super::columns::TableColumns;
@@ -27,7 +27,6 @@ use crate::interrupt::Uninterrupted;
 use crate::pool::{Pool, PoolHandle, Task};
 use crate::tables::names::VALUE_RAW;
 use crate::tables::projection::Column;
-use crate::values::encoding::is_json;
 
 pub(super) const MANIFEST_KEY: &str = "headwater.table";
 const ROW_GROUP_ROWS_MAX: usize = 1 << 20;
@@ -64,6 +63,8 @@ type EncodedColumn = Result<Vec<ArrowColumnChunk>, ParquetError>;
 
 impl TableFile {
     /// Creates the file, which must not exist. Field ids in the metadata of the columns are written too.
+    ///
+    /// The columns must be [`TableColumns::without_json`], so that converting rows to them makes JSON bare text.
     pub fn create(
         disk: &Disk,
         path: &Path,
@@ -133,9 +134,7 @@ impl TableFile {
                 (self.factory.create_column_writers(index)?.into_iter(), PoolHandle::new(&Pool::default()));
             let workers = if bytes < SHARED_BYTES_MIN { &alone } else { &self.workers };
             let tasks = self.schema.fields().iter().enumerate().map(|(column, field)| {
-                let mut leaves = Vec::new();
-                find_json(field, &mut leaves);
-                let (field, writers) = (field.clone(), writers.by_ref().take(leaves.len()).collect());
+                let (field, writers) = (field.clone(), writers.by_ref().take(count_leaves(field)).collect());
                 let arrays = Vec::from_iter(batches.iter().map(|batch| batch.column(column).clone()));
                 workers.spawn(move || encode(&field, arrays, writers))
             });
@@ -187,41 +186,17 @@ fn writer<W: Write + Send>(
     columns: &TableColumns,
     properties: WriterPropertiesBuilder,
 ) -> Result<ArrowWriter<W>, ParquetError> {
-    let mut leaves = Vec::new();
-    columns.0.fields().iter().for_each(|field| find_json(field, &mut leaves));
-    let root = ArrowSchemaConverter::new().convert(&columns.0)?.root_schema_ptr();
-    let schema = SchemaDescriptor::new(with_json(&root, &mut leaves.into_iter())?);
     // Polars follows the Arrow schema in the footer, and has no operations for Arrow's JSON type.
-    let mut properties = properties.build();
-    add_encoded_arrow_schema_to_metadata(&columns.without_json().0, &mut properties);
-    let options = ArrowWriterOptions::new()
-        .with_properties(properties)
-        .with_parquet_schema(schema)
-        .with_skip_arrow_metadata(true);
-    ArrowWriter::try_new_with_options(out, columns.0.clone(), options)
+    ArrowWriter::try_new(out, columns.without_json().0, Some(properties.build()))
 }
 
-/// Appends for each Parquet column of a field whether it holds JSON.
-fn find_json(field: &Field, leaves: &mut Vec<bool>) {
+/// Returns the number of Parquet columns of a field.
+fn count_leaves(field: &Field) -> usize {
     match field.data_type() {
-        DataType::Struct(fields) => fields.iter().for_each(|field| find_json(field, leaves)),
-        DataType::List(item) | DataType::LargeList(item) | DataType::Map(item, _) => find_json(item, leaves),
-        _ => leaves.push(is_json(field)),
+        DataType::Struct(fields) => fields.iter().map(|field| count_leaves(field)).sum(),
+        DataType::List(item) | DataType::LargeList(item) | DataType::Map(item, _) => count_leaves(item),
+        _ => 1,
     }
-}
-
-/// Gives these columns Parquet's JSON type. The library does so only with a feature that compiles all extension types.
-fn with_json(node: &TypePtr, leaves: &mut dyn Iterator<Item = bool>) -> Result<TypePtr, ParquetError> {
-    let info = node.get_basic_info();
-    Ok(Arc::new(if node.is_group() {
-        let fields = node.get_fields().iter().map(|field| with_json(field, leaves));
-        Type::GroupType { basic_info: info.clone(), fields: fields.collect::<Result<_, _>>()? }
-    } else if leaves.next() == Some(true) {
-        let column = Type::primitive_type_builder(info.name(), node.get_physical_type());
-        column.with_repetition(info.repetition()).with_logical_type(Some(LogicalType::Json)).build()?
-    } else {
-        Type::clone(node)
-    }))
 }
 
 /// Returns how the columns are stored.

@@ -12,8 +12,10 @@ use crate::values::scalar::{PRECISION_MAX, Scalar};
 const DAY_MICROS: i64 = 86_400_000_000;
 /// Debezium stores PostgreSQL's infinite timestamps as counts of at least this size, in any unit.
 const INFINITE_COUNT_MIN: u64 = 9_223_372_036_825_200_000;
-/// The largest scale of a decimal that becomes text.
+/// The largest scale of a valid decimal.
 const SCALE_MAX: u64 = 255;
+/// The places that an open decimal has before its values ask for more. A running reader cannot add any.
+const OPEN_SCALE: u8 = 9;
 
 /// The meaning of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +28,7 @@ pub(crate) enum Logical {
         precision: u64,
         scale: i64,
     },
-    /// A record of `scale` and `value`. No decimal type holds all such numbers, so they become text.
+    /// A record of `scale` and `value`.
     VariableDecimal,
     Uuid,
     /// A record that stands for its one field.
@@ -77,19 +79,34 @@ impl Logical {
         })
     }
 
+    /// Returns the smallest scale of an *open* decimal, whose type comes from its values. That is a decimal that
+    /// declares no scale, or one that most readers have no type for.
+    pub(super) fn open_scale(self) -> Option<u8> {
+        match self {
+            Logical::Decimal { precision, scale } => {
+                let is_usual = (1..=PRECISION_MAX.into()).contains(&precision)
+                    && u64::try_from(scale).is_ok_and(|scale| scale <= precision);
+                (!is_usual).then(|| scale.clamp(0, OPEN_SCALE.into()) as u8)
+            }
+            Logical::VariableDecimal => Some(OPEN_SCALE),
+            _ => None,
+        }
+    }
+
     /// Returns the type of the column; `None` if it depends on the fields.
     pub(super) fn scalar(self) -> Option<Scalar> {
         Some(match self {
             Logical::Date => Scalar::Date,
             Logical::Time(_) => Scalar::Time,
             Logical::Timestamp(unit, utc) => Scalar::Timestamp { nanos: unit == TimeUnit::Nanosecond, utc },
-            Logical::Decimal { precision, scale } => match (u8::try_from(precision), u8::try_from(scale)) {
-                (Ok(digits @ 1..=PRECISION_MAX), Ok(scale)) if scale <= digits => {
-                    Scalar::Decimal(digits, scale)
-                }
-                _ => Scalar::Text,
-            },
-            Logical::VariableDecimal | Logical::Uuid | Logical::Json => Scalar::Text,
+            Logical::Decimal { precision, scale } if self.open_scale().is_none() => {
+                Scalar::Decimal(precision as u8, scale as u8)
+            }
+            Logical::Decimal { .. } | Logical::VariableDecimal => {
+                Scalar::Decimal(PRECISION_MAX, self.open_scale()?)
+            }
+            Logical::Uuid => Scalar::Text,
+            Logical::Json => Scalar::Json,
             Logical::Wrapper | Logical::Entries | Logical::Sql(_) => return None,
         })
     }

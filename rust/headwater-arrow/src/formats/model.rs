@@ -8,6 +8,7 @@ use crate::types::shape::{DEPTH_MAX, FIELDS_MAX, LIST_DEPTH, Objects, Shape};
 use crate::types::type_names;
 use crate::values::datum::{Datum, Invalid, Names};
 use crate::values::limit::{DecodeLimit, TOO_LARGE};
+use crate::values::numbers::Numbers;
 use crate::values::scalar::Scalar;
 
 /// The deepest nesting of a value, which bounds the stack.
@@ -151,11 +152,14 @@ struct Expansion<'a> {
 impl Expansion<'_> {
     fn shape(&mut self, ty: &Type, depth: usize) -> Option<Shape> {
         let (model, declared) = (self.model, Shape::Declared);
+        if let Some(scale) = ty.logical.and_then(Logical::open_scale) {
+            return Some(Shape::Number(Numbers::decimals(scale)));
+        }
         if let Some(scalar) = ty.logical.and_then(Logical::scalar) {
             return Some(declared(scalar));
         }
         Some(match &ty.kind {
-            _ if depth > DEPTH_MAX => declared(Scalar::Text),
+            _ if depth > DEPTH_MAX => declared(Scalar::Json),
             Kind::Null => Shape::Null,
             Kind::Boolean => Shape::Boolean,
             Kind::Int => declared(Scalar::Int),
@@ -172,7 +176,7 @@ impl Expansion<'_> {
             Kind::Map(pair) => Shape::Map(Box::new(self.shape(&pair[1], depth + LIST_DEPTH)?)),
             Kind::Optional(_, inner) => self.shape(inner, depth)?,
             Kind::Union(_, branches) => self.object(branches, depth)?,
-            Kind::Record(index) if self.enclosing.contains(index) => declared(Scalar::Text),
+            Kind::Record(index) if self.enclosing.contains(index) => declared(Scalar::Json),
             Kind::Record(_) if ty.logical == Some(Logical::Wrapper) => {
                 self.shape(model.record(ty)?.types.first()?, depth + 1)?
             }

@@ -33,6 +33,20 @@ struct Field {
     oneof: Option<i32>,
 }
 
+/// Returns a warning if the index of a nested message stands for another one in serializers that do not count maps.
+pub(super) fn ambiguous_index(message: &MessageDescriptor) -> Option<String> {
+    let parent = message.parent_message()?;
+    let index = parent.child_messages().position(|child| child == *message)?;
+    let other = parent.child_messages().filter(|child| !child.is_map_entry()).nth(index);
+    let Some(other) = other.filter(|other| other != message) else { return ambiguous_index(&parent) };
+    Some(format!(
+        "records are read as `{:.200}`, but Java's serializer gives `{:.200}` the same index; declare these messages \
+         before any `map` field, or at the top level",
+        message.full_name(),
+        other.full_name()
+    ))
+}
+
 pub(super) fn model(root: &MessageDescriptor) -> (Model, Layout) {
     let mut types = Types::default();
     let mut model = Model {

@@ -191,6 +191,9 @@ impl Resolver {
 
     #[cold]
     fn add(&mut self, writer: &Arc<Writer>) -> Result<(), Explanation> {
+        if let Some(warning) = writer.warning.as_ref().filter(|_| writer.is_registered) {
+            self.decoding.warnings.add(warning.clone());
+        }
         // JSON has no renames or defaults, so only inference needs its other versions.
         let needs_subject = writer.is_registered && (self.chosen.is_none() || writer.has_identities());
         let is_new = needs_subject && !self.lineage.has_version(writer);

@@ -135,6 +135,7 @@ fn send_in_parts<S: RecordSink>(
         if batches.is_empty() {
             return Ok(sender.sent);
         }
+        batches.iter().for_each(|batch| sender.plan.check_rows(batch, &columns.warnings));
         sender.run(Pass::Check, &batches)?;
         sender.run(Pass::Send, &batches)?;
     }

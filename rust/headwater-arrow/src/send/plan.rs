@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::{Array, ArrayRef, RecordBatch, StructArray, new_empty_array};
+use arrow_buffer::NullBuffer;
 use arrow_schema::{ArrowError, DataType, Field, FieldRef, Schema};
 use headwater_client::RecordHeader;
 
@@ -170,6 +171,7 @@ impl SendPlan {
         };
         let tombstone =
             of("value", &of_scan(TOMBSTONE), |found| *found == DataType::Boolean, "a boolean type")?;
+        let tombstone = tombstone.or(of("value", &of_scan(ACTION), is_text, "a string type")?);
         let bad_keys = of("key", &of_scan(KEY_RAW).filter(|_| is_decoded_key), is_bytes, BYTES)?;
         let bad_values = of("value", &of_scan(VALUE_RAW), is_bytes, BYTES)?;
         // With its nulls, a table comes back with all its columns, in their order. The nulls in a table from a scan
@@ -294,15 +296,23 @@ impl SendPlan {
                     return Err(ArrowError::SchemaError("the value is not a struct".into()));
                 };
                 let columns = indices.iter().map(|index| Arc::clone(batch.column(*index))).collect();
-                let nulls = self.tombstone.as_ref().map(|at| {
-                    batch.column(at.index).as_boolean().iter().map(|is_null| is_null != Some(true)).collect()
-                });
+                let marks = self.tombstone.as_ref().map(|at| batch.column(at.index));
+                let nulls = marks.map(rows_with_values).transpose()?;
                 let rows =
                     StructArray::try_new_with_length(fields.clone(), columns, nulls, batch.num_rows())?;
                 encoded(field, Arc::new(rows))
             }
         })
     }
+}
+
+/// Reads `__tombstone`, or the column `__action` of an exported table.
+fn rows_with_values(marks: &ArrayRef) -> Result<NullBuffer, ArrowError> {
+    if let Some(tombstones) = marks.as_boolean_opt() {
+        return Ok(tombstones.iter().map(|is_tombstone| is_tombstone != Some(true)).collect());
+    }
+    let actions = BytesColumn::new(marks)?;
+    Ok((0..marks.len()).map(|row| actions.get(row) != Some(&b"tombstone"[..])).collect())
 }
 
 fn value_plan(schema: &Schema, columns: &SendColumns, json: &Json) -> Result<ValuePlan, PlanError> {

@@ -44,7 +44,7 @@ pub struct Inferred {
     pub(super) lineages: Lineages,
     /// Whether a record had no value. Otherwise a row of nulls is a value whose fields are null.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub(crate) has_tombstones: bool,
+    pub has_tombstones: bool,
     /// Whether a valid value had no record type, as in plain JSON.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) has_untyped: bool,
@@ -224,16 +224,32 @@ impl Inferred {
         warnings
     }
 
-    /// Returns the sentences for the user about the fields whose values become text or JSON.
+    /// Returns the sentences for the user about the fields whose values no type holds.
     pub(crate) fn mixed_warnings(&self) -> impl Iterator<Item = String> {
-        [(false, "text"), (true, "JSON")].into_iter().filter_map(|(is_json, form)| {
+        let warning = |wanted: fn(&Shape) -> bool, consequence: &str| {
             let mut paths = Vec::new();
-            self.fields.find_mixed("", is_json, &mut paths);
-            self.key.find_mixed("", is_json, &mut paths);
+            self.fields.find_paths("", wanted, &mut paths);
+            self.key.find_paths("", wanted, &mut paths);
             let fields = listed(&paths, ", ");
-            (!paths.is_empty())
-                .then(|| format!("no type holds all values of {fields}, so they are read as {form}"))
-        })
+            (!paths.is_empty()).then(|| format!("no type holds all values of {fields}, so {consequence}"))
+        };
+        let text = warning(
+            |shape| shape.is_mixed() && *shape != Shape::Json,
+            "they are read as text; the type `variant` keeps them as they are",
+        );
+        let json = warning(|shape| *shape == Shape::Json, "they are read as JSON");
+        let rounded =
+            warning(Shape::is_rounded, "they are rounded to `double`; the type `variant` keeps their digits");
+        let mut paths = Vec::new();
+        self.fields.find_paths("", Shape::is_encoded_decimal, &mut paths);
+        let encoded = (!paths.is_empty()).then(|| {
+            format!(
+                "the values of {} look like Debezium's decimals without their schema, and are read as structs; \
+                 to get numbers, choose a type such as `decimal(38, 9)`",
+                listed(&paths, ", ")
+            )
+        });
+        [text, json, rounded, encoded].into_iter().flatten()
     }
 
     /// Returns the text form, which [`Inferred::from_json`] reads.

@@ -193,7 +193,14 @@ impl TableOptions {
                 seen.record_types.first().filter(|_| !has_several_types && schema.guard.is_some()).cloned();
             TypedValues { has_several_types, only_type, ..typed(schema) }
         });
-        Projection::decoded(names.as_deref(), key.map(typed), values, BytesLayout::Binary)
+        let projection = Projection::decoded(names.as_deref(), key.map(typed), values, BytesLayout::Binary)?;
+        // Without this column, a tombstone would look like `{}`. Polls do not get it, because their columns would
+        // change at the first deletion.
+        let marks_tombstones = names.is_none()
+            && self.infers(Part::Value)
+            && inferred.has_tombstones
+            && coverage != Coverage::SoFar;
+        Ok(if marks_tombstones { projection.with_tombstones() } else { projection })
     }
 
     /// Returns what the user must know about a table with inferred fields, as sentences.

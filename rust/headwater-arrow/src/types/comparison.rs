@@ -4,6 +4,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 
 use arrow_schema::DataType;
+use base64::prelude::{BASE64_STANDARD, Engine};
 
 use super::problems::Problems;
 use super::shape::{Objects, Shape};
@@ -19,8 +20,8 @@ use crate::values::time_zone::Zone;
 pub(crate) struct Comparison {
     /// Whether the value is invalid, or merging it would change the shape.
     pub(crate) is_new: bool,
-    /// Whether it has a text that is not the date or timestamp that a schema declares.
-    pub(crate) has_invalid_time: bool,
+    /// Whether it has a text that is not the date, the timestamp or the base64 that its field declares.
+    pub(crate) has_invalid_text: bool,
     /// The fields that the types of the shape cannot hold.
     pub(crate) problems: Problems,
     /// Where the values of these fields are in the text, in order.
@@ -43,7 +44,7 @@ impl Comparison {
 
     /// Returns whether the compared value is valid and adds nothing to the shape.
     pub(crate) fn is_covered(&self) -> bool {
-        !self.is_new && !self.has_invalid_time && self.problems.is_empty()
+        !self.is_new && !self.has_invalid_text && self.problems.is_empty()
     }
 
     pub(super) fn clear(&mut self) {
@@ -113,7 +114,7 @@ impl Comparison {
 impl Objects {
     /// Compares a value with the shape. With `is_partial`, fields that the shape does not have are no problem.
     pub(crate) fn compare_value(&self, value: &[u8], is_partial: bool, result: &mut Comparison) {
-        (result.is_new, result.has_invalid_time) = (false, false);
+        (result.is_new, result.has_invalid_text) = (false, false);
         result.clear();
         let mut json = Json::new(value);
         result.is_new |= self.compare(&mut json, is_partial, result).and_then(|()| json.end()).is_err();
@@ -168,7 +169,7 @@ impl Objects {
 impl Shape {
     /// Reads the next value. Returns whether it is valid and adds nothing to the shape.
     pub(crate) fn covers(&self, json: &mut Json<'_>, result: &mut Comparison) -> bool {
-        (result.is_new, result.has_invalid_time) = (false, false);
+        (result.is_new, result.has_invalid_text) = (false, false);
         result.clear();
         self.compare(json, result) == Ok(None) && result.is_covered()
     }
@@ -192,7 +193,7 @@ impl Shape {
     /// Compares the next value with the shape. Returns the reason if the shape's type cannot hold it.
     fn compare(&self, json: &mut Json<'_>, result: &mut Comparison) -> Result<Option<String>, Malformed> {
         match self {
-            Shape::Json => {
+            _ if self.is_json() => {
                 result.scratch.clear();
                 return json.copy_to(&mut result.scratch).map(|()| None);
             }
@@ -200,7 +201,10 @@ impl Shape {
                 result.is_new |= !chosen.is_seen;
                 return json.value().map(|_| None);
             }
-            _ if let Some(warnings) = result.new_fields.as_ref().filter(|_| self.is_empty()) => {
+            _ if let Some(warnings) = &result.new_fields
+                && self.is_empty()
+                && (*self == Shape::Null || json.at_object()) =>
+            {
                 if !is_empty_value(&json.value()?) {
                     warnings.add_new_field(&result.path[1..], true);
                 }
@@ -240,9 +244,10 @@ impl Shape {
         }
         let value = json.value()?;
         if let (Shape::Declared(scalar), Value::Text(text)) = (self, value) {
-            result.has_invalid_time |= match scalar {
+            result.has_invalid_text |= match scalar {
                 Scalar::Date => text.resolve().is_ok_and(|text| date(&text).is_none()),
                 Scalar::Timestamp { .. } => text.resolve().is_ok_and(|text| Zone::UTC.time(&text).is_none()),
+                Scalar::Base64 => text.resolve().is_ok_and(|text| BASE64_STANDARD.decode(&*text).is_err()),
                 _ => false,
             };
         }
@@ -267,6 +272,7 @@ impl Shape {
         }
         // A `long` column accepts `11.0`, and rejects every number that it cannot hold by itself.
         let fits = !matches!(merged, Shape::Mixed | Shape::Json)
+            && merged.is_rounded() == self.is_rounded()
             && (known == DataType::Int64 || known == merged.data_type(&DataType::Null));
         Ok((!fits).then(|| mismatch(&self.expected(), &value)))
     }

@@ -2,8 +2,10 @@
 
 pub(crate) mod comparison;
 pub(crate) mod ddl;
+mod decimals;
 pub(crate) mod fields;
 pub(crate) mod guard;
+pub(crate) mod header;
 pub(crate) mod maps;
 pub(crate) mod partial;
 pub(crate) mod problems;

@@ -2,14 +2,14 @@
 //!
 //! | values of a field | type |
 //! |---|---|
-//! | numbers | the first of `long`, `double` and `decimal` that keeps all digits, see [`Numbers`] |
+//! | numbers | the first of `long`, `double` and `decimal` that keeps all digits, or else `double`, see [`Numbers`] |
 //! | `true`, `false` | `boolean` |
 //! | dates and timestamps of ISO 8601 | `date`, `timestamp` or `timestamp_ntz`, see [`Times`] |
 //! | other strings | `string` |
 //! | arrays, objects | `array`, `struct` with inferred element and field types |
-//! | objects whose keys are data | `map`, see [`super::maps`] |
+//! | objects whose keys are data, or only `{}` | `map`, see [`super::maps`] |
 //! | objects or arrays among other values | `variant` |
-//! | other values of different types, or only empty objects | `string` with the JSON text |
+//! | other values of different types | `string` with the JSON text |
 //!
 //! Shapes only grow, and the order of merging changes nothing but the order of the fields. Exports store shapes
 //! in their files, so the serialized form is a file format.
@@ -24,9 +24,9 @@ use super::ddl::map_of;
 use super::fields::{self, ValueSchemaError};
 use super::type_names;
 use crate::values::datum::Datum;
-use crate::values::encoding::json_field;
+use crate::values::encoding::inferred_json_field;
 use crate::values::iso_times::Times;
-use crate::values::json::{Json, Malformed, Value};
+use crate::values::json::{Json, Malformed, Value, float};
 use crate::values::limit::DecodeLimit;
 use crate::values::numbers::{Numbers, not_finite};
 use crate::values::scalar::Scalar;
@@ -196,7 +196,7 @@ impl Objects {
     }
 
     /// Returns the reason of the first invalid value in a record that its column cannot hold. With `widens`, the column
-    /// of a value that is only out of range becomes text instead.
+    /// of a time that is only out of range becomes text instead.
     pub(crate) fn admit<'a>(&mut self, record: &'a Datum<'_>, widens: bool) -> Option<&'a str> {
         let Datum::Record(names, fields) = record else { return record.invalid() };
         let reasons =
@@ -212,13 +212,13 @@ impl Objects {
             .sum()
     }
 
-    /// Appends the path of every field that is JSON, or else text, because no other type holds all its values.
-    pub(crate) fn find_mixed(&self, prefix: &str, is_json: bool, paths: &mut Vec<String>) {
+    /// Appends the path of every field whose values or elements are `wanted`.
+    pub(crate) fn find_paths(&self, prefix: &str, wanted: fn(&Shape) -> bool, paths: &mut Vec<String>) {
         for (name, shape) in &self.0 {
-            if let Some(fields) = shape.inner() {
-                fields.find_mixed(&format!("{prefix}{name}."), is_json, paths);
-            } else if shape.is_mixed() && is_json == (*shape.element() == Shape::Json) {
+            if wanted(shape.element()) {
                 paths.push(format!("`{prefix}{name}`"));
+            } else if let Some(fields) = shape.inner() {
+                fields.find_paths(&format!("{prefix}{name}."), wanted, paths);
             }
         }
     }
@@ -261,7 +261,10 @@ impl Shape {
         Some(match value {
             Value::Word(b"null") => Shape::Null,
             Value::Word(b"true" | b"false") => Shape::Boolean,
-            Value::Word(word) => Shape::Number(Numbers::of(word)?),
+            Value::Word(word) => {
+                let is_in_range = || float(&value, |double| double).is_some();
+                Shape::Number(Numbers::of(word).filter(|number| !number.are_rounded() || is_in_range())?)
+            }
             Value::Text(text) if text.plain().and_then(not_finite).is_some() => Shape::NotFinite,
             Value::Text(text) => Times::of(text.resolve().ok()?.as_bytes()).map_or(Shape::Text, Shape::Time),
             Value::Nested(_) => Shape::Json,
@@ -306,7 +309,10 @@ impl Shape {
             (Shape::Map(value), Shape::Object(fields)) | (Shape::Object(fields), Shape::Map(value)) => {
                 Shape::Map(Box::new(fields.0.into_values().fold(*value, Shape::merge)))
             }
+            (json @ Shape::Declared(Scalar::Json), _) | (_, json @ Shape::Declared(Scalar::Json)) => json,
             (one, other) if one.is_nested() || other.is_nested() => Shape::Json,
+            (Shape::Declared(scalar), Shape::Number(numbers))
+            | (Shape::Number(numbers), Shape::Declared(scalar)) => Shape::of_numbers_beside(scalar, numbers),
             (Shape::Declared(scalar), other) | (other, Shape::Declared(scalar)) => other
                 .beside(scalar)
                 .and_then(|other| scalar.merge(other))
@@ -326,7 +332,8 @@ impl Shape {
                 entries.iter().map(|(_, value)| item.admit(value, widens)).fold(None, Option::or)
             }
             (_, Datum::Invalid(invalid)) if invalid.text.is_none() => datum.invalid(),
-            (Shape::Mixed | Shape::Json | Shape::Declared(Scalar::Text), _) => None,
+            (Shape::Mixed | Shape::Json | Shape::Declared(Scalar::Text | Scalar::Json), _) => None,
+            (Shape::Number(_) | Shape::Declared(Scalar::Decimal(..)), _) => datum.invalid(),
             (shape, Datum::Invalid(_)) if widens && !shape.has_chosen() => {
                 *self = Shape::Mixed;
                 None
@@ -341,12 +348,9 @@ impl Shape {
             (Shape::Declared(scalar), _) => Some(*scalar),
             (Shape::Text | Shape::Time(_), Scalar::Date | Scalar::Time | Scalar::Timestamp { .. })
             | (Shape::NotFinite, Scalar::Float | Scalar::Double) => Some(declared),
-            (Shape::Text | Shape::NotFinite | Shape::Time(_), Scalar::Text) => Some(Scalar::Text),
-            (Shape::Number(numbers), _) => match numbers.data_type() {
-                DataType::Int64 => Some(Scalar::Long),
-                DataType::Float64 => Some(Scalar::Double),
-                _ => None,
-            },
+            (Shape::Text | Shape::NotFinite | Shape::Time(_), Scalar::Text | Scalar::Base64) => {
+                Some(declared)
+            }
             _ => None,
         }
     }
@@ -363,10 +367,16 @@ impl Shape {
 
     /// Returns whether any of the values is an object or an array.
     pub(crate) fn is_nested(&self) -> bool {
-        matches!(self, Shape::Json | Shape::List(_) | Shape::Object(_) | Shape::Undeclared(_) | Shape::Map(_))
+        self.is_json()
+            || matches!(self, Shape::List(_) | Shape::Object(_) | Shape::Undeclared(_) | Shape::Map(_))
     }
 
-    /// Returns whether only nulls and `{}` were seen, so that the column has the text of any value.
+    /// Returns whether the type is `variant`, which holds any value.
+    pub(super) fn is_json(&self) -> bool {
+        matches!(self, Shape::Json | Shape::Declared(Scalar::Json))
+    }
+
+    /// Returns whether only nulls and `{}` were seen, which say nothing about a type.
     pub(super) fn is_empty(&self) -> bool {
         match self {
             Shape::Object(fields) | Shape::Undeclared(Undeclared { fields, .. }) => fields.0.is_empty(),
@@ -375,7 +385,7 @@ impl Shape {
     }
 
     /// Returns the shape itself, or that of the innermost elements of lists.
-    fn element(&self) -> &Shape {
+    pub(super) fn element(&self) -> &Shape {
         match self {
             Shape::List(item) | Shape::Map(item) => item.element(),
             other => other,
@@ -385,7 +395,6 @@ impl Shape {
     /// Returns whether the values or their elements are kept as text or JSON because no other type holds all of them.
     pub(crate) fn is_mixed(&self) -> bool {
         match self.element() {
-            Shape::Number(numbers) => numbers.data_type() == DataType::Utf8,
             Shape::Time(times) => times.data_type() == DataType::Utf8,
             other => matches!(other, Shape::Mixed | Shape::Json),
         }
@@ -422,7 +431,7 @@ impl Shape {
 
     pub(super) fn field(&self, name: &str, null: &DataType) -> Field {
         match self {
-            Shape::Json => json_field(name),
+            _ if self.is_json() => inferred_json_field(name),
             Shape::Chosen(chosen) => Field::clone(&chosen.field).with_name(name),
             _ => Field::new(name, self.data_type(null), true),
         }
@@ -438,7 +447,11 @@ impl Shape {
             Shape::Number(numbers) => numbers.data_type(),
             Shape::List(item) => DataType::List(Arc::new(item.field("element", null))),
             Shape::Time(times) => times.data_type(),
-            Shape::Object(fields) | Shape::Undeclared(Undeclared { fields, .. }) if !fields.0.is_empty() => {
+            // Parquet, Spark and DuckDB have no struct without fields.
+            Shape::Object(_) | Shape::Undeclared(_) if self.is_empty() => {
+                map_of(DataType::Utf8, Shape::Null.field("value", null))
+            }
+            Shape::Object(fields) | Shape::Undeclared(Undeclared { fields, .. }) => {
                 DataType::Struct(fields.fields(null))
             }
             _ => DataType::Utf8,

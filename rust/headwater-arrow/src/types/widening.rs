@@ -82,7 +82,8 @@ pub(crate) fn stored(data_type: &DataType) -> DataType {
         Timestamp(_, zone) => Timestamp(TimeUnit::Microsecond, zone.as_ref().map(|_| "UTC".into())),
         _ => match digits(data_type) {
             Some((whole, scale)) if whole + scale <= DIGITS_MAX => decimal(whole, scale),
-            _ => Utf8,
+            Some(_) => Float64,
+            None => Utf8,
         },
     }
 }
@@ -190,24 +191,18 @@ impl Walk<'_> {
     /// Widens a shape, and returns whether it holds the new values. Misfits in nested fields are reported separately.
     fn value(&mut self, shape: &mut Shape, published: &Shape, new: Shape) -> bool {
         let item = if let Shape::List(item) | Shape::Map(item) = published { item } else { published };
-        let is_empty = |shape: &Shape| shape.as_object().is_some_and(|fields| fields.0.is_empty());
         match (&mut *shape, new) {
             // No value changes a chosen type. The decoder reports those that do not fit it.
             (known, new) if matches!(known, Shape::Chosen(_)) || known.rejects(&new) => {
                 *known = std::mem::replace(known, Shape::Null).merge(new);
             }
-            (_, Shape::Null) | (Shape::Json, _) => {}
-            (_, new) if *published == Shape::Null => {
-                if self.table.is_full && new.inner().is_some() {
+            (known, new) if known.is_json() || new == Shape::Null => {}
+            // Every type that these values can lead to also holds the stored nulls and `{}`.
+            (_, new) if published.is_empty() => {
+                if self.table.is_full && new.inner().is_some_and(|fields| !fields.0.is_empty()) {
                     return false;
                 }
                 *shape = std::mem::replace(shape, Shape::Null).merge(new);
-            }
-            // The table has stored `{}` as text, which is valid JSON.
-            (known, new) if is_empty(known) => {
-                if !is_empty(&new) {
-                    *known = Shape::Json;
-                }
             }
             (Shape::List(known), Shape::List(new)) | (Shape::Map(known), Shape::Map(new)) => {
                 return self.value(known, item, *new);
@@ -216,7 +211,11 @@ impl Walk<'_> {
                 let misfits = fields.0.into_values().map(|new| !self.value(known, item, new));
                 return misfits.filter(|is_misfit| *is_misfit).count() == 0;
             }
-            (Shape::Undeclared(known), Shape::Undeclared(new)) => {
+            (Shape::Undeclared(known), Shape::Undeclared(mut new)) => {
+                if known.has_too_many_keys(&new) {
+                    new.fields.0.retain(|key, _| known.fields.0.contains_key(key));
+                    self.misfits.push(format!("{:.100}", self.path.join(".")));
+                }
                 known.keys_max = known.keys_max.max(new.keys_max);
                 self.fields(&mut known.fields, published.inner().unwrap_or(&Objects::default()), new.fields);
             }
@@ -231,6 +230,13 @@ impl Walk<'_> {
 
     fn leaf(&self, shape: &mut Shape, new: Shape) -> bool {
         let merged = shape.clone().merge(new);
+        if merged.is_wide() && !shape.is_wide() {
+            return false;
+        }
+        // Stored text stays text, and holds the base64 of later bytes.
+        if merged == Shape::Declared(Scalar::Base64) {
+            return true;
+        }
         let [old, new] = [&*shape, &merged].map(|shape| shape.data_type(&DataType::Null));
         let is_fixed = old.is_numeric() && self.table.fixed.contains(&self.path[0]);
         match wider(&old, &new).filter(|wider| !is_fixed || *wider == old) {
@@ -265,7 +271,8 @@ pub(crate) fn clear_misfits(shape: &Shape, name: &str, datum: &mut Datum<'_>, pr
 /// `value_schema` are meant to convert values, such as a number to a time.
 fn holds(shape: &Shape, datum: &mut Datum<'_>, problems: &mut Problems) -> bool {
     match (shape, datum) {
-        (Shape::Json | Shape::Chosen(_), _) | (_, Datum::Null | Datum::Json(_) | Datum::Invalid(_)) => true,
+        _ if shape.is_json() => true,
+        (Shape::Chosen(_), _) | (_, Datum::Null | Datum::Json(_) | Datum::Invalid(_)) => true,
         (Shape::List(item), Datum::List(items)) => items.iter_mut().all(|value| holds(item, value, problems)),
         (Shape::Map(item), Datum::Map(entries)) => {
             entries.iter_mut().all(|(_, value)| holds(item, value, problems))

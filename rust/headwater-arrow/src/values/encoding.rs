@@ -22,6 +22,8 @@ const KEY: &str = "headwater.encoding";
 pub(crate) const BASE64: &str = "base64";
 /// The name of Arrow's extension type for JSON text.
 const JSON_EXTENSION: &str = "arrow.json";
+/// The key in the metadata of a JSON field whose type comes from inference.
+const INFERRED_KEY: &str = "headwater.inferred";
 
 /// The memory for the two members of a decimal of variable scale.
 const SCALED_DECIMAL_BYTES_MAX: usize = 8 << 10;
@@ -81,6 +83,13 @@ pub(crate) fn json_field(name: &str) -> Field {
     let metadata = [("ARROW:extension:name", JSON_EXTENSION), ("ARROW:extension:metadata", "")];
     let metadata = metadata.map(|(key, value)| (key.to_owned(), value.to_owned()));
     Field::new(name, DataType::Utf8, true).with_metadata(HashMap::from(metadata))
+}
+
+/// Returns a field that holds JSON text, and that the user has not chosen. Spark reads it as a string.
+pub(crate) fn inferred_json_field(name: &str) -> Field {
+    let mut field = json_field(name);
+    field.metadata_mut().insert(INFERRED_KEY.to_owned(), "true".to_owned());
+    field
 }
 
 /// Returns the usual text of a UUID; `None` unless it has 16 bytes.

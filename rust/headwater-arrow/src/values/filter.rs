@@ -10,6 +10,7 @@ use headwater_error::{Explain, Explanation};
 
 use super::json::{Json, Value};
 use super::numbers::{integer, is_number};
+use super::time_zone::Zone;
 
 const CONDITIONS_MAX: usize = 8;
 /// The most names in a path. Each level reads the text below it once more.
@@ -158,6 +159,7 @@ impl Condition {
             return (is_string || own != "null") && own.to_lowercase().contains(operand);
         }
         let order = match operand {
+            _ if is_string && let Some(order) = compare_times(own, operand) => Some(order),
             _ if self.is_quoted => Some(own.cmp(operand)),
             _ if is_number(operand.as_bytes()) => compare_numbers(own, operand),
             // Spellings that JSON does not have, such as `.5` and Python's `True`.
@@ -174,6 +176,13 @@ impl Condition {
             Ordering::Greater => self.operator.starts_with('>'),
         })
     }
+}
+
+/// Compares two times of ISO 8601 as instants, because their texts can have different zones and precisions.
+fn compare_times(one: &str, other: &str) -> Option<Ordering> {
+    let time = |text: &str| text.contains(':').then(|| Zone::UTC.time(text))?;
+    let other = time(other)?;
+    Some(time(one)?.cmp(&other))
 }
 
 /// Compares integers exactly, because ids often have more digits than a double holds.

@@ -8,6 +8,7 @@ use arrow_schema::DataType;
 use serde::{Deserialize, Serialize};
 
 use super::decimal::Decimal;
+use super::scalar::PRECISION_MAX;
 
 /// Returns whether `word` is a valid JSON number.
 pub(crate) fn is_number(word: &[u8]) -> bool {
@@ -150,6 +151,11 @@ impl Numbers {
     pub(crate) const DOUBLES: Numbers =
         Numbers { integers: false, longs: false, doubles: true, whole_digits: 18, scale: u8::MAX };
 
+    /// Returns the properties of decimals that have at least `scale` places, before any of them was seen.
+    pub(crate) fn decimals(scale: u8) -> Numbers {
+        Numbers { integers: false, longs: false, doubles: false, whole_digits: 0, scale }
+    }
+
     /// Returns the properties of one number; `None` if the word is not a number.
     pub(crate) fn of(word: &[u8]) -> Option<Numbers> {
         if word.len() <= f64::DIGITS as usize
@@ -212,20 +218,39 @@ impl Numbers {
     pub(crate) fn keep_digits_in(self, column: &DataType) -> bool {
         match column {
             DataType::Float64 => self.doubles,
-            DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) => self.scale <= *scale as u8,
+            DataType::Decimal32(_, scale)
+            | DataType::Decimal64(_, scale)
+            | DataType::Decimal128(_, scale)
+            | DataType::Decimal256(_, scale) => self.scale <= *scale as u8,
             other => other.is_integer() && self.scale == 0,
         }
     }
 
-    /// Returns a type that keeps all digits of the numbers. If there is no other, they stay text.
+    /// Returns the precision and the scale of the smallest decimal that holds the numbers, if there is one.
+    pub(crate) fn decimal(self) -> Option<(u8, u8)> {
+        let digits = self.whole_digits.saturating_add(self.scale).max(1);
+        (digits <= PRECISION_MAX).then_some((digits, self.scale))
+    }
+
+    /// Returns whether neither `double` nor a decimal of 38 digits keeps all digits of the numbers.
+    pub(crate) fn are_wide(self) -> bool {
+        !self.doubles && !self.longs && self.decimal().is_none()
+    }
+
+    /// Returns whether no type keeps all digits of the numbers.
+    pub(crate) fn are_rounded(self) -> bool {
+        !self.doubles && self.data_type() == DataType::Float64
+    }
+
+    /// Returns a type that keeps all digits of the numbers, or else `double`.
     pub(crate) fn data_type(self) -> DataType {
         match self.whole_digits.saturating_add(self.scale) {
             _ if self.longs => DataType::Int64,
             // Like Spark's type for unsigned integers of 64 bits.
             0..=20 if self.integers => DataType::Decimal128(20, 0),
             0..=38 if self.integers || !self.doubles => DataType::Decimal128(38, self.scale as i8),
-            _ if self.doubles => DataType::Float64,
-            _ => DataType::Utf8,
+            39..=76 if !self.doubles => DataType::Decimal256(76, self.scale as i8),
+            _ => DataType::Float64,
         }
     }
 }

@@ -122,6 +122,8 @@ pub(crate) async fn read(
         return Err(Error::invalid(format!("`limit` must be from 1 to {RECORDS_MAX}")));
     }
     let slot = call.reserve(PAGE_BYTES).await?;
+    // A filter would match no record that has a schema.
+    let decode = decode || filter.is_some();
     let decoders = Decoders::new(&call, decode, [key_format, value_format], bad_rows)?;
     let search =
         Search::new(search.as_deref(), search_in, filter.as_deref(), decoders, call.app.config.memory)?;

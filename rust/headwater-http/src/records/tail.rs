@@ -138,6 +138,8 @@ impl Tail {
         } = parameters;
         let start = start.unwrap_or(ScanBound::LATEST);
         let duration = read_duration("duration", duration, DURATION_MAX)?.unwrap_or(DURATION_MAX);
+        // A filter would match no record that has a schema.
+        let decode = decode || filter.is_some();
         let decoders = Decoders::new(&call, decode, [key_format, value_format], bad_rows)?;
         let search =
             Search::new(search.as_deref(), search_in, filter.as_deref(), decoders, call.app.config.memory)?;

@@ -287,7 +287,9 @@ impl Producer {
         let value_format = send_arrow::value_format(py, value_format, schema_registry.is_some(), || {
             this.registry.get(schema_registry, this.inner.client())
         })?;
-        let columns = SendColumns { topic, key, value, value_format, headers, partition, timestamp, pool };
+        let warnings = headwater_arrow::Warnings::default();
+        let columns =
+            SendColumns { topic, key, value, value_format, headers, partition, timestamp, pool, warnings };
         call(slf, async move |py, this| {
             let sent = send_arrow::run(py, this, data, columns).await?;
             this.reports.run_while_sending(py)?;

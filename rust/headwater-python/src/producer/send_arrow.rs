@@ -23,7 +23,7 @@ use crate::errors::{ExceptionClass, IntoPyErr, in_context, misuse, with_kind};
 use crate::producer::delivery::Reports;
 use crate::runtime::{env, runtime};
 use crate::signals;
-use crate::tables::capsule;
+use crate::tables::{capsule, values};
 use crate::wait::{wait, without_gil};
 
 /// How often to run signal handlers and delivery callbacks.
@@ -95,6 +95,9 @@ fn send_rows(
     let sent = without_gil(py, || {
         if is_in_memory { send_table(reader, columns, &mut sink) } else { send(reader, columns, &mut sink) }
     });
+    if sent.is_ok() {
+        values::warn(py, &columns.warnings.take())?;
+    }
     sent.map_err(|error| {
         let message = error.explain();
         match error {

@@ -36,7 +36,7 @@ use crate::values::datum::Datum;
 use crate::values::encoding;
 use crate::values::iso_times::date;
 use crate::values::json::{Json, Text, Value, float, mismatch, shown};
-use crate::values::numbers::{integer, is_number, is_whole};
+use crate::values::numbers::{Numbers, integer, is_number, is_whole};
 use crate::values::time_zone::Zone;
 
 /// The values of a type without nested fields. The types that the fast path fills have their own variants.
@@ -107,6 +107,8 @@ pub(super) struct Primitive<P: ArrowPrimitiveType> {
     advice: fn(&Value<'_>) -> Option<&'static str>,
     /// The declared unit of numbers in a timestamp column, in nanoseconds.
     number_unit: Option<i128>,
+    /// Whether the strings of a decimal column are base64.
+    is_base64: bool,
     pub(super) values: Vec<P::Native>,
 }
 
@@ -115,7 +117,7 @@ fn primitive<P: ArrowPrimitiveType>(
     read: impl Fn(&Value<'_>) -> Option<P::Native> + Send + 'static,
 ) -> Primitive<P> {
     let (data_type, read) = (data_type.clone(), Box::new(read));
-    Primitive { data_type, read, advice: |_| None, number_unit: None, values: Vec::new() }
+    Primitive { data_type, read, advice: |_| None, number_unit: None, is_base64: false, values: Vec::new() }
 }
 
 fn whole<P: ArrowPrimitiveType<Native: TryFrom<i128>>>(data_type: &DataType) -> Primitive<P> {
@@ -142,7 +144,7 @@ fn decimal<P: DecimalType>(field: &Field, precision: u8, scale: i8) -> Leaf {
         let is_padded = matches!(value, Value::Text(text) if text.plain()?.ends_with(b"="));
         is_padded.then_some(" (for the decimals of Kafka Connect, add `[base64]` to the type)")
     };
-    other(Primitive::<P> { advice, ..primitive(field.data_type(), read) })
+    other(Primitive::<P> { advice, is_base64, ..primitive(field.data_type(), read) })
 }
 
 fn time(field: &Field, unit: TimeUnit, zone: Zone) -> Primitive<Int64Type> {
@@ -263,6 +265,9 @@ fn is_rounded(datum: &Datum<'_>, data_type: &DataType) -> bool {
         (Datum::Decimal(digits), DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale)) => {
             places(digits) > *scale as usize
         }
+        (Datum::Decimal(digits), DataType::Float64) => {
+            Numbers::of(digits.as_bytes()).is_some_and(|number| !number.keep_digits_in(data_type))
+        }
         (Datum::Timestamp { nanos, .. }, DataType::Int64) => *nanos != 0,
         _ => false,
     }
@@ -293,6 +298,10 @@ impl<P: ArrowPrimitiveType> Values for Primitive<P> {
         {
             let time = if let [b'"', text @ .., b'"'] = value.source() { text } else { value.source() };
             state.is_rounded |= encoding::loses_digits(time, self.number_unit, encoding::nanos_of(unit));
+        } else if self.data_type.is_decimal() {
+            let text = if let Value::Text(text) = &value { text.plain() } else { Some(value.source()) };
+            let number = text.and_then(Numbers::of).filter(|_| !self.is_base64);
+            state.is_rounded |= number.is_some_and(|number| !number.keep_digits_in(&self.data_type));
         }
         Ok(())
     }
