@@ -186,8 +186,8 @@ os.environ["PYSPARK_PYTHON"] = sys.executable
 `pyspark_headwater.check_workers()` checks that interpreter and reports missing packages. While a local session runs,
 `import pyspark_headwater` and its function `load` warn of them.
 
-On a cluster, [every executor needs the package](guides/move-spark-job.md#install-the-packages) too. Without it, tasks fail with a message that names the host, the
-interpreter and the missing package.
+On a cluster, [every executor needs the package](guides/move-spark-job.md#install-the-packages) too. Without it,
+tasks fail with a message that names the host, the interpreter and the missing package.
 """
 
 _TITLES = {

@@ -223,8 +223,8 @@ def test_json_in_messages_is_readable() -> None:
 def test_an_unreachable_address_fails_quickly(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cluster, "FIRST_REQUEST_TIMEOUT_MS", 500)
     # The timeout in the settings is longer than that of the test.
+    options = {"kafka.bootstrap.servers": "127.0.0.1:1", "kafka.request.timeout.ms": "600000"}
     with pytest.raises(headwater.errors.ConnectionFailedError, match=r"cannot reach 127\.0\.0\.1:1: "):
-        options = {"kafka.bootstrap.servers": "127.0.0.1:1", "kafka.request.timeout.ms": "600000"}
         cluster.Cluster(ReadOptions.parse(READ | options, Use.BATCH), first=True)
 
 
