@@ -256,7 +256,7 @@ def test_a_deletion_that_no_sample_has(pipeline: Pipeline, tmp_path: Path, delet
         if "op" not in deletion:
             assert sorted(readers.scan(lake=tmp_path / name)) == expected
             continue
-        with pytest.raises(headwater.errors.CorruptRecordError, match=r"offset 30 .* not opened\n.*with `envelope`"):
+        with pytest.raises(headwater.errors.CorruptRecordError, match=r"offset 30 .* not opened\n.*with `envelope="):
             readers.scan(lake=tmp_path / name)
 
 
@@ -344,7 +344,8 @@ def test_a_truncation_of_our_source_needs_no_option(pipeline: Pipeline, pg: Any,
         return f"insert into t select n, {v} from generate_series({first}, {first} + 19) n"
 
     pg(f"create table t (id int primary key, v int); {insert(0, 0)}")
-    readers = Readers(Pipeline(pipeline.target, f"{pipeline.name}.public.t"), tmp_path, "long", "long")
+    readers = Readers(Pipeline(pipeline.target, f"{pipeline.name}-copy"), tmp_path, "long", "long")
+    readers.topic = f"{pipeline.name}.public.t"
     for change in ("select 1", f"begin; {insert(20, 1)}; truncate t; {insert(10, 2)}; commit", "truncate t"):
         pg(change)
         pipeline.run(PostgresSource(url=pg.url, tables=["t"], partitions=3))

@@ -133,6 +133,8 @@ class Stop:
 
 DEAD = {"dead_letters": "dead"}
 STATE = {"current_state": True}
+CHOSEN_STATE = STATE | {"value_schema": "id long, v long"}
+KEEP = {"bad_rows": "column"}
 BAD_ROW = [(1, 1), (2, 2), (None, None)]
 LARGE = row(3, 3, text=" " * (3 << 20))
 ALL_THREE = [(1, 1), (2, 2), (3, 3)]
@@ -176,6 +178,7 @@ EXPORT = ANY_READER | {
         {"value_schema": "id long, v long"},
         STATE,
         ALL_THREE,
+        has_first_run=False,
     ),
     "no key": Stop(NO_KEY, "has no key", "dead_letters", DEAD, STATE),
     "no key, kept": Stop(NO_KEY, "has no key", 'bad_rows="column"', {"bad_rows": "column"}, STATE, BAD_ROW),
@@ -184,24 +187,23 @@ EXPORT = ANY_READER | {
         sending(({"schema": None, "payload": None}, {"id": 3, "v": 3})), "has no key", "dead_letters", DEAD, STATE
     ),
     "a bad key": Stop(
-        sending(("{", {"id": 3, "v": 3})), "is bad", "dead_letters", DEAD, STATE | {"key_format": "json"}
+        sending(("{", {"id": 3, "v": 3})),
+        "the key at offset 1 is bad",
+        'bad_rows="column"',
+        KEEP,
+        CHOSEN_STATE | {"key_format": "json", "key_schema": "long"},
+        BAD_ROW,
     ),
-    "a bad value in a state": Stop(sending(("3", "text")), "is bad", "dead_letters", DEAD, STATE),
-    "an unknown operation": Stop(UNKNOWN_OPERATION, "unknown format", "dead_letters", DEAD, STATE),
+    "an unknown operation": Stop(UNKNOWN_OPERATION, "unknown format", 'bad_rows="column"', KEEP, CHOSEN_STATE, BAD_ROW),
     "events of another format": Stop(
-        sending(row(3, 3, **MAXWELL | {"data": 1})),
-        "Maxwell",
-        "envelope `none`",
-        {"envelope": "none"},
-        STATE,
-        ALL_THREE,
+        sending(row(3, 3, **MAXWELL)), "Maxwell", "envelope `none`", {"envelope": "none"}, CHOSEN_STATE, ALL_THREE
     ),
     "events without a source": Stop(
         lambda topic: topic.send(("2", {"op": "c", "after": {"id": 2, "v": 2}})),
         "perhaps a change event",
         "envelope `debezium`",
         {"envelope": "debezium"},
-        STATE,
+        CHOSEN_STATE,
     ),
     "a moved key": replace(MOVED, options=STATE),
     "a mix of formats": Stop(
@@ -261,16 +263,17 @@ JOB = ANY_READER | {
         {"build": lambda job, topic: stream(job, topic, time="v")},
     ),
     "change events in a stream": Stop(
-        lambda topic: topic.send(("1", {"op": "d", "before": {"id": 1}, "source": {}})),
+        sending(("1", {"op": "d", "before": {"id": 1}, "source": {}})),
         "has the changes of a database table",
         "job.table",
         {"build": table, "resets": True},
         {"build": stream},
-        [],
+        [(2, 2)],
+        has_first_run=False,
     ),
     "a result that the topic rejects": Stop(
         lambda topic: (limit_topic("-out", 1000)(topic), sending(row(3, 3, text=RANDOM_TEXT))(topic)),
-        "larger|too large",
+        "MESSAGE_TOO_LARGE",
         "dead_letters",
         DEAD,
         {"build": with_text},
@@ -341,10 +344,10 @@ SINK = ANY_READER | {
     "a conflict with another row": Stop(
         lambda topic: (topic.database("create unique index one on t (v)"), sending(row(3, 1))(topic)),
         "conflicts with another row",
-        "drop",
+        "an index that is not unique",
         {},
         rows=[(1, 1), (2, 2), (3, 1)],
-        repair=lambda topic: topic.database("drop index one"),
+        repair=lambda topic: topic.database("drop index one; create index one on t (v)"),
     ),
     "a duplicate among appended rows": Stop(
         with_table("id integer primary key, v integer", row(1, 5)),

@@ -205,7 +205,7 @@ def test_timestamps_that_do_not_tell_the_order_stop_the_sink(pipeline, lite, mon
     send_versions(pipeline, 2, 0, 1000)
     send_versions(pipeline, 3, 1, later_timestamp)
     for _ in range(2):
-        with pytest.raises(MisuseError, match="is in the partitions"):
+        with pytest.raises(PipelineError, match="is in the partitions"):
             pipeline.run(sink_of(pipeline, lite))
     assert "may be outdated" in str(pipeline.run(sink_of(pipeline, lite, on_unknown_order="warn")).warnings)
 
@@ -218,7 +218,7 @@ def test_the_order_check_survives_a_restart(pipeline, sql, monkeypatch):
             producer.produce(pipeline.name, value, key='{"id": 1}', partition=partition, timestamp=1000)
     with pytest.raises(PipelineError, match="cannot read the value"):
         pipeline.run(sink_of(pipeline, sql))
-    with pytest.raises(MisuseError, match="is in the partitions 0 and 1"):
+    with pytest.raises(PipelineError, match="is in the partitions 0 and 1"):
         pipeline.run(sink := sink_of(pipeline, sql, dead_letters=pipeline.dead))
     pipeline.reset(sink)
     assert sql("select * from headwater_keys") == []
@@ -489,7 +489,7 @@ def test_the_order_check_keeps_a_sample_of_old_keys(pipeline, lite, monkeypatch)
         sink.close()
         assert sum(len(json.loads(keys)) for (keys,) in lite("select keys from headwater_keys")) < 30
         pipeline.open(sink)
-        with pytest.raises(PipelineError, match="also in partition"):
+        with pytest.raises(MisuseError, match="is in the partitions"):
             write(range(500), 1)
 
 

@@ -176,7 +176,8 @@ def test_tombstones_and_state_across_restarts(broker: Broker) -> None:
         assert job.catch_up().records == len(records)
         assert current(broker) == dict(result.state().rows()) == expected
         assert set(read_current(broker, "large", ROW)["id"]) == large
-    assert job.progress.state_rows == 0
+    # Only the deletions are left, because the other partition may still have older rows of their keys.
+    assert job.progress.state_rows == 3
 
 
 def test_a_composite_key_and_special_values_across_restarts(broker: Broker) -> None:

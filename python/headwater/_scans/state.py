@@ -39,7 +39,9 @@ from headwater.errors import MisuseError, OffsetError
 
 # After this long, the end of a scan no longer counts as the end of its topic.
 RECENT_SECONDS = 60
-_UNOPENED_EVENTS = "if the table of `lake` has change events as they are, export to a new table with `envelope`"
+_UNOPENED_EVENTS = (
+    'for the change events in a table of `lake`, export to a new one with `envelope="debezium"` or `envelope="none"`'
+)
 
 
 def current_state(records: Source, options: ReadOptions) -> Source:
@@ -77,6 +79,10 @@ class CurrentState(ProjectedSource):
 
     @cached_property
     def projection(self) -> Projection:
+        inference, schema = self.plan.inference, self.plan.value_schema
+        if inference and inference.bad_records and schema is not None and not schema.names:
+            # Raises the reason why no value has fields, before a query fails because it names one.
+            self._rows([])
         optional = [name for name in self._columns or () if name in self._history.optional_columns]
         # No row of the state is a tombstone.
         available = [name for name in self._history.columns if name != TOMBSTONE]
@@ -118,7 +124,7 @@ class CurrentState(ProjectedSource):
         needed = self._needed_columns()
         # The bytes of a bad row, if the query shows them.
         has_bytes = record.value in self._history.optional_columns
-        raw = [record.value] if keeps_bad and has_bytes and VALUE_ERRORS[1] in columns else []
+        raw = [record.value] if has_bytes and VALUE_ERRORS[1] in columns else []
         part = self._part([*needed, *columns, *raw])
         kept = [name for name in part.columns if name in columns or name not in (ACTION, *raw)]
 

@@ -46,7 +46,11 @@ def warn(message: str) -> None:
 
 
 def mark_bad_records(rows: pa.RecordBatch, plan: Plan, hint: str | None) -> pa.RecordBatch:
-    """Makes a bad row of each record whose key or action is unknown. With a `hint`, raises an error for the first."""
+    """Makes a bad row of each record whose key or action is unknown.
+
+    With a `hint`, it raises an error instead, unless inference has already warned of the record. If no value has
+    fields, a warning is not enough, because no row of the table would be right.
+    """
     record, names = record_columns(plan.options), rows.schema.names
     lacks_key = _are_missing(rows[record.key])
     if KEY_ERRORS[0] in names:
@@ -59,8 +63,10 @@ def mark_bad_records(rows: pa.RecordBatch, plan: Plan, hint: str | None) -> pa.R
     known = [rows[name] for name in (_ERROR, KEY_ERRORS[0]) if name in names]
     operation = f"its `{OPERATION}` is unknown, or it is a change event that was not opened"
     reasons = pc.coalesce(*known, pc.if_else(lacks_key, "it has no key", operation))
-    if hint:
-        at = pc.index(is_bad, True).as_py()
+    has_fields = plan.value_schema is None or plan.value_schema.names
+    is_fatal = reduce(pc.and_, (errors.is_null() for errors in known if has_fields), is_bad)
+    if hint and is_fatal.true_count:
+        at = pc.index(is_fatal, True).as_py()
         place = f"{plan.topic}-{rows[record.partition][at]}: the record at offset {rows[record.offset][at]}"
         arguments = {"bad_rows": "column", "dead_letters": None, "envelope": None, "lake": None}
         raise CorruptRecordError(f"{place} is bad: {reasons[at]}", hint=hint, arguments=arguments)

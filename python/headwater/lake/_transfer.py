@@ -15,6 +15,7 @@ from headwater._headwater import Migration, Plan, TableRows
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
 from headwater._schemas import is_partial
+from headwater._sources.names import VALUE_ERRORS
 from headwater._types import Offsets
 from headwater.errors import MisuseError
 from headwater.lake._columns import (
@@ -267,7 +268,7 @@ class Transfer:
     def _good_rows(self, records: Plan, state: State) -> Iterator[TableRows]:
         topic, reader = self._feed.topic, None
         keeps_bad = self._set_aside is not None or state.options.get("bad_rows") == "column"
-        needs_records = self._set_aside is not None or (state.is_current and keeps_bad)
+        needs_records = self._set_aside is not None or (state.is_current and VALUE_ERRORS[1] in state.fields.names)
         while True:
             with waiting(f"records of `{topic}`", after=SLOW_SECONDS):
                 reader = reader or records.batches(with_records=needs_records)

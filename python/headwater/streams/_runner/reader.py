@@ -187,7 +187,7 @@ class TableReader(Reader):
         self._table = table
         self._topic_id, self._count = self._describe(admin)
         super().__init__(settings, table, on_gap="earliest")
-        self.store, self._removals = Store(table.store_schema), Store(REMOVALS)
+        self.store, self.removals = Store(table.store_schema), Store(REMOVALS)
         self.consumer.assign((table.topic, partition) for partition in range(self._count))
         if has_expired_records(admin, table.topic):
             log.warning("job %s: %s", settings.name, describe_expired_keys(table.topic))
@@ -217,7 +217,7 @@ class TableReader(Reader):
 
     def _apply(self, batches: dict[int, pl.DataFrame], output: Output) -> None:
         if batches:
-            self._table.apply(pl.concat(batches.values()), self.store, self._removals, output, self._count)
+            self._table.apply(pl.concat(batches.values()), self.store, self.removals, output, self._count)
 
     def _describe(self, admin: Admin) -> tuple[str, int]:
         topic = admin.describe_topic(self._table.topic)

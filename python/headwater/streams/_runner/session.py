@@ -167,7 +167,7 @@ class Session:
     def stores(self) -> Iterator[tuple[str, Store]]:
         for task in (self.tasks | (self._restoration.tasks if self._restoration else {})).values():
             yield from task.stores.items()
-        yield from ((table.node.name, table.store) for table in self._tables)
+        yield from ((table.node.name, store) for table in self._tables for store in (table.store, table.removals))
 
     def purge(self) -> None:
         """Deletes the records of repartition topics that were processed and committed."""
