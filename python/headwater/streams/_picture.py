@@ -27,7 +27,11 @@ def draw(name: str, nodes: Sequence[Node]) -> str:
         continued.update(node.parents)
         places[node] = x, y
         for from_x, from_y in (places[parent] for parent in node.parents):
-            line = f"M{from_x + width // 2} {from_y + _HEIGHT}V{y - 14}H{x + width // 2}V{y}m-4 -6l4 6l4 -6"
+            start = f"M{from_x + width // 2} {from_y + _HEIGHT}"
+            if any(at == from_x and from_y < below < y for at, below in places.values()):
+                # Other boxes are in the way, so the line passes beside them.
+                start = f"M{from_x + width} {from_y + _HEIGHT // 2}h{_GAP // 2}"
+            line = f"{start}V{y - 14}H{x + width // 2}V{y}m-4 -6l4 6l4 -6"
             shapes.append(f'<path d="{line}" fill="none" stroke="gray"/>')
         is_topic = isinstance(node, Source | Repartition | Sink)
         color = "steelblue" if is_topic else "darkorange" if node.stores else "gray"

@@ -50,7 +50,8 @@ class Progress:
 
     def _repr_html_(self) -> str:
         values = asdict(self)
-        return _html.table("Progress", [name.replace("_", " ") for name in values], [list(values.values())])
+        cells = [(_html.joined(value) or None) if isinstance(value, tuple) else value for value in values.values()]
+        return _html.table("Progress", [name.replace("_", " ") for name in values], [list(map(_html.or_dash, cells))])
 
 
 def waiting_for_cluster() -> AbstractContextManager[None]:
