@@ -217,7 +217,7 @@ class Feed:
                 )
             if name not in CHANGEABLE:
                 check_unchanged(name, state.options.get(name), value)
-        # A table that recognizes the envelope of each record can be told which one to expect instead.
+        # A table that recognizes the envelope of each record also accepts a named one.
         has_new_envelope = state.options.get("envelope") == CHANGES and "envelope" in self._named_formats
         envelope = {"envelope": self._named_formats["envelope"]} if has_new_envelope else {}
         return state.options | self._stored | envelope

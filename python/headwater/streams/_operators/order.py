@@ -74,8 +74,8 @@ class Removals:
         changes = changes.join(winners.rename({PARTITION: _WINNER}), on=ID, how="left", maintain_order="left")
         has_lost = (pl.col(_WINNER) != pl.col(PARTITION)).fill_null(False)
         # An earlier change may have a value that the latest one leaves out, unless the stored row is later too.
-        settled = winners.join(known, on=[ID, PARTITION], how="semi")[ID]
-        changes = changes.filter(~(has_lost & pl.col(ID).is_in(settled.implode())))
+        has_stored_winner = winners.join(known, on=[ID, PARTITION], how="semi")[ID]
+        changes = changes.filter(~(has_lost & pl.col(ID).is_in(has_stored_winner.implode())))
         return changes.sort(pl.when(has_lost).then(CHANGED).otherwise(END), maintain_order=True).drop(_WINNER)
 
     def update(self, latest: pl.DataFrame, truncations: pl.DataFrame, markers: pl.DataFrame) -> None:
