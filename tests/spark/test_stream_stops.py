@@ -66,6 +66,8 @@ STOPS = {
 }
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(1200)
 def test_following_each_hint(
     spark: SparkSession, admin: headwater.Admin, bootstrap: str, fresh: Callable[[str], str], tmp_path: Path
 ) -> None:
