@@ -148,6 +148,16 @@ def test_readers_miss_no_row_without_an_atomic_exchange(
     assert seen[-1] == ([1, 1] if "merge" in options else [1])
 
 
+def test_a_folder_that_is_a_link_is_readable_after_a_merge(directory: Lake, tmp_path: Path) -> None:
+    directory.send(1)
+    directory.export()
+    folder = next(Path(directory.to).glob("*=*"))
+    folder.symlink_to(folder.rename(tmp_path / "elsewhere"))
+    directory.send(1)
+    directory.export(merge=True)
+    assert visible_rows(directory, "n") == [0, 1]
+
+
 def test_power_fails_at_each_step(local: Lake, tmp_path: Path) -> None:
     local.send([{"amount": 1}] * 2)
     local.export()

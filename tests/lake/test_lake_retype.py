@@ -78,7 +78,7 @@ def test_the_hint_leads_to_the_types_of_a_scan(anywhere: Lake) -> None:
     anywhere.check_complete()
 
 
-@pytest.mark.filterwarnings("ignore:.*cannot be told from the value")
+@pytest.mark.filterwarnings("ignore:.*becomes text, in which a string")
 @pytest.mark.parametrize("seed", range(4))
 def test_random_values_equal_a_scan_afterwards(directory: Lake, seed: int) -> None:
     def value(depth: int) -> Any:
@@ -120,6 +120,12 @@ def test_keys_that_are_data_leave_columns_for_other_fields(directory: Lake, widt
     expire(directory)
     directory.export(retype=True)
     assert [dict(entries) for entries in directory.column("labels")[:-1]] == [value["labels"] for value in values]
+
+
+def test_keys_beside_a_selected_field_are_not_bad(directory: Lake) -> None:
+    export_in_runs(directory, [{"labels": {"app": "a"}}], columns=["n", "labels.app"])
+    directory.send({"labels": {"app": "b", f"k{n}": "c"}} for n in range(300))
+    assert directory.export().bad_rows == 0
 
 
 def test_chosen_types(local: Lake) -> None:

@@ -69,8 +69,8 @@ fn convert_field(
     let (texts, has_lookalike) = bare(texts.as_string());
     if has_lookalike {
         warnings.push(format!(
-            "`{name}` becomes text, in which a string such as \"80\" or \"true\" cannot be told from the value \
-             without quotes"
+            "`{name}` becomes text, in which a string such as \"80\" or \"true\" looks like a number or a \
+             boolean"
         ));
     }
     Ok(cast(&texts, to.data_type())?)

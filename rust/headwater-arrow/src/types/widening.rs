@@ -212,7 +212,8 @@ impl Walk<'_> {
                 return misfits.filter(|is_misfit| *is_misfit).count() == 0;
             }
             (Shape::Undeclared(known), Shape::Undeclared(mut new)) => {
-                if known.has_too_many_keys(&new) {
+                // If the table has only selected fields of the object, its other keys take no columns.
+                if matches!(published, Shape::Undeclared(_)) && known.has_too_many_keys(&new) {
                     new.fields.0.retain(|key, _| known.fields.0.contains_key(key));
                     self.misfits.push(format!("{:.100}", self.path.join(".")));
                 }
