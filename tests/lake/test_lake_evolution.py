@@ -139,10 +139,10 @@ JSON_SCHEMA = {
 NOT_WIDER = {
     *(name for name in AVRO if name.endswith("_to_union") and name != "record_to_union"),
     *("long_to_double", "bytes_to_decimal", "int_to_date", "int_to_time", "long_to_timestamp", "date_to_timestamp"),
-    *("local_timestamp", "default_in_an_empty_record"),
+    "local_timestamp",
     *("bool_to_number", "number_to_enum", "elements", "values", "reused_name"),
     *("second_type", "any_type", "no_date", "no_timestamp", "object_or_text", "one_or_many", "items"),
-    *("object_to_map", "empty_to_map"),
+    "object_to_map",
 }
 Choice = Callable[[str], bool]
 

@@ -41,7 +41,6 @@ def test_runs_continue_widen_and_merge(anywhere: Lake) -> None:
     assert anywhere.column("amount") == [20] * 5 + [19.99]
 
 
-@pytest.mark.filterwarnings("ignore:no type holds")
 def test_fields_appear_and_types_widen(local: Lake) -> None:
     first = {"later": None, "empty": {}, "user": {"id": 1}, "items": [{"price": 1}], "big": 2**62 + 1, "round": 2**62}
     second = {"user": {"id": 2, "name": "Ada"}, "items": [{"price": 2, "unit": "kg"}], "first name": "x"}
@@ -54,7 +53,7 @@ def test_fields_appear_and_types_widen(local: Lake) -> None:
         assert local.polars().collect().height == local.sent
     expected = {
         "later": [None, None, 7],
-        "empty": ["{}", None, '{"a":true}'],
+        "empty": [{"a": None}, None, {"a": True}],
         "user": [{"id": 1, "name": None}, {"id": 2, "name": "Ada"}, None],
         "items": [[{"price": 1, "unit": None}], [{"price": 2, "unit": "kg"}], [{"price": 0.5, "unit": None}, None]],
         "big": [2**62 + 1, None, Decimal("0.25")],

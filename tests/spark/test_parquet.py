@@ -27,9 +27,9 @@ def test_spark_reads_an_export(spark: SparkSession, bootstrap: str, topic: str, 
     assert {tuple(row) for row in typed.select("__partition", "number").collect()} == {(n % 3, n) for n in range(300)}
 
 
-@pytest.mark.filterwarnings("ignore:no type holds")
+@pytest.mark.filterwarnings("ignore:no type holds", "ignore:the table stores JSON")
 def test_json_in_an_export_is_text(spark: SparkSession, bootstrap: str, topic: str, tmp_path: Path) -> None:
     with headwater.Producer(bootstrap) as producer:
         producer.produce_many(topic, ['{"p": {"a": {"b": 1}}}', '{"p": {"a": "x"}}'])
     headwater.export(topic, bootstrap, tmp_path, progress=False)
-    assert {row[0] for row in spark.read.parquet(str(tmp_path)).select("p.a").collect()} == {'{"b":1}', '"x"'}
+    assert {row[0] for row in spark.read.parquet(str(tmp_path)).select("p.a").collect()} == {'{"b":1}', "x"}

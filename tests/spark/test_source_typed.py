@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator
+from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
@@ -136,8 +137,11 @@ def test_mixed_values_are_text_as_in_the_json_reader(
     assert ours.where("__tombstone").count() == 1
     columns = ["s", "p.a", "list[0]", "s = 'http'", "get_json_object(p.a, '$.b')"]
     theirs = spark.read.json(spark.sparkContext.parallelize(lines, 1))
-    rows = [sorted(frame.selectExpr(*columns).collect()) for frame in (ours.where("not __tombstone"), theirs)]
-    assert rows[0] == rows[1]
+    rows = [
+        sorted(frame.where("s is not null").selectExpr(*columns).collect(), key=itemgetter(0))
+        for frame in (ours, theirs)
+    ]
+    assert (rows[0], len(rows[0])) == (rows[1], len(values))
 
 
 def test_chosen_variants(read: Read, bootstrap: str, topic: str) -> None:

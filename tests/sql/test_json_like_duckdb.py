@@ -159,9 +159,11 @@ def test_a_job_stores_json(broker: Any, topic: str) -> None:
         rows = job.stream(topic, headwater.infer_schema(topic, broker))
         rows.key_by("v").agg(n=headwater.streams.count(), p=headwater.streams.first("p")).to(f"{topic}-counts")
         job.catch_up()
-    counts = headwater.Topic(f"{topic}-counts", broker).to_arrow(value_format="bytes", current_state=True)
+    counts = headwater.Topic(f"{topic}-counts", broker).to_arrow(
+        value_format="bytes", key_format="string", current_state=True
+    )
     expected = [{"v": each, "n": n, "p": [{"a": each}]} for each, n in (("5", 2), ({"b": 1}, 1), (5, 1))]
-    assert sorted(map(json.loads, counts["value"].to_pylist()), key=str) == sorted(expected, key=str)
+    assert sorted(map(json.loads, counts["__value"].to_pylist()), key=str) == sorted(expected, key=str)
 
 
 @pytest.mark.usefixtures("recwarn")

@@ -152,6 +152,7 @@ def test_json_schema_keeps_undeclared_fields_and_plain_json_gets_a_hint(broker, 
 
 
 @pytest.mark.parametrize("schemas", [True, False])
+@pytest.mark.filterwarnings("ignore:the values of `amount` look like")
 def test_debezium(broker, topic, schemas):
     for event in debezium.recorded(schemas=schemas):
         send(broker, topic, event["value"] and json.dumps(event["value"]), json.dumps(event["key"]))
@@ -169,7 +170,7 @@ def test_debezium(broker, topic, schemas):
         moment = dt.datetime(2024, 2, 29, 13, 14, 15, 123456)
         expected = {
             "price": Decimal("12.34"),
-            "amount": "-1234.56789",
+            "amount": Decimal("-1234.56789"),
             "day": moment.date(),
             "clock": moment.time(),
             "moment": moment,

@@ -164,7 +164,9 @@ def test_the_days_of_a_table_are_widened(broker: headwater.Broker, topic: str, t
     with pytest.warns(RuntimeWarning, match="not valid JSON objects: 1"):
         expected = broker.topics[topic].to_arrow(value_format="json")
     names, files = expected.schema.names, f"{tmp_path}/**/*.parquet"
-    assert ds.dataset(tmp_path).to_table().sort_by("__offset").to_pylist() == expected.to_pylist()
+    assert (
+        ds.dataset(tmp_path).to_table().drop_columns("__action").sort_by("__offset").to_pylist() == expected.to_pylist()
+    )
     assert pl.read_parquet(files).sort("__offset").select(names).rows() == pl.DataFrame(expected).rows()
     assert amounts(tmp_path) == [20, 0.4, 19.99, None, None]
     assert duckdb.sql(f"select max(score), max(coupon) from '{files}'").fetchall() == [(10, "A")]

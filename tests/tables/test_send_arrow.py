@@ -722,7 +722,8 @@ def test_bad_rows_are_sent_as_they_were_read(broker: headwater.Broker, topic: st
         for key, value in [(b"a", '{"a":1,"b":2}'), (b"\xff", '{"a": "x", "b": 3}'), (b"c", "garbage")]:
             producer.produce(topic, value, key=key, partition=0)
     options = {"value_format": "json", "value_schema": "a long, b long", "key_format": "string", "bad_rows": "column"}
-    send(broker, f"{topic}-copy", getattr(headwater.Topic(topic, broker), method)(**options))
+    with pytest.warns(RuntimeWarning, match="bad rows are sent as the bytes"):
+        send(broker, f"{topic}-copy", getattr(headwater.Topic(topic, broker), method)(**options))
     assert records(broker, f"{topic}-copy") == records(broker, topic)
 
 

@@ -154,6 +154,9 @@ class TableSource(ProjectedSource):
         if "columns" not in whole.options:
             # A table adds new fields at its end, but a scan has all fields first.
             names = sorted(names, key=lambda name: name in (*OPTIONAL_COLUMNS, *ERROR_COLUMNS))
+            inferred = self.plan.value_schema if chosen is None and self.optional_columns else None
+            if inferred and inferred.has_tombstones and TOMBSTONE not in names:
+                names.append(TOMBSTONE)
         return Projection(schema, selected(names, chosen, self.record))
 
     @property

@@ -23,7 +23,7 @@ impl Shape {
     fn wider_decimals(&self, datum: &Datum<'_>) -> Option<Shape> {
         match (self, datum) {
             (Shape::Number(_) | Shape::Declared(Scalar::Decimal(..)), Datum::Decimal(digits)) => {
-                let own = Shape::Number(Numbers::of(digits.as_bytes())?);
+                let own = Shape::Number(Numbers::of(digits.as_bytes())?.and(Numbers::decimals(0)));
                 (self.clone().merge(own.clone()) != *self).then_some(own)
             }
             (Shape::List(item), Datum::List(items)) => {

@@ -110,7 +110,7 @@ cases! { new_field;
         "the new field `a.c` is left out";
     after_nulls: r#"{"a": null}"#, r#"{"a": 10}"#, json!({"a": "10"}), "the field `a` was empty";
     after_empty_lists: r#"{"a": []}"#, r#"{"a": ["x"]}"#, json!({"a": ["x"]}), "the field `a` was empty";
-    after_empty_objects: r#"{"a": {}}"#, r#"{"a": {"b":1}}"#, json!({"a": r#"{"b":1}"#}), "the field `a` was empty";
+    after_empty_objects: r#"{"a": {}}"#, r#"{"a": {"b":1}}"#, json!({"a": {"b": "1"}}), "the field `a` was empty";
 }
 
 #[test]

@@ -166,7 +166,7 @@ fn inferred(numbers: &[&str]) -> String {
 }
 
 #[test]
-fn numbers_keep_every_digit() {
+fn numbers_get_the_type_that_keeps_most_digits() {
     let large = "9".repeat(39);
     let cases: [(&[&str], &str); 24] = [
         (&["1", "9223372036854775807", "-9223372036854775808", "-0"], "long"),
@@ -175,22 +175,22 @@ fn numbers_keep_every_digit() {
         (&["184467440737095516160", "1"], "decimal(38, 0)"),
         (&["[1, 18446744073709551615]"], "array<decimal(20, 0)>"),
         (&["{\"b\": 18446744073709551615}", "{\"b\": 1}"], "struct<b: decimal(20, 0)>"),
-        (&[&large], "string"),
+        (&[&large], "decimal256(76, 0)"),
         (&["1", "1.5"], "double"),
         (&["1", "NaN"], "double"),
         (&["1.5", "\"NaN\"", "\"-Infinity\""], "double"),
         (&["\"NaN\"", "\"Infinity\"", "\"Ann\""], "string"),
-        (&["\"NaN\"", "9007199254740993"], "string"),
+        (&["\"NaN\"", "9007199254740993"], "double"),
         (&["1e3"], "double"),
-        (&["1e400", "-Infinity"], "string"),
-        (&["1e-400"], "string"),
+        (&["1e400", "-Infinity"], "double"),
+        (&["1e-400"], "double"),
         (
             &["1e300", "5e-324", "0.30000000000000004", "0.10000000000000001", "1.500000000000000000000"],
             "double",
         ),
         (&["12345678901234567.89", "1"], "decimal(38, 2)"),
         (&["0.1234567890123456789"], "decimal(38, 19)"),
-        (&["0.1234567890123456789", "1e30"], "string"),
+        (&["0.1234567890123456789", "1e30"], "decimal256(76, 19)"),
         // These are doubles as JavaScript writes them.
         (&["18446744073709552000", "1.5"], "double"),
         (&["18446744073709551615", "1.5"], "decimal(38, 1)"),
