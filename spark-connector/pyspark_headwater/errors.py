@@ -105,7 +105,10 @@ def _in_spark_terms(error: Exception) -> str:
         return str(error).removeprefix("External error: ")
     if "basic.auth.user.info" in error.arguments:  # not an option, because Spark would print it
         return _with_hint(error.message, "set `schemaRegistry.user` and `schemaRegistry.password`")
-    return _with_hint(error.message, _HINTS[error.code]) if error.code in _HINTS else str(error.describe(_option))
+    # Records that are too large to decode have the same code as those that are too large to write.
+    if error.code in _HINTS and not isinstance(error, import_headwater().errors.CorruptRecordError):
+        return _with_hint(error.message, _HINTS[error.code])
+    return str(error.describe(_option))
 
 
 def _option(argument: str, value: str | None) -> str:
