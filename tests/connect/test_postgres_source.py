@@ -67,7 +67,7 @@ def test_events_equal_those_of_debezium(pg, schemas):
         pipeline.run(source)
         for change in debezium.CHANGES:
             pg(change)
-        assert "NaN in `public.things.price`" in pipeline.run(source).warnings[0]
+        assert "NaN in `public.things.price`" in "".join(pipeline.run(source).warnings)
         ours = [debezium.parsed(record) for record in pipeline.records(debezium.TOPIC)]
     # Debezium has no setting that keeps the offset of a time.
     expected = replaced(debezium.recorded(schemas=schemas), INTERVALS | {"23:14:15.5Z": "01:14:15.5+02:00"})

@@ -645,7 +645,7 @@ def test_a_failed_read_frees_its_database(broker: Any, topic: str, tmp_path: Pat
     with headwater.Producer(broker) as producer:
         producer.produce(topic, '{"n": 1}')
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    with pytest.raises(MisuseError, match="no valid key"):
+    with pytest.raises(headwater.errors.CorruptRecordError, match="has no key"):
         rows(f"FROM current_state('{topic}')", broker)
     gc.collect()
     assert not list(tmp_path.glob("headwater-sql-*"))

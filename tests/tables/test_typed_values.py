@@ -165,7 +165,8 @@ def test_nested_types(broker: headwater.Broker, target: Target, topic: str) -> N
         "unknown": {"deep": [1, 2, 3]},
     }
     fill(broker, topic, [json.dumps(value), "{}", json.dumps(dict.fromkeys(value))])
-    table = pa.table(headwater.scan(topic, target, value_format="json", value_schema=ddl, columns=["__fields"]))
+    with pytest.warns(RuntimeWarning, match="`price` lose digits"):
+        table = pa.table(headwater.scan(topic, target, value_format="json", value_schema=ddl, columns=["__fields"]))
     first, empty, nulls = table.to_pylist()
     assert first == {
         "price": Decimal("12.35"),

@@ -53,7 +53,7 @@ def describe_columns(schema: Mapping[str, Any]) -> str:
     return ", ".join(f"`{name}` {_type_name(dtype)}" for name, dtype in schema.items())
 
 
-def _is_map(dtype: Any) -> bool:
+def is_map(dtype: Any) -> bool:
     """Polars 1 has no such type, and reads maps as lists of structs."""
     return isinstance(dtype, getattr(pl, "Map", ()))
 
@@ -66,7 +66,7 @@ def _type_name(dtype: Any) -> str:
             name = f"list<{_type_name(dtype.inner)}>"
         case pl.Array():
             name = f"array<{_type_name(dtype.inner)}, {dtype.size}>"
-        case _ if _is_map(dtype):
+        case _ if is_map(dtype):
             name = f"map<{_type_name(dtype.key)}, {_type_name(dtype.value)}>"
         case pl.Datetime():
             name = f"timestamp({dtype.time_unit}, {dtype.time_zone or 'local'})"
@@ -125,7 +125,7 @@ def storable(dtype: Any) -> Any:
         return pl.Struct({field.name: storable(field.dtype) for field in dtype.fields})
     if isinstance(dtype, pl.List | pl.Array):
         return pl.List(storable(dtype.inner))
-    if _is_map(dtype):
+    if is_map(dtype):
         return pl.List(pl.Struct({"key": storable(dtype.key), "value": storable(dtype.value)}))
     if dtype in (pl.Categorical, pl.Enum, pl.Null, pl.Int128):
         return pl.String

@@ -6,6 +6,8 @@ from typing import Any
 
 import polars as pl
 
+from headwater.streams._operators.rows import is_map
+
 HEADER = "headwater.types"
 _DECIMAL_DIGITS_MAX = 38
 _NAMES: dict[Any, str] = {pl.Binary: "binary", pl.Boolean: "boolean", pl.Date: "date"}
@@ -36,7 +38,7 @@ def _type(dtype: Any) -> str:
         return f"array<{_type(dtype.inner)}>"
     if isinstance(dtype, pl.Struct) and dtype.fields:
         return f"struct<{_fields(dict(dtype.to_schema()))}>"
-    if isinstance(dtype, getattr(pl, "Map", ())):
+    if is_map(dtype):
         return f"map<string, {_type(dtype.value)}>"
     other = "long" if dtype.is_integer() else "double" if dtype.is_float() else "string"
     return _NAMES.get(dtype.base_type(), other)

@@ -279,10 +279,7 @@ impl Producer {
     ) -> Outcome {
         let this = slf.get();
         this.check_open(py)?;
-        let topic = topic.extract::<Option<String>>().map_err(|_| {
-            let hint = "the topic comes first, then the rows: `send_arrow(\"flights\", frame)`";
-            misuse(py, &"`topic` expects the name of a topic, or None".with_hint(hint))
-        })?;
+        let topic = send_arrow::topic(topic)?;
         let pool = engine::pool(py, threads)?;
         let value_format = send_arrow::value_format(py, value_format, schema_registry.is_some(), || {
             this.registry.get(schema_registry, this.inner.client())

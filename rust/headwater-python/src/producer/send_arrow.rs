@@ -29,6 +29,14 @@ use crate::wait::{wait, without_gil};
 /// How often to run signal handlers and delivery callbacks.
 const ATTACH_EVERY: Duration = Duration::from_millis(50);
 
+/// Parses the `topic` argument.
+pub(super) fn topic(given: &Bound<'_, PyAny>) -> PyResult<Option<String>> {
+    given.extract::<Option<String>>().map_err(|_| {
+        let hint = "the topic comes first, then the rows: `send_arrow(\"flights\", frame)`";
+        misuse(given.py(), &"`topic` expects the name of a topic, or None".with_hint(hint))
+    })
+}
+
 /// Parses the `value_format` argument.
 pub(crate) fn value_format(
     py: Python<'_>,
