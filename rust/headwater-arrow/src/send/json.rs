@@ -52,7 +52,7 @@ impl Json {
     }
 
     /// Returns the format of records. Without `has_nulls`, objects omit their null fields; lists and maps never do.
-    pub(super) fn of_records(has_nulls: bool) -> Self {
+    pub(crate) fn of_records(has_nulls: bool) -> Self {
         Self::new(EncoderOptions::default().with_explicit_nulls(has_nulls), true)
     }
 
