@@ -37,6 +37,12 @@ MISFITS = {
 }
 
 
+def test_a_table_with_the_reasons_of_bad_rows_also_has_their_records(directory: Lake) -> None:
+    directory.send([{"code": 7}, {"code": "n/a"}])
+    directory.export(value_schema="code long", bad_rows="column", columns=["__offset", "code", "__value_error"])
+    assert b"n/a" in directory.column("__value_raw")[1]
+
+
 def test_a_value_that_does_not_fit_leaves_its_column_alone(local: Lake) -> None:
     old, new = ({name: pair[at] for name, pair in MISFITS.items()} for at in (0, 1))
     local.send([old | {"nested": old, "price": 7}])

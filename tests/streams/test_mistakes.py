@@ -106,7 +106,7 @@ def test_rows_of_a_table_with_the_same_record_key(
     totals.to("by-part", key="k")
     totals.to("by-distinct-part", key="t")
     totals.with_columns(copy=pl.concat_list(1, 2)).explode("copy").to("exploded")
-    totals.with_columns(copy=pl.concat_list(1, 2)).explode("copy").to("told-apart", key=["k", "t", "copy"])
+    totals.with_columns(copy=pl.concat_list(1, 2)).explode("copy").to("by-copy", key=["k", "t", "copy"])
     job.catch_up()
     assert sorted(re.findall(r"several rows have the same key in `(.+?)`", caplog.text)) == ["by-part", "exploded"]
 

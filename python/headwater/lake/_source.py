@@ -412,6 +412,10 @@ def _with_source_time(records: Plan) -> Plan:
 def _columns_to_read(state: State) -> list[str] | None:
     """Returns the chosen columns, and those with which the records can be applied to a table. None is the default."""
     record, chosen = state.record, state.options.get("columns")
+    # The bytes of a bad row are all that the table has of the values that do not fit.
+    for error, raw in (VALUE_ERRORS, KEY_ERRORS):
+        if chosen and error in chosen and raw not in chosen:
+            chosen = [*chosen, raw]
     has_fields = "value_format" in state.options
     usual = [ALL_FIELDS, *(name for name in record if name != record.value)] if has_fields else list(record)
     identity = [record.key, record.partition, record.offset]
