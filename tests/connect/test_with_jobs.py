@@ -55,8 +55,13 @@ def test_a_job_reads_the_bytes_and_booleans_of_a_polled_table(broker, pipeline, 
     pipeline.run(SqlSource(url=sql.url, table="t", increasing="id", topic=pipeline.name))
     job = streams.Job(pipeline.name, broker)
     rows = job.stream(pipeline.name, "ok boolean, data binary", key="id")
+    # A nested field with the name of a text column is no reason to decode that column.
+    rows = rows.with_columns(text=pl.lit("abcd"), nested=pl.struct(text="data"))
     rows.filter(pl.col("ok") & (pl.col("data") == data)).to(f"{pipeline.name}-out")
     assert job.catch_up().written == 1
+    pipeline.run(SqlSink(url=sql.url, topic=f"{pipeline.name}-out", table="result"), "-sink")
+    ((stored, text),) = sql("select data, text from result")
+    assert (bytes(stored), text) == (data, "abcd")
 
 
 def test_a_table_equals_that_of_the_database(broker, pipeline, pg):

@@ -39,7 +39,7 @@ MISFITS = {
 
 def test_a_table_with_the_reasons_of_bad_rows_also_has_their_records(directory: Lake) -> None:
     directory.send([{"code": 7}, {"code": "n/a"}])
-    directory.export(value_schema="code long", bad_rows="column", columns=["__offset", "code", "__value_error"])
+    directory.export(value_schema="n long, code long", bad_rows="column", columns=["n", "code", "__value_error"])
     assert b"n/a" in directory.column("__value_raw")[1]
 
 

@@ -1,17 +1,22 @@
-"""Carries binary columns from the SQL source to the SQL sink.
+"""Carries binary columns from the SQL source and from jobs to the SQL sink.
 
-JSON has only text for them, and in SQLite any column can hold a BLOB. So a header of each record names them.
+JSON has only text for them. A job names the types of its columns in a header. The source has another header, which only
+applies to its own record, because in SQLite any column can hold a BLOB in one row and text in the next.
 """
 
 from __future__ import annotations
 
+import re
 from base64 import b64decode
+from functools import lru_cache
 
 from headwater.connect._connector import BadRecordError
 from headwater.connect._json import dumps, loads
 from headwater.connect._rows import Row
 
-_HEADER = "headwater.binary"
+_HEADER, _TYPES_HEADER = "headwater.binary", "headwater.types"
+# A quoted name with its type if that is `binary`, or a bracket around nested fields.
+_TYPES_TOKEN = re.compile(r"`((?:[^`]|``)*)`( binary\b)?|[<>]")
 
 
 class _MarkedRow(str):
@@ -31,14 +36,25 @@ def binary_headers(row: str) -> list[tuple[str, str]] | None:
     return [(_HEADER, dumps(row.names))] if isinstance(row, _MarkedRow) else None
 
 
+@lru_cache(maxsize=16)
+def _binary_columns(types: bytes) -> tuple[str, ...]:
+    names, depth = [], 0
+    for token in _TYPES_TOKEN.finditer(types.decode()):
+        depth += {"<": 1, ">": -1}.get(token[0], 0)
+        if token[2] and depth == 0:
+            names.append(token[1].replace("``", "`"))
+    return tuple(names)
+
+
 def restore_binary(row: Row) -> None:
-    """Turns the fields that the header names into bytes."""
-    if (headers := row.record.headers) and (names := dict(headers).get(_HEADER)):
+    """Turns the fields that a header names into bytes."""
+    for header, value in row.record.headers:
+        if header not in (_HEADER, _TYPES_HEADER) or not value:
+            continue
         try:
-            row.fields |= {
-                name: b64decode(text, validate=True)
-                for name in loads(names.decode())
-                if (text := row.fields.get(name)) is not None
-            }
+            for name in loads(value.decode()) if header == _HEADER else _binary_columns(value):
+                text = row.fields.get(name)
+                if text is not None and not isinstance(text, bytes):
+                    row.fields[name] = b64decode(text, validate=True)
         except (ValueError, TypeError, ArithmeticError, LookupError, RecursionError):
-            raise BadRecordError(f"the header `{_HEADER}` does not match the value") from None
+            raise BadRecordError(f"the header `{header}` does not match the value") from None
