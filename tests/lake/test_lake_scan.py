@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import random
 from collections.abc import Callable
 from datetime import date
@@ -106,3 +107,20 @@ def test_s3_sends_only_the_selected_columns(new_lake: Callable[..., Lake], monke
     assert table.scan(columns=["n"])["n"].to_pylist() == list(range(10))
     assert sum(sizes) < written / 10
     assert table.scan()["text"].to_pylist() == texts
+
+
+def test_a_state_reports_deletions_that_its_table_took_for_rows(directory: Lake) -> None:
+    def send(**row: str) -> None:
+        schema = {"type": "struct", "fields": [{"field": name, "type": "string"} for name in row]}
+        with headwater.Producer(directory.target) as producer:
+            producer.produce(directory.topic, json.dumps({"schema": schema, "payload": row}), key="a")
+
+    def count() -> int:
+        return headwater.scan(directory.topic, directory.target, lake=directory.to, current_state=True).count()
+
+    send(city="Oslo")
+    directory.export()
+    assert count() == 1
+    send(city="Oslo", __deleted="true")
+    with pytest.warns(RuntimeWarning, match="has `__deleted` as an ordinary field"):
+        count()

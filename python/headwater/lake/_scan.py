@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 from headwater._headwater import Loss, Plan, TableColumns
 from headwater._notebook import note
 from headwater._runtime.checkpoints import accept, warn_of_loss
-from headwater._sources.names import ACTION, IS_TOMBSTONE, OPTIONAL_COLUMNS, TOMBSTONE
+from headwater._sources.names import ACTION, IS_TOMBSTONE, MARKERS, OPTIONAL_COLUMNS, TOMBSTONE
 from headwater._sources.options import ReadOptions
 from headwater._sources.projection import ProjectedSource, Projection, selected
 from headwater._sources.pushdown import ALL, Where, intersect
@@ -140,6 +140,12 @@ class TableSource(ProjectedSource):
             accept([Loss("deleted", problem)], self._on_data_loss)
         elif self._rows.whole.lacks_records:
             warn_of_loss(f"the table `{self._location}` lacks records of its topic, so keys may be missing or outdated")
+        markers = [name for name in MARKERS if name in self._rows.whole.fields.names]
+        if markers and self._rows.whole.options.get("envelope") == "connect":
+            warn(
+                f"the table `{self._location}` has `{markers[0]}` as an ordinary field, so rows that it deletes stay",
+                hint='export to a new table with `envelope="debezium"`',
+            )
 
     @cached_property
     def projection(self) -> Projection:
