@@ -29,7 +29,8 @@ def test_a_source_without_its_position_stops(tmp_path: Path, remedy: str) -> Non
                 run(new)
         if remedy == "accept":
             status = run(new, on_data_loss="warn")
-            assert (status.records, len(status.warnings)) == (2, 1)
+            assert status.records == 2
+            assert ["may send them again" in warning for warning in status.warnings] == [True, False]
         else:
             Admin(new).delete_topics(["orders", "_connect-shop.position", "_connect-shop.status"])
             headwater.copies.clone(["orders", "_connect-shop.*"], new, source=old)

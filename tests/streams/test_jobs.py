@@ -298,14 +298,14 @@ def test_catching_up_includes_new_partitions(broker: Broker) -> None:
         assert job.catch_up().written == 6
 
 
-def test_a_key_in_two_partitions_is_reported(broker: Broker) -> None:
+def test_a_key_in_two_partitions_is_reported(broker: Broker, caplog: pytest.LogCaptureFixture) -> None:
     add(broker, 1, "abcd")
     Admin(broker).create_partitions("one", 2)
     add(broker, 1, "abcd")
     with pytest.raises(MisuseError, match=r"(?s)'d' in topic `one`, partition 0.*key_by"):
         totals(broker)[0].catch_up()
-    with pytest.raises(MisuseError, match="new topic"):
-        streams.Job("other", broker).table("one", EVENTS, key="k").state()
+    assert len(streams.Job("other", broker).table("one", EVENTS, key="k").state()) == 4
+    assert "some keys of `one` are in several partitions" in caplog.text
 
 
 def test_a_recreated_table_loses_its_old_rows(broker: Broker) -> None:

@@ -241,6 +241,9 @@ def test_operators_use_neither_the_cluster_nor_the_wall_clock() -> None:
             if isinstance(node, ast.Import | ast.ImportFrom):
                 imported |= {f"{getattr(node, 'module', '')}.{each.name}".lstrip(".") for each in node.names}
     pure = (
+        "headwater._sources.names.",
+        "headwater._sources.options.CHANGES",
+        "headwater._sources.order.",
         "headwater.errors.",
         "headwater.streams._errors.",
         "headwater.streams._operators.",
@@ -250,9 +253,7 @@ def test_operators_use_neither_the_cluster_nor_the_wall_clock() -> None:
         name for name in imported if name.startswith(("headwater", "time", "datetime")) and not name.startswith(pure)
     }
     functions = ("murmur2", "key_columns", "unchanged_fields")
-    assert {name for name in others if "._sources.names." not in name} == {
-        f"headwater._headwater.{n}" for n in functions
-    }
+    assert others == {f"headwater._headwater.{name}" for name in functions}
 
 
 def test_late_rows_of_test_data_get_a_note(caplog):
