@@ -130,12 +130,13 @@ def test_a_client_does_not_move_to_the_program_at_the_other_address() -> None:
 
 def test_nor_does_it_move_through_another_port_of_its_bootstrap_servers() -> None:
     first, second = free_port(), free_port()
+    # A client tries its bootstrap servers in random order, so the other broker must start later.
+    with Broker(listen=f"[::1]:{first}"):
+        quick = {"default.api.timeout.ms": 3000, "request.timeout.ms": 3000}
+        admin = Admin(f"localhost:{first},localhost:{second}", config=quick)
+        admin.create_topic("orders")
     with Broker(listen=f"127.0.0.1:{second}") as other:
         Admin(other).create_topic("orders")
-        with Broker(listen=f"[::1]:{first}"):
-            quick = {"default.api.timeout.ms": 3000, "request.timeout.ms": 3000}
-            admin = Admin(f"localhost:{first},localhost:{second}", config=quick)
-            admin.create_topic("orders")
         with admin, pytest.raises(HeadwaterError):
             admin.delete_topics("orders")
         assert other.topics == ["orders"]
