@@ -1,7 +1,7 @@
 //! The rule by which records change a table: which row a record names, what it does to it, and which fields it leaves.
 //!
 //! The current state, exports, jobs and sinks all ask this module, so one topic gives the same table in each of them.
-//! The decoder marks each record with its [`Action`], whichever fields are selected. Keys and placeholders are examined
+//! The decoder marks each record with its action, whichever fields are selected. Keys and placeholders are examined
 //! in decoded columns, which may also come from an export.
 
 use std::borrow::Cow;
