@@ -128,17 +128,19 @@ def test_spark_streams_from_an_iceberg_table(new_lake: Callable[..., Lake], tmp_
 
     table, pipes = new_lake("iceberg"), {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen(**iceberg_spark(STREAM_ICEBERG, table.to, tmp_path), **pipes) as process:
+        options: dict[str, str] = {}
         for n, amount in enumerate([20, 30, 0.5, 7]):
             table.send([{"amount": amount}])
             table.export(partition_by="__timestamp", merge=True)
-            is_wider = amount == 0.5
-            if is_wider:
-                assert "overwrite snapshot" in new_rows({})
-            assert new_rows({"streaming-skip-overwrite-snapshots": str(is_wider).lower()}) == [[n, amount]]
+            if amount == 0.5:
+                assert "overwrite snapshot" in new_rows(options)
+                # Each later run with `availableNow` passes this snapshot again.
+                options["streaming-skip-overwrite-snapshots"] = "true"
+            assert new_rows(options) == [[n, amount]]
         table.send([{"amount": 8}], days=[today()])
         table.export(retention="1d")
         assert table.column() == [4]
-        assert new_rows({"streaming-skip-delete-snapshots": "true"}) == [[4, 8]]
+        assert new_rows(options | {"streaming-skip-delete-snapshots": "true"}) == [[4, 8]]
 
 
 def test_spark_streams_from_a_delta_table(spark: SparkSession, new_lake: Callable[..., Lake], tmp_path: Path) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from datetime import UTC, date, datetime
 from decimal import Decimal
+from importlib.metadata import version
 from pathlib import Path
 
 import deltalake
@@ -116,7 +117,11 @@ def test_the_day_of_a_field(local: Lake) -> None:
     local.send({"paid at": text} for text in texts)
     with pytest.warns(RuntimeWarning, match="not valid times"):
         local.export(partition_by="paid at", commit_records=3, merge=True)
-    assert local.column("paid_at_day") == [date(2026, 3, 2), date(1969, 12, 31), None, None, date(2026, 3, 2)]
+    days = local.column("paid_at_day")
+    if version("duckdb").startswith("1."):
+        # Early versions of DuckDB 1.5 read all days as text if a folder has none.
+        days = [day and date.fromisoformat(str(day)) for day in days]
+    assert days == [date(2026, 3, 2), date(1969, 12, 31), None, None, date(2026, 3, 2)]
     assert local.scan()["paid at"].to_pylist() == texts
     if local.format == "parquet":
         for days in (pd.read_parquet(local.to).sort_values("n"), local.polars().collect().sort("n")):
