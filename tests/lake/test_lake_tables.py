@@ -124,8 +124,8 @@ def test_the_day_of_a_field(local: Lake) -> None:
     assert days == [date(2026, 3, 2), date(1969, 12, 31), None, None, date(2026, 3, 2)]
     assert local.scan()["paid at"].to_pylist() == texts
     if local.format == "parquet":
-        for days in (pd.read_parquet(local.to).sort_values("n"), local.polars().collect().sort("n")):
-            assert pa.array(days["paid_at_day"]).to_pylist() == local.column("paid_at_day")
+        for frame in (pd.read_parquet(local.to).sort_values("n"), local.polars().collect().sort("n")):
+            assert pa.array(frame["paid_at_day"]).to_pylist() == days
 
 
 @pytest.mark.parametrize("limit", ["UNFINISHED_FILES_MAX", "FILE_BYTES_MAX"])
