@@ -14,8 +14,9 @@ use headwater_record::{
 
 use super::{Log, Moved, State};
 use crate::config::LogConfig;
+use crate::context::read_failed;
 use crate::descriptors::FileKind;
-use crate::error::{AppendError, StorageError};
+use crate::error::{AppendError, Damage, StorageError};
 use crate::producer_state::Checked;
 use crate::reserve::Writer;
 use crate::segment::{PendingAppend, Segment};
@@ -117,7 +118,7 @@ impl Log {
             last_offset,
             now_ms,
         };
-        if state.active.must_roll(config, &pending) {
+        if state.active.must_roll(config, &pending) || self.is_shortened(&state.active)? {
             self.roll(state, first_offset)?;
         }
         assign(bytes, first_offset, leader_epoch)?;
@@ -207,7 +208,7 @@ impl Log {
         let size = group.bytes.len() as u64;
         let now_ms = self.0.context.env.wall_ms();
         let pending = PendingAppend { size, max_timestamp: group.max_timestamp, last_offset, now_ms };
-        if state.active.must_roll(config, &pending) {
+        if state.active.must_roll(config, &pending) || self.is_shortened(&state.active)? {
             self.roll(state, published.log_end)?;
         }
         state.producers.set_now(now_ms);
@@ -235,6 +236,22 @@ impl Log {
             duplicate: false,
             is_new_producer: false,
         })
+    }
+
+    /// Returns whether another program has shortened the file of the active segment, for example by overwriting it with
+    /// an older copy, and records that as damage.
+    ///
+    /// New records must then go to a new segment. In this one they would follow a hole, where recovery ends the log.
+    fn is_shortened(&self, active: &Segment) -> Result<bool, StorageError> {
+        let length = active.writable_file(&self.0.context)?.len();
+        let length = length.map_err(|error| read_failed(&active.path(FileKind::Log), error))?;
+        if length >= active.size() {
+            return Ok(false);
+        }
+        let reason = format!("another program has shortened the file, which had {} bytes", active.size());
+        let damage = Damage { file: active.path(FileKind::Log), position: length, reason };
+        self.0.note_damage(&damage.into(), self.0.generation());
+        Ok(true)
     }
 
     /// Appends bytes to the file of the active segment, or leaves it unchanged.

@@ -285,6 +285,32 @@ fn a_replaced_segment_is_restored_before_the_journal_acknowledges_more_records()
 }
 
 #[test]
+fn an_active_segment_that_is_overwritten_with_an_older_copy_is_reported_and_later_records_survive() {
+    sim::run(1, |env| async move {
+        let (directory, _) = start(&env, "/data").await;
+        let log = directory.create_log(identity(), small()).unwrap();
+        append(&log).unwrap();
+        let (copy, copied_end) = (read_all(&log, 0), log.log_end());
+        append(&log).unwrap();
+        let lost_end = log.flush().unwrap();
+        let file = env.disk().open(Path::new(FIRST_SEGMENT), OpenMode::Truncate).unwrap();
+        file.write_all_at(&copy, 0).unwrap();
+        file.sync().unwrap();
+
+        append(&log).unwrap();
+        log.flush().unwrap();
+        assert_eq!(directory.damaged(), [partition()]);
+        let later = read_all(&log, lost_end);
+
+        directory.checkpoint().unwrap();
+        let env = env.power_cut().await;
+        let (directory, _) = start(&env, "/data").await;
+        assert_eq!(directory.inspect(&partition()).unwrap()[0].missing(), Some(copied_end..lost_end));
+        assert_eq!(count_files_with(&env, &later), 1);
+    });
+}
+
+#[test]
 fn attempts_to_restore_a_segment_on_a_full_disk_leave_no_files() {
     sim::run(1, |env| async move {
         let (_directory, log, copy) = replaced_with_older_copy(&env).await;
