@@ -28,6 +28,8 @@ SOON_SECONDS = 20
 LAUNCH_SECONDS = 10
 #: A timestamp that is further off shows that timestamps do not tell when a record was sent.
 CLOCK_ERROR_SECONDS = 30
+#: A search from the end of a partition first reads this many offsets.
+LAST_OFFSETS = 1_000
 #: `load()` does not know yet whether it is for a stream, so it does not wait long for the cluster.
 LOAD_TIMEOUT_MS = 5_000
 
@@ -65,9 +67,15 @@ class Moment:
         """Returns the offsets of those partitions that `bound` starts at their latest offset."""
         chosen = [partition for partition in partitions if _is_latest(bound, partition)]
         first, ends = cluster.beginning(chosen), cluster.end(chosen)
-        for partition in chosen:
-            if self.ids.get(partition[0]) == cluster.topic_ids[partition[0]]:
-                first[partition] = min(max(first[partition], self.ends.get(partition, 0)), ends[partition])
+        is_same = {topic: self.ids.get(topic) == topic_id for topic, topic_id in cluster.topic_ids.items()}
+        at_load = {at: self.ends[at] for at in chosen if at in self.ends and is_same[at[0]]}
+        if deleted := [at for at, offset in at_load.items() if offset < first[at]]:
+            at = min(deleted)
+            warn(
+                f"the query begins {named(at)} at offset {first[at]}, because the records from offset {at_load[at]}, "
+                "which were sent after `load()`, have been deleted"
+            )
+        first |= {at: min(max(first[at], offset), ends[at]) for at, offset in at_load.items()}
         if self.at == self.loaded_at:
             return first
         return first | self._by_time({at: offset for at, offset in first.items() if offset < ends[at]}, cluster)
@@ -78,7 +86,7 @@ class Moment:
         future = _at_time(time.time() + CLOCK_ERROR_SECONDS, first, cluster)
         misdated = {at for at in first if future[at] < ends[at]}
         if self.loaded_at is None:
-            begins = {at: ends[at] if at in misdated else recent[at] for at in first}
+            begins = {at: self._from_end(at, first[at], cluster) if at in misdated else recent[at] for at in first}
         else:
             # All these records were sent after `load()`.
             after_load = _at_time(self.loaded_at - CLOCK_ERROR_SECONDS, first, cluster)
@@ -94,11 +102,30 @@ class Moment:
             at = min(skipping)
             warn(
                 f"startingOffsets=latest can only go by timestamps here, so the query begins {named(at)} at offset "
-                f"{begins[at]}, and misses records before it if they were sent after `start()` with another time",
+                f"{begins[at]}, and misses records before it if they were sent after `start()` with a time in the "
+                f"future or before {time.strftime('%H:%M:%S', time.localtime(self.at))}",
                 hint=f"to begin at exact offsets, call `start()` within {SOON_SECONDS} s after `load()`, and set the "
                 "option valueSchema instead of `.schema(…)`",
             )
         return begins
+
+    def _from_end(self, partition: TopicPartition, first: int, cluster: Cluster) -> int:
+        """Returns the first of a partition's last records that seems to be sent since this moment, or else its end.
+
+        The time index cannot find it: after a record from the future, it leads to that one for every earlier time.
+        """
+        (topic, number), end = partition, cluster.end([partition])[partition]
+        since, until = (f"@{int(1000 * seconds)}" for seconds in (self.at, time.time() + CLOCK_ERROR_SECONDS))
+        begin, start, count = end, end, LAST_OFFSETS
+        # Each step goes twice as far back, until one finds nothing.
+        while start > first:
+            start, stop, count = max(start - count, first), start, 2 * count
+            bounds = {"start": ({number: start}, since), "end": ({number: stop}, until)}
+            plan = cluster.plan(topic, partitions=[number], columns=["offset"], on_data_loss="warn", **bounds)
+            if (batch := next(filter(len, plan.batches()), None)) is None:
+                break
+            begin = batch.column(0)[0].as_py()
+        return begin
 
 
 def _at_time(seconds: float, partitions: Collection[TopicPartition], cluster: Cluster) -> Offsets:

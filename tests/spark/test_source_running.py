@@ -37,6 +37,11 @@ def send(bootstrap: str, topic: str, *values: Any, age_seconds: float = 0, parti
             producer.produce(topic, json.dumps(value), partition=partition, timestamp=timestamp)
 
 
+def clock(behind_seconds: float) -> SimpleNamespace:
+    """Returns a replacement for the module `time`."""
+    return SimpleNamespace(time=lambda: time.time() - behind_seconds)
+
+
 @pytest.mark.parametrize("start", ["latest", '{"TOPIC": {"0": -1, "1": -1, "2": -2}}'])
 def test_latest_is_the_end_at_load(bootstrap: str, topic: str, monkeypatch: pytest.MonkeyPatch, start: str) -> None:
     monkeypatch.setattr(latest, "SOON_SECONDS", math.inf)
@@ -65,6 +70,49 @@ def test_with_a_schema_latest_goes_by_timestamps_and_says_so(
     assert ([row["n"] for row in exact.run()], capsys.readouterr().err) == ([4], "")
 
 
+def test_a_record_from_the_future_hides_none_that_is_sent_after_the_start(
+    bootstrap: str, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(latest, "SOON_SECONDS", math.inf)
+    monkeypatch.setattr(latest, "LAUNCH_SECONDS", HOUR)
+    monkeypatch.setattr(latest, "LAST_OFFSETS", 2)
+    send(bootstrap, topic, {"n": -1}, age_seconds=-HOUR)
+    send(bootstrap, topic, *[{"n": -1}] * 20, age_seconds=2 * HOUR)
+    query = Query(bootstrap, NUMBERS, subscribe=topic, valueFormat="json")
+    send(bootstrap, topic, *({"n": n} for n in range(9)))
+    assert [row["n"] for row in query.run()] == list(range(9))
+
+
+@pytest.mark.parametrize(("schema", "load_hours"), [(None, 0), (None, 3), (NUMBERS, 0), (NUMBERS, 3)])
+def test_latest_skips_nothing_in_silence(
+    bootstrap: str, topic: str, capsys: pytest.CaptureFixture[str], schema: StructType | None, load_hours: int
+) -> None:
+    options = {"subscribe": topic, "valueFormat": "json", **({} if schema else {"valueSchema": "n long"})}
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(latest, "SOON_SECONDS", HOUR)
+        patch.setattr(latest, "LAUNCH_SECONDS", HOUR)
+        for ages in [[0], [2, 0], [0, 5], [5, 5], [-1, 0], [0, -1], [2, -1, 0]]:
+            headwater.Admin(bootstrap).delete_records({(topic, 0): -1})
+            patch.setattr(latest, "time", clock(load_hours * HOUR))
+            query = Query(bootstrap, schema, **options)
+            patch.setattr(latest, "time", time)
+            for hours in ages:
+                send(bootstrap, topic, {"n": hours}, age_seconds=hours * HOUR)
+            found, warnings = [row["n"] for row in query.run()], capsys.readouterr().err
+            assert found == ages or f"begins {topic}-0 at offset" in warnings, ages
+            assert found.count(0) == ages.count(0), ages
+
+
+def test_latest_reports_what_was_deleted_before_the_first_batch(
+    bootstrap: str, topic: str, admin: headwater.Admin, capsys: pytest.CaptureFixture[str]
+) -> None:
+    query = Query(bootstrap, subscribe=topic)
+    send(bootstrap, topic, 1, 2)
+    admin.delete_records({(topic, 0): 1})
+    query.run()
+    assert f"begins {topic}-0 at offset 1, because the records from offset 0," in capsys.readouterr().err
+
+
 def test_long_after_load_latest_only_goes_by_timestamps_that_can_be_true(
     bootstrap: str, topic: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -72,7 +120,7 @@ def test_long_after_load_latest_only_goes_by_timestamps_that_can_be_true(
     for partition in range(3):
         send(bootstrap, topic, {"n": 0}, age_seconds=9 * HOUR, partition=partition)
     with monkeypatch.context() as earlier:
-        earlier.setattr(latest, "time", SimpleNamespace(time=lambda: time.time() - 3 * HOUR))
+        earlier.setattr(latest, "time", clock(3 * HOUR))
         query = Query(bootstrap, subscribe=topic, valueFormat="json")
     send(bootstrap, topic, {"n": 1}, age_seconds=2 * HOUR)
     send(bootstrap, topic, {"n": 2})
