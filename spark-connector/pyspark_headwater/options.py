@@ -146,8 +146,17 @@ OPTIONS = (
         "none",
         "Read the records with an earlier timestamp. Overrides `endingOffsetsByTimestamp` and `endingOffsets`.",
         Relation.DIFFERENT,
-        "Reads each partition to its end; spark-sql-kafka stops at the first newer record, and so misses late ones. "
-        f"{_NEGATIVE_TIME}",
+        "Reads each partition to its end, unless you set `grace`; spark-sql-kafka stops at the first newer record, and "
+        f"so misses late ones. {_NEGATIVE_TIME}",
+    ),
+    Option(
+        "grace",
+        Use.BATCH,
+        "no limit",
+        "How far a record may be behind the newest one before it in its partition, such as `5m`. A read with an ending "
+        "time then stops at the first record that is this much newer than that time, and misses all after it. With "
+        "`0s`, it stops where spark-sql-kafka does.",
+        Relation.ADDED,
     ),
     Option(
         "startingOffsetsByTimestamp",
@@ -349,7 +358,7 @@ OPTIONS = (
         "inferred",
         "The fields of the values, such as `carrier string, delay long`. With `, ...` at its end, the other "
         "fields are inferred. Without it and without `.schema(…)`, all are "
-        "inferred from the registered schemas and the records of all topics at `load()`. A later field is left "
+        "inferred at `load()`, from the registered schemas and [the selected records](#columns). A later field is left "
         "out, with a warning. For records without a registry: "
         "the text of an `.avsc` or `.proto` file, or its path on all machines.",
         Relation.ADDED,
@@ -417,7 +426,7 @@ OPTIONS = (
     Option(
         "valueSample",
         Use.READ,
-        "all records",
+        "all selected records",
         "The number of records of each topic to infer the fields from.",
         Relation.ADDED,
     ),
@@ -456,6 +465,7 @@ class ReadOptions:
     subscription: Subscription
     start: Bound
     end: Bound
+    grace_ms: int | None
     fail_on_data_loss: bool
     include_headers: bool
     min_partitions: int | None
@@ -515,6 +525,7 @@ class ReadOptions:
             subscription=subscription(options),
             start=_bound(options, "starting", default_start, fallback=strategy == "latest"),
             end=_bound(options, "ending", Latest(), fallback=True),
+            grace_ms=_grace_ms(options),
             fail_on_data_loss=_flag(options, "failOnDataLoss", default=True),
             include_headers=_flag(options, "includeHeaders", default=False),
             min_partitions=_count(options, "minPartitions"),
@@ -559,6 +570,8 @@ class ReadOptions:
             raise OptionError("option keySchema needs keyFormat=json or another format")
         if self.value_sample is not None and not self.infers_values:
             raise OptionError("option valueSample has no effect with valueSchema")
+        if self.grace_ms is not None and not isinstance(self.end, (AtTime, AtTimes)):
+            raise OptionError("option grace needs endingTimestamp or endingOffsetsByTimestamp")
         if use == Use.BATCH:
             self._validate_batch()
 
@@ -737,3 +750,13 @@ def _duration_ms(options: Mapping[str, str], name: str, default: str) -> int:
         return milliseconds(name, compact)
     except ValueError:
         raise OptionError(f'option {name} expects a time with a unit, such as 30s or 15m, got "{text}"') from None
+
+
+def _grace_ms(options: Mapping[str, str]) -> int | None:
+    text = options.get("grace")
+    if text is None:
+        return None
+    # A bare number would be seconds in `headwater.scan`, and milliseconds in the other options of Spark.
+    if not text.strip()[-1:].isalpha():
+        raise OptionError(f'option grace expects a time with a unit, such as 30s or 15m, got "{text}"')
+    return _duration_ms(options, "grace", text)

@@ -44,6 +44,11 @@ A typed read can have these optional columns. Name them in `includeColumns` or i
 | `__schema_id` | int | the id of the value's schema |
 | `__type` | string | the full name of the value's record type; added by default if inference finds several |
 
+As in `headwater.scan`, inferred types are those of the records that the options select by partition, offset and time.
+`load()` reads only these records, so a narrow read of a large topic is cheap. If there are none, a sample of the topic
+gives the fields. For a stream that starts at `latest`, all present records count. To make `load()` quick, set
+`valueSample` or `valueSchema`. A stream that starts near the end may see too few records, so give it a `valueSchema`.
+
 Inferred columns are fixed at `load()`. A query leaves out a later field of the values, and each Python worker reports
 it once in the standard error of its executor. Call `load()` again, or restart the stream, to get the new columns. A
 second record type stops a query without `__type`, or causes a warning if you have chosen the fields.
@@ -101,9 +106,10 @@ with `startingOffsets=latest` begins earlier:
 | starts later after `load()` | the records of the last 20 s, by their timestamps, but not before those offsets |
 | has `.schema(…)` | the records of the 10 s before Spark's first call of the source, by their timestamps |
 
-Only the first case is exact. In the others, a record that is sent just after `start()` with an older timestamp can be
-missed, so a stream that skips any record this way logs a warning. To be exact, set `valueSchema` instead of
-`.schema(…)`. If the timestamps since `load()` are evidently not the times of sending, the stream begins at `load()`.
+Only the first case is exact. In the others, a record that is sent just after `start()` can be missed if its timestamp
+is not the time of sending, or if Spark needs longer than these seconds. So a stream that skips any record this way
+logs a warning. To be exact, set `valueSchema` instead of `.schema(…)`. If the timestamps since `load()` are evidently
+not the times of sending, the stream begins at `load()`.
 
 `load()` waits up to 5 s for its offsets, also for a batch read without `startingOffsets`, because Spark does not say
 which of the two it is.
@@ -151,8 +157,8 @@ or `kafka.config.file`.
 - Warnings go to the standard error of the driver, not through Log4j. If records are deleted after a batch was planned,
   the warning is in the standard error of the executor.
 - Spark reads all columns of a Python source, even if a query uses only some of them.
-- Filters are not pushed down, as in spark-sql-kafka. To read less, set `assign`, `startingOffsets`, `endingOffsets`
-  or `startingTimestamp`.
+- Filters are not pushed down, as in spark-sql-kafka, and do not change inferred types. To read less, set `assign`,
+  `startingOffsets`, `endingOffsets`, `startingTimestamp`, or `endingTimestamp` with `grace`.
 - On compacted topics `failOnDataLoss` can raise a false alarm: once the log begins after a gap left by compaction, the
   gap looks like records deleted by retention.
 - Before Spark 4.2, `Trigger.AvailableNow` reads everything in one batch. After a crash, the next run only repeats the

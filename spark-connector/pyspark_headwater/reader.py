@@ -16,7 +16,7 @@ from pyspark_headwater.batches import read_task
 from pyspark_headwater.cluster import Origin, open_origin
 from pyspark_headwater.errors import OptionError, warn, without_traceback
 from pyspark_headwater.loss import held, report_loss
-from pyspark_headwater.offsets import AtOffsets, AtTime, AtTimes, Offsets, check_partitions, named, resolve, time_of
+from pyspark_headwater.offsets import AtOffsets, Offsets, batch_end, check_partitions, named, resolve, times_between
 from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.pickling import SentToWorkers
 from pyspark_headwater.planning import OffsetRange, Task, ranges, split
@@ -76,9 +76,8 @@ class BatchReader(SentToWorkers, DataSourceReader):
                 subscribed = self._subscribed(cluster, gone={topic for topic, _ in planned})
                 parts += self._ranges(set(subscribed) - planned, cluster)
         for part in parts:
-            since_ms, until_ms = (time_of(bound, (part.topic, part.partition)) for bound in (read.start, read.end))
+            since_ms, until_ms = times_between(read.start, read.end, (part.topic, part.partition))
             identified = replace(part, topic_id=cluster.topic_ids.get(part.topic))
-            until_ms = None if until_ms is None else max(until_ms, since_ms or 0)
             task = Task((identified,), since_ms, until_ms, partition.count)
             yield from read_task(task, self.layout, read, cluster)
 
@@ -117,10 +116,7 @@ class BatchReader(SentToWorkers, DataSourceReader):
             skip: the offsets before this one belong to other tasks, so their deletion is no loss for this task.
         """
         read = self.read_options
-        start, end = resolve(read.start, partitions, cluster), resolve(read.end, partitions, cluster)
-        if isinstance(read.end, (AtTime, AtTimes)):
-            # A record from before that time can follow anywhere, so the tasks compare the timestamps.
-            end = cluster.end(partitions)
+        start, end = resolve(read.start, partitions, cluster), batch_end(read.end, read.grace_ms, partitions, cluster)
         if isinstance(read.start, AtOffsets) and isinstance(read.end, AtOffsets):
             for partition, first in start.items():
                 if first > end[partition]:
