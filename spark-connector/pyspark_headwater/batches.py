@@ -25,6 +25,9 @@ from pyspark_headwater.record_types import check_record_types
 from pyspark_headwater.schema import Layout
 from pyspark_headwater.zones import instants, session_zone
 
+#: The most memory of the small batches that are copied into one.
+JOINED_BYTES_MAX = 1 << 20
+
 
 def read_task(task: Task, layout: Layout, read: ReadOptions, origin: Origin | None = None) -> Iterator[pa.RecordBatch]:
     """Reads the records of a task's ranges, in order within each range.
@@ -39,6 +42,29 @@ def read_task(task: Task, layout: Layout, read: ReadOptions, origin: Origin | No
     end_quietly_if_abandoned()
     if origin is None:
         read = replace(read, settings=RETRY_FIRST_TOKEN | read.settings)
+    with without_traceback("converting the records"):
+        yield from map(layout.to_spark, _joined(_read_topics(task, layout, read, origin)))
+
+
+def _joined(batches: Iterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+    """Joins small batches. Each partition has its own, and a batch costs Spark and us as much as thousands of rows."""
+    waiting: list[pa.RecordBatch] = []
+    size = 0
+    for batch in batches:
+        batch_bytes = batch.get_total_buffer_size()
+        if waiting and (size + batch_bytes > JOINED_BYTES_MAX or not batch.schema.equals(waiting[0].schema, True)):
+            yield from pa.Table.from_batches(waiting).combine_chunks().to_batches()
+            waiting, size = [], 0
+        if batch_bytes > JOINED_BYTES_MAX:
+            yield batch
+        else:
+            waiting.append(batch)
+            size += batch_bytes
+    if waiting:
+        yield from pa.Table.from_batches(waiting).combine_chunks().to_batches()
+
+
+def _read_topics(task: Task, layout: Layout, read: ReadOptions, origin: Origin | None) -> Iterator[pa.RecordBatch]:
     for topic, of_topic in groupby(task.ranges, key=lambda part: part.topic):
         parts = {part.partition: part for part in of_topic}
         with without_traceback(f"reading {_named(topic, parts)}"):
@@ -48,7 +74,7 @@ def read_task(task: Task, layout: Layout, read: ReadOptions, origin: Origin | No
                     warn_of_bad_rows(batch, topic, layout)
                 if layout.compares_types:
                     check_record_types(batch, topic, layout, read)
-                yield layout.to_spark(batch)
+                yield batch
 
 
 def _open(task: Task, read: ReadOptions) -> Origin:

@@ -74,6 +74,18 @@ def test_the_cost_of_a_batch(
     assert (relay.connections, relay.requests) == (0, 3 + len(more))
 
 
+def test_a_task_joins_its_small_batches(distant: Any) -> None:
+    broker, relay = distant
+    topics = create(broker, 3)
+    query = Query(relay.address, subscribe=",".join(topics), startingOffsets="earliest", **REMOTE)
+    assert send(broker, topics, b"small") == records_of(query)
+    (task,) = query.planner.partitions(stream.BEGINNING, query.end)
+    assert [len(batch) for batch in query.planner.read(task)] == [6]
+    sent = send(broker, topics, b"small")
+    sent += send(broker, topics[1:2], bytes(600_000)) + send(broker, topics[1:2], bytes(600_001))
+    assert records_of(query) == sorted(sent, key=lambda record: record[:2])
+
+
 def test_the_bounds_do_not_wait_for_the_metadata() -> None:
     with distant_broker(0.1) as (broker, relay):
         topics = create(broker, 2)
