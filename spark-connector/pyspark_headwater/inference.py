@@ -1,22 +1,25 @@
-"""Finds the types of keys and values for a DataFrame without `.schema(…)`, in the records that its options select.
-
-Spark does not say whether `load()` is for a batch or a stream, and a restarted stream ignores its starting options. So
-an offset or a time that does not fit the topics is no error here. The query reports it if it matters.
-"""
+"""Finds the types of keys and values for a DataFrame without `.schema(…)`, in the records that its options select."""
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
 import pyarrow as pa
 
-from pyspark_headwater.cluster import Origin, open_origin, plan_of
-from pyspark_headwater.errors import OptionError
-from pyspark_headwater.offsets import AtOffsets, AtTimes, Bound, batch_end, times_between
+from pyspark_headwater.cluster import open_origin, plan_of
+from pyspark_headwater.errors import OptionError, warn
 from pyspark_headwater.options import ReadOptions
-from pyspark_headwater.subscription import Assigned, TopicPartition
+from pyspark_headwater.selection import selections
+from pyspark_headwater.subscription import Assigned
+
+#: Spark shows no progress during `load()`, so an inference says what it does after this time.
+SILENT_SECONDS = 10
+#: With fewer offsets, reading less would not help.
+MANY_OFFSETS = 100_000
 
 
 @dataclass(frozen=True)
@@ -42,54 +45,46 @@ def find_fields(read: ReadOptions) -> Fields:
 
     options = read.decoding.arguments(read.value_format, read.value_schema, read.key_schema)
     options |= {"columns": ["__key", "__fields"], "sample": read.value_sample, "bad_rows": read.bad_rows}
-    options |= {"threads": read.threads, "on_data_loss": "warn"}
     if read.infers_values or (read.decoding.key_format and read.key_schema is None):
-        origin = open_origin(read)
-        plans = [origin.plan(topic, **selection, **options) for topic, selection in _selections(read, origin)]
-        # A plan falls back on a sample of its topic if neither it nor an earlier one has found a record.
-        plans.sort(key=lambda plan: all(first == end for first, end in plan.ranges.values()))
+        plans = _plans(read, options)
+        with _notice_if_slow(0 if read.value_sample else sum(map(_offset_count, plans))):
+            values, keys, columns = common_schemas(*plans)
     else:
         # A scan with known types does not look at its topic.
-        plans = [plan_of("-", read, **options)]
+        values, keys, columns = common_schemas(plan_of("-", read, **options))
+    assert values is not None, "a query with fields has a `valueFormat`"
+    return Fields(values, keys, pa.schema(list(columns)[: 1 + len(values.names)]))
+
+
+def _plans(read: ReadOptions, options: dict[str, Any]) -> list[Any]:
+    """Returns the plans of the selected records, in the order for inference."""
+    origin, plans = open_origin(read), []
+    for topic, selection in selections(read, origin.subscribed(read.subscription), origin):
+        # Only the plan of a whole topic knows that no other record can say more about its registered schemas.
+        if not isinstance(read.subscription, Assigned) and selection["partitions"] == origin.partitions_of(topic):
+            del selection["partitions"]
+        plans.append(origin.plan(topic, threads=read.threads, **selection, **options))
     if not plans:
         raise OptionError(
             "no topic matches subscribePattern, so the types cannot be inferred",
             hint=f"list all types in the option {'valueSchema' if read.infers_values else 'keySchema'}",
         )
-    values, keys, columns = common_schemas(*plans)
-    assert values is not None, "a query with fields has a `valueFormat`"
-    return Fields(values, keys, pa.schema(list(columns)[: 1 + len(values.names)]))
+    # A plan falls back on a sample of its topic if neither it nor an earlier one has found a record.
+    return sorted(plans, key=lambda plan: _offset_count(plan) == 0)
 
 
-def _selections(read: ReadOptions, origin: Origin) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Yields topics with the options of `headwater.scan` that select the same records as `read`."""
-    partitions = origin.subscribed(read.subscription)
-    first, last = _named_offsets(read.start, partitions, origin), _named_offsets(read.end, partitions, origin)
-    if read.grace_ms is not None:
-        timed = [at for at in partitions if not isinstance(read.end, AtTimes) or at in read.end.times]
-        last = batch_end(read.end, read.grace_ms, timed, origin)
-    last = {at: max(offset, first.get(at, 0)) for at, offset in last.items()}
-    # A scan has one range of times for all its partitions.
-    groups: dict[tuple[str, tuple[int | None, int | None]], list[int]] = {}
-    for topic, number in partitions:
-        groups.setdefault((topic, times_between(read.start, read.end, (topic, number))), []).append(number)
-    for (topic, times), numbers in groups.items():
-        is_whole = not isinstance(read.subscription, Assigned) and len(numbers) == len(
-            origin.partitions_of(topic) or ()
-        )
-        selection: dict[str, Any] = {"partitions": None if is_whole else numbers}
-        for side, offsets, time_ms in zip(("start", "end"), (first, last), times, strict=True):
-            own = {number: offsets[topic, number] for number in numbers if (topic, number) in offsets}
-            selection[side] = (own or None, None if time_ms is None else f"@{time_ms}")
-        yield topic, selection
+def _offset_count(plan: Any) -> int:
+    return sum(end - first for first, end in plan.ranges.values())
 
 
-def _named_offsets(bound: Bound, partitions: list[TopicPartition], origin: Origin) -> dict[TopicPartition, int]:
-    """Returns the existing offsets that are nearest to those of an option.
-
-    `latest` is no limit, not even as a start: the present records then stand in for those that a stream will read.
-    """
-    given = bound.offsets if isinstance(bound, AtOffsets) else {}
-    named = [at for at in partitions if given.get(at, -1) >= 0]
-    begins, ends = origin.beginning(named), origin.end(named)
-    return {at: min(max(given[at], begins[at]), ends[at]) for at in named}
+@contextmanager
+def _notice_if_slow(offset_count: int) -> Iterator[None]:
+    message = f"`load()` is still inferring the types from up to {offset_count:,} records"
+    hint = "set valueSchema or valueSample, or select fewer records, as with startingTimestamp, assign or grace"
+    timer = threading.Timer(SILENT_SECONDS, warn, [message], {"hint": hint})
+    if offset_count >= MANY_OFFSETS:
+        timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()

@@ -18,8 +18,6 @@ Offsets: TypeAlias = dict[TopicPartition, int]
 
 #: Special values in JSON offsets: the end of the partition and its first retained record.
 LATEST, EARLIEST = -1, -2
-#: The largest timestamp of a record.
-TIME_MS_MAX = 2**63 - 1
 
 
 @dataclass(frozen=True)
@@ -120,26 +118,13 @@ def resolve(bound: Bound, partitions: Collection[TopicPartition], brokers: Origi
     return {**brokers.end(late), **{partition: offset for partition, offset in found.items() if offset is not None}}
 
 
-def batch_end(bound: Bound, grace_ms: int | None, partitions: Collection[TopicPartition], brokers: Origin) -> Offsets:
-    """Like `resolve`, for the offsets up to which a batch must look for its records.
-
-    A record from before a time can follow anywhere, unless `grace_ms` says how late it can be.
-    """
-    if not isinstance(bound, (AtTime, AtTimes)):
-        return resolve(bound, partitions, brokers)
-    if grace_ms is None:
-        return brokers.end(partitions)
-    times = {partition: min((time_of(bound, partition) or 0) + grace_ms, TIME_MS_MAX) for partition in partitions}
-    return resolve(AtTimes(bound.option, times, fallback=True), partitions, brokers)
-
-
 def times_between(start: Bound, end: Bound, partition: TopicPartition) -> tuple[int | None, int | None]:
     """Returns the first timestamp that a batch reads in a partition and the first that it leaves out, or None."""
-    since_ms, until_ms = time_of(start, partition), time_of(end, partition)
+    since_ms, until_ms = _time_of(start, partition), _time_of(end, partition)
     return since_ms, None if until_ms is None else max(until_ms, since_ms or 0)
 
 
-def time_of(bound: Bound, partition: TopicPartition) -> int | None:
+def _time_of(bound: Bound, partition: TopicPartition) -> int | None:
     """Returns the time of a bound in a partition, in ms; None if it has none there."""
     if isinstance(bound, AtTime):
         return bound.ms

@@ -154,8 +154,7 @@ OPTIONS = (
         Use.BATCH,
         "no limit",
         "How far a record may be behind the newest one before it in its partition, such as `5m`. A read with an ending "
-        "time then stops at the first record that is this much newer than that time, and misses all after it. With "
-        "`0s`, it stops where spark-sql-kafka does.",
+        "time then stops once the records are this much newer than that time, and can miss those that came later.",
         Relation.ADDED,
     ),
     Option(

@@ -13,14 +13,25 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from pyspark_headwater.batches import read_task
+from pyspark_headwater.checkpoints import in_topic
 from pyspark_headwater.cluster import Origin, open_origin
 from pyspark_headwater.errors import OptionError, warn, without_traceback
 from pyspark_headwater.loss import held, report_loss
-from pyspark_headwater.offsets import AtOffsets, Offsets, batch_end, check_partitions, named, resolve, times_between
+from pyspark_headwater.offsets import (
+    AtOffsets,
+    AtTime,
+    AtTimes,
+    Offsets,
+    check_partitions,
+    named,
+    resolve,
+    times_between,
+)
 from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.pickling import SentToWorkers
 from pyspark_headwater.planning import OffsetRange, Task, ranges, split
 from pyspark_headwater.schema import Layout
+from pyspark_headwater.selection import selections
 from pyspark_headwater.spark_version import DataSourceReader, InputPartition
 from pyspark_headwater.subscription import Pattern, TopicPartition
 
@@ -116,7 +127,7 @@ class BatchReader(SentToWorkers, DataSourceReader):
             skip: the offsets before this one belong to other tasks, so their deletion is no loss for this task.
         """
         read = self.read_options
-        start, end = resolve(read.start, partitions, cluster), batch_end(read.end, read.grace_ms, partitions, cluster)
+        start, end = resolve(read.start, partitions, cluster), self._ends(partitions, cluster)
         if isinstance(read.start, AtOffsets) and isinstance(read.end, AtOffsets):
             for partition, first in start.items():
                 if first > end[partition]:
@@ -126,3 +137,14 @@ class BatchReader(SentToWorkers, DataSourceReader):
                     )
         start = {partition: max(offset, skip) for partition, offset in start.items()}
         return held(read.start, start, cluster, read), held(read.end, end, cluster, read)
+
+    def _ends(self, partitions: Collection[TopicPartition], cluster: Origin) -> Offsets:
+        read = self.read_options
+        if not isinstance(read.end, (AtTime, AtTimes)):
+            return resolve(read.end, partitions, cluster)
+        # A record from before that time can follow anywhere, so the tasks compare the timestamps.
+        ends = cluster.end(partitions)
+        for topic, selection in selections(read, partitions, cluster) if read.grace_ms is not None else ():
+            found = cluster.plan(topic, **selection).ranges
+            ends |= in_topic(topic, {number: end for number, (_, end) in found.items()})
+        return ends

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
+import threading
 import uuid
 from collections.abc import Callable
 from typing import Any
 
 import headwater
 import pytest
+from headwater._integration import common_schemas
+from pyspark_headwater import inference
 from pyspark_headwater.errors import SourceError
 from support.spark.without_jvm import Frame, Query
 
@@ -83,6 +86,7 @@ def test_the_bytes_do_not_grow_with_the_topic(distant: Any, histories: dict[int,
     assert large < min(1.1 * small, 1_500_000)
 
 
+@pytest.mark.filterwarnings("ignore:no type holds all values")
 def test_the_types_are_those_of_a_scan_of_the_same_records(bootstrap: str, topic: str) -> None:
     send(bootstrap, topic, (0, 10, {"zip": 1}), (0, 30, {"zip": "K1A"}), (0, 20, {"zip": 3, "a": 1}))
     send(bootstrap, topic, (1, 10, {"zip": 4.5}), (1, 20, {"zip": 5, "b": True}), (2, 20, {"zip": 6}))
@@ -136,17 +140,38 @@ def test_a_stream_is_loaded_whatever_has_become_of_its_start(
 
 
 def test_a_range_of_time_is_exact_unless_it_has_a_grace(bootstrap: str, topic: str) -> None:
-    times = [1000, 2000, 1100, 2999, 1200, 3000, 1300]
+    # A wrong clock gives the second record its time. The last one is late by 2 s.
+    times = [1000, 9000, 1100, *[2500] * 3000, 1200, *[3300] * 3000, 1300]
     send(bootstrap, topic, *((0, time, {"n": time} if time != 1300 else {"n": 0.5}) for time in times))
     for end in ({"endingTimestamp": "2000"}, {"endingOffsetsByTimestamp": by_partition(topic, 2000, 0, 0)}):
         for grace, expected, kind in [
-            ({}, [1000, 1100, 1200, 0.5], "double"),
-            ({"grace": "1h"}, [1000, 1100, 1200, 0.5], "double"),
-            ({"grace": "1s"}, [1000, 1100, 1200], "bigint"),
-            ({"grace": "0s"}, [1000], "bigint"),
+            (None, [1000, 1100, 1200, 0.5], "double"),
+            ("1h", [1000, 1100, 1200, 0.5], "double"),
+            ("1300ms", [1000, 1100, 1200], "bigint"),
+            ("0s", [1000, 1100], "bigint"),
         ]:
-            frame = Frame(bootstrap, None, subscribe=topic, minPartitions="3", **end, **grace, **JSON)
+            options = {"subscribe": topic, "minPartitions": "3", **end, **({"grace": grace} if grace else {})}
+            frame = Frame(bootstrap, None, **options, **JSON)
             assert ([n for (n,) in frame.rows("n")], fields(frame)) == (expected, f"n:{kind}")
+            assert headwater.scan(topic, bootstrap, end="@2000", grace=grace).count() == len(expected)
+
+
+def test_a_long_inference_says_how_to_shorten_it(
+    bootstrap: str, topic: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def slow_inference(*plans: Any) -> Any:
+        for thread in threading.enumerate():
+            if isinstance(thread, threading.Timer) and thread.function is inference.warn:
+                thread.join()
+        return common_schemas(*plans)
+
+    monkeypatch.setattr(inference, "SILENT_SECONDS", 0)
+    monkeypatch.setattr(inference, "MANY_OFFSETS", 2)
+    monkeypatch.setattr("headwater._integration.common_schemas", slow_inference)
+    for is_expected in (False, True):
+        send(bootstrap, topic, (0, 10, {"n": 1}))
+        Frame(bootstrap, None, subscribe=topic, **JSON)
+        assert ("from up to 2 records\nhint: set valueSchema" in capsys.readouterr().err) == is_expected
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -12,6 +14,7 @@ import pytest
 from pyspark.errors import StreamingQueryException
 from pyspark.sql import SparkSession
 from pyspark.sql.types import LongType, NullType, StructField, StructType
+from support.damage import overwrite
 from support.spark.streams import Stream, finish
 
 LIMIT = "kafka.headwater.decoded.bytes.max"
@@ -84,6 +87,26 @@ def test_following_each_hint(
         assert stop.hint in str(raised.value).partition("hint: ")[2], name
         stream.run(**stop.options | stop.fix)
         assert sorted((row.n for row in stream.rows().collect()), key=str) == stop.rows, name
+
+
+@pytest.mark.slow
+def test_following_the_hint_about_a_damaged_batch(spark: SparkSession, tmp_path: Path) -> None:
+    def run(broker: headwater.Broker) -> None:
+        stream.run(**{"kafka.bootstrap.servers": str(broker.bootstrap_servers)})
+
+    data, source = tmp_path / "data", {"subscribe": "t", "startingOffsets": "earliest"}
+    stream = Stream(spark, tmp_path, source | {"valueFormat": "json", "valueSchema": "n long"})
+    with headwater.Broker(data) as broker, headwater.Producer(broker) as producer:
+        for value in ({"n": 1}, {"n": 3, "text": "intact"}, {"n": 2}):
+            producer.send("t", json.dumps(value), partition=0).result()
+    with headwater.Broker(data) as broker:
+        overwrite(data / "t-0", b"intact", b"broken")
+        with pytest.raises(StreamingQueryException, match=r"hint: .*run `headwater repair`"):
+            run(broker)
+    subprocess.run([sys.executable, "-m", "headwater", "repair", data, "--yes"], check=True)
+    with headwater.Broker(data) as broker:
+        run(broker)
+    assert sorted(row.n for row in stream.rows().collect()) == [1, 2]
 
 
 @pytest.mark.slow
