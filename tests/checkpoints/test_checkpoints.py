@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import shutil
+import time
 import traceback
+import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -10,13 +13,12 @@ from typing import Any
 
 import headwater
 import pytest
-from headwater._duckdb import excerpt, session
 from headwater._sources import formats
 from headwater._sources.source import TopicSource
 from headwater.errors import DataLossError, DataLossWarning
 from headwater.lake._source import Feed
 from support.apache_kafka import Kafka
-from support.checkpoints import SITUATIONS, World, export, job, on_headwater, scan, sink, spark
+from support.checkpoints import COMPACTED, SITUATIONS, World, export, job, on_headwater, scan, sink, spark, write_keys
 
 
 @pytest.mark.parametrize("situation", SITUATIONS)
@@ -26,6 +28,35 @@ from support.checkpoints import SITUATIONS, World, export, job, on_headwater, sc
 def test_on_headwater(situation: Any, readers: Any, tmp_path: Path) -> None:
     with on_headwater(tmp_path, readers) as world:
         situation(world)
+
+
+def test_records_that_are_too_new_show_a_rollback_of_the_whole_directory(tmp_path: Path) -> None:
+    """The leader epochs repeat, and the key of the last record comes again."""
+
+    def warnings_of_all() -> list[str]:
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            headwater.export(world.topic, world.cluster, tmp_path / "delta", format="delta")
+        of_backup = headwater.copies.backup(world.cluster, tmp_path / "backup", topics=world.topic).warnings
+        return [text for text in (*(str(each.message) for each in caught), *of_backup) if "rolled back" in text]
+
+    with on_headwater(tmp_path, []) as world:
+        world.create(COMPACTED)
+        write_keys(world, 0, "a")
+        assert not warnings_of_all()
+        write_keys(world, 1, "ab", kept=2)
+        assert not warnings_of_all()
+        with world.stopped(world) as data:
+            shutil.copytree(data, tmp_path / "copy")
+        write_keys(world, 3, "cd")
+        assert not warnings_of_all()
+        with world.stopped(world) as data:
+            shutil.rmtree(data)
+            shutil.copytree(tmp_path / "copy", data)
+        time.sleep(0.2)
+        write_keys(world, 5, "edde", kept=5)
+        assert ["records before it are newer" in text for text in warnings_of_all()] == [True, True]
+        assert not warnings_of_all()
 
 
 @pytest.fixture(scope="module")
@@ -72,9 +103,8 @@ def expire_before(owner: Any, step: str, broker: Any, topic: str, monkeypatch: p
 
 
 @pytest.mark.filterwarnings("ignore::headwater.errors.DataLossWarning")
-@pytest.mark.parametrize("step", [(formats, "resolve"), (session, "excerpt"), (TopicSource, "narrow")], ids=range(3))
+@pytest.mark.parametrize("step", [(formats, "resolve"), (TopicSource, "look"), (TopicSource, "narrow")], ids=range(3))
 def test_a_query_without_a_start_gets_its_answer(target: Any, filled: str, step: Any, monkeypatch: Any) -> None:
-    monkeypatch.setattr(excerpt, "SMALL_TOPIC_BYTES", 0)
     expire_before(*step, target, filled, monkeypatch)
     found = headwater.sql(f'SELECT n FROM "{filled}" LIMIT 10', target).fetchall()
     # Records that have been fetched before their deletion are not fetched again.

@@ -14,7 +14,6 @@ from typing import Any
 import duckdb
 import headwater
 import pytest
-from headwater._duckdb import excerpt
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -65,10 +64,7 @@ def both(broker: Any, topic: str, file: Path, lines: list[str], query: str) -> t
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_generated_lines(broker: Any, topic: str, tmp_path: Path, monkeypatch: Any, seed: int) -> None:
-    if seed % 2:
-        monkeypatch.setattr(excerpt, "SMALL_TOPIC_BYTES", 0)
-        monkeypatch.setattr(excerpt, "ENDS_BYTES", 10_000)
+def test_generated_lines(broker: Any, topic: str, tmp_path: Path, seed: int) -> None:
     draw = Random(seed)
     fields = {name: generator(draw, 2) for name in "abcdef"}
     values = [{name: fields[name]() for name in draw.sample(list(fields), 5)} for _ in range(RECORDS)]
@@ -103,10 +99,7 @@ def paths(value: Any, prefix: str = "$") -> set[str]:
 
 @pytest.mark.filterwarnings("ignore:no type holds")
 @pytest.mark.parametrize("seed", range(20))
-def test_generated_paths(broker: Any, topic: str, tmp_path: Path, monkeypatch: Any, seed: int) -> None:
-    if seed % 2:
-        monkeypatch.setattr(excerpt, "SMALL_TOPIC_BYTES", 0)
-        monkeypatch.setattr(excerpt, "ENDS_BYTES", 1)
+def test_generated_paths(broker: Any, topic: str, tmp_path: Path, seed: int) -> None:
     draw = Random(seed)
     values = [{"a": tree(draw, 3), "b": tree(draw, 2)} for _ in range(draw.randint(2, 12))]
     # One map has JSON as its values.

@@ -28,7 +28,7 @@ import pyarrow as pa
 import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from headwater import Topic
-from headwater._duckdb import cli, excerpt, tables
+from headwater._duckdb import cli, session
 from headwater._duckdb.session import Session
 from headwater._sources.options import ReadOptions
 from headwater._sources.source import TopicSource
@@ -85,13 +85,6 @@ def read(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     return counts
 
 
-@pytest.fixture
-def _large(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Makes every topic count as large."""
-    monkeypatch.setattr(excerpt, "SMALL_TOPIC_BYTES", 0)
-    monkeypatch.setattr(excerpt, "ENDS_BYTES", 1000)
-
-
 @pytest.mark.parametrize(
     ("condition", "predicate", "offsets", "decoded"),
     [
@@ -120,15 +113,11 @@ def test_only_what_a_condition_needs_is_read(
     assert [read[name] for name in ("offsets", "n", "a", "b", "__key")] == [offsets, decoded, decoded, 0, 0]
 
 
-@pytest.mark.usefixtures("_large")
-def test_a_limit_ends_the_read(
-    target: Any, ordered: str, read: Counter[str], monkeypatch: pytest.MonkeyPatch, capsys: Any
-) -> None:
-    monkeypatch.setattr(tables, "SMALL_BATCH_ROWS", 20)
+def test_a_limit_ends_the_read(target: Any, ordered: str, read: Counter[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(session, "SMALL_BATCH_ROWS", 20)
     assert len(rows("SET threads = 2; FROM ordered LIMIT 10", target)) == 10
     assert read.pop("n") <= 100
     assert Topic(ordered, target).lazy().head(10).collect().height == read["n"] == 10
-    assert capsys.readouterr().err.count("from an excerpt: n long, a long, b string") == 1
 
 
 def test_counting_decodes_no_field(broker: Any, ordered: str, read: Counter[str]) -> None:
@@ -136,7 +125,7 @@ def test_counting_decodes_no_field(broker: Any, ordered: str, read: Counter[str]
     assert not read.keys() & {"n", "a", "b"}
 
 
-@pytest.mark.usefixtures("_large", "recwarn")
+@pytest.mark.usefixtures("recwarn")
 @pytest.mark.parametrize(
     ("odd", "select"),
     [
@@ -158,8 +147,8 @@ def test_counting_decodes_no_field(broker: Any, ordered: str, read: Counter[str]
         ({"rare": 1}, "(SELECT sum((SELECT sum(n + rare) FROM TOPIC)) FROM range(3) r(rare))"),
     ],
 )
-@pytest.mark.parametrize("rest", ["WHERE __offset > 20", "WHERE __offset > 20 LIMIT 15", "LIMIT 40"])
-def test_an_excerpt_never_changes_a_result(broker: Any, topic: str, odd: Any, select: str, rest: str) -> None:
+@pytest.mark.parametrize("rest", ["WHERE __offset > 20", "WHERE __offset > 20 LIMIT 15"])
+def test_a_selection_has_the_fields_of_its_records(broker: Any, topic: str, odd: Any, select: str, rest: str) -> None:
     usual = [{"n": 1, "x": 0.5, "never": None, "s": {"a": 1}}] * 30
     send(broker, topic, [*usual, odd, *usual])
     query = f"SELECT {select} FROM TOPIC {rest}".replace("TOPIC", f'"{topic}"')
@@ -167,7 +156,6 @@ def test_an_excerpt_never_changes_a_result(broker: Any, topic: str, odd: Any, se
     assert found == rows(query, broker, tables={topic: Topic(topic, broker).to_arrow(value_format="json")})
 
 
-@pytest.mark.usefixtures("_large")
 @pytest.mark.parametrize(
     "query",
     [
@@ -185,15 +173,13 @@ def test_an_excerpt_never_changes_a_result(broker: Any, topic: str, odd: Any, se
         "CREATE TABLE odd AS SELECT id FROM TOPIC WHERE price % 1 <> 0; FROM odd",
     ],
 )
-def test_the_types_of_an_excerpt_decide_nothing(broker: Any, topic: str, query: str, monkeypatch: Any) -> None:
-    monkeypatch.setattr(tables, "SMALL_BATCH_ROWS", 5)
+def test_a_query_that_computes_has_the_types_of_all_records(broker: Any, topic: str, query: str) -> None:
     send(broker, topic, [{"id": n, "price": 19.5 if n == 100 else 20} for n in range(200)])
     query = query.replace("TOPIC", f'"{topic}"')
     expected = rows(query, broker, tables={topic: Topic(topic, broker).to_arrow(value_format="json")})
     assert rows(query, broker) == expected != []
 
 
-@pytest.mark.usefixtures("_large")
 @pytest.mark.parametrize(
     ("query", "params", "inferred"),
     [
@@ -203,11 +189,11 @@ def test_the_types_of_an_excerpt_decide_nothing(broker: Any, topic: str, query: 
         ("SELECT count(*) FROM (FROM ordered WHERE n < 7) JOIN ordered USING (a)", None, "3000 records"),
         ("SELECT sum(n) FROM ordered WHERE __offset >= 0", None, "3000 records"),
         ("SELECT n FROM ordered ORDER BY a, n LIMIT 3", None, "3000 records"),
-        ("SELECT a, sum(n) FROM ordered WHERE a > ? AND __offset < ? GROUP BY a ORDER BY a", [1, 50], "an excerpt"),
-        ("SELECT sum(n) FROM ordered WHERE __partition = $p AND a = $a", {"p": 1, "a": 2}, "an excerpt"),
-        ("SELECT n FROM ordered WHERE __offset < 0 AND __offset > 0", None, "an excerpt"),
-        ("SELECT n FROM ordered WHERE a = 3 LIMIT 5", None, "an excerpt"),
-        ("SELECT n FROM ordered WHERE __partition = 2 LIMIT 5 OFFSET 500", None, "an excerpt"),
+        ("SELECT a, sum(n) FROM ordered WHERE a > ? AND __offset < ? GROUP BY a ORDER BY a", [1, 50], "150 records"),
+        ("SELECT sum(n) FROM ordered WHERE __partition = $p AND a = $a", {"p": 1, "a": 2}, "1000 records"),
+        ("SELECT n FROM ordered WHERE __offset < 0 AND __offset > 0", None, "3000 records"),
+        ("SELECT n FROM ordered WHERE a = 3 LIMIT 5", None, "3000 records"),
+        ("SELECT n FROM ordered WHERE __partition = 2 LIMIT 5 OFFSET 500", None, "1000 records"),
     ],
 )
 def test_a_query_runs_once_and_infers_only_what_it_needs(
@@ -227,21 +213,28 @@ def test_a_sample_decides_the_types(broker: Any, topic: str) -> None:
     assert rows(f'SELECT sum(n) FROM "{topic}"', broker, sample=9) == [(7.5,)]
 
 
-@pytest.mark.usefixtures("_large")
 def test_a_rare_field_is_not_taken_for_a_constant_of_sql(broker: Any, topic: str, capsys: Any) -> None:
     send(broker, topic, [*[{"n": 1}] * 30, {"n": 2, "user": "Ann"}, *[{"n": 1}] * 30])
     assert rows(f"""SELECT n FROM "{topic}" WHERE n::text = 'user' AND "__offset" < 5""", broker) == []
     assert "all records" not in capsys.readouterr().err
     assert rows(f"""SELECT n FROM "{topic}" WHERE user = 'Ann'""", broker) == [(2,)]
+    assert rows(f'SELECT user FROM "{topic}" WHERE __offset = 0', broker) == [(None,)]
 
 
-@pytest.mark.usefixtures("_large")
+def test_a_field_that_the_selected_records_lack_is_null(broker: Any, topic: str, capsys: Any) -> None:
+    send(broker, topic, [{"n": 1, "s": {"a": 1}, "late": None}, {"rare": 1, "s": {"b": 1}, "late": 1}])
+    for column in ("rare", "s.b", "late + 1"):
+        assert rows(f'SELECT n, {column} FROM "{topic}" WHERE __offset = 0', broker) == [(1, None)]
+        assert "inferring the fields from all records, after this: Binder Error" in capsys.readouterr().err
+
+
 def test_a_field_is_not_taken_for_an_alias_or_a_clock(broker: Any, topic: str) -> None:
     send(
         broker, topic, [{"n": n, "current_date": "2020-01-01"} | ({"total": 5} if n == 50 else {}) for n in range(100)]
     )
     assert rows(f'SELECT n AS total FROM "{topic}" WHERE total = 5 LIMIT 1', broker) == [(50,)]
     assert rows(f"""SELECT count(*) FROM "{topic}" WHERE "current_date" < '2021-01-01'""", broker) == [(100,)]
+    assert rows(f'SELECT count(*) FROM "{topic}" WHERE __timestamp > current_date + 2', broker) == [(100,)]
 
 
 @pytest.mark.unix("signals")
@@ -258,15 +251,13 @@ except KeyboardInterrupt:
     assert subprocess.check_output([sys.executable, "-c", program], text=True, timeout=60) == "interrupted\n"
 
 
-@pytest.mark.usefixtures("_large")
 def test_a_rare_field_is_not_taken_for_one_in_another_case(broker: Any, topic: str) -> None:
     send(broker, topic, [*[{"userId": 1}] * 30, {"userID": 2}, *[{"userId": 1}] * 30])
     with pytest.raises(headwater.errors.QueryError, match="userID_2"):
-        rows(f'SELECT userID FROM "{topic}" WHERE __offset < 2', broker)
+        rows(f'SELECT userID FROM "{topic}" WHERE __offset > 2', broker)
 
 
-@pytest.mark.usefixtures("_large")
-def test_values_that_an_excerpt_has_missed_are_reported(broker: Any, topic: str) -> None:
+def test_rare_bad_values_are_reported(broker: Any, topic: str) -> None:
     send(broker, topic, [*[{"n": 1}] * 30, {"n": 0.5}, "oops", *[{"n": 1}] * 30])
     with pytest.raises(CorruptRecordError, match="offset 31"):
         rows(f'SELECT sum(n) FROM "{topic}"', broker, bad_rows="fail")
@@ -277,7 +268,6 @@ def test_values_that_an_excerpt_has_missed_are_reported(broker: Any, topic: str)
     assert frame.select(pl.sum("n"), pl.count("__value_error")).collect().rows() == [(60.5, 1)]
 
 
-@pytest.mark.usefixtures("_large")
 def test_a_lazy_frame_has_the_fields_of_all_records(broker: Any, topic: str) -> None:
     usual = [{"n": 1, "x": 1}] * 30
     send(broker, topic, [*usual, {"x": "skipped", "empty": None}, {"rare": 1}, *usual])
@@ -633,13 +623,6 @@ def test_no_spelling_answers_for_another(broker: Any, topic: str, capsys: Any) -
         with pytest.raises(headwater.errors.QueryError, match=candidate):
             rows(f'SELECT {name} FROM "{topic}"', broker)
     assert Topic(topic, broker).lazy().select("userId", "userID").collect().row(0) == (1, 2)
-
-
-@pytest.mark.usefixtures("_large")
-def test_an_excerpt_does_not_hide_a_spelling(broker: Any, topic: str) -> None:
-    send(broker, topic, [{"userID" if n == 50 else "userId": n} for n in range(100)])
-    with pytest.raises(headwater.errors.QueryError, match="userID_2"):
-        rows(f'SELECT sum(userID) FROM "{topic}" WHERE __offset < 20', broker)
 
 
 def test_a_failed_read_frees_its_database(broker: Any, topic: str, tmp_path: Path, monkeypatch: Any) -> None:

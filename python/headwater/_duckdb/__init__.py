@@ -1,11 +1,16 @@
 """`headwater.sql` and the command `headwater sql`: DuckDB in this process, with topics as tables.
 
-    session    runs each statement
-    views      gives DuckDB the names of topics, without reading them
-    dataset    answers DuckDB when it asks for the columns or the rows of a view
-    tables     opens the scan behind a view
-    outline    tells from the syntax which columns and records a statement needs
-    excerpt    infers the fields for a query that needs only a few records of a large topic
+    statement ─► syntax ─► planner ─► executor ─► DuckDB
+                    Query      Need      rows
 
-`mistakes` adds hints to DuckDB's errors, `interruption` handles Ctrl-C, and `cli` is the command.
+    syntax     translates DuckDB's syntax tree into a `Query`; no other module knows that tree
+    planner    a pure function that says which columns and records a query needs of each topic
+    executor   reads these, and runs the statement; `bounds` turns its conditions into offsets, times and keys
+    views      makes topics known to DuckDB, and `rows` hands it their Arrow batches
+
+DuckDB always runs the statement as it was written. A plan only leaves out what cannot matter, so a statement that we
+do not understand has no plan, and reads its topics in full.
+
+`session` keeps the connection, `script` splits text into statements, `mistakes` adds hints to errors, and
+`interruption` handles Ctrl-C. `cli` is the command, and `live` is `watch_sql`.
 """

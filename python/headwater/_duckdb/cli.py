@@ -13,7 +13,9 @@ from pathlib import Path
 from typing import Any
 
 from headwater._command import cluster_to_read, with_flags
-from headwater._duckdb.session import RESULT, Session, split_script, statements
+from headwater._duckdb.query import RESULT
+from headwater._duckdb.script import split_script, statements
+from headwater._duckdb.session import Session
 from headwater._notebook import note
 from headwater._platform import END_OF_INPUT, sync
 from headwater._sources.names import DECODED, RAW
@@ -24,7 +26,7 @@ SUFFIXES = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json",
 # The options of a scan that are given as text.
 TOPIC_OPTIONS = (
     *("value_format", "value_schema", "key_format", "key_schema", "envelope"),
-    *("schema_registry", "bad_rows", "start", "end"),
+    *("schema_registry", "bad_rows", "start", "end", "grace"),
 )
 TABLE_ROWS_MAX = 100
 # The typical width of a column of a topic, with its border.
@@ -95,9 +97,9 @@ def _set_topic_option(session: Session, given: str, value: str) -> None:
             f"`--topic-option` expects TOPIC:OPTION=VALUE, got `{given}`",
             hint=f"the options are {', '.join(TOPIC_OPTIONS).replace('_', '-')}",
         )
-    if topic not in session.catalog.topics():
+    if topic not in session.topics():
         raise MisuseError(f"`--topic-option` names the topic `{topic}`, which does not exist")
-    session.catalog.topic_options.setdefault(topic, {})[name] = value
+    session.topic_options.setdefault(topic, {})[name] = value
 
 
 def _write(session: Session, result: Any, format: str, to: str | None = None) -> None:
@@ -150,7 +152,7 @@ def _prompt(session: Session, format: str) -> None:
         importlib.import_module("readline")
     # Unlike Ctrl-C, this must end the program.
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
-    count = len(session.catalog.topics())
+    count = len(session.topics())
     greeting = f"End each statement with `;`. `SHOW TABLES;` lists the topics ({count}). {END_OF_INPUT} exits."
     print(greeting, file=sys.stderr)
     unfinished = ""

@@ -13,6 +13,7 @@ from concurrent.futures import Future, wait
 from contextvars import copy_context
 from typing import TYPE_CHECKING, TypeVar
 
+from headwater import _progress
 from headwater._headwater import set_stop_check
 
 if TYPE_CHECKING:
@@ -41,8 +42,9 @@ class Interruption:
         try:
             threading.Thread(target=copy_context().run, args=arguments, name="headwater-sql", daemon=True).start()
             # Polars installs a signal handler that restarts system calls, so a wait without a timeout would not end.
-            while not wait([outcome], _INTERRUPT_SECONDS).done:
-                pass
+            with _progress.task("running the query") as show_progress:
+                while not wait([outcome], _INTERRUPT_SECONDS).done:
+                    show_progress()
             return outcome.result()
         finally:
             # Repeated, because interrupting DuckDB between two of its calls has no effect.

@@ -2,27 +2,23 @@
 
 from __future__ import annotations
 
-import base64
-import importlib
-import inspect
-import io
 import re
-import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from os import PathLike
 from typing import Any, Unpack
 
 from headwater import _html, _notebook, _rows
-from headwater._duckdb.mistakes import WORD
+from headwater._duckdb.script import words
 from headwater._duckdb.session import sql
 from headwater._durations import Duration, seconds
 from headwater._headwater import Plan, SchemaCache, pinned, topic_names
+from headwater._live.charts import draw_chart
 from headwater._live.view import TIMEOUT_MS, LiveView, Picture
 from headwater._runtime.clients import Clients
 from headwater._sources.options import TableOptions, accepts
 from headwater._types import ClusterLike
-from headwater.errors import MissingLibraryError, MisuseError, QueryError
+from headwater.errors import MisuseError, QueryError
 
 SHOWN_ROWS = 20
 # A query that reads a clock or a file has new results without new records. So every query runs again after this
@@ -43,6 +39,7 @@ def watch_sql(
     params: Sequence[Any] | Mapping[str, Any] | None = None,
     lake: str | PathLike[str] | Sequence[str | PathLike[str]] | None = None,
     sample: int | None = None,
+    grace: Duration | None = None,
     **options: Unpack[TableOptions],
 ) -> LiveView:
     """Shows the result of a query below a notebook's cell, and runs it again when its topics get new records.
@@ -54,7 +51,7 @@ def watch_sql(
     as long as it took, so `ago` and `now` move on. It waits for topics that do not exist yet, or are empty.
 
     Args:
-        query, cluster, tables, params, lake, sample, options: as in `headwater.sql`.
+        query, cluster, tables, params, lake, sample, grace, options: as in `headwater.sql`.
         chart: a function that makes a picture from the result, which is a relation as `headwater.sql` returns it. With
             a second parameter, it gets new axes of Matplotlib to draw on: `lambda rows, axes: rows.df().plot(ax=axes)`.
             Otherwise it returns anything that a notebook displays. Default: a table of the first 20 rows.
@@ -69,7 +66,7 @@ def watch_sql(
         )
     if not isinstance(query, str):
         raise MisuseError(f"`query` expects SQL, got {query!r}", hint="the query comes first, then the cluster")
-    arguments = {"tables": tables, "params": params, "lake": lake, "sample": sample, **options}
+    arguments = {"tables": tables, "params": params, "lake": lake, "sample": sample, "grace": grace, **options}
     if (registry := options.get("schema_registry")) is not None:
         # Otherwise each run would connect to the registry, and fetch the same schemas again.
         arguments["schema_registry"] = SchemaCache(registry)
@@ -126,9 +123,8 @@ class _Query:
         return self._drawn(result, time.monotonic() - began)
 
     def _look_up(self) -> dict[str, Any]:
-        words = set(WORD.findall(self._text.lower()))
-        words |= {part for word in words for part in word.split(".")}
-        names = [name for name in topic_names(self._cluster, self._config) if name.lower() in words]
+        mentioned = {part for word in words(self._text.lower()) for part in [word, *word.split(".")]}
+        names = [name for name in topic_names(self._cluster, self._config) if name.lower() in mentioned]
         plans = {name: Plan(name, self._cluster, config=self._config) for name in names}
         return {name: (plan.start_offsets.topic_id, plan.ranges) for name, plan in plans.items()}
 
@@ -146,53 +142,6 @@ class _Query:
             title = _html.heading("Query with", _html.counted(count, "row"), when)
             note = f"showing the first {SHOWN_ROWS}" if count > SHOWN_ROWS else ""
             return Picture(_rows.arrow_table(title, columns, note), text)
-        return (
-            _picture_of(_call(self._chart, result), text, self._marimo)
-            if count
-            else Picture(f"<div>{_html.dim('no rows yet')}</div>", text)
-        )
-
-
-def _call(chart: Callable[..., Any], result: Any) -> Any:
-    if not _needs_axes(chart):
-        return chart(result)
-    # The figures of pyplot are global, so they would get mixed up with those of the running cell.
-    figure = _figure_class()(figsize=(7, 3), layout="constrained")
-    drawn = chart(result, figure.subplots())
-    # A function that ignores the axes has drawn elsewhere.
-    return drawn if hasattr(getattr(drawn, "figure", None), "savefig") else figure
-
-
-def _needs_axes(chart: Callable[..., Any]) -> bool:
-    try:
-        inspect.signature(chart).bind(None)
-    except TypeError:
-        return True
-    return False
-
-
-def _figure_class() -> Any:
-    try:
-        return importlib.import_module("matplotlib.figure").Figure
-    except ImportError as error:
-        raise MissingLibraryError("a `chart` with axes needs Matplotlib", hint="pip install matplotlib") from error
-
-
-def _picture_of(drawn: Any, text: str, marimo: Any) -> Picture:
-    if drawn is None:
-        raise MisuseError("`chart` has returned None", hint="return the chart, or draw on axes: `lambda rows, axes: …`")
-    if hasattr(figure := getattr(drawn, "figure", drawn), "savefig"):
-        figure.savefig(image := io.BytesIO(), format="png", dpi=110, facecolor="white")
-        if pyplot := sys.modules.get("matplotlib.pyplot"):
-            pyplot.close(figure)
-        source = f"data:image/png;base64,{base64.b64encode(image.getvalue()).decode()}"
-        return Picture(f'<img src="{source}" alt="{_html.escape(text)}" style="max-width:100%">', text)
-    if marimo:
-        # Its interactive tables would lose their state in each refresh.
-        return Picture(marimo.as_html(marimo.plain(drawn) if hasattr(drawn, "_repr_html_") else drawn).text, text)
-    if (shell := _notebook.shell()) is None:
-        return Picture("", str(drawn))
-    if hasattr(drawn, "_repr_mimebundle_") and isinstance(bundle := drawn._repr_mimebundle_(), dict):
-        return Picture("", text, bundle)
-    bundle, _ = shell.display_formatter.format(drawn)
-    return Picture("", bundle.get("text/plain", text), bundle)
+        if not count:
+            return Picture(f"<div>{_html.dim('no rows yet')}</div>", text)
+        return draw_chart(self._chart, result, text, self._marimo)

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 from difflib import get_close_matches
+from itertools import pairwise
 
+from headwater._duckdb.script import keyword, tokens, words
 from headwater.errors import QueryError
 
-WORD = re.compile(r"[\w.-]+")
 # By a pattern in DuckDB's message.
 _HINTS = {
     r"is not an? table|Can only \w+ (from )?base table|is of type View": "topics and views are read-only",
@@ -38,18 +39,20 @@ def explained(message: str, text: str, topics: list[str]) -> QueryError:
 
 
 def _syntax_hint(message: str, text: str, topics: list[str]) -> str | None:
-    unquoted = re.sub(r"'[^']*'|\"[^\"]*\"", " ", text)
     if text.strip() in topics:
         return f'to read the topic, write: SELECT * FROM "{text.strip()}"'
-    if re.fullmatch(r"\S+\.sql", text):
+    if text.endswith(".sql") and len(text.split()) == 1:
         return f"to run a file, use `headwater sql < {text}`"
-    for word in WORD.findall(unquoted):
-        is_keyword = f'near "{word}"' in message and re.search(rf"\b(from|join)\s+{re.escape(word)}", text, re.I)
+    unquoted = words("".join(" " if token.startswith(("'", '"')) else token for token in tokens(text)))
+    for before, word in pairwise(["", *unquoted]):
+        is_keyword = f'near "{word}"' in message and before.lower() in ("from", "join")
         if word in topics and (is_keyword or not word.isidentifier()):
             return f'write the name of the topic in double quotes: "{word}"'
-    if re.search(r"(?<!\.)\boffset\b(?!\s*[\d?$(])", unquoted, re.I):
-        return 'OFFSET is a keyword of SQL, so write `__offset`, or for a field or a raw topic: "offset"'
-    if re.search(r"\bemit\s+changes\b", unquoted, re.I):
+    keywords = ["", *map(keyword, tokens(text)), ""]
+    for before, word, after in zip(keywords, keywords[1:], keywords[2:], strict=False):
+        if word == "offset" and before != "." and not (after.isdigit() or after in ("?", "$", "(")):
+            return 'OFFSET is a keyword of SQL, so write `__offset`, or for a field or a raw topic: "offset"'
+    if ("emit", "changes") in pairwise(keywords):
         return "a query reads the records that exist now; `headwater.streams` follows new ones"
     return None
 
@@ -57,7 +60,7 @@ def _syntax_hint(message: str, text: str, topics: list[str]) -> str | None:
 def _hint(message: str, text: str, topics: list[str]) -> str | None:
     if "Table with name" not in message:
         return next((hint for pattern, hint in _HINTS.items() if re.search(pattern, message)), None)
-    words = WORD.findall(text)
-    if similar := [name for word in words for name in get_close_matches(word, topics, 1, 0.8) if name not in words]:
+    given = words(text)
+    if similar := [name for word in given for name in get_close_matches(word, topics, 1, 0.8) if name not in given]:
         return f"did you mean the topic `{similar[0]}`?"
     return '`SHOW TABLES` lists the topics; in Python, pass a DataFrame as `tables={"name": frame}`'

@@ -1,45 +1,41 @@
-"""`headwater.sql`: runs statements in DuckDB, with topics as tables.
-
-A topic has the fields of all its records. Only a query that needs none of them, or few records, takes a shortcut
-(`outline.py`). If that fails, the query runs with all fields, on the same offsets. So results are complete before we
-return them.
-"""
+"""`headwater.sql`, and the session that runs its statements."""
 
 from __future__ import annotations
 
-import re
 import shutil
 import tempfile
 import warnings
 import weakref
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from functools import cache, partial
+from dataclasses import replace
+from functools import cache
 from os import PathLike
 from typing import TYPE_CHECKING, Any, Unpack
 
-from headwater._duckdb.excerpt import excerpt, record_bytes_if_large
 from headwater._duckdb.interruption import Interruption
 from headwater._duckdb.mistakes import explained
-from headwater._duckdb.outline import Outline
-from headwater._duckdb.tables import Catalog, Table
-from headwater._duckdb.views import STATE, View, Views, call_with, quoted
+from headwater._duckdb.planner import plan
+from headwater._duckdb.query import STATE
+from headwater._duckdb.script import keyword, statements, words
+from headwater._durations import Duration
 from headwater._extras import require
-from headwater._headwater import Plan
-from headwater._notebook import note
-from headwater._scans.scan import Scan
+from headwater._headwater import BackupSnapshot, is_backup, pinned, topic_names
+from headwater._scans.scan import Scan, open_scan, source_of
 from headwater._sources.options import ReadOptions, TableOptions, accepts
+from headwater._sources.source import Source
 from headwater._topic import Topic
 from headwater._types import ClusterOrFiles
-from headwater.errors import CorruptRecordError, MisuseError, QueryError
+from headwater.errors import MisuseError, QueryError
+from headwater.lake._formats import open_existing
 
 if TYPE_CHECKING:
     import duckdb
 
-    from headwater._duckdb.dataset import ScanDataset
+    from headwater._duckdb.views import View
 
-# The table with the result of the last statement.
-RESULT = "headwater_result.rows"
+# DuckDB ends a read by not asking for more batches. So a statement with a limit gets small batches.
+SMALL_BATCH_ROWS = 8192
 THREADS_MAX = 256
 
 
@@ -52,6 +48,7 @@ def sql(
     params: Sequence[Any] | Mapping[str, Any] | None = None,
     lake: str | PathLike[str] | Sequence[str | PathLike[str]] | None = None,
     sample: int | None = None,
+    grace: Duration | None = None,
     **options: Unpack[TableOptions],
 ) -> duckdb.DuckDBPyRelation:
     """Runs a query with DuckDB in this process. Each topic is a table. Needs the extra `sql`.
@@ -61,7 +58,8 @@ def sql(
 
     A topic has the columns of `headwater.scan`, whose options apply to all topics of the query.
     `current_state('TOPIC')` has the last row of each key. A statement sees one fixed range of each topic, and reads
-    only the columns, partitions, offsets and times that it needs. Times without a zone are UTC.
+    only the columns, partitions, offsets, times and keys that it needs. The types are those of the selected records, or
+    of a sample for `DESCRIBE` and a plain `LIMIT`. Times without a zone are UTC.
 
     Args:
         query: statements in DuckDB's SQL, separated by `;`. Write names with dots or dashes in double quotes.
@@ -70,6 +68,7 @@ def sql(
             cluster, or a `Scan` with its own options.
         params: the values of `?` or `$name` in the last statement.
         lake: one or more exported tables. Each adds the history of its topic, as in `scan`.
+        grace: how late a record can be, such as "5m". A condition on the latest `__timestamp` then ends the read.
         options: those of `scan`, such as `start`, `value_format="bytes"` and `config`. `threads` also sets the threads
             of DuckDB.
 
@@ -83,7 +82,7 @@ def sql(
         CorruptRecordError: a value is bad, see `bad_rows` of `scan`.
         MissingLibraryError: DuckDB or pyarrow is not installed.
     """
-    if not isinstance(query, str) or re.fullmatch(r"\S+:\d+", query):
+    if not isinstance(query, str) or (len(query.split()) == 1 and query.partition(":")[2][-1:].isdigit()):
         raise MisuseError(
             f"`query` expects SQL, got {query!r}",
             hint='the query comes first, then the cluster: `sql("FROM flights", broker)`',
@@ -93,7 +92,7 @@ def sql(
     if not isinstance(params, Iterable | None) or isinstance(params, str | bytes):
         raise MisuseError(f"`params` expects a list or a dict, got {params!r}", hint=f"write `[{params!r}]`")
     lakes = [lake] if isinstance(lake, str | PathLike) else lake or []
-    session = Session(cluster, tables or {}, lakes, ReadOptions.of({**options, "sample": sample}))
+    session = Session(cluster, tables or {}, lakes, ReadOptions.of({**options, "sample": sample, "grace": grace}))
     *earlier, last = statements(query) or [""]
     for statement in earlier:
         session.run(statement)
@@ -117,51 +116,52 @@ def _warn_of_json(result: duckdb.DuckDBPyRelation) -> None:
         )
 
 
-def split_script(text: str) -> tuple[list[str], str]:
-    """Returns the statements that end with `;`, and the unfinished one after them."""
-    engine, data = require("duckdb", "sql"), text.encode()
-    complete: list[str] = []
-    start = None
-    for position, kind in engine.tokenize(text):
-        if data[position : position + 1] == b";":
-            complete += [] if start is None else [data[start:position].decode()]
-            start = None
-        elif start is None and kind != engine.token_type.comment:
-            start = position
-    return complete, "" if start is None else data[start:].decode()
-
-
-def statements(text: str) -> list[str]:
-    complete, rest = split_script(text)
-    return [*complete, rest] if rest else complete
-
-
 class Session:
-    """A DuckDB database in memory. The user's tables and views last, and each statement opens its topics again."""
+    """A DuckDB database in memory. The user's tables and views last, and each statement opens its topics again.
+
+    Attributes:
+        topic_options: options of `scan` for single topics.
+        has_read_json: whether a topic of any statement has had a `variant`.
+    """
 
     def __init__(self, cluster: Any, tables: Mapping[str, Any], lakes: Sequence[Any], options: ReadOptions) -> None:
         self.engine = require("duckdb", "sql")
-        require("pyarrow.dataset", "sql")
-        scans = {name: table for name, table in tables.items() if isinstance(table, Scan | Topic)}
-        self.catalog = Catalog(cluster, scans, lakes, options)
-        self.connection = _connect(self.engine, options.threads)
-        self._views = Views(self.connection)
-        # Whether a topic of any statement has had a `variant`.
+        require("pyarrow", "sql")
+        from headwater._duckdb.views import Views
+
+        # All statements read the same snapshot of a backup.
+        self._cluster = self._shared = pinned(cluster, options.storage_options) if is_backup(cluster) else cluster
+        self._options = replace(options, catalog=None) if lakes else options
+        self._scans = {name: table for name, table in tables.items() if isinstance(table, Scan | Topic)}
+        self.topic_options: dict[str, dict[str, Any]] = {}
+        for location in lakes:
+            _, state = open_existing(location, options.catalog, options.storage_options)
+            if state.topic in self.topic_options:
+                raise MisuseError(f"`lake` has two tables of the topic `{state.topic}`", arguments={"lake": None})
+            self.topic_options[state.topic] = {"lake": location, "catalog": options.catalog}
         self.has_read_json = False
-        self._hidden_topics = {name.lower() for name in tables}
-        for name in tables.keys() - scans.keys():
+        self.connection = _connect(self.engine, options.threads)
+        self._views = Views(self.connection, tables)
+        for name in tables.keys() - self._scans.keys():
             try:
                 self.connection.register(name, tables[name])
             except self.engine.Error as error:
                 kind = type(tables[name]).__name__
                 raise MisuseError(f"the table `{name}` is a {kind}", hint="pass a DataFrame or a `Scan`") from error
 
+    def topics(self) -> list[str]:
+        """Returns the names of the topics. The scans of the next statement share the connections of this lookup."""
+        if isinstance(self._cluster, BackupSnapshot):
+            return self._cluster.topics
+        self._shared = pinned(self._cluster)
+        return topic_names(self._shared, self._options.config, self._options.isolation_level)
+
     def run(self, text: str, params: Any = None) -> duckdb.DuckDBPyRelation | None:
         """Runs one statement. Its result is valid until the next one."""
-        if re.match(r"(begin|start)\b", text, re.I):
-            # The error of an attempt would abort the transaction.
+        if keyword(text) in ("begin", "start"):
+            # Each attempt to run a statement has its own transaction.
             raise QueryError("transactions are not supported", hint="run the statements without `BEGIN`")
-        topics, interruption = self.catalog.topics(), Interruption()
+        topics, interruption = self.topics(), Interruption()
         try:
             return interruption.run(lambda: self._run(text, params, topics, interruption), self.connection)
         except self.engine.Error as error:
@@ -170,117 +170,53 @@ class Session:
             # Not a part of `_run`: if this were interrupted, a view would stay and hide its topic.
             self._views.drop()
 
-    def _run(
-        self, text: str, params: Any, topics: list[str], interruption: Interruption
-    ) -> duckdb.DuckDBPyRelation | None:
-        from headwater._duckdb.dataset import InexactConditionError, ScanDataset
+    def _run(self, text: str, params: Any, topics: list[str], stop: Interruption) -> duckdb.DuckDBPyRelation | None:
+        from headwater._duckdb.executor import Executor
+        from headwater._scans.state import current_state
 
-        visible = [topic for topic in topics if topic.lower() not in self._hidden_topics]
-        views = self._views.create(text, params, visible, self.catalog.scans)
-        outline = Outline(self.connection, text)
-        # A topic and its current state share one scan, so they have the same offsets.
-        open_topic = cache(partial(self.catalog.open, outline=outline))
-        tables = [Table(view, open_topic, outline, self.catalog.options) for view in views]
+        # A topic and its current state share one source, so they have the same offsets.
+        open_topic = cache(lambda names: self._open(names, has_limit="limit" in words(text.lower())))
 
-        def attempt() -> duckdb.DuckDBPyRelation | None:
-            datasets = {table.view: ScanDataset(table, interruption) for table in tables}
-            try:
-                return self._execute(text, params, datasets)
-            except InexactConditionError:
-                self._views.override("disabled_optimizers", "filter_pushdown,join_filter_pushdown")
-                return self._execute(text, params, datasets)
+        @cache
+        def open_view(view: View) -> Source:
+            records = open_topic(view.topics)
+            return current_state(records, self._options) if view.is_state else records
 
-        table = next((table for table in tables if table.view.name.lower() == outline.only_table), None)
-        if table is None or self._views.has_macros:
-            return attempt()
-        record = table.whole.record
-        if outline.filters_on_none_of([record.partition, record.offset, record.timestamp]):
-            # We could skip no record, and DuckDB filters faster itself: on all threads, and without the GIL.
-            self._views.override("disabled_optimizers", "filter_pushdown")
-        rows_min = self._choose_shortcut(table, outline, text, params, interruption)
-        if table.shortcut is None:
-            return attempt()
-        try:
-            if (result := attempt()) is None or not rows_min or len(result) >= rows_min:
-                return result
-            reason = "because fewer rows than the limit have matched"
-        except (self.engine.InterruptException, self.engine.OutOfMemoryException):
-            raise
-        except CorruptRecordError:
-            reason = "because a record does not fit the types of the excerpt"
-        except self.engine.Error as error:
-            reason = f"after this: {str(error).splitlines()[0]}"
-        note(f"inferring the fields from all records, {reason}")
-        table.shortcut, table.checked = None, ()
-        return attempt()
+        query = self._views.parser().parse(text)
+        self._views.create(text, params, topics, self._scans)
+        executor = Executor(self._views, text, params, open_view, stop.watch)
+        result = executor.run(plan(query) if query else {})
+        self.has_read_json |= executor.has_json
+        return result
 
-    def _choose_shortcut(self, table: Table, outline: Outline, text: str, params: Any, stop: Interruption) -> int:
-        """Gives the only table of a query a shortcut, if there is one. Returns how many rows its result must have."""
-        table.shortcut = metadata = table.metadata()
-        if metadata is None or outline.uses_only(metadata.columns):
-            return 0
-        (on_metadata, on_fields), limit = outline.conditions(metadata.columns), outline.listing_limit
-        # The limit of a query with conditions on both may lie anywhere in the selected records.
-        limit = None if on_metadata and on_fields else limit
-        source = None
-        if (on_metadata or limit is not None) and (record_bytes := record_bytes_if_large(table.whole)):
-            selected = self._probe(table, *outline.selecting(on_metadata, params), stop) if on_metadata else None
-            if selected and limit is not None:
-                selected = selected.narrow({at: (first, first + limit) for at, (first, _) in selected.ranges.items()})
-            source = excerpt(table.whole, record_bytes, selected, outline, text)
-        table.shortcut = source
-        if source is None or limit is None:
-            return 0
-        named = None if outline.columns is None else set(map(str.lower, outline.columns))
-        table.checked = [name for name in source.value_fields if named is None or name.lower() in named]
-        return limit if on_fields else 0
-
-    def _probe(self, table: Table, query: str, params: Any, interruption: Interruption) -> Plan | None:
-        """Returns the records that a query selects; None if DuckDB sees that there can be none."""
-        from headwater._duckdb.dataset import Probe
-
-        probe = Probe(table, interruption)
-        self._execute(query, params, {table.view: probe})
-        return probe.selected
-
-    def _execute(self, text: str, params: Any, datasets: Mapping[View, ScanDataset]) -> duckdb.DuckDBPyRelation | None:
-        """Runs a statement. If a read fails, raises our error instead of DuckDB's."""
-        try:
-            self.connection.execute(f"DROP TABLE IF EXISTS {RESULT}")
-            if executed := re.match(r'execute\s+(?:(\w+)|"([^"]+)")', text, re.I):
-                self._prepare_again(executed[1] or executed[2], datasets)
-            result = call_with(datasets, self.connection.sql, text, params=params)
-            if result is None or self._is_status(text, result):
-                return None
-            call_with(datasets, result.create, RESULT)
-            self.has_read_json |= any(dataset.has_json for dataset in datasets.values())
-            return self.connection.table(RESULT)
-        except self.engine.Error:
-            for dataset in datasets.values():
-                if dataset.failures:
-                    raise dataset.failures[0] from None
-            raise
-        finally:
-            for dataset in datasets.values():
-                # A traceback refers to the connection, which the garbage collector cannot look into.
-                dataset.failures.clear()
-
-    def _prepare_again(self, name: str, datasets: Mapping[View, ScanDataset]) -> None:
-        """Replaces the plan of a prepared statement, which still has the scans of an earlier statement."""
-        query = "SELECT statement FROM duckdb_prepared_statements() WHERE lower(name) = lower(?)"
-        for (statement,) in self.connection.execute(query, [name]).fetchall():
-            call_with(datasets, self.connection.execute, f"PREPARE {quoted(name)} AS {statement}")
-
-    def _is_status(self, text: str, result: duckdb.DuckDBPyRelation) -> bool:
-        """Returns whether this is what DuckDB answers to a statement such as `CREATE` or `SET`."""
-        kind = self.connection.extract_statements(text)[0].type
-        return result.columns in (["Count"], ["Success"]) and kind.name not in ("SELECT", "EXECUTE")
+    def _open(self, names: Sequence[str], *, has_limit: bool) -> Source:
+        """Opens a topic, or a scan of `tables`, and pins its offsets."""
+        name, *others = names
+        if others:
+            raise MisuseError(
+                f"SQL cannot tell the topics `{name}` and `{others[0]}` apart",
+                hint=f'use one in its exact spelling, or rename one in Python: `tables={{"a": Topic("{name}", …)}}`',
+            )
+        table, own, options = self._scans.get(name), self.topic_options.get(name, {}), self._options
+        if has_limit and options.batch_size is None:
+            options = replace(options, batch_size=SMALL_BATCH_ROWS)
+        if own.get("value_format") in ("bytes", "json") and own.get("key_format", options.key_format) == "bytes":
+            # The registry is meant for the other topics of the query.
+            options = replace(options, schema_registry=None)
+        if isinstance(table, Topic):
+            # The settings of the query belong to its own cluster.
+            table = table._scan(replace(options, config=None))
+        source = source_of(table or open_scan(name, self._shared, replace(options, **own)))
+        source.pin()
+        return source
 
 
 def _connect(engine: Any, threads: object) -> duckdb.DuckDBPyConnection:
     # By default, DuckDB would spill into the working directory.
     spill = tempfile.mkdtemp(prefix="headwater-sql-")
-    connection: duckdb.DuckDBPyConnection = engine.connect(config={"temp_directory": spill})
+    # A name must not mean one of our own Python variables.
+    config = {"temp_directory": spill, "python_enable_replacements": False}
+    connection: duckdb.DuckDBPyConnection = engine.connect(config=config)
     weakref.finalize(connection, shutil.rmtree, spill, ignore_errors=True)
     connection.execute("SET TimeZone = 'UTC'; ATTACH ':memory:' AS headwater_result")
     # The first scan rejects any other value.

@@ -1,34 +1,25 @@
-"""Gives DuckDB the names of topics, so that it decides which ones a statement reads.
+"""Gives DuckDB the names of topics, without reading them.
 
-Each topic that a statement may mean is a temporary view of a Python variable, which DuckDB calls a replacement scan.
-DuckDB looks at that variable only when it resolves a name to the view. So aliases, CTEs, macros and parameters work as
-SQL defines them, and an unused topic is never read.
-
-DuckDB cannot list the tables in advance: `json_serialize_sql` rejects statements such as `CREATE` and `PIVOT`, and
-`get_table_names` fails at parameters and `JOIN … USING`. `register` would need the columns of each topic at once.
+Each topic that a statement may mean is a temporary view of a table that does not exist yet. The executor registers the
+rows of that table if the plan needs them, or if DuckDB reports that they are missing. So DuckDB alone decides what a
+name means, and an unused topic is never read.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Iterable, Mapping
-from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from typing import Any, NamedTuple
 
-from headwater._duckdb.mistakes import WORD
-from headwater._sources.names import ALL_FIELDS
+import duckdb
+import pyarrow as pa
 
-if TYPE_CHECKING:
-    import duckdb
+from headwater._duckdb.query import STATE
+from headwater._duckdb.script import keyword, quoted, words
+from headwater._duckdb.syntax import Parser
 
-T = TypeVar("T")
-# Begins the name of the view behind `current_state(NAME)`. No topic has a space in its name.
-STATE = "current state of "
-# To count rows, DuckDB reads the first column, which would decode a field. So a variable begins with this column of
-# nulls, which its view hides. No field can have this name.
-COUNTED = ALL_FIELDS
-SHOW_TABLES = re.compile(r"\bshow\s+tables\b", re.I)
-DESCRIBES_VIEW = re.compile(r"(^|\(\s*)show\s|\b(pragma_)?table_info\b|\bpragma_show\b", re.I)
+# DuckDB 1.5 lets pyarrow evaluate conditions, which treats NaN and JSON differently. No condition passes a sample.
+_BARRIER = "USING SAMPLE 100% (system)" if duckdb.__version__.startswith("1.") else ""
 
 
 class View(NamedTuple):
@@ -42,89 +33,86 @@ class View(NamedTuple):
         return (STATE if self.is_state else "") + self.topics[0]
 
     @property
-    def variable(self) -> str:
+    def table(self) -> str:
         return f"rows of ({self.name})"
 
 
 class Views:
-    """Creates the views for each statement of a connection."""
+    """Creates the views for each statement of a connection. `frames` are the names of the user's DataFrames."""
 
-    def __init__(self, connection: duckdb.DuckDBPyConnection) -> None:
-        self._connection = connection
-        self._created: list[View] = []
-        # Earlier statements that may have defined a view or a macro on a topic.
+    def __init__(self, connection: duckdb.DuckDBPyConnection, frames: Collection[str]) -> None:
+        self.connection, self._frames = connection, set(map(str.lower, frames))
+        # The views of the running statement.
+        self.current: list[View] = []
+        self._registered: list[str] = []
+        # Earlier statements that may have defined a table, a view or a macro.
         self._definitions = ""
-        self._is_first_statement = True
-        self._settings_before: dict[str, Any] = {}
         connection.execute(
             f"""CREATE TEMP MACRO current_state(topic) AS TABLE FROM query_table('"{STATE}' || topic || '"')"""
         )
 
-    def create(self, text: str, params: Any, topics: list[str], scans: Iterable[str]) -> list[View]:
+    def parser(self) -> Parser:
+        """Returns a parser that knows the views and macros of the user."""
+        views: dict[str, str] = {}
+        for name, text in self._look_up("SELECT lower(view_name), sql FROM duckdb_views() WHERE NOT internal"):
+            # The parser cannot tell which of two schemas a name means.
+            views[name] = "" if name in views else text
+        macros = []
+        if {"macro", "function", "attach"}.intersection(words(self._definitions.lower())):
+            macros = self._look_up("SELECT lower(function_name) FROM duckdb_functions() WHERE NOT internal")
+        own = {name: text for name, text in views.items() if name not in self._frames}
+        return Parser(self.connection, own, {name for (name,) in macros} - {"current_state"})
+
+    def create(self, text: str, params: Any, topics: list[str], scans: Iterable[str]) -> None:
         """Creates views for the user's `scans`, and for the `topics` that a statement may mean."""
-        import pyarrow as pa
-
         views = [*self._mentioned(f"{text} {params or ''}", topics), *(View((name,)) for name in scans)]
-        if "current_state" in (self._definitions + text).lower() and not SHOW_TABLES.search(text):
+        if "current_state" in (self._definitions + text).lower() and not _shows_tables(text):
             views += [view._replace(is_state=True) for view in views]
-        # A new view needs some columns. DuckDB looks them up again each time that it uses the view.
-        placeholder = pa.table({COUNTED: pa.nulls(0), "unread": pa.nulls(0)})
         for view in views:
-            self._created.append(view)
-            create = f"CREATE TEMP VIEW {quoted(view.name)} AS SELECT * EXCLUDE {COUNTED} FROM {quoted(view.variable)}"
-            call_with({view: placeholder}, self._connection.execute, create)
-        if DESCRIBES_VIEW.search(text):
-            # These resolve the view while they run, and DuckDB's own threads cannot see Python's variables.
-            self.override("threads", "1")
-        self._is_first_statement = False
-        if re.match(r"(create|prepare)\b", text, re.I):
+            self.current.append(view)
+            # DuckDB wants some columns now, and looks them up again each time that it uses the view.
+            self.register(view.table, pa.table({"unread": pa.nulls(0)}))
+            self.connection.execute(f"CREATE TEMP VIEW {quoted(view.name)} AS FROM {quoted(view.table)} {_BARRIER}")
+        self._unregister()
+        if keyword(text) not in ("select", "from", "describe", "show", "summarize"):
             self._definitions += f"{text}\n"
-        return views
 
-    @property
-    def has_macros(self) -> bool:
-        """Whether a function call may read a topic."""
-        return bool(re.search(r"\b(macro|function)\b", self._definitions, re.I))
+    def register(self, table: str, rows: Any) -> None:
+        self._registered.append(table)
+        self.connection.register(table, rows)
 
-    def override(self, setting: str, value: str) -> None:
-        """Changes a setting of DuckDB for this statement."""
-        [(before,)] = self._connection.execute(f"SELECT current_setting('{setting}')").fetchall()
-        self._settings_before.setdefault(setting, before)
-        self._connection.execute(f"SET {setting} = '{value}'")
+    def reset(self) -> None:
+        """Ends an attempt to run a statement: rolls back its transaction, and removes all rows."""
+        with suppress(duckdb.TransactionException):
+            self.connection.rollback()
+        self._unregister()
 
     def drop(self) -> None:
-        """Undoes `create` and `override`, also if they were interrupted."""
-        while self._settings_before:
-            self._connection.execute("SET {} = '{}'".format(*self._settings_before.popitem()))
-        while self._created:
-            self._connection.execute(f"DROP VIEW IF EXISTS temp.{quoted(self._created.pop().name)}")
+        """Undoes `create`, also if it was interrupted."""
+        self.reset()
+        while self.current:
+            self.connection.execute(f"DROP VIEW IF EXISTS temp.{quoted(self.current.pop().name)}")
+
+    def _unregister(self) -> None:
+        while self._registered:
+            self.connection.unregister(self._registered.pop())
 
     def _mentioned(self, text: str, topics: list[str]) -> list[View]:
         """Skips the topics whose names occur nowhere, because thousands of views would take seconds."""
-        own_tables = {name.lower() for name in self._look_up("SHOW TABLES")}
-        all_text, shows_all = (self._definitions + text).lower(), SHOW_TABLES.search(text)
+        hidden = self._frames | {name.lower() for (name,) in self._look_up("SHOW TABLES")}
+        all_text, shows_all = (self._definitions + text).lower(), _shows_tables(text)
         spellings: dict[str, list[str]] = {}
         for topic in topics:
-            if topic.lower() not in own_tables and (shows_all or topic.lower() in all_text):
+            if topic.lower() not in hidden and (shows_all or topic.lower() in all_text):
                 spellings.setdefault(topic.lower(), []).append(topic)
         # DuckDB ignores case. Among topics that differ only in case, the exact spelling chooses.
-        words = set(WORD.findall(" ".join([text, *self._look_up("SELECT sql FROM duckdb_views")])))
-        return [View(tuple([name for name in names if name in words] or names)) for names in spellings.values()]
+        exact = set(words(" ".join([text, *(sql or "" for (sql,) in self._look_up("SELECT sql FROM duckdb_views"))])))
+        return [View(tuple([name for name in names if name in exact] or names)) for names in spellings.values()]
 
-    def _look_up(self, query: str) -> list[str]:
+    def _look_up(self, query: str) -> list[Any]:
         """Queries DuckDB's catalog for what earlier statements have created. That is slow even if it is empty."""
-        if self._is_first_statement:
-            return []
-        return [text for (text,) in self._connection.execute(query).fetchall() if text]
+        return self.connection.execute(query).fetchall() if self._definitions else []
 
 
-def call_with(contents: Mapping[View, Any], method: Callable[..., T], *arguments: Any, **keywords: Any) -> T:
-    """Calls a method of DuckDB, during which the views have these contents."""
-    variables = {view.variable: content for view, content in contents.items()}
-    # DuckDB searches the variables of its caller. With `eval`, it finds these and none of our own.
-    result: T = eval("__call__()", variables, {"__call__": partial(method, *arguments, **keywords)})
-    return result
-
-
-def quoted(name: str) -> str:
-    return '"' + name.replace('"', '""') + '"'
+def _shows_tables(text: str) -> bool:
+    return "show tables" in " ".join(words(text.lower()))

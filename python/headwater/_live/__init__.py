@@ -6,6 +6,7 @@
     survey    asks a cluster about a topic and its groups, at a bounded cost
     picture   draws the result of a survey
     keys      the labels and colors of its keys
+    charts    turns the chart of a user into a picture
 
 `_duckdb/live.py`, `_replay.py` and `Cluster.watch` build on `view` too.
 

@@ -44,6 +44,9 @@ pub(crate) struct Sql {
     /// Iceberg catalog from `.pyiceberg.yaml`; `--lake` is then `NAMESPACE.TABLE`
     #[arg(long, value_name = "NAME", requires = "lake", help_heading = "Records to read")]
     catalog: Option<String>,
+    /// Stop reading this long after the end of a time range, such as `5m` [default: never]
+    #[arg(long, value_name = "DURATION", help_heading = "Records to read")]
+    grace: Option<String>,
     /// Infer the fields from only this many records of each topic [default: all]
     #[arg(long, value_name = "COUNT", help_heading = "Typed values")]
     sample: Option<u64>,

@@ -1,0 +1,129 @@
+"""Turns the conditions of a need into the partitions, offsets, times and keys to read.
+
+DuckDB evaluates every expression, so casts, time zones and parameters mean what they mean in the statement.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+import duckdb
+
+from headwater._duckdb.query import Condition, Expression, Limit
+from headwater._duckdb.script import quoted
+from headwater._duckdb.syntax import to_sql
+from headwater._sources.pushdown import ALL, Interval, Where, intersect
+from headwater._sources.source import Source
+
+# The type that a constant is compared with, and SQL that converts such a constant `v`, or is null if it cannot.
+_NUMBER = "BIGINT", "if(typeof(v) <> 'FLOAT' AND isfinite(v), v, NULL)"
+_MILLISECONDS = "TIMESTAMPTZ", "if(typeof(v) = 'TIMESTAMP WITH TIME ZONE', epoch_us(v) / 1000, NULL)"
+_BYTES = "BLOB", "v"
+_TEXT = "VARCHAR", "if(current_setting('default_collation') = '', encode(v), NULL)"
+# A condition that more keys meet selects all records.
+KEYS_MAX = 100_000
+_VALUE_MAX = 2**62
+
+
+class Bounds:
+    """Evaluates expressions with the parameters of one statement. `show` makes a source a table, and names that."""
+
+    def __init__(self, connection: Any, params: Any, show: Callable[[Source], str]) -> None:
+        self._connection, self._show = connection, show
+        given = params.items() if isinstance(params, Mapping) else enumerate(params or (), 1)
+        self._params = {str(name).lower(): value for name, value in given}
+
+    def where(self, source: Source, filters: Sequence[Sequence[Condition]], *, searches_keys: bool) -> Where:
+        """Returns bounds around the records that meet all conditions of any filter.
+
+        With `searches_keys`, it may read the keys of all records, which costs much less than parsing their values.
+        """
+        parts = [self._where(source, conditions, searches_keys=searches_keys) for conditions in filters]
+        partitions, keys = _union([part.partitions for part in parts]), _union([part.keys for part in parts])
+        return Where(
+            None if partitions is None else [number for number in source.pin() if number in partitions],
+            _span([part.offsets for part in parts]),
+            _span([part.times for part in parts]),
+            keys,
+        )
+
+    def counts(self, limit: Limit) -> list[int] | None:
+        """Returns the `LIMIT` and the `OFFSET`; None if they limit nothing."""
+        counts = self._values(limit.counts, _NUMBER) if limit.counts else [0]
+        return [*map(round, counts)] if counts and all(count >= 0 and count % 1 == 0 for count in counts) else None
+
+    def _where(self, source: Source, conditions: Sequence[Condition], *, searches_keys: bool) -> Where:
+        def on(column: str) -> list[Condition]:
+            is_present = source.selection is None or column in source.selection
+            return [each for each in conditions if is_present and each.column[:1] == (column,)]
+
+        record = source.record
+        partitions = f"(SELECT unnest({source.pin()}::INTEGER[]) AS {quoted(record.partition)})"
+        where = ALL._replace(
+            partitions=self._matching(partitions, record.partition, on(record.partition)),
+            offsets=intersect((None, None), *(self._interval(each, _NUMBER) for each in on(record.offset))),
+            times=intersect((None, None), *(self._interval(each, _MILLISECONDS) for each in on(record.timestamp))),
+        )
+        keys = self._named_keys(source.key_format, on(record.key))
+        if keys is None and on(record.key) and searches_keys:
+            keys = self._found_keys(source.restrict(where), on(record.key))
+        return where._replace(keys=keys)
+
+    def _interval(self, condition: Condition, kind: tuple[str, str]) -> Interval:
+        values = self._values(condition.values, kind) if condition.operator else None
+        if not values:
+            return None, None
+        low, high = (min(max(value, -1), _VALUE_MAX) for value in (min(values), max(values)))
+        first = {"=": math.ceil(low), ">=": math.ceil(low), ">": math.floor(low) + 1}.get(condition.operator, 0)
+        end = {"=": math.floor(high) + 1, "<=": math.floor(high) + 1, "<": math.ceil(high)}.get(condition.operator)
+        return first if first > 0 else None, None if end is None else max(end, 0)
+
+    def _named_keys(self, key_format: str, conditions: list[Condition]) -> list[bytes] | None:
+        for each in conditions:
+            if each.operator == "=" and key_format in ("bytes", "string"):
+                return self._values(each.values, _TEXT if each.is_decoded or key_format == "string" else _BYTES)
+        return None
+
+    def _found_keys(self, source: Source, conditions: list[Condition]) -> list[Any] | None:
+        records = source.without_values() or source
+        if source.plan.value_format == "bytes" or "__key_bytes" not in records.optional_columns:
+            return None
+        table = self._show(records.narrow([source.record.key, "__key_bytes"]))
+        return self._matching(table, "__key_bytes", conditions)
+
+    def _matching(self, table: str, column: str, conditions: list[Condition]) -> list[Any] | None:
+        """Returns the values of a column in the rows that meet the conditions, or in which one fails with an error."""
+        if not conditions:
+            return None
+        texts, names = zip(
+            *(to_sql(self._connection, [each.expression], each.column) for each in conditions), strict=True
+        )
+        tests = " AND ".join(f"try(({text}) IS TRUE) IS NOT FALSE" for text in texts)
+        query = f"SELECT DISTINCT {quoted(column)} FROM {table} WHERE {tests} LIMIT {KEYS_MAX + 1}"
+        found = self._fetch(query, set().union(*names))
+        return found if len(found) <= KEYS_MAX else None
+
+    def _values(self, constants: Sequence[Expression], kind: tuple[str, str]) -> list[Any] | None:
+        """Evaluates constants. A list converts its items to a common type, as a comparison does."""
+        text, names = to_sql(self._connection, constants)
+        found = self._fetch(f"SELECT {kind[1]} FROM unnest([NULL::{kind[0]}, {text}][2:]) AS constants(v)", names)
+        return None if None in found else found
+
+    def _fetch(self, query: str, names: set[str]) -> list[Any]:
+        params = {name: value for name, value in self._params.items() if name in names}
+        try:
+            return [value for (value,) in self._connection.execute(query, params or None).fetchall()]
+        except duckdb.Error as error:
+            # The message quotes this query, which the user has never seen.
+            raise type(error)(str(error).partition("\n\nLINE ")[0]) from None
+
+
+def _union(sets: list[Any]) -> set[Any] | None:
+    return None if None in sets else set().union(*sets)
+
+
+def _span(intervals: list[Interval]) -> Interval:
+    firsts, ends = ([*side] for side in zip(*intervals, strict=True))
+    return None if None in firsts else min(firsts), None if None in ends else max(ends)

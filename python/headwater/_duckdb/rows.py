@@ -1,0 +1,91 @@
+"""Hands the rows of a source to DuckDB as an Arrow stream, with names and types that SQL can use."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Callable, Collection, Iterator
+from typing import Any
+
+import pyarrow as pa
+
+from headwater._headwater import TableColumns
+from headwater._sources.source import Source, TopicSource
+from headwater._variants import converted, with_leaves
+
+
+class Rows:
+    """At least these `columns` of a source, in lower case; None for all. DuckDB opens a stream for each use.
+
+    Args:
+        watch: lets Ctrl-C end a read of the calling thread.
+        failures: gets the exception of a read, of which DuckDB only passes on the text.
+    """
+
+    def __init__(
+        self, source: Source, columns: Collection[str] | None, watch: Callable[[], None], failures: list[Any]
+    ) -> None:
+        self._watch, self._failures = watch, failures
+        # SQL ignores case, so fields that differ only in case get other names.
+        distinct = dict(zip(source.columns, pa.schema(TableColumns(source).distinct()), strict=True))
+        if columns is not None:
+            source = source.narrow([name for name, field in distinct.items() if field.name.lower() in columns])
+        self._source = source
+        self._renamed = [distinct.get(field.name, field) for field in pa.schema(source)]
+        # DuckDB cannot count the rows of a table without columns.
+        self.schema = pa.schema(
+            [with_leaves(field, _as_in_duckdb) for field in self._renamed] or [("__row", pa.null())]
+        )
+        # The columns that have lost nanoseconds.
+        self._cut: set[str] = set()
+
+    def __arrow_c_schema__(self) -> object:
+        return self.schema.__arrow_c_schema__()
+
+    def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
+        self._watch()
+        try:
+            if pa.schema(self._source) == self.schema:
+                # These batches reach DuckDB without Python.
+                return self._source.stream(None, self._failures)
+        except BaseException as error:
+            self._failures.append(error)
+            raise
+        return pa.RecordBatchReader.from_batches(self.schema, self._batches()).__arrow_c_stream__()
+
+    def _batches(self) -> Iterator[pa.RecordBatch]:
+        try:
+            self._watch()
+            if not self._renamed and not isinstance(self._source, TopicSource):
+                # The files of a table know how many rows they have.
+                yield pa.record_batch([pa.nulls(self._source.count())], self.schema)
+                return
+            for batch in map(pa.record_batch, self._source.batches()):
+                columns = [*map(self._convert, batch.columns, self._renamed, self.schema)]
+                yield pa.record_batch(columns or [pa.nulls(len(batch))], self.schema)
+                # DuckDB may ask for the next batch from another thread.
+                self._watch()
+        except (Exception, KeyboardInterrupt) as error:
+            self._failures.append(error)
+            raise
+
+    def _convert(self, column: pa.Array, renamed: pa.Field, field: pa.Field) -> pa.Array:
+        """Returns a column with the names and the type that it has in DuckDB, and warns if it loses digits."""
+        column = column if column.type == renamed.type else column.view(renamed.type)
+        if (narrow := with_leaves(renamed, _narrow_decimal)) != renamed:
+            column = converted(pa.record_batch([column], pa.schema([renamed])), pa.schema([narrow]))[0]
+        try:
+            return column.cast(field.type, safe=field.name not in self._cut)
+        except pa.ArrowInvalid:
+            self._cut.add(field.name)
+        message = f"in SQL, times with a zone have microseconds, so `{field.name}` loses its nanoseconds"
+        warnings.warn(message, RuntimeWarning, stacklevel=1)
+        return column.cast(field.type, safe=False)
+
+
+def _as_in_duckdb(field: pa.Field) -> pa.Field:
+    is_too_fine = field.type == pa.timestamp("ns", "UTC")
+    return field.with_type(pa.timestamp("us", "UTC")) if is_too_fine else _narrow_decimal(field)
+
+
+def _narrow_decimal(field: pa.Field) -> pa.Field:
+    return field.with_type(pa.float64()) if pa.types.is_decimal256(field.type) else field

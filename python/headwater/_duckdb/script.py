@@ -1,0 +1,72 @@
+"""Splits SQL text with DuckDB's tokenizer."""
+
+from __future__ import annotations
+
+from itertools import accumulate, pairwise
+
+from headwater._extras import require
+
+
+def tokens(text: str) -> list[str]:
+    """Returns the tokens of a text, each with the spaces and comments that follow it."""
+    engine, data = require("duckdb", "sql"), text.encode()
+    starts = [start for start, kind in engine.tokenize(text) if kind != engine.token_type.comment]
+    return [data[start:end].decode() for start, end in pairwise([*starts, len(data)])]
+
+
+def keyword(token: str) -> str:
+    """Returns the word that a token or a statement begins with, in lower case. Otherwise, its first character."""
+    end = next((at for at, letter in enumerate(token) if not (letter.isalnum() or letter == "_")), len(token))
+    return token[: end or 1].lower()
+
+
+def words(text: str) -> list[str]:
+    """Returns all parts of a text that could be the name of a topic, also those in quotes."""
+    return "".join(letter if letter.isalnum() or letter in "._-" else " " for letter in text).split()
+
+
+def quoted(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'
+
+
+def split_script(text: str) -> tuple[list[str], str]:
+    """Returns the statements that end with `;`, and the unfinished one after them."""
+    parts: list[list[str]] = [[]]
+    for token in tokens(text):
+        if token.startswith(";"):
+            parts.append([])
+        else:
+            parts[-1].append(token)
+    *complete, rest = map("".join, parts)
+    return [statement for statement in complete if statement], rest
+
+
+def statements(text: str) -> list[str]:
+    complete, rest = split_script(text)
+    return [*complete, rest] if rest else complete
+
+
+def split_query(statement: str) -> tuple[list[str], str]:
+    """Returns the keywords before the query of `COPY`, `CREATE`, `EXPLAIN` or `INSERT`, and the text of that query.
+
+    Other statements are returned as they are, and so are those that may read a table outside of the query.
+    """
+    parts = tokens(statement)
+    keywords = [*map(keyword, parts)]
+    start = next((at for at, word in enumerate(keywords) if word in ("select", "from", "with")), len(parts))
+    # The query ends with the statement, or with the parenthesis that encloses it.
+    depths = accumulate((word == "(") - (word == ")") for word in keywords[start:])
+    end = next((at for at, depth in enumerate(depths, start) if depth < 0), len(parts))
+    before = [word for word in keywords[:start] if word != "("]
+    match before:
+        case ["copy"] | ["explain"] | ["explain", "analyze"]:
+            is_query = True
+        case ["create", *target, "as"]:
+            is_query = {"as", "macro", "function"}.isdisjoint(target)
+        case ["insert", *target]:
+            is_query = {"values", "table", "pivot", "pivot_wider", "unpivot", "pivot_longer"}.isdisjoint(target)
+        case _:
+            is_query = False
+    if is_query and keywords[end + 1 : end + 2] in ([], ["to"]):
+        return before, "".join(parts[start:end])
+    return [], statement

@@ -1,0 +1,314 @@
+"""Translates DuckDB's syntax tree into a `Query`. No other module knows that tree, which changes between releases.
+
+CTEs and views become subqueries. Names are in lower case. Whatever is not listed here is not understood.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from headwater._duckdb.query import CLOCKS, STATE, Condition, Expression, Input, Limit, Output, Path, Query
+from headwater._duckdb.script import split_query
+
+# The CTEs that a name can mean. None is one that is defined later.
+_Scope = Mapping[str, Query | None]
+
+_GROUPING = {"group_expressions", "group_sets", "having", "qualify"}
+_CLAUSES = {"type", "cte_map", "select_list", "from_table", "where_clause", "aggregate_handling", "modifiers"}
+_OPERATORS = {
+    "COMPARE_EQUAL": "=",
+    "COMPARE_LESSTHAN": "<",
+    "COMPARE_LESSTHANOREQUALTO": "<=",
+    "COMPARE_GREATERTHAN": ">",
+    "COMPARE_GREATERTHANOREQUALTO": ">=",
+}
+_MIRRORED = str.maketrans("<>", "><")
+# Table functions that cannot read a topic, besides those that begin with `read_`.
+_GENERATORS = {"range", "generate_series", "unnest", "json_each", "json_tree", "glob"}
+# Functions that turn one row into any number of rows.
+_UNNESTING = {"unnest", "unlist", "generate_subscripts", "regexp_split_to_table"}
+# Functions whose value may differ if we evaluate them before the statement does.
+VOLATILE = {
+    *("random", "setseed", "uuid", "uuidv4", "uuidv7", "gen_random_uuid", "nextval", "currval", "setval", "error"),
+    *("current_connection_id", "current_query", "current_query_id", "current_transaction_id", "sleep_ms"),
+    *("stats", "vector_type", "write_log"),
+}
+
+
+class Parser:
+    """Parses the statements of a connection, which has these `views` (by their `CREATE` statements) and `macros`."""
+
+    def __init__(self, connection: Any, views: Mapping[str, str], macros: set[str]) -> None:
+        self._connection, self._views, self._macros = connection, views, macros
+
+    def parse(self, statement: str) -> Query | None:
+        """Returns the query that a statement runs; None if it has none, or if any part is not understood."""
+        before, text = split_query(statement)
+        try:
+            query = self._parse(text)
+        except (LookupError, RecursionError, TypeError, ValueError):
+            return None
+        is_view = before[:1] == ["create"] and "view" in before and "table" not in before
+        return Query((Input(query),), is_description=is_view) if before else query
+
+    def _parse(self, text: str) -> Query:
+        [statement] = _serialize(self._connection, text)["statements"]
+        _require(self._macros.isdisjoint(_functions(statement)))
+        return self._query(statement["node"], {})
+
+    def _query(self, node: Any, outer: _Scope) -> Query:
+        definitions = {each["key"].lower(): each["value"] for each in node["cte_map"]["map"]}
+        scope = {**outer, **dict.fromkeys(definitions)}
+        for name, cte in definitions.items():
+            # In its own definition, the name of a CTE still has its earlier meaning.
+            visible = {**outer, **{other: query for other, query in scope.items() if other != name}}
+            query = self._query(cte.get("query_node") or cte["query"]["node"], visible)
+            scope[name] = Query((Input(query),)) if cte["aliases"] else query
+        if node["type"] == "SET_OPERATION_NODE":
+            _require(not _subqueries(node["modifiers"]))
+            parts = node.get("children") or [node["left"], node["right"]]
+            return Query(tuple(Input(self._query(part, scope)) for part in parts))
+        _require(node["type"] == "SELECT_NODE" and {name for name in node if node[name]} <= _CLAUSES | _GROUPING)
+        subqueries = tuple(self._subquery(each, scope) for each in _subqueries(node))
+        return _select(node, self._inputs(node["from_table"], scope), subqueries)
+
+    def _subquery(self, node: Any, scope: _Scope) -> Query:
+        query = self._query(node["subquery"]["node"], scope)
+        return replace(query, outputs=()) if node["subquery_type"] == "EXISTS" else query
+
+    def _inputs(self, node: Any, scope: _Scope) -> tuple[Input, ...]:
+        """Returns the tables and subqueries of a `FROM` clause."""
+        _require(not node["sample"])
+        if node["type"] == "JOIN":
+            _require(not node["alias"] and node["ref_type"] != "NATURAL")
+            left, right = self._inputs(node["left"], scope), self._inputs(node["right"], scope)
+            is_regular = node["ref_type"] in ("REGULAR", "CROSS")
+            if not (is_regular and node["join_type"] in ("INNER", "LEFT", "RIGHT", "FULL")):
+                right = tuple(each._replace(can_filter=False) for each in right)
+                left = left if is_regular else tuple(each._replace(can_filter=False) for each in left)
+            return left + right
+        relation = self._relation(node, scope)
+        if node.get("column_name_alias"):
+            relation = Query((Input(relation),))
+        return (Input(relation, (node["alias"] or node.get("table_name", "")).lower()),)
+
+    def _relation(self, node: Any, scope: _Scope) -> Query | str:
+        match node:
+            case {"type": "EMPTY" | "EXPRESSION_LIST"}:
+                return Query(())
+            case {"type": "SUBQUERY"}:
+                return self._query(node["subquery"]["node"], scope)
+            case {"type": "BASE_TABLE", "schema_name": "", "catalog_name": ""}:
+                return self._named(node["table_name"].lower(), scope)
+            case {"type": "SHOW_REF", "show_type": "SHOW"}:
+                return Query((Input(self._named(node["table_name"].lower(), scope)),), is_description=True)
+            case {"type": "SHOW_REF", "show_type": "DESCRIBE" | "SUMMARY" as kind, "query": dict(query)}:
+                return Query((Input(self._query(query, scope)),), is_description=kind == "DESCRIBE")
+        return _table_function(node["function"])
+
+    def _named(self, name: str, scope: _Scope) -> Query | str:
+        if name in scope:
+            cte = scope[name]
+            _require(cte is not None)
+            return cte or name
+        if name not in self._views:
+            return name
+        before, text = split_query(self._views[name])
+        query = self._parse(text)
+        # The view may rename its columns.
+        return Query((Input(query),)) if ")" in before else query
+
+
+def _table_function(call: Any) -> Query | str:
+    name = call["function_name"].lower()
+    if name == "current_state":
+        [topic] = _arguments(call)
+        return STATE + str(topic["literal"]["text"] if "literal" in topic else topic["value"]["value"]).lower()
+    _require(name in _GENERATORS or name.startswith("read_"))
+    return Query(())
+
+
+def _select(node: Any, inputs: tuple[Input, ...], subqueries: tuple[Query, ...]) -> Query:
+    items, modifiers = node["select_list"], node["modifiers"]
+    orders = [order for each in modifiers if each["type"] == "ORDER_MODIFIER" for order in each["orders"]]
+    keys = [order["expression"] for order in orders]
+    limit = next(filter(None, map(_limit, modifiers)), None)
+    other_modifiers = [each for each in modifiers if each["type"] != "ORDER_MODIFIER" and not _limit(each)]
+    clauses = node | {"select_list": [], "modifiers": other_modifiers}
+
+    groups = any(node[clause] for clause in _GROUPING) or node["aggregate_handling"] != "STANDARD_HANDLING"
+    has_window = any(each.get("class") == "WINDOW" for each in _own([items, keys]))
+    keeps_rows = not (groups or has_window or other_modifiers or _UNNESTING & _functions([items, keys]))
+    # `ORDER BY ALL` looks like a star, but means the columns of the result.
+    uses_unnamed = _has_unnamed([clauses, [each for each in items + keys if not _is_star(each)]])
+    star_only_passes_on = keeps_rows and len(inputs) == 1 and all(map(_path, keys))
+    # A sort key that is just an alias does not mean the column of that name.
+    aliases = {(item["alias"].lower(),) for item in items}
+    return Query(
+        inputs,
+        outputs=tuple(map(_output, items)),
+        conditions=tuple(_conditions(node["where_clause"], CLOCKS if len(inputs) == 1 else ())),
+        columns=frozenset(_paths([clauses, items, [key for key in keys if _path(key) not in aliases]])),
+        uses_all=uses_unnamed or (any(map(_is_star, items)) and not star_only_passes_on),
+        merged=frozenset(name.lower() for each in _own(node) for name in each.get("using_columns", ())),
+        subqueries=subqueries,
+        keeps_rows=keeps_rows,
+        order=_descending_column(orders[0]) if orders else None,
+        limit=limit,
+    )
+
+
+def _limit(modifier: Any) -> Limit | None:
+    """Returns a `LIMIT` with a constant number of rows."""
+    if modifier["type"] != "LIMIT_MODIFIER" or modifier.get("limit_type", "ROW_COUNT") != "ROW_COUNT":
+        return None
+    if not modifier["limit"] or _paths(modifier) or not _is_repeatable(modifier):
+        return None
+    return Limit(tuple(Expression(count) for count in (modifier["limit"], modifier["offset"]) if count))
+
+
+def _descending_column(order: Any) -> Path:
+    return _path(order["expression"]) if order["type"] == "DESCENDING" and order["null_order"] != "NULLS FIRST" else ()
+
+
+def _output(item: Any) -> Output:
+    if _is_star(item):
+        qualifier = (item["relation_name"].lower(),) if item["relation_name"] else ()
+        return Output("*", qualifier, excluded=frozenset(map(str.lower, item["exclude_list"])))
+    if _has_unnamed(item):
+        return Output("*", None)
+    path = _path(item)
+    return Output(item["alias"].lower() or "".join(path[-1:]), path or None, frozenset(_paths(item)))
+
+
+def _conditions(node: Any, clocks: Sequence[str]) -> Iterator[Condition]:
+    """Yields the parts of a `WHERE` clause that must all be true."""
+    if node is None:
+        return
+    if node["type"] == "CONJUNCTION_AND":
+        for child in node["children"]:
+            yield from _conditions(child, clocks)
+        return
+    columns = {path for path in _paths(node) if path[0] not in clocks}
+    if len(columns) != 1 or not _is_repeatable(node):
+        yield Condition((), Expression(node))
+        return
+    [column] = columns
+    condition = Condition(column, Expression(node, column))
+    comparisons = [
+        condition._replace(operator=operator, values=tuple(map(Expression, values)), is_decoded=not _path(subject))
+        for subject, operator, values in _comparisons(node)
+        if column in (_path(subject), _decoded(subject)) and column not in _paths(values)
+    ]
+    yield from comparisons or [condition]
+
+
+def _comparisons(node: Any) -> list[tuple[Any, str, list[Any]]]:
+    """Returns each way to read a condition as a subject, an operator, and values of which one must match."""
+    if operator := _OPERATORS.get(node["type"]):
+        return [
+            (node["left"], operator, [node["right"]]),
+            (node["right"], operator.translate(_MIRRORED), [node["left"]]),
+        ]
+    if node["type"] == "COMPARE_BETWEEN":
+        return [(node["input"], ">=", [node["lower"]]), (node["input"], "<=", [node["upper"]])]
+    return [(node["children"][0], "=", node["children"][1:])] if node["type"] == "COMPARE_IN" else []
+
+
+def to_sql(connection: Any, expressions: Sequence[Expression], column: Path = ()) -> tuple[str, set[str]]:
+    """Returns the expressions with commas between them, and the names of their parameters. Renames their column."""
+    tree = _serialize(connection, "SELECT 1")
+    items = json.loads(json.dumps([each.tree for each in expressions]))
+    for item, expression in zip(items, expressions, strict=True):
+        for node in _nodes(item):
+            if expression.column and _path(node) == expression.column:
+                node["column_names"] = column
+    tree["statements"][0]["node"]["select_list"] = items
+    parameters = {node["identifier"].lower() for node in _nodes(items) if node.get("class") == "PARAMETER"}
+    return _call(connection, "json_deserialize_sql", json.dumps(tree)).removeprefix("SELECT "), parameters
+
+
+def _serialize(connection: Any, text: str) -> Any:
+    return json.loads(_call(connection, "json_serialize_sql", text))
+
+
+def _call(connection: Any, function: str, text: str) -> str:
+    # A parameter would make DuckDB import pandas.
+    literal = text.replace("'", "''")
+    [(result,)] = connection.execute(f"SELECT {function}('{literal}')").fetchall()
+    return str(result)
+
+
+def _require(is_understood: object) -> None:
+    if not is_understood:
+        raise ValueError("not understood")
+
+
+def _nodes(tree: Any, skipped: Sequence[str] = ()) -> Iterator[dict[str, Any]]:
+    pending = [tree]
+    while pending:
+        if isinstance(node := pending.pop(), list):
+            pending += node
+        elif isinstance(node, dict):
+            pending += (child for name, child in node.items() if name not in skipped)
+            yield node
+
+
+def _own(tree: Any) -> Iterator[dict[str, Any]]:
+    """Yields the nodes of a tree without those of the queries inside it."""
+    return _nodes(tree, ("subquery", "query", "cte_map"))
+
+
+def _subqueries(tree: Any) -> list[Any]:
+    return [node for node in _own(tree) if node.get("class") == "SUBQUERY"]
+
+
+def _path(node: Any) -> Path:
+    """Returns the parts of a name such as `t.a.b`, and none for other expressions."""
+    return tuple(map(str.lower, node["column_names"])) if node.get("class") == "COLUMN_REF" else ()
+
+
+def _paths(tree: Any) -> set[Path]:
+    """Returns all names that may mean a column or a whole row, also those in `a.lower()`, `t.*` and `USING (a)`."""
+    found = set()
+    for node in _nodes(tree):
+        receiver = [node.get("catalog"), node.get("schema")] if node.get("schema") not in (None, "", "main") else []
+        names = [*receiver, node.get("relation_name"), *node.get("using_columns", ()), *node.get("exclude_list", ())]
+        found |= {_path(node), *((name.lower(),) for name in names if name)}
+    return found - {()}
+
+
+def _functions(tree: Any) -> set[str]:
+    return {node["function_name"].lower() for node in _nodes(tree) if "function_name" in node}
+
+
+def _arguments(call: Any) -> list[Any]:
+    return [each["expression"] for each in call["arguments"]] if "arguments" in call else list(call["children"])
+
+
+def _decoded(node: Any) -> Path:
+    """Returns the column in `decode(column)`."""
+    arguments = _arguments(node) if node.get("function_name") == "decode" else []
+    return _path(arguments[0]) if len(arguments) == 1 else ()
+
+
+def _is_star(node: Any) -> bool:
+    """Returns whether this is `*` or `ALL`, without changes other than `EXCLUDE`."""
+    changes = ("alias", "expr", "replace_list", "rename_list", "qualified_exclude_list")
+    return node["class"] == "STAR" and not any(node[change] for change in changes)
+
+
+def _has_unnamed(tree: Any) -> bool:
+    return any(node.get("class") in ("STAR", "POSITIONAL_REFERENCE") for node in _own(tree))
+
+
+def _is_repeatable(tree: Any) -> bool:
+    """Returns whether an expression has the same value outside of its query."""
+    kinds = {node.get("class") for node in _nodes(tree)}
+    has_receiver = any(node.get("schema") not in (None, "", "main") for node in _nodes(tree))
+    return not (
+        has_receiver or kinds & {"SUBQUERY", "STAR", "POSITIONAL_REFERENCE", "COLLATE"} or VOLATILE & _functions(tree)
+    )

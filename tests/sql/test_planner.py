@@ -1,0 +1,295 @@
+"""A plan changes what a statement reads, but not its answer. Only the rule for types may, in the documented way."""
+
+from __future__ import annotations
+
+import json
+import random
+import uuid
+from collections import Counter
+from typing import Any
+
+import duckdb
+import headwater
+import pytest
+from headwater._duckdb import executor, session, syntax
+from headwater._duckdb.planner import Need, plan
+from headwater._duckdb.session import Session
+from headwater._sources.options import ReadOptions
+
+pytestmark = pytest.mark.strict_warnings
+
+BEGIN_MS = 1_704_067_200_000
+RECORDS = 240
+NEWEST = "ORDER BY __timestamp DESC, __partition, __offset"
+
+
+def rows(query: str, target: Any, **options: Any) -> list[tuple[Any, ...]]:
+    return headwater.sql(query, target, **options).fetchall()
+
+
+def summary(need: Need) -> str:
+    """Returns the columns, the columns with conditions, and the kind of limit."""
+    columns = "*" if need.uses_all else " ".join(sorted(need.columns))
+    filters = " or ".join(" ".join(each.column[0] for each in part if each.column) or "all" for part in need.filters)
+    limit = "" if need.limit is None else "".join(need.limit.largest) or ("first" if need.limit.counts else "none")
+    return f"{columns}; {filters}; {limit}".strip("; ")
+
+
+@pytest.mark.parametrize(
+    ("statement", "expected"),
+    [
+        ("SELECT count(*) AS n FROM t ORDER BY n", "all"),
+        ("SELECT a.lower() FROM (FROM t) WHERE __offset < 5", "__offset a; __offset"),
+        ("WITH w AS (SELECT a, __key AS k FROM t) SELECT a FROM w WHERE k = 'x'", "__key a; __key"),
+        ("SELECT a FROM v WHERE __partition = 1", "__offset __partition a; __offset __partition"),
+        ("SELECT 1 FROM t JOIN t u ON true WHERE t.__offset < 5", "__offset t; __offset or all"),
+        ("SELECT 1 FROM u WHERE EXISTS (FROM t WHERE a)", "a; a"),
+        ("SELECT to_json(t) FROM t", "*; all"),
+        ("FROM (FROM t LIMIT 5) WHERE __offset > 2", "*; all; first"),
+        ("FROM t WHERE a > 1 LIMIT 5", "*; a; first"),
+        ("SELECT count(*) FROM (FROM t WHERE a > 1 LIMIT 5)", "a; a"),
+        ("SELECT sum(a) FROM t LIMIT 5", "a; all"),
+        ("SELECT a + 1 FROM t ORDER BY __timestamp DESC LIMIT ?", "__timestamp a; all; __timestamp"),
+        ("SELECT *, a AS __timestamp FROM t ORDER BY __timestamp DESC LIMIT 5", "*; all; a"),
+        ("FROM t ORDER BY __timestamp LIMIT 5", "*; all"),
+        ("DESCRIBE t", "*; all; none"),
+        ("SHOW t", "*; all; none"),
+        ("CREATE VIEW w AS FROM t", "*; all; none"),
+        ("CREATE TABLE view AS FROM t", "*; all"),
+        ("COPY (SELECT a FROM t WHERE __offset < 5) TO 'file'", "__offset a; __offset"),
+        ("INSERT INTO x (a) SELECT a FROM t LIMIT 5", "a; all; first"),
+        ("FROM t WHERE __offset < random()", "*; all"),
+        # These can read the topic a second time, in a way that the syntax does not show.
+        ("SELECT m() FROM t LIMIT 5", None),
+        ("FROM t, query('FROM t') WHERE t.__offset < 5", None),
+        ("CREATE TABLE x AS TABLE t UNION FROM t WHERE __offset < 5", None),
+        ("WITH a AS (FROM u), u AS (FROM t) FROM a, t WHERE t.__offset < 5", None),
+        ("FROM t WHERE __offset < 5 USING SAMPLE 10", None),
+    ],
+)
+def test_what_a_statement_needs(statement: str, expected: str | None) -> None:
+    parser = syntax.Parser(duckdb.connect(), {"v": "CREATE VIEW v AS SELECT * FROM t WHERE __offset > 3;"}, {"m"})
+    query = parser.parse(statement)
+    assert (query and summary(plan(query)["t"])) == expected
+
+
+def test_the_volatile_functions_are_known() -> None:
+    found = duckdb.connect().sql("SELECT function_name FROM duckdb_functions() WHERE stability = 'VOLATILE'")
+    assert {name for (name,) in found.fetchall()} <= syntax.VOLATILE
+
+
+@pytest.fixture(scope="module")
+def events(broker: headwater.Broker) -> str:
+    """Has times out of order and with ties, and records without a key. All records have the same types."""
+    draw = random.Random(1)
+    headwater.Admin(broker).create_topic("events", partitions=3, topic_config={"retention.ms": -1})
+    with headwater.Producer(broker) as producer:
+        for n in range(RECORDS):
+            value = json.dumps({"n": n % 9, "x": n + 0.5, "s": {"a": n % 4}, "list": [1] * (1 + n % 2), "key": n % 3})
+            key, time = draw.choice([None, *(f"k{at}" for at in range(12))]), BEGIN_MS + n // 2 + draw.randint(-20, 20)
+            producer.produce("events", value, key=key, partition=draw.randrange(3), timestamp=time)
+    return "events"
+
+
+def random_condition(draw: random.Random, table: str = "", depth: int = 2) -> str:
+    if depth and draw.random() < 0.5:
+        one, other = random_condition(draw, table, depth - 1), random_condition(draw, table, depth - 1)
+        return draw.choice([f"{one} AND {other}"] * 4 + [f"({one} OR {other})", f"NOT ({one})"])
+
+    def constant(column: str) -> str:
+        if column == "__timestamp":
+            time = f"2024-01-01 00:00:00.{draw.randrange(130):03}{draw.choice(['', '5'])}"
+            return draw.choice([f"'{time}'", f"TIMESTAMP '{time}'", f"'{time}+01'::timestamptz + INTERVAL 1 HOUR"])
+        if "__key" in column:
+            return f"'k{draw.randrange(13)}'"
+        number = draw.randint(-1, {"__offset": 90, "__partition": 3}.get(column, 8))
+        return draw.choice([f"{number}"] * 4 + [f"{number}.5", f"'{number}.5'", f"{number}e0", f"{number} + 1", "NULL"])
+
+    name = draw.choice(["__partition", "__offset", "__timestamp", "__key", "decode(__key)", "n", "key"])
+    column = name.replace("__key", f"{table}__key") if "__key" in name else table + name
+    one, other, sign = constant(name), constant(name), draw.choice(["=", "=", "<", "<=", ">", ">=", "<>"])
+    return draw.choice(
+        [
+            *[f"{column} {sign} {one}"] * 3,
+            f"{one} {sign} {column}",
+            f"{column} {draw.choice(['', '', 'NOT'])} BETWEEN {one} AND {other}",
+            f"{column} {draw.choice(['', '', 'NOT'])} IN ({one}, {other})",
+            f"{column} IS {draw.choice(['', 'NOT'])} NULL",
+            f"{column}::text LIKE '%1%'",
+        ]
+    )
+
+
+def random_rows(draw: random.Random, depth: int) -> str:
+    """Returns a query with the columns of the topic, whose result does not depend on chance."""
+    if not depth:
+        return "events"
+    inner, where = random_rows(draw, depth - 1), f"WHERE {random_condition(draw)}" * (draw.random() < 0.6)
+    limit = f"LIMIT {draw.randrange(30)}" + f" OFFSET {draw.randrange(9)}" * (draw.random() < 0.3)
+    rest = "n, x, s, list, key, __key, __timestamp"
+    return draw.choice(
+        [
+            *[f"(FROM {inner} {where})"] * 2,
+            f"(FROM {inner} a {where})",
+            f"(WITH events AS (FROM {inner} {where}) SELECT b.* FROM events b)",
+            f"(SELECT {rest}, __offset, __partition FROM {inner} {where})",
+            f"(SELECT {rest}, __offset AS __partition, __partition AS __offset FROM {inner} {where})",
+            f"(SELECT * REPLACE (80 - __offset AS __offset) FROM {inner} {where})",
+            f"(SELECT * EXCLUDE (__offset), x::int AS __offset FROM {inner} {where})",
+            f"(SELECT * EXCLUDE (n), count(*) OVER () % 9 AS n FROM {inner} {where})",
+            f"(FROM {inner} {where} QUALIFY x = max(x) OVER (PARTITION BY n, key))",
+            f"(SELECT DISTINCT ON (n) * FROM {inner} {where} ORDER BY n, x)",
+            *[f"(FROM {inner} {where} {NEWEST}, x {limit})"] * 2,
+            f"(FROM {inner} {where} ORDER BY x DESC {limit})",
+            f"(FROM {inner} {where} {limit})" if depth == 1 else inner,
+        ]
+    )
+
+
+def random_query(draw: random.Random) -> str:
+    one, other = (random_rows(draw, draw.randrange(3)) for _ in range(2))
+    where, limit = f"WHERE {random_condition(draw)}" * (draw.random() < 0.8), f"LIMIT {draw.randrange(20)}"
+    columns = ", ".join(draw.sample(["__key", "n", "s.a", "x", "__partition", "__offset", "__timestamp"], 2))
+    join = draw.choice(["", "LEFT", "RIGHT", "FULL"])
+    both = f"{random_condition(draw, 'a.', 1)} AND {random_condition(draw, 'b.', 1)}"
+    return draw.choice(
+        [
+            *[f"SELECT {columns} FROM {one} {where}"] * 2,
+            f"SELECT count(*) FROM {one} {where}",
+            f"SELECT {columns}, count(*), sum(x) FROM {one} {where} GROUP BY ALL",
+            *[f"SELECT {columns} FROM {one} {where} {NEWEST}, x {limit}"] * 2,
+            f"SELECT x, unnest(list[2:]) FROM {one} {where} {NEWEST}, x {limit}",
+            f"SELECT {columns} FROM events {where} {limit}",
+            f"SELECT sum(x) FROM {one} {where} {limit}",
+            f"SELECT a.x, b.x FROM {one} a {join} JOIN {other} b ON a.x = b.x + 1 WHERE {both}",
+            f"SELECT a.x, b.x FROM {one} a ASOF JOIN {other} b ON a.x > b.x WHERE {both}",
+            f"SELECT x FROM {one} a ANTI JOIN {other} b ON a.x = b.x + 1 {where}",
+            f"SELECT x FROM {one} WHERE n IN (SELECT s.a FROM {other} {where})",
+            f"SELECT x FROM {one} {where} EXCEPT ALL SELECT x FROM {other}",
+            f"CREATE OR REPLACE VIEW v AS FROM {one}; SELECT {columns} FROM v {where}",
+            f"CREATE OR REPLACE TABLE c AS SELECT {columns} FROM {one} {where}; FROM c",
+        ]
+    )
+
+
+@pytest.mark.parametrize("count", [25, pytest.param(1500, marks=pytest.mark.slow)])
+def test_random_queries_with_and_without_a_plan(broker: Any, events: str, monkeypatch: Any, count: int) -> None:
+    draw, show, shown = random.Random(count), executor.Executor._show, list[int]()
+    monkeypatch.setattr(executor.Executor, "_show", lambda *each: shown.append(each[2].count()) or show(*each))
+    # A search with conditions must sometimes find too few rows.
+    monkeypatch.setattr(executor, "SEARCHED_MIN", 5)
+    monkeypatch.setattr(executor, "SEARCHED_FACTOR", 4)
+    connection = Session(broker, {}, [], ReadOptions())
+
+    def answer(script: str, planner: Any) -> Counter[str]:
+        monkeypatch.setattr(session, "plan", planner)
+        *_, result = map(connection.run, script.split("; "))
+        return Counter(map(repr, result.fetchall()))
+
+    narrowed = 0
+    for _ in range(count):
+        query = random_query(draw)
+        expected = answer(query, lambda _: {})
+        assert shown[-1] == RECORDS
+        assert answer(query, plan) == expected, query
+        narrowed += shown[-1] < RECORDS
+    assert narrowed > count / 5
+
+
+@pytest.mark.filterwarnings("ignore:no type holds")
+@pytest.mark.parametrize("condition", ["__offset < 20", "__key = 'a'", "decode(__key) LIKE 'a%'", "__partition = 0"])
+def test_types_come_from_the_selected_records(broker: Any, topic: str, tmp_path: Any, condition: str) -> None:
+    with headwater.Producer(broker) as producer:
+        for n in range(20):
+            producer.produce(topic, json.dumps({"zip": n}), key="a", partition=0)
+            producer.produce(topic, json.dumps({"zip": n}), key="b", partition=1)
+        producer.produce(topic, json.dumps({"zip": "K1A"}), key="b", partition=1)
+    for script in [
+        "SELECT max(zip) FROM T WHERE C",
+        "SELECT max(zip) FROM (FROM T) WHERE C",
+        "FROM (SELECT max(zip) FROM (FROM T WHERE C))",
+        "WITH w AS (SELECT zip, __offset, __key, __partition FROM T) SELECT max(zip) FROM w WHERE C",
+        "CREATE VIEW v AS FROM T; SELECT max(zip) FROM v WHERE C",
+        "CREATE TABLE x AS SELECT zip FROM T WHERE C; SELECT max(zip) FROM x",
+        f"COPY (SELECT zip FROM T WHERE C) TO '{tmp_path}/x.parquet'; SELECT max(zip) FROM '{tmp_path}/x.parquet'",
+    ]:
+        assert rows(script.replace("FROM T", f'FROM "{topic}"').replace("E C", f"E {condition}"), broker) == [(19,)]
+    assert rows(f'SELECT max(zip) FROM "{topic}"', broker) == [("K1A",)]
+
+
+@pytest.mark.parametrize(
+    ("condition", "options"),
+    [
+        ("__key IN ('7', '8')", {}),
+        ("decode(__key) = ?", {"params": ["7"]}),
+        ("__key = '7'", {"key_format": "string"}),
+        ("__key % 7 = 0", {"key_format": "json"}),
+        ("__key::text LIKE '7%'", {}),
+        ("__key::text LIKE '7%'", {"value_schema": "n long"}),
+    ],
+)
+def test_a_record_with_another_key_is_not_parsed(broker: Any, topic: str, condition: str, options: Any) -> None:
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, "{broken", key="1")
+        producer.produce(topic, '{"n": 5}', key="7")
+    query = f'SELECT sum(n) FROM "{topic}" WHERE {condition}'
+    assert rows(query, broker, value_format="json", bad_rows="fail", **options) == [(5,)]
+
+
+def test_the_bounds_have_the_clock_of_the_statement(broker: Any, topic: str, monkeypatch: Any) -> None:
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, '{"n": 1}', timestamp=BEGIN_MS)
+    where, bounds = executor.Bounds.where, []
+    monkeypatch.setattr(
+        executor.Bounds, "where", lambda *each, **more: bounds.append(where(*each, **more)) or bounds[-1]
+    )
+    [(now,)] = rows(f'SELECT epoch_us(now()) // 1000 FROM "{topic}" WHERE __timestamp <= now()', broker)
+    assert [each.times for each in bounds] == [(None, now + 1)]
+
+
+@pytest.fixture(scope="module")
+def two_sizes(distant: Any) -> list[str]:
+    """Two topics with a record of 10 kB every minute, of which the second is ten times as long."""
+    topics = [uuid.uuid4().hex, uuid.uuid4().hex]
+    with headwater.Producer(distant[0], compression_type="none", batch_size=100_000) as producer:
+        for topic, count in zip(topics, (2000, 20_000), strict=True):
+            headwater.Admin(distant[0]).create_topic(topic, partitions=2, topic_config={"retention.ms": -1})
+            for n in range(count):
+                value = '{"n": %d, %s"text": "%s"}' % (n % 10, '"rare": 1, ' * (n == count // 2), "x" * 10_000)  # noqa: UP031
+                producer.produce(topic, value, partition=n % 2, timestamp=BEGIN_MS + n * 60_000)
+    return topics
+
+
+@pytest.mark.parametrize(
+    ("query", "expected"),
+    [
+        ("SELECT column_type FROM (DESCRIBE T) WHERE column_name = 'n'", ["BIGINT"]),
+        ("SELECT n FROM (FROM T) LIMIT 3", [0, 2, 4]),
+        ("SELECT n FROM T WHERE n = 4 LIMIT 1", [4]),
+        ("SELECT n FROM T ORDER BY __timestamp DESC LIMIT 3", [9, 8, 7]),
+        ("SELECT sum(n) FROM T WHERE __timestamp >= '2024-01-01 05:00' AND __timestamp < '2024-01-01 06:00'", [270]),
+    ],
+    ids=["describe", "first", "search", "newest", "hour"],
+)
+def test_a_small_question_fetches_no_more_from_a_larger_topic(
+    distant: Any, two_sizes: list[str], query: str, expected: list[Any]
+) -> None:
+    relay, fetched = distant[1], []
+    for topic in two_sizes:
+        relay.reset()
+        found = rows(query.replace(" T", f' "{topic}"'), relay.address, grace="5m")
+        assert [value for (value,) in found] == expected
+        fetched.append(relay.received_bytes)
+    assert fetched[1] <= 1.1 * fetched[0]
+    assert fetched[1] < 16_000_000
+
+
+def test_a_look_says_how_to_get_all_fields(distant: Any, two_sizes: list[str], capsys: Any) -> None:
+    broker, table = distant[0], f'"{two_sizes[0]}"'
+    for query in (f"FROM {table} LIMIT 3", f"FROM (FROM {table}) LIMIT 3"):
+        assert "rare" not in headwater.sql(query, broker).columns
+        assert f"`SUMMARIZE {table}`" in capsys.readouterr().err
+    assert "rare" in [name for name, *_ in rows(f"SUMMARIZE {table}", broker)]
+    assert rows(f"SELECT n FROM {table} WHERE rare = 1 LIMIT 1", broker) == [(0,)]
+    # The first records have only one of these rows.
+    assert rows(f"SELECT n FROM {table} WHERE __offset % 1000 = 999 LIMIT 2", broker) == [(8,), (9,)]
