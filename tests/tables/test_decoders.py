@@ -14,6 +14,7 @@ import headwater
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from support.protos import message_class
 
 pytestmark = pytest.mark.strict_warnings
@@ -128,6 +129,31 @@ def test_avro_equals_fastavro(read, broker, topic, seed):
     check_mutations(broker, topic, rng, values, value_format="avro", value_schema=schema)
 
 
+@pytest.mark.parametrize("seed", range(3))
+def test_avro_versions_in_one_topic_equal_fastavro(broker, topic, seed):
+    """The old version lacks some fields and calls another one differently. Both have a union of all their types."""
+    rng = random.Random(seed)
+    parts = {f"Part{index}": avro_type(rng, 1) for index in range(4)}
+    union = [record(name, inner=kind) for name, (kind, _) in parts.items()]
+    defaults = [("long", 7), ("double", 0.1), ("boolean", True), ("string", "ß"), (["null", "int"], None)]
+    added = [{"name": f"d{index}", "type": kind, "default": value} for index, (kind, value) in enumerate(defaults)]
+    old, new = record("R", either=union, was="int"), record("R", either=union)
+    new["fields"] = [*added, {"name": "now", "type": "long", "aliases": ["was"]}, *new["fields"]]
+    with SchemaRegistryClient({"url": broker.schema_registry_url}) as registry:
+        ids = [registry.register_schema(f"{topic}-value", Schema(json.dumps(one), "AVRO")) for one in (old, new)]
+    values, expected = [], []
+    for n in range(60):
+        (number, writer), name = rng.choice(list(zip(ids, (old, new), strict=True))), rng.choice(list(parts))
+        row = {"either": (name, {"inner": parts[name][1]()}), "was": n, "now": -n, "d0": n, "d2": False, "d4": n}
+        values.append(b"\0" + number.to_bytes(4, "big") + avro(writer, row))
+        row = fastavro.schemaless_reader(io.BytesIO(values[-1][5:]), writer, new)
+        expected.append(row | {"either": dict.fromkeys(parts) | {name: row["either"]}})
+    with headwater.Producer(broker) as producer:
+        producer.produce_many(topic, values, partition=0)
+    table = pa.table(headwater.scan(topic, broker, columns=["__fields"]))
+    assert table.to_pylist(maps_as_pydicts="strict") == expected
+
+
 def test_avro_unions_uuids_and_recursion(read):
     token = uuid.UUID(int=2**100 + 5)
     schema = record(
@@ -184,13 +210,19 @@ def as_row(message):
     def single(field, value):
         if field.enum_type:
             return field.enum_type.values_by_number[value].name
-        return as_row(value) if field.message_type else value
+        if not field.message_type:
+            return value
+        if field.message_type.name == "Timestamp":
+            return value.ToDatetime(dt.UTC)
+        return value.value if field.message_type.file.name.endswith("wrappers.proto") else as_row(value)
 
     row = {}
     for field in message.DESCRIPTOR.fields:
         value = getattr(message, field.name)
         if hasattr(value, "items"):
-            row[field.name] = {str(key): as_row(item) for key, item in value.items()}
+            of_values = field.message_type.fields_by_name["value"]
+            keys = {key: key if isinstance(key, str) else json.dumps(key) for key in value}
+            row[field.name] = {name: single(of_values, value[key]) for key, name in keys.items()}
         elif field.is_repeated:
             row[field.name] = [single(field, item) for item in value]
         else:
@@ -232,6 +264,58 @@ def test_protobuf_equals_protobuf(read, broker, topic, tmp_path, *, syntax, labe
     schema = f"{tmp_path}/outer.proto#Outer"
     assert read(values, "protobuf", schema) == [as_row(outer.FromString(one)) for one in values]
     check_mutations(broker, topic, rng, values, value_format="protobuf", value_schema=schema)
+
+
+WELL_KNOWN = {
+    "google.protobuf.Timestamp": lambda rng: {"seconds": signed(rng, 32), "nanos": 1000 * rng.randrange(10**6)},
+    "google.protobuf.UInt64Value": lambda rng: {"value": SCALARS["uint64"](rng)},
+    "google.protobuf.StringValue": lambda rng: {"value": text(rng)},
+}
+
+
+def proto_message(rng, name, depth):
+    """Returns the text of a random message, and a function that makes the arguments of its class."""
+    lines, members, makers = [], [], {}
+    for number in rng.sample([*range(1, 20), 300, 70_000], 3 if depth else 16):
+        if depth < 2 and rng.random() < 0.3:
+            kind = f"M{number}"
+            inner, make = proto_message(rng, kind, depth + 1)
+            lines.append(inner)
+        else:
+            kind, make = rng.choice([*SCALARS.items(), *list(WELL_KNOWN.items()) * 2])
+        key = rng.choice(["string", "bool", "sint32", "uint64"])
+        label = rng.choice(["", "optional", "repeated", "map", "oneof"])
+        declared = {"map": f"map<{key}, {kind}>", "oneof": kind}.get(label, f"{label} {kind}")
+        (members if label == "oneof" else lines).append(f"{declared} f{number} = {number};")
+        makers[f"f{number}"] = {
+            "repeated": lambda rng, make=make: [make(rng) for _ in range(rng.randrange(3))],
+            "map": lambda rng, make=make, key=key: {SCALARS[key](rng): make(rng) for _ in range(rng.randrange(3))},
+        }.get(label, make)
+    oneof = f"oneof either {{ {' '.join(members)} }}" * bool(members)
+    return f"message {name} {{ {' '.join(lines)} {oneof} }}", lambda rng: {
+        field: make(rng) for field, make in makers.items() if rng.random() < 0.7
+    }
+
+
+# A damaged timestamp can have nanoseconds.
+@pytest.mark.filterwarnings("ignore:values of .* lose digits", "ignore:the first bytes of some values")
+@pytest.mark.parametrize("seed", range(4))
+def test_generated_messages_equal_protobuf(read, broker, topic, tmp_path, seed):
+    rng = random.Random(seed)
+    declaration, make = proto_message(rng, "Outer", 0)
+    imports = 'import "google/protobuf/timestamp.proto"; import "google/protobuf/wrappers.proto";'
+    proto = f'syntax = "proto3"; {imports} {declaration} enum Color {{ RED = 0; BLUE = 1; }}'
+    outer = message_class(tmp_path / "outer.proto", proto, "Outer")
+    # Messages that follow each other are merged.
+    values = [b"".join(outer(**make(rng)).SerializeToString() for _ in range(1 + n % 3)) for n in range(45)]
+    assert read(values, "protobuf", proto) == [as_row(outer.FromString(one)) for one in values]
+    check_mutations(broker, topic, rng, values, value_format="protobuf", value_schema=proto)
+
+
+def test_a_protobuf_value_that_is_replaced_must_be_valid(read):
+    proto = 'syntax = "proto3"; message M { string a = 1; oneof either { string b = 2; int32 c = 3; } }'
+    rows = read([b"\x0a\x01\xff\x0a\x01a", b"\x12\x01\xff\x18\x01"], "protobuf", proto, bad_rows="column")
+    assert ["not UTF-8" in row["__value_error"] for row in rows] == [True, True]
 
 
 def test_well_known_types_and_deep_nesting(read, tmp_path):

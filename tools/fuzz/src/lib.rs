@@ -34,6 +34,8 @@ mod log_files;
 mod logs;
 mod messages;
 mod metadata;
+#[path = "../../../rust/headwater-arrow/tests/it/routes.rs"]
+mod routes;
 mod schemas;
 pub mod seeds;
 mod settings;
@@ -50,7 +52,7 @@ pub use messages::{protocol_record, protocol_request, protocol_response};
 pub use metadata::{metadata_log, metadata_records};
 pub use schemas::{repeated_schemas, schemas};
 pub use settings::settings;
-pub use typed::{fast_path, rest_record, typed_values};
+pub use typed::{binary_routes, fast_path, rest_record, typed_values};
 
 /// The memory that any input may take. An LZ4 frame can ask for buffers of 16 MiB.
 const MEMORY_BYTES_BASE: usize = 24 << 20;

@@ -62,6 +62,7 @@ pub fn write(corpus: &Path) {
     let arrow = |bytes: &Vec<u8>| Pack::new().u8(1).u8(1).u16(0).raw(bytes).finish();
     put("typed_values", crate::typed::seeds());
     put("fast_path", crate::typed::fast_path_seeds());
+    put("binary_routes", crate::typed::binary_routes_seeds());
     put("rest_record", crate::typed::rest_seeds());
     put("repeated_schemas", crate::schemas::repeated_seeds());
     put("arrow_decode", batches().iter().map(arrow).collect());

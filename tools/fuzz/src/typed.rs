@@ -5,6 +5,7 @@ use headwater_client::json::JsonRecord;
 
 use crate::crafted::{self, LIMIT, Pattern, VALUES};
 use crate::engines::{Engine, check_engines, options};
+use crate::routes::{check_passes, check_routes, given};
 use crate::{Feed, Pack};
 
 /// Reads a size in KiB and a [`Pattern`], and returns the expanded bytes.
@@ -33,10 +34,15 @@ pub fn typed_values(input: &[u8]) {
 pub fn fast_path(input: &[u8]) {
     let mut feed = Feed::new(input);
     let flags = usize::from(feed.u8());
-    let (column, bad_rows) = (["__fields", "a"][flags & 1], [Some(BadRows::Fail), Some(BadRows::Column)][flags >> 1 & 1]);
+    let (column, bad_rows) =
+        (["__fields", "a"][flags & 1], [Some(BadRows::Fail), Some(BadRows::Column)][flags >> 1 & 1]);
     if let Some(table) = options(&String::from_utf8_lossy(feed.chunk()), &[column], bad_rows) {
         let values = Vec::from_iter(feed.rest().split(|byte| *byte == b'\n').take(12).map(<[u8]>::to_vec));
-        check_engines(&table, &values, &[0, usize::MAX].map(|kept_bytes| Engine { kept_bytes, ..Engine::default() }));
+        check_engines(
+            &table,
+            &values,
+            &[0, usize::MAX].map(|kept_bytes| Engine { kept_bytes, ..Engine::default() }),
+        );
     }
 }
 
@@ -45,15 +51,56 @@ pub(crate) fn fast_path_seeds() -> Vec<Vec<u8>> {
         r#"{"a":12,"b":0.30000000000000004,"c":"é\n","d":true}"#,
         r#"{"a":"2024-05-01T09:00:00.5+02:00","b":"2024-05-01","c":null}"#,
         r#"{"a": [{"x": -1e3}, {}], "b": {"y": ["z"]}}"#,
+        r#"{"b":{"k":[1.5e-7,"\u00e9"],"é":{}},"a":18446744073709551615}"#,
     ];
     let schemas = [
         "",
         "a int, b double, c string, d boolean",
         "a timestamp, b date, ...",
         "a array<struct<x: long>>, b map<string, variant>",
+        "a decimal(38, 2), b map<string, string>",
     ];
-    let seed = |schema: &str, line: &str| Pack::new().u8(2).chunk(schema.as_bytes()).raw([line; 5].join("\n").as_bytes());
+    let seed = |schema: &str, line: &str| {
+        Pack::new().u8(2).chunk(schema.as_bytes()).raw([line; 5].join("\n").as_bytes())
+    };
     schemas.iter().flat_map(|schema| lines.map(|line| seed(schema, line).finish())).collect()
+}
+
+/// Compares the ways of Avro and Protobuf into columns. Input: a schema, the types of fields or none, then values.
+pub fn binary_routes(input: &[u8]) {
+    let mut feed = Feed::new(input);
+    let (schema, types) = (String::from_utf8_lossy(feed.chunk()), String::from_utf8_lossy(feed.chunk()));
+    let values = Vec::from_iter((0..9).map(|_| feed.chunk().to_vec()));
+    // Only paths would use the disk.
+    let is_path = [".avsc", ".proto"].iter().any(|end| schema.replace(".proto\";", "").contains(end));
+    if let Some(encoding) = (!is_path).then(|| given(&schema)).flatten() {
+        check_routes(&encoding, &types, &values);
+        check_passes(&encoding, "__fields", &values);
+    }
+}
+
+pub(crate) fn binary_routes_seeds() -> Vec<Vec<u8>> {
+    let avro = r#"{"type":"record","name":"R","fields":[{"name":"a","type":{"type":"array","items":
+        ["null","R","string",{"type":"map","values":{"type":"bytes","logicalType":"decimal","precision":4}}]}},
+        {"name":"b","type":{"type":"long","logicalType":"timestamp-millis"}}]}"#;
+    let proto = r#"syntax = "proto3"; import "google/protobuf/timestamp.proto"; message M { repeated sint32 a = 1;
+        map<string, I> b = 2; oneof c { I d = 3; google.protobuf.Timestamp e = 4; } } message I { uint64 f = 1; }"#;
+    let seeds = [
+        (avro, "b: string", &b"\x04\x04\x02x\x06\x02\x02k\x02\x07\0\0\x02"[..]),
+        (
+            proto,
+            "a: array<double>, d: string",
+            b"\x0a\x02\x01\x02\x12\x04\x12\x02\x08\x01\x1a\0\x22\x02\x08\x01",
+        ),
+    ];
+    let seed = |schema: &str, types: &str, value| {
+        let start = Pack::new().chunk(schema.as_bytes()).chunk(types.as_bytes());
+        (0..9).fold(start, |pack, _| pack.chunk(value)).finish()
+    };
+    seeds
+        .into_iter()
+        .flat_map(|(schema, types, value)| ["", types].map(|types| seed(schema, types, value)))
+        .collect()
 }
 
 /// Input: the pattern of a record in JSON.

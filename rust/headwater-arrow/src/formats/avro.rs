@@ -10,8 +10,9 @@ use super::avro_values::Defaults;
 use super::connect;
 use super::logical::Logical;
 use super::model::{
-    ENTRY_CELLS, Identity, Input, Kind, Model, Progress, Read, Record, Type, nulls, simple_name, text,
+    ENTRY_CELLS, Identity, Input, Kind, Model, Progress, Read, Record, Type, simple_name, text,
 };
+use super::slot::{Entries, Fields, Items, Slot, Unused};
 use crate::values::datum::Datum;
 
 pub(super) fn model(schema: &avro::Schema) -> Model {
@@ -139,20 +140,23 @@ pub(crate) fn logical(schema: &avro::Schema, ty: &avro::Type) -> Option<Logical>
     fits.then_some(logical)
 }
 
-/// Decodes a value. If it is a record, the fields that are marked in `skipped` stay null.
+/// Decodes a value into `slot`. If it is a record, the fields that are marked in `skipped` are left out.
 pub(super) fn decode<'a>(
     model: &'a Model,
     ty: &'a Type,
     bytes: &'a [u8],
     skipped: &[bool],
     progress: &mut Progress,
-) -> Read<Datum<'a>> {
+    slot: impl Slot<'a>,
+) -> Read<()> {
     let mut decoder = Decoder { model, input: Input(bytes), progress };
-    let datum = match ty {
-        Type { kind: Kind::Record(index), logical: None, .. } => decoder.record(*index, skipped, 1)?,
-        _ => decoder.value(ty, 0)?,
-    };
-    if decoder.input.0.is_empty() { Ok(datum) } else { Err("bytes are left after its end") }
+    match ty {
+        Type { kind: Kind::Record(index), logical: None, .. } if slot.takes_parts() => {
+            decoder.record(slot, *index, skipped, 1)?;
+        }
+        _ => decoder.value(slot, ty, 0)?,
+    }
+    if decoder.input.0.is_empty() { Ok(()) } else { Err("bytes are left after its end") }
 }
 
 const NO_BRANCH: &str = "a union has no branch with that index";
@@ -164,72 +168,144 @@ struct Decoder<'a, 'p> {
 }
 
 impl<'a> Decoder<'a, '_> {
-    fn value(&mut self, ty: &'a Type, depth: usize) -> Read<Datum<'a>> {
-        let mut datum = Datum::Null;
-        self.fill(&mut datum, ty, depth).map(|()| datum)
-    }
-
-    /// Reads a value into `slot`, which is null.
     #[inline(always)]
-    fn fill(&mut self, slot: &mut Datum<'a>, mut ty: &'a Type, depth: usize) -> Read<()> {
+    fn value(&mut self, slot: impl Slot<'a>, mut ty: &'a Type, depth: usize) -> Read<()> {
         if let Kind::Optional(null, inner) = &ty.kind {
             match self.branch(*null)? {
-                None => return Ok(()),
+                None => return slot.null(),
                 Some(0) => ty = inner,
                 Some(_) => return Err(NO_BRANCH),
             }
         }
-        match &ty.kind {
-            Kind::Int => {
-                let number =
-                    i32::try_from(self.input.zigzag()?).map_err(|_| "an int has more than 32 bits")?;
-                slot.fill(Datum::Integer(number.into()));
-            }
-            Kind::Long => slot.fill(Datum::Integer(self.input.zigzag()?)),
-            Kind::Float => slot.fill(Datum::Float(f32::from_le_bytes(self.input.array()?))),
-            Kind::Double => slot.fill(Datum::Double(f64::from_le_bytes(self.input.array()?))),
-            Kind::Text => slot.fill(text(self.bytes()?)?),
-            other => slot.fill(self.other(other, depth + 1)?),
+        if let Some(logical) = ty.logical {
+            return self.logical(slot, ty, logical, depth);
         }
-        self.progress.interpret(ty, slot)
+        match &ty.kind {
+            Kind::Int => slot.integer(self.int()?),
+            Kind::Long => slot.integer(self.input.zigzag()?),
+            Kind::Double => slot.double(f64::from_le_bytes(self.input.array()?)),
+            Kind::Text => slot.text(text(self.bytes()?)?),
+            Kind::Boolean => slot.boolean(self.boolean()?),
+            other => self.other(slot, other, depth + 1),
+        }
     }
 
-    fn other(&mut self, kind: &'a Kind, depth: usize) -> Read<Datum<'a>> {
-        Ok(match kind {
-            Kind::Boolean => match self.input.array()? {
-                [byte @ (0 | 1)] => Datum::Boolean(byte == 1),
-                _ => return Err("a boolean is neither 0 nor 1"),
-            },
-            Kind::Bytes => Datum::Bytes(self.bytes()?.into()),
-            Kind::Fixed(size) => Datum::Bytes(self.input.take(*size)?.into()),
-            Kind::Enum(symbols) => self
-                .progress
-                .symbol(symbols.get(&self.input.zigzag()?).ok_or("an enum has no symbol with that index")?)?,
-            Kind::List(item) => Datum::List(self.blocks(depth, |this| this.value(item, depth))?),
-            Kind::Map(pair) => Datum::map(self.blocks(depth, |this| {
-                this.progress.spend(ENTRY_CELLS, depth)?;
-                Ok((text(this.bytes()?)?, this.value(&pair[1], depth)?))
-            })?),
-            Kind::Union(null, branches) => {
-                let Some(index) = self.branch(*null)? else { return Ok(Datum::Null) };
-                self.progress.spend(branches.cells, depth)?;
-                let mut fields = nulls(branches.types.len());
-                fields[index] = self.value(branches.types.get(index).ok_or(NO_BRANCH)?, depth)?;
-                Datum::Record(&branches.names, fields)
+    #[inline(never)]
+    fn other(&mut self, slot: impl Slot<'a>, kind: &'a Kind, depth: usize) -> Read<()> {
+        match kind {
+            Kind::Float => slot.put(Datum::Float(f32::from_le_bytes(self.input.array()?))),
+            Kind::Bytes => slot.put(Datum::Bytes(self.bytes()?.into())),
+            Kind::Fixed(size) => slot.put(Datum::Bytes(self.input.take(*size)?.into())),
+            Kind::Enum(symbols) => {
+                let symbol =
+                    symbols.get(&self.input.zigzag()?).ok_or("an enum has no symbol with that index")?;
+                slot.text(self.progress.symbol(symbol)?)
             }
-            Kind::Record(index) => self.record(*index, &[], depth)?,
-            _ => Datum::Null,
-        })
+            Kind::List(_) | Kind::Map(_) | Kind::Union(..) | Kind::Record(_) if !slot.takes_parts() => {
+                let mut whole = Datum::Null;
+                self.other(&mut whole, kind, depth)?;
+                slot.put(whole)
+            }
+            Kind::List(item) => self.list(slot, item, depth),
+            Kind::Map(pair) => self.map(slot, &pair[1], depth),
+            Kind::Union(null, branches) => self.union(slot, *null, branches, depth),
+            Kind::Record(index) => self.record(slot, *index, &[], depth),
+            _ => slot.null(),
+        }
     }
 
-    fn record(&mut self, index: usize, skipped: &[bool], depth: usize) -> Read<Datum<'a>> {
+    /// Reads a value that has a logical type.
+    #[inline(never)]
+    fn logical(&mut self, slot: impl Slot<'a>, ty: &'a Type, logical: Logical, depth: usize) -> Read<()> {
+        let mut stored = match ty.kind {
+            Kind::Int | Kind::Long => {
+                let count = if matches!(ty.kind, Kind::Int) { self.int()? } else { self.input.zigzag()? };
+                if let Some(time) = logical.of_integer(count) {
+                    return slot.put(time);
+                }
+                Datum::Integer(count)
+            }
+            Kind::Bytes | Kind::Fixed(_) => {
+                let bytes =
+                    if let Kind::Fixed(size) = ty.kind { self.input.take(size)? } else { self.bytes()? };
+                if let Some((unscaled, scale)) = logical.usual_decimal(bytes) {
+                    return slot.decimal(unscaled, scale);
+                }
+                Datum::Bytes(bytes.into())
+            }
+            Kind::Double => Datum::Double(f64::from_le_bytes(self.input.array()?)),
+            Kind::Text => Datum::Text(text(self.bytes()?)?.into()),
+            Kind::Boolean => Datum::Boolean(self.boolean()?),
+            _ => {
+                let mut whole = Datum::Null;
+                self.other(&mut whole, &ty.kind, depth + 1)?;
+                whole
+            }
+        };
+        self.progress.interpret(ty, &mut stored)?;
+        slot.put(stored)
+    }
+
+    fn record(&mut self, slot: impl Slot<'a>, index: usize, skipped: &[bool], depth: usize) -> Read<()> {
         let record = &self.model.records[index];
         self.progress.spend(record.cells, depth)?;
-        let mut fields = nulls(record.types.len());
-        for (at, (slot, ty)) in fields.iter_mut().zip(&record.types).enumerate() {
-            if skipped.get(at) == Some(&true) { self.skip(ty, depth)? } else { self.fill(slot, ty, depth)? }
+        let mut fields = slot.record(&record.names)?;
+        for (at, ty) in record.types.iter().enumerate() {
+            if skipped.get(at) == Some(&true) {
+                self.skip(ty, depth)?;
+            } else if let Some(slot) = fields.field(at) {
+                self.value(slot, ty, depth)?;
+            } else {
+                self.value(Unused, ty, depth)?;
+            }
         }
-        Ok(Datum::Record(&record.names, fields))
+        fields.end()
+    }
+
+    /// Reads a union as a record, in which all fields but one are null.
+    fn union(
+        &mut self,
+        slot: impl Slot<'a>,
+        null: Option<i64>,
+        branches: &'a Record,
+        depth: usize,
+    ) -> Read<()> {
+        let Some(index) = self.branch(null)? else { return slot.null() };
+        self.progress.spend(branches.cells, depth)?;
+        let ty = branches.types.get(index).ok_or(NO_BRANCH)?;
+        let mut fields = slot.record(&branches.names)?;
+        for at in 0..branches.types.len() {
+            match fields.field(at) {
+                Some(slot) if at == index => self.value(slot, ty, depth)?,
+                Some(slot) => slot.null()?,
+                None if at == index => self.value(Unused, ty, depth)?,
+                None => {}
+            }
+        }
+        fields.end()
+    }
+
+    fn list(&mut self, slot: impl Slot<'a>, item: &'a Type, depth: usize) -> Read<()> {
+        let mut items = slot.list()?;
+        while let count @ 1.. = self.block(depth)? {
+            items.expect(count);
+            for _ in 0..count {
+                self.value(items.item()?, item, depth)?;
+            }
+        }
+        items.end()
+    }
+
+    fn map(&mut self, slot: impl Slot<'a>, value: &'a Type, depth: usize) -> Read<()> {
+        let mut entries = slot.map()?;
+        while let count @ 1.. = self.block(depth)? {
+            for _ in 0..count {
+                self.progress.spend(ENTRY_CELLS, depth)?;
+                let key = Datum::Text(text(self.bytes()?)?.into());
+                self.value(entries.entry(key)?, value, depth)?;
+            }
+        }
+        entries.end()
     }
 
     /// Passes over a value, and only checks what is needed to find its end.
@@ -260,9 +336,9 @@ impl<'a> Decoder<'a, '_> {
                 None => Ok(()),
                 Some(index) => self.skip(branches.types.get(index).ok_or(NO_BRANCH)?, inner),
             },
-            Kind::List(item) => self.blocks(inner, |this| this.skip(item, inner)).map(drop),
+            Kind::List(item) => self.skip_blocks(inner, |this| this.skip(item, inner)),
             Kind::Map(pair) => {
-                self.blocks(inner, |this| this.bytes().and_then(|_| this.skip(&pair[1], inner))).map(drop)
+                self.skip_blocks(inner, |this| this.bytes().and_then(|_| this.skip(&pair[1], inner)))
             }
             Kind::Record(index) => {
                 let record = &self.model.records[*index];
@@ -273,6 +349,28 @@ impl<'a> Decoder<'a, '_> {
         }
     }
 
+    fn skip_blocks(&mut self, depth: usize, item: impl Fn(&mut Self) -> Read<()>) -> Read<()> {
+        while let count @ 1.. = self.block(depth)? {
+            (0..count).try_for_each(|_| item(self))?;
+        }
+        Ok(())
+    }
+
+    /// Begins the next block of an array or a map, and returns the number of its items; 0 at the end.
+    #[inline]
+    fn block(&mut self, depth: usize) -> Read<usize> {
+        let signed = self.input.zigzag()?;
+        if signed < 0 {
+            // The size of the block, for readers that skip it.
+            self.input.zigzag()?;
+        }
+        let count = usize::try_from(signed.unsigned_abs()).unwrap_or(usize::MAX);
+        if count > 0 {
+            self.progress.spend(count, depth)?;
+        }
+        Ok(count)
+    }
+
     /// Reads the index of a union's branch among those that are not null; `None` for null.
     #[inline(always)]
     fn branch(&mut self, null: Option<i64>) -> Read<Option<usize>> {
@@ -280,30 +378,22 @@ impl<'a> Decoder<'a, '_> {
         Ok((null != Some(index)).then(|| (index - i64::from(null.is_some_and(|null| null < index))) as usize))
     }
 
-    #[inline]
+    #[inline(always)]
+    fn int(&mut self) -> Read<i64> {
+        i32::try_from(self.input.zigzag()?).map(i64::from).map_err(|_| "an int has more than 32 bits")
+    }
+
+    #[inline(always)]
+    fn boolean(&mut self) -> Read<bool> {
+        match self.input.array()? {
+            [byte @ (0 | 1)] => Ok(byte == 1),
+            _ => Err("a boolean is neither 0 nor 1"),
+        }
+    }
+
+    #[inline(always)]
     fn bytes(&mut self) -> Read<&'a [u8]> {
         let length = self.input.zigzag()?;
         self.input.take(length)
-    }
-
-    fn blocks<T>(&mut self, depth: usize, item: impl Fn(&mut Self) -> Read<T>) -> Read<Vec<T>> {
-        let mut items = Vec::new();
-        loop {
-            let count = self.input.zigzag()?;
-            if count == 0 {
-                return Ok(items);
-            }
-            if count < 0 {
-                // The size of the block, for readers that skip it.
-                self.input.zigzag()?;
-            }
-            self.progress.spend(count.unsigned_abs() as usize, depth)?;
-            if items.is_empty() {
-                items.reserve_exact(count.unsigned_abs() as usize);
-            }
-            for _ in 0..count.unsigned_abs() {
-                items.push(item(self)?);
-            }
-        }
     }
 }

@@ -212,6 +212,7 @@ impl Action {
     }
 
     /// Returns the action of a value that was read with this envelope.
+    #[inline]
     pub(crate) fn of(content: &Content<'_>, writer: Option<&Writer>, envelope: Option<Envelope>) -> Action {
         // Without an envelope, the reader has left change events as they are. Only a flat one is still its row.
         let is_unopened = |evidence| !matches!(evidence, Some(Evidence::None | Evidence::Flat));
@@ -227,13 +228,14 @@ impl Action {
                 }
             }
             Content::Json(text) => debezium::operation_of_json(text),
-            Content::Datum { datum, .. } => match writer {
-                Some(writer) if writer.output.flattens || writer.evidence == Evidence::Flat => {
-                    debezium::operation_of_datum(datum)
-                }
-                _ if is_unopened(writer.map(|writer| writer.evidence)) => None,
-                _ => return Action::Upsert,
-            },
+            Content::Datum { datum, .. }
+                if writer
+                    .is_some_and(|writer| writer.output.flattens || writer.evidence == Evidence::Flat) =>
+            {
+                debezium::operation_of_datum(datum)
+            }
+            _ if is_unopened(writer.map(|writer| writer.evidence)) => None,
+            _ => return Action::Upsert,
         };
         match operation {
             None => Action::Unknown,

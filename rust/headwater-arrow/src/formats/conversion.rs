@@ -90,9 +90,10 @@ impl Conversion {
         if matches!(self, Conversion::Keep) {
             return Ok(());
         }
-        let by_length = ADDED_BYTES_BASE + ADDED_BYTES_PER_BYTE * length;
-        let converted = self.convert(datum, &mut by_length.min(limit.values()));
-        converted.map_err(|reason| if by_length < limit.values() { reason } else { TOO_LARGE })
+        let converted = self.convert(datum, &mut added_bytes_max(length, limit));
+        converted.map_err(
+            |reason| if added_bytes_max(length, limit) < limit.values() { reason } else { TOO_LARGE },
+        )
     }
 
     fn convert<'a>(&'a self, datum: &mut Datum<'a>, bytes_left: &mut usize) -> Read<()> {
@@ -140,7 +141,13 @@ impl Conversion {
     }
 }
 
-fn added_bytes(names: &[String], defaults: &[Constant]) -> usize {
+/// Returns how many bytes of names and defaults a record of this length may get.
+#[inline]
+pub(crate) fn added_bytes_max(length: usize, limit: DecodeLimit) -> usize {
+    (ADDED_BYTES_BASE + ADDED_BYTES_PER_BYTE * length).min(limit.values())
+}
+
+pub(super) fn added_bytes(names: &[String], defaults: &[Constant]) -> usize {
     let defaults = defaults.iter().map(|default| size_of::<Datum<'_>>() + default.text().len());
     names.iter().map(String::len).chain(defaults).sum()
 }

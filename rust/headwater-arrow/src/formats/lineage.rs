@@ -523,7 +523,8 @@ impl Walk<'_> {
         let bytes = field.default.as_ref()?;
         let Output { limit, is_for_sink, .. } = self.output;
         let progress = &mut Progress::new(self.model, bytes, limit);
-        let mut datum = avro::decode(self.model, ty, bytes, &[], progress).ok()?;
+        let mut datum = Datum::Null;
+        avro::decode(self.model, ty, bytes, &[], progress, &mut datum).ok()?;
         if is_for_sink {
             apply_database_types(self.model, ty, &mut datum, progress).ok()?;
         }

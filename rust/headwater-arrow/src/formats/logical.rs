@@ -114,14 +114,9 @@ impl Logical {
     /// Returns what `datum` means, and may take it apart for that; `None` if it is not valid.
     pub(super) fn apply<'a>(self, datum: &mut Datum<'a>) -> Option<Datum<'a>> {
         Some(match (self, datum) {
-            (Logical::Date, &mut Datum::Integer(days)) if DAYS.contains(&days.into()) => {
-                Datum::Date(days as i32)
+            (Logical::Date | Logical::Time(_) | Logical::Timestamp(..), &mut Datum::Integer(count)) => {
+                self.of_integer(count)?
             }
-            (Logical::Time(unit), Datum::Integer(count)) => {
-                micros(*count, unit).filter(|micros| (0..DAY_MICROS).contains(micros))?;
-                Datum::Time(*count, unit)
-            }
-            (Logical::Timestamp(unit, utc), &mut Datum::Integer(count)) => timestamp(count, unit, 0, utc)?,
             // The text stays, so that a string column gets the stored offset and digits.
             (Logical::Timestamp(..), Datum::Text(text)) => {
                 timestamp(string_to_datetime(&Utc, text).ok()?.timestamp(), TimeUnit::Second, 0, true)?;
@@ -151,6 +146,45 @@ impl Logical {
             | (_, same @ (Datum::Null | Datum::Invalid(_) | Datum::Decimal(_))) => std::mem::take(same),
             _ => return None,
         })
+    }
+
+    /// Returns the date or the time that a number stands for; `None` if there is none.
+    #[inline(always)]
+    pub(super) fn of_integer(self, count: i64) -> Option<Datum<'static>> {
+        match self {
+            Logical::Date => DAYS.contains(&count.into()).then_some(Datum::Date(count as i32)),
+            Logical::Time(unit) => {
+                (0..DAY_MICROS).contains(&micros(count, unit)?).then_some(Datum::Time(count, unit))
+            }
+            Logical::Timestamp(unit, utc) => timestamp(count, unit, 0, utc),
+            _ => None,
+        }
+    }
+
+    /// Returns the unscaled value and the scale of a valid decimal that has at most 128 bits.
+    #[inline]
+    pub(super) fn usual_decimal(self, bytes: &[u8]) -> Option<(i128, u8)> {
+        let Logical::Decimal { precision, scale } = self else { return None };
+        let scale = u8::try_from(scale).ok().filter(|scale| *scale <= PRECISION_MAX)?;
+        let (first, rest) = bytes.split_first().filter(|_| bytes.len() <= size_of::<i128>())?;
+        let unscaled =
+            rest.iter().fold(i128::from(*first as i8), |high, byte| (high << 8) | i128::from(*byte));
+        let digits = unscaled.unsigned_abs().checked_ilog10().unwrap_or(0) + 1;
+        (u64::from(digits) <= precision).then_some((unscaled, scale))
+    }
+
+    /// Like [`Logical::apply`], for the fields of a valid date, time or wrapper. For `None`, it leaves them as they are.
+    #[inline]
+    pub(super) fn of_usual_message<'a>(
+        self,
+        names: &[String],
+        fields: &mut [Datum<'a>],
+    ) -> Option<Datum<'a>> {
+        match (self, fields) {
+            (Logical::Wrapper, [only]) if names == ["value"] => Some(std::mem::take(only)),
+            (Logical::Date | Logical::Time(_) | Logical::Timestamp(..), fields) => self.of_fields(fields),
+            _ => None,
+        }
     }
 
     /// Returns the text of a value that [`Logical::apply`] has rejected, such as `24:00:00` or `infinity`.
@@ -214,11 +248,12 @@ impl Logical {
             }
             _ => return None,
         };
-        self.apply(&mut Integer(count))
+        self.of_integer(count)
     }
 }
 
 /// Returns a timestamp in the years 1 to 9999. Python cannot show other years.
+#[inline]
 fn timestamp(count: i64, unit: TimeUnit, nanos: u16, utc: bool) -> Option<Datum<'static>> {
     let day = micros(count, unit)?.div_euclid(DAY_MICROS);
     let is_valid = DAYS.contains(&day.into()) && count.unsigned_abs() < INFINITE_COUNT_MIN;
@@ -236,16 +271,20 @@ fn micros(count: i64, unit: TimeUnit) -> Option<i64> {
 
 fn decimal(bytes: &[u8], precision: u64, scale: i64) -> Option<Datum<'static>> {
     let number = if bytes.is_empty() { "0".to_owned() } else { unscaled(bytes)?.to_string() };
+    let is_valid =
+        number.trim_start_matches('-').len() as u64 <= precision && scale.unsigned_abs() <= SCALE_MAX;
+    is_valid.then(|| Datum::Decimal(decimal_text(number, scale)))
+}
+
+/// Moves the decimal point of a whole `number` to the left by `scale` places.
+pub(crate) fn decimal_text(number: String, scale: i64) -> String {
     let (sign, digits) = number.split_at(usize::from(number.starts_with('-')));
-    if digits.len() as u64 > precision || scale.unsigned_abs() > SCALE_MAX {
-        return None;
-    }
     let places = scale.unsigned_abs() as usize;
     if scale <= 0 {
         let zeros = if digits == "0" { 0 } else { places };
-        return Some(Datum::Decimal(number + &"0".repeat(zeros)));
+        return number + &"0".repeat(zeros);
     }
     let mut text = format!("{sign}{digits:0>width$}", width = places + 1);
     text.insert(text.len() - places, '.');
-    Some(Datum::Decimal(text))
+    text
 }

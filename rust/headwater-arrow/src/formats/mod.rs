@@ -3,12 +3,14 @@
 //! ```text
 //!  bytes ─> Reader ─ schema id, given schema, or Connect's envelope ─> Writer (compiled once)
 //!                                                                       ├─> Shape: merged by inference
+//!                                                                       ├─> Route: straight into columns
 //!                                                                       └─> Datum or JSON: columns, cells or text
 //! ```
 //!
 //! Each record is decoded with the schema that wrote it. The [`Resolver`] then gives its fields the names of their
-//! columns, and adds the defaults of other versions. `arrow-avro` is not used: it rejects recursive schemas, loses a
-//! batch to one bad record, and trusts the lengths of arrays.
+//! columns, and adds the defaults of other versions. Avro and Protobuf each have one decoder, which fills any [`slot`].
+//! `arrow-avro` is not used: it rejects recursive schemas, loses a batch to one bad record, and trusts the lengths of
+//! arrays.
 
 pub(crate) mod avro;
 pub(crate) mod avro_values;
@@ -32,8 +34,10 @@ pub(crate) mod reader;
 pub(crate) mod recognize;
 pub(crate) mod record_type;
 pub(crate) mod resolver;
+pub(crate) mod route;
 pub(crate) mod rows;
 pub(crate) mod schemas;
+pub(crate) mod slot;
 pub(crate) mod sql_types;
 pub(crate) mod text;
 pub(crate) mod writer;

@@ -133,6 +133,21 @@ impl Model {
         }
     }
 
+    /// Returns the types of the keys and the values of a map. Only a forged descriptor has a map without them.
+    pub(super) fn pair<'a>(&'a self, ty: &'a Type) -> Option<&'a [Type; 2]> {
+        match (&ty.kind, ty.logical) {
+            (Kind::Map(pair), None) => Some(pair),
+            (Kind::List(entry), Some(Logical::Entries)) => {
+                let entry = self.fields(entry).filter(|entry| *entry.names == ["key", "value"])?;
+                entry
+                    .types
+                    .first_chunk()
+                    .filter(|[key, _]| !matches!(key.kind, Kind::Record(_) | Kind::List(_)))
+            }
+            _ => None,
+        }
+    }
+
     pub(super) fn record(&self, ty: &Type) -> Option<&Record> {
         match &ty.kind {
             Kind::Record(index) => self.records.get(*index),
@@ -198,7 +213,7 @@ impl Expansion<'_> {
 }
 
 /// A result whose error says why a whole record is unreadable.
-pub(super) type Read<T> = Result<T, &'static str>;
+pub(crate) type Read<T> = Result<T, &'static str>;
 
 /// The state of decoding one record.
 pub(super) struct Progress {
@@ -212,6 +227,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
+    #[inline]
     pub(super) fn new(model: &Model, bytes: &[u8], limit: DecodeLimit) -> Progress {
         let root = model.record(&model.root).map_or(0, |record| record.cells);
         let (cells_left, all) = (root + CELLS_PER_BYTE * (bytes.len() + 8), Progress::within(limit));
@@ -240,8 +256,10 @@ impl Progress {
         if depth > NESTING_MAX { Err("it is nested too deeply") } else { Ok(()) }
     }
 
-    pub(super) fn symbol<'a>(&mut self, symbol: &'a str) -> Read<Datum<'a>> {
-        self.spend(symbol.len() / CELL_BYTES, 0).map(|()| Datum::Text(symbol.into()))
+    /// Accounts for a copy of an enum's symbol.
+    #[inline]
+    pub(super) fn symbol<'a>(&mut self, symbol: &'a str) -> Read<&'a str> {
+        self.spend(symbol.len() / CELL_BYTES, 0).map(|()| symbol)
     }
 
     /// Applies the logical type of `ty`, if it has one.
@@ -292,19 +310,25 @@ const TRUNCATED: &str = "it ends too early";
 impl<'a> Input<'a> {
     #[inline(always)]
     pub(super) fn varint(&mut self) -> Read<u64> {
-        let (mut number, mut shift) = (0, 0);
-        while let [byte, rest @ ..] = self.0 {
+        const HIGH_BITS: u64 = 0x8080_8080_8080_8080;
+        if let [byte @ ..0x80, rest @ ..] = self.0 {
             self.0 = rest;
-            if shift == 63 && *byte > 1 {
-                return Err("a number has more than 64 bits");
-            }
-            number |= u64::from(byte & 0x7f) << shift;
-            if *byte < 0x80 {
-                return Ok(number);
-            }
-            shift += 7;
+            return Ok((*byte).into());
         }
-        Err(TRUNCATED)
+        let word = self.0.first_chunk().map_or(u64::MAX, |word| u64::from_le_bytes(*word));
+        let last_bytes = !word & HIGH_BITS;
+        if last_bytes == 0 {
+            let number;
+            (number, self.0) = varint_by_bytes(self.0)?;
+            return Ok(number);
+        }
+        // Lengths vary from record to record, so a loop would often be mispredicted. This closes the gaps between the
+        // groups of 7 bits in three steps.
+        self.0 = &self.0[last_bytes.trailing_zeros() as usize / 8 + 1..];
+        let bits = word & (last_bytes ^ (last_bytes - 1)) & !HIGH_BITS;
+        let bits = (bits & 0x007f_007f_007f_007f) | ((bits & 0x7f00_7f00_7f00_7f00) >> 1);
+        let bits = (bits & 0x0000_3fff_0000_3fff) | ((bits & 0x3fff_0000_3fff_0000) >> 2);
+        Ok((bits & 0x0fff_ffff) | ((bits & 0x0fff_ffff_0000_0000) >> 4))
     }
 
     #[inline(always)]
@@ -323,9 +347,30 @@ impl<'a> Input<'a> {
     }
 }
 
-#[inline]
-pub(super) fn text(bytes: &[u8]) -> Read<Datum<'_>> {
-    str::from_utf8(bytes).map(|text| Datum::Text(text.into())).map_err(|_| "a string is not UTF-8")
+/// Splits off a varint that is long, or near the end of its bytes.
+#[inline(never)]
+fn varint_by_bytes(mut bytes: &[u8]) -> Read<(u64, &[u8])> {
+    let (mut number, mut shift) = (0, 0);
+    while let [byte, rest @ ..] = bytes {
+        if shift == 63 && *byte > 1 {
+            return Err("a number has more than 64 bits");
+        }
+        number |= u64::from(byte & 0x7f) << shift;
+        if *byte < 0x80 {
+            return Ok((number, rest));
+        }
+        (bytes, shift) = (rest, shift + 7);
+    }
+    Err(TRUNCATED)
+}
+
+#[inline(always)]
+pub(super) fn text(bytes: &[u8]) -> Read<&str> {
+    if bytes.is_ascii() {
+        // SAFETY: ASCII is valid UTF-8.
+        return Ok(unsafe { str::from_utf8_unchecked(bytes) });
+    }
+    str::from_utf8(bytes).map_err(|_| "a string is not UTF-8")
 }
 
 #[inline]

@@ -1,5 +1,8 @@
 //! Decodes Protobuf's wire format. Unlike prost-reflect's dynamic messages, it borrows strings and counts what it
 //! allocates.
+//!
+//! The fields of a message can come in any order and in several pieces, but a [`Slot`] takes each value once. So the
+//! decoder first finds where the fields of a message lie, and then decodes them in the order of their numbers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,7 +12,9 @@ use indexmap::IndexMap;
 
 use super::logical::Logical;
 use super::model::{Identity, Input, Kind, Model, Progress, Read, Record, Type, nulls, text};
+use super::slot::{Entries, Fields, Items, Slot, Unused};
 use crate::values::datum::Datum;
+use crate::values::limit::TOO_LARGE;
 
 // The wire types.
 const VARINT: u64 = 0;
@@ -30,6 +35,7 @@ struct Field {
     declared: Declared,
     /// Whether an absent field is null, and not the default of its type.
     has_presence: bool,
+    is_repeated: bool,
     oneof: Option<i32>,
 }
 
@@ -140,151 +146,331 @@ impl Field {
             wire_type: if field.is_group() { GROUP } else { field.kind().wire_type() as u64 },
             declared: field.kind(),
             has_presence: field.supports_presence() && !field.parent_message().is_map_entry(),
+            is_repeated: field.is_list() || field.is_map(),
             oneof: proto.oneof_index.filter(|_| !proto.proto3_optional()),
         }
     }
+
+    /// Returns whether it is a list of numbers, several of which can share one tag.
+    fn is_packable(&self) -> bool {
+        self.is_repeated && matches!(self.wire_type, VARINT | FIXED_32 | FIXED_64)
+    }
 }
 
-/// Decodes a message. The fields that are marked in `skipped` count as absent.
+/// Where a value lies in the bytes of a record. Without an `end`, the field is absent.
+#[derive(Clone, Copy, Default)]
+struct Piece {
+    start: u32,
+    end: u32,
+    /// The index of the next piece of the same field; 0 if there is none.
+    next: u32,
+    /// In the first piece of a field, the index of its last one.
+    last: u32,
+}
+
+impl Piece {
+    fn is_absent(self) -> bool {
+        self.end == 0
+    }
+}
+
+/// The memory of a decoder, which a caller can keep from one record to the next.
+///
+/// It is a stack. Each open message has a piece for each of its fields, and then their further pieces.
+#[derive(Default)]
+pub(crate) struct Scratch(Vec<Piece>);
+
+/// Decodes a message into `slot`. The fields that are marked in `skipped` count as absent.
 pub(super) fn decode<'a>(
-    model: &'a Model,
-    layout: &Layout,
+    (model, layout): (&'a Model, &Layout),
     bytes: &'a [u8],
     skipped: &[bool],
     progress: &mut Progress,
-) -> Read<Datum<'a>> {
-    let mut decoder = Decoder { model, layout, skipped, progress };
-    let mut datum = Datum::Null;
-    decoder.merge(&mut datum, 0, Input(bytes), 0)?;
-    decoder.complete(&mut datum, &model.root, 0).map(|()| datum)
+    Scratch(pieces): &mut Scratch,
+    slot: impl Slot<'a>,
+) -> Read<()> {
+    let whole = Piece { end: u32::try_from(bytes.len()).map_err(|_| TOO_LARGE)?, ..Piece::default() };
+    pieces.clear();
+    let mut decoder = Decoder { model, layout, bytes, skipped, pieces, progress };
+    decoder.message(slot, &model.root, 0, whole, 0)
 }
 
 struct Decoder<'a, 'p> {
     model: &'a Model,
     layout: &'p Layout,
+    bytes: &'a [u8],
     /// The fields of the outermost message to pass over.
     skipped: &'p [bool],
+    pieces: &'p mut Vec<Piece>,
     progress: &'p mut Progress,
 }
 
 impl<'a> Decoder<'a, '_> {
-    /// Adds the fields in `input` to the message in `slot`: a message may come in several pieces.
-    fn merge(&mut self, slot: &mut Datum<'a>, index: usize, mut input: Input<'a>, depth: usize) -> Read<()> {
-        let (record, fields) = (&self.model.records[index], &self.layout.0[index]);
-        if slot.is_null() {
-            self.progress.spend(record.cells, depth)?;
-            slot.fill(Datum::Record(&record.names, nulls(fields.len())));
+    /// Decodes the message with this index, which has the type `ty` and begins with the piece `first`.
+    #[inline(never)]
+    fn message(
+        &mut self,
+        slot: impl Slot<'a>,
+        ty: &'a Type,
+        index: usize,
+        first: Piece,
+        depth: usize,
+    ) -> Read<()> {
+        let record = &self.model.records[index];
+        self.progress.spend(record.cells, depth)?;
+        if ty.logical.is_none() && slot.takes_parts() {
+            return self.fields(slot.record(&record.names)?, index, first, depth);
         }
-        let Datum::Record(_, values) = slot else { return Ok(()) };
-        while !input.0.is_empty() {
-            let tag = input.varint()?;
-            let (number, wire_type) = (tag >> 3, tag & 7);
-            let guess = number.checked_sub(1).ok_or("a field has the number 0")? as usize;
-            let found = match fields.get(guess) {
-                Some(field) if field.number == number => Ok(guess),
-                _ => fields.binary_search_by_key(&number, |field| field.number),
-            };
-            // A member of a `oneof` also clears the other members.
-            let is_skipped = |at: &usize| {
-                depth == 0 && self.skipped.get(*at) == Some(&true) && fields[*at].oneof.is_none()
-            };
-            let Some(at) = found.ok().filter(|at| !is_skipped(at)) else {
-                body(&mut input, wire_type)?;
-                continue;
-            };
-            let field = &fields[at];
-            if field.oneof.is_some() && values[at].is_null() {
-                self.progress.spend(fields.len() / 16, depth)?;
-                let rivals = values.iter_mut().zip(fields).filter(|(_, other)| other.oneof == field.oneof);
-                rivals.for_each(|(value, _)| value.fill(Datum::Null));
+        // The usual well-known types have so few fields that they need no allocation.
+        let mut few = [const { Datum::Null }; 4];
+        let values = match (ty.logical, few.get_mut(..record.types.len())) {
+            (Some(logical), Some(values)) => {
+                self.fields(&mut *values, index, first, depth)?;
+                if let Some(datum) = logical.of_usual_message(&record.names, values) {
+                    return slot.put(datum);
+                }
+                values.iter_mut().map(std::mem::take).collect()
             }
-            match &record.types[at].kind {
-                Kind::List(item) if wire_type == field.wire_type => {
-                    self.append(&mut values[at], field, item, &mut input, depth)?
-                }
-                Kind::List(item) if wire_type == LENGTH => {
-                    let mut packed = Input(body(&mut input, LENGTH)?);
-                    while !packed.0.is_empty() {
-                        self.append(&mut values[at], field, item, &mut packed, depth)?;
-                    }
-                }
-                kind if wire_type == field.wire_type => {
-                    self.single(&mut values[at], field, kind, &mut input, depth)?
-                }
-                _ => return Err("a field has another wire type than its schema says"),
+            _ => {
+                let mut values = nulls(record.types.len());
+                self.fields(&mut values[..], index, first, depth)?;
+                values
+            }
+        };
+        let mut whole = Datum::Record(&record.names, values);
+        self.progress.interpret(ty, &mut whole)?;
+        slot.put(whole)
+    }
+
+    fn fields(&mut self, mut fields: impl Fields<'a>, index: usize, first: Piece, depth: usize) -> Read<()> {
+        let (record, layout) = (&self.model.records[index], &self.layout.0[index]);
+        let base = self.locate(index, first, depth)?;
+        for (at, (ty, field)) in record.types.iter().zip(layout).enumerate() {
+            let piece = self.pieces[base + at];
+            match fields.field(at) {
+                Some(slot) => self.field(slot, ty, field, piece, depth)?,
+                None if piece.is_absent() => {}
+                None => self.field(Unused, ty, field, piece, depth)?,
             }
         }
+        self.pieces.truncate(base);
+        fields.end()
+    }
+
+    /// Finds the fields of a message in all its pieces. Returns the index of the piece of its first field.
+    fn locate(&mut self, index: usize, first: Piece, depth: usize) -> Read<usize> {
+        let (layout, base) = (&self.layout.0[index], self.pieces.len());
+        let skipped = if depth == 0 { self.skipped } else { &[] };
+        self.pieces.resize(base + layout.len(), Piece::default());
+        let mut next = Some(first);
+        while let Some(piece) = next {
+            let mut input = Input(self.contents(piece));
+            while !input.0.is_empty() {
+                let tag = input.varint()?;
+                let (number, wire_type) = (tag >> 3, tag & 7);
+                let guess = number.checked_sub(1).ok_or("a field has the number 0")? as usize;
+                let found = match layout.get(guess) {
+                    Some(field) if field.number == number => Ok(guess),
+                    _ => layout.binary_search_by_key(&number, |field| field.number),
+                };
+                // A member of a `oneof` also clears the other members.
+                let is_skipped = |at: &usize| skipped.get(*at) == Some(&true) && layout[*at].oneof.is_none();
+                let Some(at) = found.ok().filter(|at| !is_skipped(at)) else {
+                    body(&mut input, wire_type)?;
+                    continue;
+                };
+                let field = &layout[at];
+                if wire_type != field.wire_type && !(wire_type == LENGTH && field.is_packable()) {
+                    return Err("a field has another wire type than its schema says");
+                }
+                let value = body(&mut input, wire_type)?;
+                let start = (value.as_ptr().addr() - self.bytes.as_ptr().addr()) as u32;
+                let piece =
+                    Piece { start, end: start + value.len() as u32, next: 0, last: (base + at) as u32 };
+                if self.pieces[base + at].is_absent() && !field.is_repeated && field.oneof.is_none() {
+                    self.pieces[base + at] = piece;
+                } else {
+                    self.add(index, base, at, piece, depth)?;
+                }
+            }
+            next = self.after(piece);
+        }
+        Ok(base)
+    }
+
+    /// Adds a piece to a field. Those of a list or a message add up, and any other value replaces the one before.
+    fn add(&mut self, index: usize, base: usize, at: usize, piece: Piece, depth: usize) -> Read<()> {
+        let (layout, first) = (&self.layout.0[index], self.pieces[base + at]);
+        let field = &layout[at];
+        let is_continued =
+            !first.is_absent() && (field.is_repeated || matches!(field.declared, Declared::Message(_)));
+        if field.is_repeated || is_continued {
+            self.progress.spend(1, depth)?;
+        }
+        if is_continued {
+            let last = self.pieces.len() as u32;
+            self.pieces.push(piece);
+            self.pieces[first.last as usize].next = last;
+            self.pieces[base + at].last = last;
+            return Ok(());
+        }
+        if !first.is_absent() {
+            self.discard(index, base, at, depth)?;
+        } else if field.oneof.is_some() {
+            self.progress.spend(layout.len() / 16, depth)?;
+            for (rival, other) in layout.iter().enumerate() {
+                if other.oneof == field.oneof && !self.pieces[base + rival].is_absent() {
+                    self.discard(index, base, rival, depth)?;
+                }
+            }
+        }
+        self.pieces[base + at] = piece;
         Ok(())
     }
 
-    fn append(
-        &mut self,
-        list: &mut Datum<'a>,
-        field: &Field,
-        item: &'a Type,
-        input: &mut Input<'a>,
-        depth: usize,
-    ) -> Read<()> {
-        self.progress.spend(1, depth)?;
-        let mut value = Datum::Null;
-        self.single(&mut value, field, &item.kind, input, depth)?;
-        self.complete(&mut value, item, depth)?;
-        match list {
-            Datum::List(items) => items.push(value),
-            _ => *list = Datum::List(vec![value]),
-        }
-        Ok(())
+    /// Removes a value that a later one replaces. It must still be valid.
+    #[cold]
+    fn discard(&mut self, index: usize, base: usize, at: usize, depth: usize) -> Read<()> {
+        let piece = std::mem::take(&mut self.pieces[base + at]);
+        self.field(Unused, &self.model.records[index].types[at], &self.layout.0[index][at], piece, depth)
     }
 
     #[inline(always)]
-    fn single(
+    fn field(
         &mut self,
-        slot: &mut Datum<'a>,
+        slot: impl Slot<'a>,
+        ty: &'a Type,
         field: &Field,
-        kind: &'a Kind,
-        input: &mut Input<'a>,
+        first: Piece,
         depth: usize,
     ) -> Read<()> {
-        match kind {
-            Kind::Int | Kind::Long => slot.fill(Datum::Integer(integer(field, input)?)),
-            Kind::UnsignedLong => slot.fill(Datum::Decimal((integer(field, input)? as u64).to_string())),
-            Kind::Boolean => slot.fill(Datum::Boolean(input.varint()? != 0)),
-            Kind::Float => slot.fill(Datum::Float(f32::from_le_bytes(input.array()?))),
-            Kind::Double => slot.fill(Datum::Double(f64::from_le_bytes(input.array()?))),
-            Kind::Text => slot.fill(text(body(input, LENGTH)?)?),
-            Kind::Enum(symbols) => {
-                let number = integer(field, input)?;
-                slot.fill(match symbols.get(&number) {
-                    Some(symbol) => self.progress.symbol(symbol)?,
-                    None => Datum::Text(number.to_string().into()),
-                });
-            }
-            Kind::Record(index) => {
-                self.merge(slot, *index, Input(body(input, field.wire_type)?), depth + 1)?
-            }
-            _ => slot.fill(Datum::Bytes(body(input, LENGTH)?.into())),
+        match &ty.kind {
+            Kind::List(item) => self.repeated(slot, [ty, item], field, first, depth),
+            _ if first.is_absent() && field.has_presence => slot.null(),
+            _ => self.single(slot, ty, field, first, depth),
         }
-        Ok(())
     }
 
-    /// Gives absent fields their defaults and applies logical types, once no more pieces can follow.
-    fn complete(&mut self, datum: &mut Datum<'a>, ty: &'a Type, depth: usize) -> Read<()> {
-        if let (Datum::Record(_, values), Kind::Record(index)) = (&mut *datum, &ty.kind) {
-            let fields = self.layout.0[*index].iter().zip(&self.model.records[*index].types);
-            for (value, (field, ty)) in values.iter_mut().zip(fields) {
-                if value.is_null() && !field.has_presence {
-                    match &ty.kind {
-                        Kind::List(_) => *value = Datum::List(Vec::new()),
-                        // Every default is encoded as zeros.
-                        kind => self.single(value, field, kind, &mut Input(&[0; 8]), depth)?,
-                    }
-                }
-                if matches!(value, Datum::Record(..) | Datum::List(_)) {
-                    self.complete(value, ty, depth + 1)?;
-                }
+    /// Decodes one value. An absent one gets the default of its type, which is encoded as zeros.
+    #[inline(always)]
+    fn single(
+        &mut self,
+        slot: impl Slot<'a>,
+        ty: &'a Type,
+        field: &Field,
+        first: Piece,
+        depth: usize,
+    ) -> Read<()> {
+        match &ty.kind {
+            Kind::Text => slot.text(text(self.contents(first))?),
+            Kind::Bytes => slot.put(Datum::Bytes(self.contents(first).into())),
+            Kind::Record(index) => self.message(slot, ty, *index, first, depth + 1),
+            kind => {
+                let bytes = if first.is_absent() { &[0; 8] } else { &self.bytes[first.start as usize..] };
+                self.number(slot, kind, field, &mut Input(bytes))
             }
         }
-        self.progress.interpret(ty, datum)
+    }
+
+    #[inline(always)]
+    fn number(
+        &mut self,
+        slot: impl Slot<'a>,
+        kind: &'a Kind,
+        field: &Field,
+        input: &mut Input<'a>,
+    ) -> Read<()> {
+        match kind {
+            Kind::Boolean => slot.boolean(input.varint()? != 0),
+            Kind::Float => slot.put(Datum::Float(f32::from_le_bytes(input.array()?))),
+            Kind::Double => slot.double(f64::from_le_bytes(input.array()?)),
+            _ => match (kind, integer(field, input)?) {
+                (Kind::UnsignedLong, number) => slot.decimal((number as u64).into(), 0),
+                (Kind::Enum(symbols), number) => match symbols.get(&number) {
+                    Some(symbol) => slot.text(self.progress.symbol(symbol)?),
+                    None => slot.put(Datum::Text(number.to_string().into())),
+                },
+                (_, number) => slot.integer(number),
+            },
+        }
+    }
+
+    /// Decodes a repeated field or a map. `ty` is its type, and `item` that of its elements.
+    #[inline(never)]
+    fn repeated(
+        &mut self,
+        slot: impl Slot<'a>,
+        [ty, item]: [&'a Type; 2],
+        field: &Field,
+        first: Piece,
+        depth: usize,
+    ) -> Read<()> {
+        match item.kind {
+            _ if slot.takes_parts() && ty.logical.is_none() => self.list(slot, item, field, first, depth),
+            Kind::Record(entry) if slot.takes_parts() && self.model.pair(ty).is_some() => {
+                self.map(slot, entry, first, depth + 1)
+            }
+            _ => {
+                let mut whole = Datum::Null;
+                self.list(&mut whole, item, field, first, depth)?;
+                self.progress.interpret(ty, &mut whole)?;
+                slot.put(whole)
+            }
+        }
+    }
+
+    fn list(
+        &mut self,
+        slot: impl Slot<'a>,
+        item: &'a Type,
+        field: &Field,
+        first: Piece,
+        depth: usize,
+    ) -> Read<()> {
+        let mut items = slot.list()?;
+        let mut next = Some(first).filter(|first| !first.is_absent());
+        while let Some(piece) = next {
+            items.expect(1);
+            if field.is_packable() {
+                // A number that is not packed looks like a pack of one. Each piece has paid for its first number.
+                let (mut pack, mut cells) = (Input(self.contents(piece)), 0);
+                while !pack.0.is_empty() {
+                    self.progress.spend(std::mem::replace(&mut cells, 1), depth)?;
+                    self.number(items.item()?, &item.kind, field, &mut pack)?;
+                }
+            } else {
+                self.single(items.item()?, item, field, Piece { next: 0, ..piece }, depth)?;
+            }
+            next = self.after(piece);
+        }
+        items.end()
+    }
+
+    /// Decodes a map, whose entries are messages with this index.
+    fn map(&mut self, slot: impl Slot<'a>, index: usize, first: Piece, depth: usize) -> Read<()> {
+        let (record, layout) = (&self.model.records[index], &self.layout.0[index]);
+        let mut entries = slot.map()?;
+        let mut next = Some(first).filter(|first| !first.is_absent());
+        while let Some(piece) = next {
+            self.progress.spend(record.cells, depth)?;
+            let base = self.locate(index, Piece { next: 0, ..piece }, depth)?;
+            let mut key = Datum::Null;
+            self.field(&mut key, &record.types[0], &layout[0], self.pieces[base], depth)?;
+            self.field(entries.entry(key)?, &record.types[1], &layout[1], self.pieces[base + 1], depth)?;
+            self.pieces.truncate(base);
+            next = self.after(piece);
+        }
+        entries.end()
+    }
+
+    #[inline(always)]
+    fn contents(&self, piece: Piece) -> &'a [u8] {
+        &self.bytes[piece.start as usize..piece.end as usize]
+    }
+
+    #[inline(always)]
+    fn after(&self, piece: Piece) -> Option<Piece> {
+        (piece.next != 0).then(|| self.pieces[piece.next as usize])
     }
 }
 
@@ -302,11 +488,14 @@ fn integer(field: &Field, input: &mut Input<'_>) -> Read<i64> {
     })
 }
 
-/// Passes over a field's value and returns its contents, or nothing for a varint.
-#[inline]
+/// Passes over a field's value and returns its contents.
+#[inline(always)]
 fn body<'a>(input: &mut Input<'a>, wire_type: u64) -> Read<&'a [u8]> {
     let length = match wire_type {
-        VARINT => input.varint().map(|_| 0)?,
+        VARINT => {
+            let start = input.0;
+            return input.varint().map(|_| &start[..start.len() - input.0.len()]);
+        }
         FIXED_32 => 4,
         FIXED_64 => 8,
         LENGTH => input.varint()?,
@@ -316,6 +505,7 @@ fn body<'a>(input: &mut Input<'a>, wire_type: u64) -> Read<&'a [u8]> {
     input.take(length)
 }
 
+#[inline(never)]
 fn group<'a>(input: &mut Input<'a>) -> Read<&'a [u8]> {
     let (start, mut open) = (input.0, 0usize);
     loop {

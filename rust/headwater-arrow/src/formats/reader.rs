@@ -24,6 +24,8 @@ const UNKNOWN_MAX: usize = 1000;
 /// What each field of a writer adds to the size of the cache: a short text can describe thousands.
 pub(super) const FIELD_BYTES: usize = 128;
 
+/// Up to this many writers are compared with a record, which is faster than hashing its frame.
+const FEW_WRITERS: usize = 8;
 /// How many frames a reader that skims compares with each record.
 const SKIMMED_MAX: usize = 8;
 
@@ -47,7 +49,7 @@ pub(crate) struct Reader {
     schemas: BTreeMap<SchemaId, Result<Arc<Schema>, Explanation>>,
     unknown: usize,
     writers: Writers,
-    /// Whether the last valid record had a frame.
+    /// With a given schema, whether the last valid record had a frame.
     had_frame: Option<bool>,
     /// For a reader that skims, the frames of the latest records that it did not decode.
     skimmed: Option<Vec<Vec<u8>>>,
@@ -102,8 +104,13 @@ impl Writers {
             if self.all.len() > CACHED_MAX || self.bytes > limit.schemas() {
                 *self = Writers::default();
             }
-            self.last = *self.index.entry(key.to_vec()).or_insert(self.all.len());
-            if self.last == self.all.len() {
+            let known = match self.all.len() {
+                ..=FEW_WRITERS => self.all.iter().position(|(known, _)| known == key),
+                _ => self.index.get(key).copied(),
+            };
+            self.last = known.unwrap_or(self.all.len());
+            if known.is_none() {
+                self.index.insert(key.to_vec(), self.last);
                 let writer = compile().map(Arc::new);
                 let size = |writer: &Arc<Writer>| {
                     writer.memory_bytes
@@ -224,7 +231,7 @@ impl Reader {
         let (Some(frame), Some(given)) = (found.filter(|frame| !frame.is_in_header), self.given()) else {
             return Ok(found);
         };
-        let fits = |bytes: &[u8]| given.decode(bytes).is_ok();
+        let fits = |bytes: &[u8]| given.can_decode(bytes);
         let is_known = match frame.name {
             Name::Fingerprint(fingerprint) => self.fingerprint == Some(fingerprint),
             name => self.had_frame == Some(true) && self.id_of(name).and_then(|id| self.schema(id)).is_some(),
@@ -324,10 +331,11 @@ impl Reader {
         bytes: &[u8],
         header: Option<SchemaHeader<'_>>,
     ) -> Result<(), RegistryFailure> {
-        match (self.missing(bytes, header), &self.registry) {
-            (Some(_), Some(_)) if self.is_fork => Err(RegistryFailure::Unavailable(FROZEN.into())),
-            (Some(id), Some(registry)) => registry.clone().wait(self.look_up(id))?,
-            _ => Ok(()),
+        let Some(registry) = &self.registry else { return Ok(()) };
+        match self.missing(bytes, header) {
+            Some(_) if self.is_fork => Err(RegistryFailure::Unavailable(FROZEN.into())),
+            Some(id) => registry.clone().wait(self.look_up(id))?,
+            None => Ok(()),
         }
     }
 
@@ -337,7 +345,10 @@ impl Reader {
         bytes: &'a [u8],
         header: Option<SchemaHeader<'a>>,
     ) -> Result<Found<'a>, Explanation> {
-        self.read_with(bytes, header, &mut |writer, bytes| writer.decode(bytes))
+        let skims = self.skimmed.is_some();
+        self.read_with(bytes, header, &mut |writer, bytes| {
+            if skims && writer.is_skimmed() { Ok(Content::NULL) } else { writer.decode(bytes) }
+        })
     }
 
     /// Returns whether the row of a value that is prepared lies in an envelope that this reader does not open.
@@ -462,18 +473,17 @@ impl Reader {
             writer.memory_bytes = schema.memory_bytes();
             Ok(writer)
         });
+        // A Protobuf frame that does not show its message is also the start of the frames of all other messages.
         if let (Some(frames), Ok(writer)) = (&mut self.skimmed, writer)
-            && writer.declares_all()
+            && writer.is_skimmed()
+            && (format != Format::Protobuf || !(rest.is_empty() || frame.is_compressed))
+            && !frames.contains(&self.key)
         {
-            // A Protobuf frame that does not show its message is also the start of the frames of all other messages.
-            if format != Format::Protobuf || !(rest.is_empty() || frame.is_compressed) {
-                frames.insert(0, self.key.clone());
-                frames.truncate(SKIMMED_MAX);
-            }
-            return Ok((Content::NULL, Some(writer)));
+            frames.insert(0, self.key.clone());
+            frames.truncate(SKIMMED_MAX);
         }
         decode(writer, if frame.is_in_header && is_confluent { bytes } else { input.0 }, decoder)
-            .inspect(|_| self.had_frame = Some(true))
+            .inspect(|_| self.had_frame = self.given.is_some().then_some(true))
     }
 
     /// Decodes a container file with its own schema.

@@ -51,7 +51,7 @@ impl Writer {
         let datum = match content {
             Content::Datum { datum: Datum::Record(_, key), .. } if is_wrapped => key.first(),
             Content::Datum { datum, .. } => Some(datum),
-            Content::Json(_) => None,
+            Content::Json(_) | Content::Consumed { .. } => None,
         };
         let branch = match datum {
             Some(Datum::Null) => return None,

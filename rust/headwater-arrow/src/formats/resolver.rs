@@ -19,6 +19,7 @@ use super::lineage::{ExistingColumns, Lineage, Lineages, Origin};
 use super::model::Read;
 use super::options::{Decoding, Encoding, Envelope, Format, Part};
 use super::reader::{FIELD_BYTES, FROZEN, Reader};
+use super::route::RecordRoute;
 use super::rows::declared_fields;
 use super::schemas::{RegistryFailure, Version};
 use super::sql_types::SqlField;
@@ -40,6 +41,8 @@ pub(crate) struct Resolved {
     pub(crate) misfits: Vec<(String, String)>,
     /// For each of the [`Writer::skippable_fields`], whether no column needs it.
     pub(crate) skipped: Vec<bool>,
+    /// The way of its records straight into the columns, if there is one.
+    pub(crate) route: Option<RecordRoute>,
 }
 
 /// Resolves the writers of the keys or the values of one topic. Its calls block.
@@ -111,6 +114,19 @@ impl Resolver {
     /// Returns a copy for another thread.
     pub(crate) fn fork(&self) -> Resolver {
         Resolver { is_fork: true, ..self.clone() }
+    }
+
+    /// Returns a resolver with the same lineage, for the columns of `fields` among the inferred `shapes`. It only asks
+    /// the registry about writers that this one does not know.
+    pub(crate) fn for_columns(&self, fields: &Fields, shapes: &Objects) -> Resolver {
+        Resolver {
+            selected: Some(fields.clone()),
+            guard: Some(Guard::new(shapes.clone())),
+            resolved: Vec::new(),
+            resolved_bytes: 0,
+            is_fork: false,
+            ..self.clone()
+        }
     }
 
     /// Continues with another topic.
@@ -236,7 +252,11 @@ impl Resolver {
         if self.resolved.len() >= WRITERS_MAX || self.resolved_bytes > self.output.limit.schemas() {
             (self.resolved, self.resolved_bytes) = Default::default();
         }
-        let field_count = fields.as_ref().map_or(0, Objects::count) + conversion.size();
+        let columns = self.selected.as_ref().filter(|_| fields.is_some() && misfits.is_empty());
+        let route = columns.and_then(|columns| RecordRoute::of_rows(writer, &conversion, columns));
+        let field_count = fields.as_ref().map_or(0, Objects::count)
+            + conversion.size()
+            + route.as_ref().map_or(0, RecordRoute::size);
         self.resolved_bytes += writer.memory_bytes + FIELD_BYTES * field_count;
         self.declare(fields.clone());
         let skipped = self.skipped_fields(writer, &conversion, &misfits).unwrap_or_default();
@@ -246,6 +266,7 @@ impl Resolver {
             conversion,
             misfits,
             skipped,
+            route,
         }));
         self.added += 1;
         Ok(())

@@ -178,7 +178,7 @@ impl RowDecoder {
                 conversion.apply(&mut datum, bytes.len(), output.limit)?;
                 Cell::of_datum(&datum, progress)?
             }
-            (Content::Datum { .. }, None) => Cell::Null,
+            _ => Cell::Null,
         };
         row.fields = fields(cell, output.part)?;
         if is_event {

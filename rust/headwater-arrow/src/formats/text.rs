@@ -112,6 +112,7 @@ impl TextDecoder {
         Ok(match self.reader.read(bytes, header).inspect(|_| self.used.extend(id)) {
             Ok((Content::Json(text), _)) => (*text != *bytes).then(|| Ok(text.into_owned())),
             Ok((Content::Datum { datum, .. }, _)) => Some(Ok(datum.to_json())),
+            Ok((Content::Consumed { .. }, _)) => None,
             Err(reason) => Some(Err(reason)),
         })
     }

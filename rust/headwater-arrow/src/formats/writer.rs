@@ -6,9 +6,11 @@ use headwater_schema::prost_reflect::MessageDescriptor;
 use headwater_schema::{Schema, json_memory};
 
 use super::debezium::Evidence;
-use super::model::{Identity, Kind, Model, Progress, Record, Type};
+use super::model::{Identity, Kind, Model, Progress, Read, Record, Type};
 use super::options::{Decoding, Envelope, Part};
+use super::protobuf::Scratch;
 use super::record_type::RecordTypes;
+use super::slot::{Slot, Unused};
 use super::{avro, connect, debezium, json_schema, protobuf, record_type};
 use crate::types::shape::{Objects, Shape};
 use crate::values::datum::{Datum, Names};
@@ -23,10 +25,15 @@ pub(crate) enum Content<'a> {
         datum: Datum<'a>,
         has_invalid: bool,
     },
+    /// A record that the caller of [`Reader::read_with`](super::reader::Reader::read_with) has already put into its
+    /// columns, or has only checked.
+    Consumed {
+        has_invalid: bool,
+    },
 }
 
 impl Content<'_> {
-    pub(super) const NULL: Self = Content::Datum { datum: Datum::Null, has_invalid: false };
+    pub(crate) const NULL: Self = Content::Datum { datum: Datum::Null, has_invalid: false };
 }
 
 /// The form in which a reader wants its contents.
@@ -250,9 +257,21 @@ impl Writer {
         matches!(self.codec, Codec::Avro | Codec::Protobuf(_))
     }
 
-    /// Returns whether the schema alone decides the columns, so that inference does not have to decode the records.
-    pub(super) fn declares_all(&self) -> bool {
-        self.has_identities() && !self.model.has_database_times && !self.has_open_decimals
+    /// Returns whether inference only reads the frames of its records, because the schema alone decides the columns.
+    pub(crate) fn is_skimmed(&self) -> bool {
+        self.is_registered
+            && self.has_identities()
+            && !self.model.has_database_times
+            && !self.has_open_decimals
+    }
+
+    /// Returns whether its rows are flattened or wrapped, and so have other fields than its records.
+    pub(crate) fn is_rearranged(&self) -> bool {
+        self.names.is_some()
+    }
+
+    pub(crate) fn limit(&self) -> DecodeLimit {
+        self.output.limit
     }
 
     /// Returns the names of the fields that [`Writer::decode_only`] can skip; `None` if it cannot.
@@ -268,24 +287,69 @@ impl Writer {
         }
     }
 
-    pub(super) fn decode<'a>(&'a self, bytes: &'a [u8]) -> Result<Content<'a>, String> {
+    pub(crate) fn decode<'a>(&'a self, bytes: &'a [u8]) -> Result<Content<'a>, String> {
         self.decode_only(bytes, &[])
     }
 
-    /// Decodes a record, but leaves the fields null that are marked in `skipped`.
+    /// Like [`Writer::decode`], for inference: it only builds a value whose digits or fields matter.
+    pub(crate) fn check<'a>(&'a self, bytes: &'a [u8], scratch: &mut Scratch) -> Result<Content<'a>, String> {
+        if self.is_checked_by_filling()
+            && !self.has_open_decimals
+            && let Ok(has_invalid) = self.fill(bytes, &[], scratch, Unused)
+        {
+            return Ok(Content::Consumed { has_invalid });
+        }
+        self.decode(bytes)
+    }
+
+    /// Returns whether [`Writer::decode`] would succeed.
+    pub(super) fn can_decode(&self, bytes: &[u8]) -> bool {
+        if self.is_checked_by_filling() {
+            self.fill(bytes, &[], &mut Scratch::default(), Unused).is_ok()
+        } else {
+            self.decode(bytes).is_ok()
+        }
+    }
+
+    fn is_checked_by_filling(&self) -> bool {
+        self.has_identities() && !self.output.flattens
+    }
+
+    /// Decodes a record into `slot`, as it is written and without the fields that are marked in `skipped`. Returns
+    /// whether it may have a value that is not valid for its logical type.
+    #[inline]
+    pub(crate) fn fill<'a>(
+        &'a self,
+        bytes: &'a [u8],
+        skipped: &[bool],
+        scratch: &mut Scratch,
+        slot: impl Slot<'a>,
+    ) -> Read<bool> {
+        let (model, progress) = (&self.model, &mut Progress::new(&self.model, bytes, self.output.limit));
+        match &self.codec {
+            Codec::Avro => avro::decode(model, &model.root, bytes, skipped, progress, slot)?,
+            Codec::Protobuf(layout) => {
+                protobuf::decode((model, layout), bytes, skipped, progress, scratch, slot)?
+            }
+            Codec::Connect => slot.put(connect::decode(model, bytes, progress)?)?,
+            Codec::Json => return Err("JSON is read as text"),
+        }
+        Ok(progress.has_invalid)
+    }
+
+    /// Decodes a record, but leaves out the fields that are marked in `skipped`.
     pub(crate) fn decode_only<'a>(
         &'a self,
         bytes: &'a [u8],
         skipped: &[bool],
     ) -> Result<Content<'a>, String> {
-        let mut progress = Progress::new(&self.model, bytes, self.output.limit);
-        let datum = match &self.codec {
-            Codec::Avro => avro::decode(&self.model, &self.model.root, bytes, skipped, &mut progress),
-            Codec::Protobuf(layout) => protobuf::decode(&self.model, layout, bytes, skipped, &mut progress),
-            Codec::Connect => connect::decode(&self.model, bytes, &mut progress),
-            Codec::Json => return self.output.json(bytes, self.names.is_some()),
-        };
-        let datum = datum.map_err(|reason| format!("cannot be decoded with {}: {reason}", self.label))?;
+        if matches!(self.codec, Codec::Json) {
+            return self.output.json(bytes, self.names.is_some());
+        }
+        let mut datum = Datum::Null;
+        let may_have_invalid = self
+            .fill(bytes, skipped, &mut Scratch::default(), &mut datum)
+            .map_err(|reason| format!("cannot be decoded with {}: {reason}", self.label))?;
         let datum = match &self.names {
             None => datum,
             Some(_) if self.output.has_tombstones() && matches!(datum, Datum::Null) => datum,
@@ -297,6 +361,6 @@ impl Writer {
             }
             Some(names) => Datum::Record(names, [datum].into()),
         };
-        Ok(Content::Datum { has_invalid: progress.has_invalid && datum.invalid().is_some(), datum })
+        Ok(Content::Datum { has_invalid: may_have_invalid && datum.invalid().is_some(), datum })
     }
 }

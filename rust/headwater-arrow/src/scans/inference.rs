@@ -12,10 +12,10 @@ use arrow_array::RecordBatch;
 use headwater_record::RecordId;
 
 use super::error::ScanError;
-use super::inference_cache::{InferenceCache, Summary};
+use super::inference_cache::{InferenceCache, Key, SourceId, Summary};
 use super::kept::Kept;
 use super::pieces::{Piece, Pieces, Step};
-use super::pipeline::{Pipeline, Worker};
+use super::pipeline::{Budget, Pipeline, Worker};
 use super::plan::ScanPlan;
 use crate::sources::{Stored, TopicSource};
 use crate::tables::decoder::{BatchLimits, Decoder};
@@ -51,8 +51,8 @@ pub struct InferenceScan<'a> {
     pub sample: Option<usize>,
     /// What to keep for the scan.
     pub keep: Keep,
-    /// A cache, and a text that is only equal for inferences that read the same bytes in the same way.
-    pub cache: Option<(&'a InferenceCache, &'a str)>,
+    /// A cache, and where the records come from.
+    pub cache: Option<(&'a InferenceCache, &'a SourceId)>,
 }
 
 impl<'a> InferenceScan<'a> {
@@ -73,16 +73,17 @@ impl<'a> InferenceScan<'a> {
     ) -> Result<(), ScanError> {
         let InferenceScan { table, plan, .. } = *self;
         let extent = plan.extent_in(source)?;
-        let reads_all = self.sample.is_none() && plan.times() == (i64::MIN..=i64::MAX);
+        let reads_all = self.sample.is_none() && plan.filter() == (i64::MIN..=i64::MAX, None);
         let cache = self.cache.filter(|_| reads_all && *inferred == Inferred::default());
-        let summary = match cache {
-            Some((cache, options)) => cache.get(options, &extent, source, &*plan.interrupt)?,
+        let cache = cache.and_then(|(cache, id)| Some((cache, Key::new(id, table, &extent)?)));
+        let summary = match &cache {
+            Some((cache, key)) => cache.get(key, &extent, source, &*plan.interrupt)?,
             None => Summary::empty(&extent, false),
         };
         let unread = summary.partitions.iter().zip(&extent.partitions);
         let unread =
             Vec::from_iter(unread.map(|(known, all)| (all.partition, known.offsets.end..all.range.end)));
-        kept.begin(extent.topic_id, plan.times());
+        kept.begin(extent.topic_id, plan.filter());
         let pieces = Pieces::new(&extent.topic, kept.parts(extent.topic_id, &unread, None), plan);
         let selection = self.keep.rows.then(|| Selection::new(table, self.keep.columns.as_deref())).flatten();
         let ends = extent.partitions.iter().map(|all| (all.partition, all.range.end));
@@ -103,13 +104,13 @@ impl<'a> InferenceScan<'a> {
         let is_whole_topic = plan.whole_topic().is_none();
         inferrer.add_subjects(is_whole_topic)?;
         inferrer.end();
-        if let Some((cache, options)) = cache {
+        if let Some((cache, key)) = cache {
             summary
                 .partitions
                 .iter_mut()
                 .zip(&extent.partitions)
                 .for_each(|(known, all)| known.offsets.end = all.range.end);
-            cache.put(options, &extent, summary);
+            cache.put(key, &extent, summary);
         }
         Ok(())
     }
@@ -145,7 +146,15 @@ impl Screener {
         let (rows, screened) = (batch.num_rows(), self.screen.read(&batch)?);
         let early = self.selection.clone().zip(screened.decoded).map(|(selection, (fields, columns))| {
             let records = batch.columns()[batch.num_columns() - selection.records.len()..].to_vec();
-            EarlyRows { selection, rows, records, fields, columns }
+            EarlyRows {
+                selection,
+                rows,
+                records,
+                fields,
+                columns,
+                malformed: screened.malformed,
+                lineage: screened.lineage,
+            }
         });
         let unusual = (!screened.unusual.is_empty()).then_some((batch, screened.unusual));
         Ok(Some(Finding { rows, first_tombstone: screened.first_tombstone, unusual, early }))
@@ -155,13 +164,11 @@ impl Screener {
 impl Worker for Screener {
     type Output = (Option<RecordId>, Vec<Finding>);
 
-    fn run(&mut self, piece: &Piece, bytes_max: usize) -> Option<Self::Output> {
-        let (raw, mut findings, mut bytes_left) =
-            (piece.open(&mut self.decoder).ok()?, Vec::new(), bytes_max);
+    fn run(&mut self, piece: &Piece, budget: &mut Budget) -> Option<Self::Output> {
+        let (raw, mut findings) = (piece.open(&mut self.decoder).ok()?, Vec::new());
         while let Some(finding) = self.next().ok()? {
             let unusual = finding.unusual.as_ref().map_or(0, |(batch, _)| batch.get_array_memory_size());
-            bytes_left =
-                bytes_left.checked_sub(unusual + finding.early.as_ref().map_or(0, EarlyRows::bytes))?;
+            budget.charge(unusual + finding.early.as_ref().map_or(0, EarlyRows::bytes))?;
             findings.push(finding);
         }
         (!self.screen.is_outdated()).then(|| (self.last_record(piece, &raw.bytes), findings))
@@ -235,10 +242,10 @@ impl Pass<'_, '_> {
         let records = selection.iter().flat_map(|selection| selection.records.iter().cloned());
         let rows = if selection.is_some() { plan.limits.rows } else { BatchLimits::default().rows };
         let limits = BatchLimits { rows: rows.min(self.scan.sample.unwrap_or(rows)), ..plan.limits };
-        let decoder = Decoder::new(Projection::viewing(&self.inferrer.columns(), records), limits);
+        let decoder = plan.decoder(Projection::viewing(&self.inferrer.columns(), records), limits);
         Screener {
-            decoder: decoder.with_times(plan.times()),
-            screen: self.inferrer.screen(selection.as_deref()),
+            decoder,
+            screen: self.inferrer.screen(selection.as_ref()),
             selection,
             ends: self.ends.clone(),
         }
@@ -268,6 +275,7 @@ impl Pass<'_, '_> {
     ) -> Result<(), ScanError> {
         let (bytes_max, mut rows) = (self.scan.keep.bytes_max, self.selection.as_ref().map(|_| Vec::new()));
         let mut bytes = self.kept.fetched_bytes + self.kept.row_bytes;
+        let records_left = self.records_left;
         for finding in findings {
             self.scan.plan.interrupt.check()?;
             let early = self.add(finding?)?;
@@ -283,6 +291,11 @@ impl Pass<'_, '_> {
         let known = &mut self.summary.partitions[self.begun - 1];
         known.last_record = last_record.or(known.last_record);
         self.summary.stored_bytes += piece.stored.bytes();
+        if self.records_left == records_left && self.scan.plan.keys.is_some() {
+            // The scan skips this piece, so the memory is left to those that have one of the keys.
+            self.kept.add_rows(piece.partition, piece.offsets.clone(), Vec::new());
+            return Ok(());
+        }
         if let Stored::Loaded(raw) = &piece.stored
             && bytes + raw.bytes.len() <= bytes_max
             && (rows.is_none() || self.kept.fetched_bytes < SPARE_FETCHED_BYTES)
@@ -315,8 +328,8 @@ impl Pass<'_, '_> {
         let may_have_misfits = self.inferrer.is_published() && !changed_or_bad.is_empty();
         self.are_workers_stale |= !changed_or_bad.is_empty();
         self.summary.add_examples(self.begun - 1, &batch, self.inferrer.columns().len(), changed_or_bad)?;
-        let is_current =
-            |early: &EarlyRows| early.selection.fields(&self.inferrer.inferred.fields) == early.fields;
-        Ok(early.filter(|early| bad_count == 0 && !may_have_misfits && is_current(early)))
+        let is_current = |early: &EarlyRows| early.selection.fields(self.inferrer.inferred) == early.fields;
+        let has_all_bad_rows = |early: &EarlyRows| early.malformed.len() as u64 == bad_count;
+        Ok(early.filter(|early| has_all_bad_rows(early) && !may_have_misfits && is_current(early)))
     }
 }

@@ -13,11 +13,13 @@
 //!
 //! Deliberately absent: where the batches come from, and threads. Polls and scans both use this module.
 
+pub(crate) mod arguments;
 pub(crate) mod decoder;
 pub(crate) mod error;
 pub(crate) mod fields;
 pub(crate) mod inferred;
 pub(crate) mod inferrer;
+pub(crate) mod key_set;
 pub(crate) mod names;
 pub(crate) mod options;
 pub(crate) mod originals;
@@ -25,6 +27,7 @@ pub(crate) mod poll;
 pub(crate) mod projection;
 pub(crate) mod records;
 pub(crate) mod requested_types;
+pub(crate) mod schema_rows;
 pub(crate) mod screen;
 pub(crate) mod selection;
 pub(crate) mod value_decoder;

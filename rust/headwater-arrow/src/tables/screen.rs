@@ -1,10 +1,14 @@
 //! Finds the records that inference must see, and decodes the others on the way. Any thread can do this.
 //!
-//! A screen has a copy of the shapes, and never changes a type in it. Shapes only grow, so a record that adds nothing to an old
-//! copy adds nothing to the current shapes either. Inference therefore reaches the same result from the unusual records
-//! alone, whichever copy has found them.
+//! A screen has a copy of the shapes. Shapes only grow, so a record that adds nothing to an old copy adds nothing to the
+//! current shapes either. Inference therefore reaches the same result from the unusual records alone, whichever copy
+//! has found them.
+//!
+//! Inference sees an unusual record before all that follow it, so the screen adds it to its copy at once. Otherwise,
+//! after a new field or a further digit of an id, all records that are waiting for a thread would be unusual.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
 use arrow_array::{Array, ArrayRef, ListArray, RecordBatch};
@@ -13,21 +17,28 @@ use arrow_schema::{ArrowError, Fields};
 use super::fields::fast_path::FastPath;
 use super::fields::row::Row;
 use super::fields::row_state::{RowState, width};
-use super::value_decoder::{Values, last_header, schema_header, values_of};
+use super::inferred::Inferred;
+use super::schema_rows::{SchemaRows, SubjectLineage};
+use super::selection::{MalformedRow, Selection};
+use super::value_decoder::{Values, last_header, read_object, schema_header, shortened, values_of};
 use crate::formats::changes::Action;
 use crate::formats::connect::may_be_envelope;
 use crate::formats::framing::SchemaHeader;
 use crate::formats::options::{Decoding, Envelope, Part};
+use crate::formats::protobuf::Scratch;
 use crate::formats::reader::Reader;
 use crate::formats::resolver::Resolver;
 use crate::formats::writer::Content;
 use crate::types::comparison::Comparison;
 use crate::types::header::TYPES_HEADER;
-use crate::types::shape::Objects;
+use crate::types::shape::{FIELDS_MAX, Objects, Survey};
 use crate::types::warnings::encoded_decimals;
 use crate::values::datum::Datum;
 use crate::values::json::Json;
 use crate::values::limit::DecodeLimit;
+
+/// The general path reads this much JSON in the time that a new fast path takes for each field.
+const RENEWAL_BYTES_PER_FIELD: usize = 64;
 
 /// The first columns of a batch for inference: the keys or values that it examines, and then the headers.
 pub(super) struct Examined<'a> {
@@ -73,8 +84,12 @@ pub(crate) struct Screened {
     /// The rows that inference must see, in order.
     pub(crate) unusual: Vec<usize>,
     pub(crate) first_tombstone: Option<usize>,
-    /// The selected fields with the types so far, if all values are plain JSON and fit them.
+    /// The selected fields with the types so far, if all values fit them.
     pub(crate) decoded: Option<(Fields, Vec<ArrayRef>)>,
+    /// The rows among these whose values are no JSON objects.
+    pub(crate) malformed: Vec<MalformedRow>,
+    /// The lineage that the fields depend on, if values had a schema.
+    pub(crate) lineage: Option<SubjectLineage>,
 }
 
 /// Screens consecutive batches.
@@ -111,6 +126,9 @@ impl Screen {
         let mut unusual = Vec::new();
         for row in 0..batch.num_rows() {
             let mut is_unusual = self.is_outdated || examined.new_types(row).is_some();
+            if is_unusual {
+                self.sieves.iter_mut().for_each(|sieve| sieve.json.learning.takes_types = false);
+            }
             for (index, sieve) in self.sieves.iter_mut().enumerate().filter(|_| !self.is_outdated) {
                 match sieve.read(examined.get(index, sieve.part, row), self.has_untyped) {
                     Verdict::Usual => {}
@@ -125,11 +143,13 @@ impl Screen {
                 unusual.push(row);
             }
         }
-        let values = self.sieves.first_mut().filter(|sieve| sieve.part == Part::Value);
+        let mut values = self.sieves.first_mut().filter(|sieve| sieve.part == Part::Value);
         let nulls = values.as_ref().and_then(|_| batch.column(0).nulls());
         let first_tombstone = nulls.and_then(|nulls| nulls.iter().position(|is_valid| !is_valid));
+        let lineage = values.as_ref().and_then(|values| Some(values.schema_rows.as_ref()?.lineage.clone()));
+        let malformed = values.as_mut().map(|values| std::mem::take(&mut values.json.malformed));
         let decoded = values.map(Sieve::finish).transpose()?.flatten().filter(|_| !self.is_outdated);
-        Ok(Screened { unusual, first_tombstone, decoded })
+        Ok(Screened { unusual, first_tombstone, decoded, malformed: malformed.unwrap_or_default(), lineage })
     }
 }
 
@@ -142,6 +162,9 @@ pub(super) struct Sieve {
     /// Whether the rows need their actions. Only a decoder finds those of change events.
     needs_actions: bool,
     json: JsonSieve,
+    /// Created for the first record with a schema that goes into the columns.
+    schema_rows: Option<SchemaRows>,
+    scratch: Scratch,
 }
 
 struct JsonSieve {
@@ -155,6 +178,49 @@ struct JsonSieve {
     /// Their columns, until a record of the batch does not fit.
     row: Option<Row>,
     bytes: usize,
+    malformed: Vec<MalformedRow>,
+    selection: Option<Arc<Selection>>,
+    learning: Learning,
+}
+
+/// What a sieve has added to its copy of the shapes.
+#[derive(Default)]
+struct Learning {
+    /// Whether it takes fields and types, and not only digits. Inference alone knows what fits a table or the types in
+    /// a header, and which objects become maps at the limit of fields.
+    takes_types: bool,
+    /// Whether the fields to decode may have changed.
+    has_new_types: bool,
+    /// At least the number of fields.
+    fields_max: usize,
+    /// The bytes that the general path has read since the shapes have changed.
+    slow_bytes: Option<usize>,
+    /// How many of those are worth a new fast path.
+    slow_bytes_max: usize,
+}
+
+impl Learning {
+    fn new(shapes: &Objects, takes_types: bool) -> Learning {
+        let fields_max = shapes.count();
+        let slow_bytes_max = RENEWAL_BYTES_PER_FIELD * fields_max;
+        Learning { takes_types, fields_max, slow_bytes_max, ..Learning::default() }
+    }
+
+    /// Adds the fields of a valid record to `shapes`.
+    fn add(&mut self, shapes: &mut Objects, fields: Objects) {
+        let count = fields.count();
+        if self.takes_types && self.fields_max + count > FIELDS_MAX {
+            self.fields_max = shapes.count();
+            self.takes_types = self.fields_max + count <= FIELDS_MAX;
+        }
+        if self.takes_types {
+            shapes.merge(fields);
+            (self.has_new_types, self.fields_max) = (true, self.fields_max + count);
+        } else {
+            shapes.merge_digits(&fields);
+        }
+        self.slow_bytes.get_or_insert(0);
+    }
 }
 
 impl Sieve {
@@ -162,36 +228,55 @@ impl Sieve {
         part: Part,
         reader: &Reader,
         resolver: &Resolver,
-        shapes: &Objects,
-        fields: Option<Fields>,
+        inferred: &Inferred,
+        selection: Option<&Arc<Selection>>,
         needs_actions: bool,
         decoding: &Decoding,
     ) -> Sieve {
+        let shapes = if part == Part::Key { &inferred.key } else { &inferred.fields };
+        let fields = selection.map(|selection| selection.fields(inferred));
         let json = JsonSieve {
             shapes: shapes.clone(),
             fast_path: FastPath::new(&fields.clone().unwrap_or_default(), Some(shapes), false),
             comparison: Comparison::default(),
             state: RowState::default(),
             limit: decoding.limit,
-            fields: fields.map(|fields| (fields.clone(), fields.iter().map(width).sum())),
+            fields: fields.map(with_width),
+            malformed: Vec::new(),
+            selection: selection.cloned(),
+            learning: Learning::new(shapes, inferred.published.is_none()),
             row: None,
             bytes: 0,
         };
         let envelope = decoding.envelope;
         let needs_actions = needs_actions && part == Part::Value && Action::depends_on_fields(envelope);
-        Sieve { part, reader: reader.fork(), resolver: resolver.fork(), envelope, needs_actions, json }
+        Sieve {
+            part,
+            reader: reader.fork(),
+            resolver: resolver.fork(),
+            envelope,
+            needs_actions,
+            json,
+            schema_rows: None,
+            scratch: Scratch::default(),
+        }
     }
 
     fn begin(&mut self) -> Result<(), ArrowError> {
         let JsonSieve { fields, row, bytes, state, .. } = &mut self.json;
         if let (Some((fields, _)), None) = (fields, &row) {
             *row = Some(Row::new(fields)?);
+            // The fields may have changed.
+            self.schema_rows = None;
         }
         (*bytes, *state) = (0, RowState::default());
         Ok(())
     }
 
     fn finish(&mut self) -> Result<Option<(Fields, Vec<ArrayRef>)>, ArrowError> {
+        if self.json.learning.has_new_types {
+            self.json.renew();
+        }
         let JsonSieve { fields: Some((fields, _)), row: Some(row), state, .. } = &mut self.json else {
             return Ok(None);
         };
@@ -211,15 +296,14 @@ impl Sieve {
             }
             Some((bytes, header)) if has_untyped && self.reader.is_plain(bytes, header) => {
                 if !(self.needs_actions || self.reader.opens_events()) {
-                    self.json.read(bytes, bytes.len())
+                    self.json.read(bytes, bytes)
                 } else if !may_be_envelope(bytes) && self.json.read_ordinary(bytes) {
                     Verdict::Usual
                 } else {
                     self.read_other(bytes, header, has_untyped)
                 }
             }
-            Some((bytes, header)) if self.reader.has_skimmed(bytes, header) => {
-                self.json.row = None;
+            Some((bytes, header)) if self.json.row.is_none() && self.reader.has_skimmed(bytes, header) => {
                 Verdict::Usual
             }
             Some((bytes, header)) => self.read_other(bytes, header, has_untyped),
@@ -227,12 +311,32 @@ impl Sieve {
     }
 
     fn read_other(&mut self, bytes: &[u8], header: Option<SchemaHeader<'_>>, has_untyped: bool) -> Verdict {
-        let Sieve { part, reader, resolver, envelope, needs_actions, json } = self;
+        let Sieve { part, reader, resolver, envelope, needs_actions, json, schema_rows, scratch } = self;
         if reader.prepare(bytes, header).is_err() || resolver.ambiguity(reader, bytes, header) != Ok(None) {
             return Verdict::Outdates;
         }
-        let (version, row) = (reader.version(), json.row.take());
-        let verdict = match reader.read(bytes, header) {
+        let (version, mut is_added) = (reader.version(), false);
+        let found = reader.read_with(bytes, header, &mut |writer, encoded| {
+            if let (Some(row), Some((fields, _)), Some(_)) =
+                (&mut json.row, &json.fields, resolver.find(writer))
+            {
+                let envelope = if *needs_actions { *envelope } else { Some(Envelope::Absent) };
+                let rows = schema_rows
+                    .get_or_insert_with(|| SchemaRows::new(resolver, fields, &json.shapes, envelope));
+                if let Some(content) = rows.add(writer, (encoded, bytes.len()), row, &mut json.state) {
+                    is_added = true;
+                    return Ok(if writer.is_skimmed() { Content::NULL } else { content });
+                }
+            }
+            if writer.is_skimmed() { Ok(Content::NULL) } else { writer.check(encoded, scratch) }
+        });
+        let row = if is_added {
+            json.count_row();
+            None
+        } else {
+            json.row.take()
+        };
+        let verdict = match found {
             Err(_) => Verdict::Unusual,
             // A tombstone that only decoding shows.
             Ok((Content::Datum { datum: Datum::Null, .. }, None)) if *part == Part::Value => Verdict::Unusual,
@@ -249,7 +353,7 @@ impl Sieve {
                     && Action::of(&Content::Json((&*text).into()), None, *envelope) != Action::Upsert;
                 json.state.has_plain_events |= matches!(text, Cow::Owned(_));
                 json.row = row.filter(|_| writer.is_none() && !is_event);
-                json.read(&text, bytes.len())
+                json.read(&text, bytes)
             }
             Ok((Content::Datum { mut datum, has_invalid: false }, Some(writer)))
                 if writer.has_open_decimals =>
@@ -263,12 +367,8 @@ impl Sieve {
                     Verdict::Unusual
                 }
             }
-            Ok((Content::Datum { has_invalid, .. }, _)) => {
-                if has_invalid {
-                    Verdict::Unusual
-                } else {
-                    Verdict::Usual
-                }
+            Ok((Content::Datum { has_invalid, .. } | Content::Consumed { has_invalid }, _)) => {
+                if has_invalid { Verdict::Unusual } else { Verdict::Usual }
             }
         };
         if reader.version() == version { verdict } else { Verdict::Outdates }
@@ -300,9 +400,9 @@ impl JsonSieve {
         true
     }
 
-    /// Reads the JSON text of a key or value that has `length` bytes.
+    /// Reads the JSON text of a key or value that is stored as `bytes`.
     #[inline]
-    fn read(&mut self, text: &[u8], length: usize) -> Verdict {
+    fn read(&mut self, text: &[u8], bytes: &[u8]) -> Verdict {
         let Some(row) = &mut self.row else {
             return if self.fast_path.check(text, &mut self.state) {
                 Verdict::Usual
@@ -311,14 +411,22 @@ impl JsonSieve {
             };
         };
         // A compressed record is shorter than its strings.
-        self.bytes += text.len().saturating_sub(length);
-        self.state.begin(length, self.limit);
+        self.bytes += text.len().saturating_sub(bytes.len());
+        self.state.begin(bytes.len(), self.limit);
         if self.fast_path.read(text, row, &mut self.state) {
             self.count_row();
             return Verdict::Usual;
         }
-        if row.read(&mut Json::new(text), &mut self.state).is_err() || !self.state.problems.is_empty() {
-            self.row = None;
+        match read_object(text, row, &mut self.state) {
+            Ok(()) if self.state.problems.is_empty() => {}
+            // The reasons of other bad rows depend on the final types.
+            Err(reason) if std::ptr::eq(text, bytes) => {
+                let reason = String::from(reason.map_text(&shortened));
+                self.bytes += reason.len() + bytes.len();
+                self.malformed.push(MalformedRow { row: row.rows(), reason, value: bytes.to_vec() });
+                row.null();
+            }
+            _ => self.row = None,
         }
         self.count_row();
         self.compare(text)
@@ -335,11 +443,45 @@ impl JsonSieve {
 
     fn compare(&mut self, text: &[u8]) -> Verdict {
         self.shapes.compare_value(text, true, &mut self.comparison);
-        if self.comparison.is_covered() {
-            return Verdict::Usual;
+        let is_covered = self.comparison.is_covered();
+        if !is_covered {
+            self.learn(text);
         }
-        // Inference sees this record before all that follow it.
-        self.fast_path.learn_digits(text, &mut self.state);
-        Verdict::Unusual
+        if let Some(bytes) = &mut self.learning.slow_bytes {
+            *bytes += text.len();
+            if *bytes > self.learning.slow_bytes_max {
+                self.renew();
+            }
+        }
+        if is_covered { Verdict::Usual } else { Verdict::Unusual }
     }
+
+    /// Adds an unusual record to the shapes, unless it is bad.
+    fn learn(&mut self, text: &[u8]) {
+        let (mut json, mut survey) = (Json::new(text), Survey::new(self.limit));
+        if let Ok(fields) = Objects::read(&mut json, 0, &mut survey)
+            && json.end().is_ok()
+            && !(survey.is_bad || survey.is_full() || self.comparison.has_invalid_text)
+        {
+            self.learning.add(&mut self.shapes, fields);
+        }
+    }
+
+    /// Adapts the fast path and the fields to the shapes. Gives up the columns of this batch if their types change.
+    fn renew(&mut self) {
+        if let Some(selection) = self.selection.as_ref().filter(|_| self.learning.has_new_types) {
+            let fields = Some(with_width(selection.fields_of(&self.shapes, &Objects::default())));
+            if fields != self.fields {
+                (self.fields, self.row) = (fields, None);
+            }
+        }
+        let fields = self.fields.clone().map(|(fields, _)| fields).unwrap_or_default();
+        self.fast_path = FastPath::new(&fields, Some(&self.shapes), false);
+        self.learning = Learning::new(&self.shapes, self.learning.takes_types);
+    }
+}
+
+fn with_width(fields: Fields) -> (Fields, usize) {
+    let bytes = fields.iter().map(width).sum();
+    (fields, bytes)
 }

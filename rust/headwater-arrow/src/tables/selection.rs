@@ -4,16 +4,26 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::{Array, ArrayRef, RecordBatch, RecordBatchOptions, StructArray, new_null_array};
-use arrow_schema::{DataType, Field, Fields};
+use arrow_array::{
+    Array, ArrayRef, BinaryArray, ListArray, MapArray, RecordBatch, RecordBatchOptions, StringArray,
+    StructArray, new_null_array,
+};
+use arrow_schema::{DataType, Field, FieldRef, Fields};
 
 use super::fields::row_state::width;
+use super::inferred::Inferred;
 use super::names::{ALL_FIELDS, column_of_field};
 use super::options::TableOptions;
 use super::projection::{Column, Projection, Slot, optional_column};
 use super::requested_types::cast_column;
+use super::schema_rows::SubjectLineage;
+use super::{BadRows, TypedValues};
 use crate::formats::options::Part;
+use crate::types::maps::find_maps;
 use crate::types::shape::Objects;
+
+/// Only a decoder can tell whether rows with wider elements are too large for their records.
+const ELEMENT_BYTES_MAX: usize = 4 << 10;
 
 /// The columns that a reader will probably ask for. Their names may be unknown so far, and their case is ignored.
 #[derive(Debug)]
@@ -48,13 +58,21 @@ impl Selection {
         })
     }
 
-    /// Returns the selected fields, with the types that `shapes` has so far.
-    pub(crate) fn fields(&self, shapes: &Objects) -> Fields {
-        shapes.fields(&DataType::Null).iter().filter(|field| self.has_field(field.name())).cloned().collect()
+    /// Returns the selected fields, with the types that they would get if inference ended now.
+    pub(crate) fn fields(&self, inferred: &Inferred) -> Fields {
+        let published = inferred.published.as_ref().map(|[values, _]| &values.fields);
+        self.fields_of(&inferred.fields, published.unwrap_or(&Objects::default()))
+    }
+
+    pub(super) fn fields_of(&self, shapes: &Objects, published: &Objects) -> Fields {
+        let selected = shapes.0.iter().filter(|(name, _)| self.has_field(name));
+        let mut selected = Objects(selected.map(|(name, shape)| (name.clone(), shape.clone())).collect());
+        find_maps(&mut selected, published);
+        selected.fields(&DataType::Null)
     }
 }
 
-/// Valid rows that inference has decoded with the types that it knew at the time.
+/// Rows that inference has decoded with the types that it knew at the time.
 #[derive(Clone, Debug)]
 pub(crate) struct EarlyRows {
     pub(crate) selection: Arc<Selection>,
@@ -64,11 +82,31 @@ pub(crate) struct EarlyRows {
     /// All selected fields that these rows have.
     pub(crate) fields: Fields,
     pub(crate) columns: Vec<ArrayRef>,
+    /// In order. All other rows are valid.
+    pub(crate) malformed: Vec<MalformedRow>,
+    /// The lineage that has given them their names and defaults, if records had a schema.
+    pub(crate) lineage: Option<SubjectLineage>,
+}
+
+/// A bad row whose value is no JSON object, so that all its fields are null.
+#[derive(Clone, Debug)]
+pub(crate) struct MalformedRow {
+    pub(super) row: usize,
+    pub(super) reason: String,
+    pub(super) value: Vec<u8>,
 }
 
 impl EarlyRows {
     pub(crate) fn bytes(&self) -> usize {
-        self.records.iter().chain(&self.columns).map(Array::get_array_memory_size).sum()
+        let malformed =
+            self.malformed.iter().map(|bad| size_of_val(bad) + bad.reason.len() + bad.value.len());
+        self.records.iter().chain(&self.columns).map(Array::get_array_memory_size).chain(malformed).sum()
+    }
+
+    /// Returns `None` for each valid row.
+    fn malformed_by_row(&self) -> impl Iterator<Item = Option<&MalformedRow>> {
+        let mut malformed = self.malformed.iter().peekable();
+        (0..self.rows).map(move |row| malformed.next_if(|bad| bad.row == row))
     }
 
     /// Returns whether [`EarlyRows::to_batch`] gives what a decoder with this projection would.
@@ -76,6 +114,11 @@ impl EarlyRows {
         let fits_limit = projection.typed(Part::Value).is_none_or(|typed| {
             self.rows * typed.fields.iter().map(width).sum::<usize>() <= typed.decoding.limit.columns()
         });
+        let takes_bad_rows =
+            |typed: &TypedValues| typed.bad_rows == BadRows::Column && !projection.has_actions();
+        if !self.malformed.is_empty() && !projection.typed(Part::Value).is_some_and(takes_bad_rows) {
+            return false;
+        }
         let empty = |columns: &[ArrayRef]| columns.iter().map(|column| column.slice(0, 0)).collect();
         let sample = EarlyRows {
             rows: 0,
@@ -83,21 +126,40 @@ impl EarlyRows {
             columns: empty(&self.columns),
             ..self.clone()
         };
-        fits_limit && projection.typed(Part::Key).is_none() && sample.to_batch(projection).is_some()
+        let has_lineage = self.lineage.as_deref().zip(projection.typed(Part::Value)).is_none_or(
+            |((subject, own), typed)| {
+                typed.lineages.as_ref().and_then(|lineages| lineages.get(subject)) == Some(own)
+            },
+        );
+        fits_limit
+            && has_lineage
+            && projection.typed(Part::Key).is_none()
+            && sample.to_batch(projection).is_some()
     }
 
     /// Returns the rows with the columns of `projection`; `None` if one is missing, or its type has widened.
     pub(crate) fn to_batch(&self, projection: &Projection) -> Option<RecordBatch> {
+        let limit = projection.typed(Part::Value).map_or(0, |typed| typed.decoding.limit.columns());
+        let mut completion = Completion { element_bytes_left: limit / 2 };
         let column = |(slot, field): (&Slot, &Arc<Field>)| match slot {
             Slot::Field(Part::Value, index, nested) => {
                 let whole = &projection.typed(Part::Value)?.fields[*index];
                 let is_known = self.selection.has_field(whole.name());
-                let column = is_known.then(|| completed(&self.fields, &self.columns, whole, self.rows))??;
+                let column =
+                    is_known.then(|| completion.field(&self.fields, &self.columns, whole, self.rows))??;
                 let column = nested.iter().fold(&column, |column, index| column.as_struct().column(*index));
                 cast_column(column.clone(), field.data_type()).ok()
             }
-            Slot::Error(Part::Value) | Slot::Raw(Part::Value) => {
+            Slot::Error(Part::Value) | Slot::Raw(Part::Value) if self.malformed.is_empty() => {
                 Some(new_null_array(field.data_type(), self.rows))
+            }
+            Slot::Error(Part::Value) => {
+                let reasons = StringArray::from_iter(self.malformed_by_row().map(|bad| Some(&bad?.reason)));
+                cast_column(Arc::new(reasons), field.data_type()).ok()
+            }
+            Slot::Raw(Part::Value) => {
+                let values = BinaryArray::from_iter(self.malformed_by_row().map(|bad| Some(&bad?.value)));
+                cast_column(Arc::new(values), field.data_type()).ok()
             }
             other => {
                 let index = self.selection.records.iter().position(|(slot, _)| slot == other)?;
@@ -111,22 +173,62 @@ impl EarlyRows {
     }
 }
 
-/// Returns the column of `wanted` among these, with nulls for the fields that had no values.
-fn completed(fields: &Fields, columns: &[ArrayRef], wanted: &Field, rows: usize) -> Option<ArrayRef> {
-    let Some((index, field)) = fields.find(wanted.name()).filter(|(_, field)| !field.data_type().is_null())
-    else {
-        return Some(new_null_array(wanted.data_type(), rows));
-    };
-    match (field.data_type(), wanted.data_type()) {
-        _ if **field == *wanted => Some(columns[index].clone()),
-        (DataType::Struct(own), DataType::Struct(all)) => {
-            let structs = columns[index].as_struct();
-            let inner = all
-                .iter()
-                .map(|field| completed(own, structs.columns(), field, rows))
-                .collect::<Option<_>>()?;
-            Some(Arc::new(StructArray::try_new(all.clone(), inner, structs.nulls().cloned()).ok()?))
+/// Gives columns the fields that their rows did not have.
+struct Completion {
+    /// The memory for the elements of the lists and maps that change.
+    element_bytes_left: usize,
+}
+
+impl Completion {
+    /// Returns the column of `wanted` among these, with nulls for the fields that had no values.
+    fn field(
+        &mut self,
+        fields: &Fields,
+        columns: &[ArrayRef],
+        wanted: &Field,
+        rows: usize,
+    ) -> Option<ArrayRef> {
+        match fields.find(wanted.name()) {
+            Some((index, field)) => self.column(field, &columns[index], wanted),
+            None => Some(new_null_array(wanted.data_type(), rows)),
         }
-        _ => None,
+    }
+
+    fn column(&mut self, field: &Field, column: &ArrayRef, wanted: &Field) -> Option<ArrayRef> {
+        let (rows, nulls) = (column.len(), column.nulls().cloned());
+        Some(match (field.data_type(), wanted.data_type()) {
+            _ if field == wanted => column.clone(),
+            (DataType::Null, data_type) => new_null_array(data_type, rows),
+            (DataType::Struct(own), DataType::Struct(all)) => {
+                let inner =
+                    all.iter().map(|field| self.field(own, column.as_struct().columns(), field, rows));
+                Arc::new(StructArray::try_new(all.clone(), inner.collect::<Option<_>>()?, nulls).ok()?)
+            }
+            // So far there was only `{}`.
+            (DataType::Map(..), DataType::Struct(all)) if column.as_map().entries().is_empty() => {
+                let inner = all.iter().map(|field| new_null_array(field.data_type(), rows));
+                Arc::new(StructArray::try_new(all.clone(), inner.collect(), nulls).ok()?)
+            }
+            (DataType::List(own), DataType::List(item)) => {
+                let lists = column.as_list::<i32>();
+                let elements = self.elements(own, lists.values(), item)?;
+                Arc::new(ListArray::try_new(item.clone(), lists.offsets().clone(), elements, nulls).ok()?)
+            }
+            (DataType::Map(own, _), DataType::Map(pair, _)) => {
+                let (maps, offsets) = (column.as_map(), column.as_map().offsets().clone());
+                let entries = self.elements(own, &(Arc::new(maps.entries().clone()) as ArrayRef), pair)?;
+                Arc::new(
+                    MapArray::try_new(pair.clone(), offsets, entries.as_struct().clone(), nulls, false)
+                        .ok()?,
+                )
+            }
+            _ => return None,
+        })
+    }
+
+    fn elements(&mut self, field: &Field, elements: &ArrayRef, wanted: &FieldRef) -> Option<ArrayRef> {
+        let width = Some(width(wanted)).filter(|width| *width <= ELEMENT_BYTES_MAX)?;
+        self.element_bytes_left = self.element_bytes_left.checked_sub(elements.len() * width)?;
+        self.column(field, elements, wanted)
     }
 }

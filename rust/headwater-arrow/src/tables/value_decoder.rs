@@ -13,12 +13,14 @@ use headwater_error::Explanation;
 use super::fields::fast_path::FastPath;
 use super::fields::row::Row;
 use super::fields::row_state::{RowState, width};
+use super::fields::slots::Encoded;
 use super::{BadRows, TypedValues};
 use crate::formats::changes::Action;
 use crate::formats::connect::may_be_envelope;
 use crate::formats::debezium::ADDED_FIELDS;
 use crate::formats::framing::{SchemaHeader, framing_hint};
 use crate::formats::options::{Decoding, Envelope, Part};
+use crate::formats::protobuf::Scratch;
 use crate::formats::reader::Reader;
 use crate::formats::resolver::Resolver;
 use crate::formats::schemas::RegistryFailure;
@@ -77,6 +79,7 @@ pub(crate) struct ValueDecoder {
     resolver: Resolver,
     comparison: Comparison,
     fast_path: FastPath,
+    scratch: Scratch,
     extras: Extras,
     /// Whether a JSON object with the keys of a change event must leave the fast path.
     looks_for_events: bool,
@@ -146,6 +149,7 @@ impl ValueDecoder {
             fast_path: FastPath::new(&typed.fields, guard.map(Guard::widest).as_ref(), ignores_others),
             typed,
             row: None,
+            scratch: Scratch::default(),
             part,
             reader,
             resolver,
@@ -206,14 +210,21 @@ impl ValueDecoder {
             return Err(Undecodable::Row(reason));
         }
         let mut failure = None;
-        let found = self.reader.read_with(value, header, &mut |writer, bytes| match writer
-            .skippable_fields()
-            .map(|_| self.resolver.resolve(writer))
-            .transpose()
-        {
-            Ok(resolved) => writer
-                .decode_only(bytes, resolved.map_or(&[], |(index, _)| &self.resolver.get(index).skipped)),
-            Err(reason) => Err(failure.insert(reason).to_string()),
+        let found = self.reader.read_with(value, header, &mut |writer, bytes| {
+            let index = match writer.skippable_fields() {
+                Some(_) => Some(
+                    self.resolver.resolve(writer).map_err(|reason| failure.insert(reason).to_string())?.0,
+                ),
+                None => self.resolver.find(writer),
+            };
+            let Some(resolved) = index.map(|index| self.resolver.get(index)) else {
+                return writer.decode(bytes);
+            };
+            // Only its value shows which type of a union a record has.
+            let route = resolved.route.as_ref().filter(|_| types.is_none() || writer.record_types.len() == 1);
+            let encoded = route.map(|route| Encoded { writer, bytes, route, skipped: &resolved.skipped });
+            let added = encoded.and_then(|encoded| columns.decode(encoded, &mut self.scratch, state));
+            added.map_or_else(|| writer.decode_only(bytes, &resolved.skipped), Ok)
         });
         let found =
             found.map_err(|reason| failure.map_or(Undecodable::Row(reason), Undecodable::Registry))?;
@@ -250,13 +261,8 @@ impl ValueDecoder {
             (Content::Json(text), _)
                 if (is_rewritten || !has_tried_fast_path) && self.fast_path.read(&text, columns, state) => {}
             (Content::Json(text), _) => {
-                let (mut json, rows) = (Json::new(&text), columns.rows());
-                let read = columns
-                    .read(&mut json, state)
-                    .and_then(|()| json.end().inspect_err(|_| columns.truncate(rows)));
-                read.map_err(|malformed| {
-                    Explanation::new(format!("not a JSON object: {malformed}"), framing_hint(&text))
-                })?;
+                let rows = columns.rows();
+                read_object(&text, columns, state)?;
                 if let Some(guard) = &self.typed.guard {
                     guard.compare(&text, &columns.found, &mut self.comparison);
                     state.problems.add_others(&mut self.comparison.problems);
@@ -269,6 +275,7 @@ impl ValueDecoder {
                     }
                 }
             }
+            (Content::Consumed { .. }, _) => {}
             (Content::Datum { datum: Datum::Null, .. }, _) | (_, None) => columns.null(),
             (Content::Datum { mut datum, .. }, Some(writer)) => {
                 let (index, _) = self.resolver.resolve(writer).map_err(Undecodable::Registry)?;
@@ -377,6 +384,9 @@ impl RowsInProgress<'_> {
             Ok(_) => state.problems.to_string().into(),
             Err(failure @ Undecodable::Registry(_)) => return Err(failure),
             Err(Undecodable::Row(reason)) => {
+                if columns.rows() > row {
+                    columns.truncate(row);
+                }
                 columns.null();
                 reason
             }
@@ -489,6 +499,14 @@ impl RowsInProgress<'_> {
     }
 }
 
+/// Adds a row with the general path. The error says why the text is no object, and does not depend on the columns.
+pub(super) fn read_object(text: &[u8], columns: &mut Row, state: &mut RowState) -> Result<(), Explanation> {
+    let (mut json, rows) = (Json::new(text), columns.rows());
+    let read =
+        columns.read(&mut json, state).and_then(|()| json.end().inspect_err(|_| columns.truncate(rows)));
+    read.map_err(|malformed| Explanation::new(format!("not a JSON object: {malformed}"), framing_hint(text)))
+}
+
 /// Returns the header of a row that holds the schema id of its key or value.
 #[inline]
 pub(crate) fn schema_header(headers: &ListArray, row: usize, part: Part) -> Option<SchemaHeader<'_>> {
@@ -514,7 +532,7 @@ pub(super) fn last_header<'a>(headers: &'a ListArray, row: usize, name: &str) ->
     })
 }
 
-fn shortened(text: &str) -> String {
+pub(super) fn shortened(text: &str) -> String {
     text.char_indices()
         .nth(REASON_CHARS)
         .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))

@@ -88,13 +88,19 @@ impl<'a> Datum<'a> {
     /// Returns a map whose keys are text. Of equal keys, the last one counts.
     pub(crate) fn map(entries: Vec<(Datum<'a>, Datum<'a>)>) -> Datum<'a> {
         let mut seen = HashSet::new();
-        let entries = entries.into_iter().rev().map(|(key, value)| match key {
-            Datum::Text(key) => (key, value),
-            other => (String::from_utf8_lossy(&other.to_json()).trim_matches('"').to_owned().into(), value),
-        });
+        let entries = entries.into_iter().rev().map(|(key, value)| (key.into_key(), value));
         let mut entries: Vec<_> = entries.filter(|(key, _)| seen.insert(key.clone())).collect();
         entries.reverse();
         Datum::Map(entries)
+    }
+
+    /// Returns the text of a map's key.
+    #[inline]
+    pub(crate) fn into_key(self) -> Cow<'a, str> {
+        match self {
+            Datum::Text(key) => key,
+            other => String::from_utf8_lossy(&other.to_json()).trim_matches('"').to_owned().into(),
+        }
     }
 
     /// Takes a field out of a record; null if there is none.

@@ -33,7 +33,7 @@ pub(crate) fn expand([start, middle, end]: Pattern<'_>, bytes: usize) -> Vec<u8>
 }
 
 /// Values, each with an Avro or Protobuf schema, with column types, or with neither.
-pub(crate) const VALUES: [(&str, Pattern<'_>); 14] = [
+pub(crate) const VALUES: [(&str, Pattern<'_>); 16] = [
     ("", [br#"{"schema":{"type":"int32","x":["#, br#"{"":{"":{"":{"":0}}}},"#, br#"0]},"payload":1}"#]),
     (
         "",
@@ -65,6 +65,8 @@ pub(crate) const VALUES: [(&str, Pattern<'_>); 14] = [
     (r#"{"type":"array","items":"string"}"#, [b"", b"\x02\x20\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0", b"\0"]),
     ("message M { repeated M a = 1; optional int32 b = 2; optional int32 c = 3; }", [b"", b"\x0a\0", b""]),
     ("message M { map<int32, M> a = 1; }", [b"", b"\x0a\0", b""]),
+    ("message M { optional M a = 1; }", [b"", b"\x0a\0", b""]),
+    ("message M { repeated int32 a = 1; }", [b"", b"\x0a\0", b""]),
 ];
 
 /// Schemas, each with the name of its format.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use headwater_arrow::sources::{MemorySource, Source};
 use headwater_arrow::{
     BadRows, FieldSource, InferenceCache, InferenceScan, Inferred, Keep, Kept, Pool, Scan, ScanPlan,
-    TableOptions,
+    SourceId, TableOptions,
 };
 use headwater_record::{BatchBuilder, Compression};
 
@@ -60,7 +60,8 @@ pub(crate) fn options(schema: &str, columns: &[&str], bad_rows: Option<BadRows>)
 impl Engine<'_> {
     pub(crate) fn read(self, table: &TableOptions, source: Source) -> Outcome {
         // Each read has its own warnings.
-        let table = TableOptions { decoding: Default::default(), ..table.clone() };
+        let mut table = table.clone();
+        table.decoding.warnings = Default::default();
         let mut outcome = Outcome::default();
         outcome.error = self.fill(&table, source, &mut outcome).err().map(|error| plain(&error.to_string()));
         outcome.warnings.extend(table.decoding.warnings.take());
@@ -80,7 +81,8 @@ impl Engine<'_> {
         let (mut inferred, mut kept) = (Inferred::default(), Kept::default());
         if table.known()?.is_none() {
             let keep = Keep { rows: self.kept_bytes > 0, columns: None, bytes_max: self.kept_bytes };
-            let cache = self.cache.map(|cache| (cache, ""));
+            let id = SourceId::default();
+            let cache = self.cache.map(|cache| (cache, &id));
             InferenceScan { keep, cache, ..InferenceScan::new(table, &plan) }.run(
                 &mut inferred,
                 &mut *source,

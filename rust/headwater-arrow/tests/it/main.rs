@@ -10,6 +10,7 @@ macro_rules! cases {
 mod allocation;
 mod amplification;
 mod bad_values;
+mod binary;
 mod crafted;
 mod decode;
 mod engines;
@@ -20,6 +21,7 @@ mod inference;
 mod logs;
 mod model;
 mod recognition;
+mod routes;
 mod rows;
 mod scan;
 mod subject;

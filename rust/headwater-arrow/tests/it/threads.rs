@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use headwater_arrow::sources::{Bounds, Source, Stored, Topic, TopicSource};
 use headwater_arrow::{
-    BadRows, InferenceCache, InferenceScan, Inferred, Interrupt, Keep, Kept, PartitionError, Scan, ScanPlan,
-    SourceError,
+    BadRows, BatchLimits, InferenceCache, InferenceScan, Inferred, Interrupt, Keep, Kept, PartitionError,
+    Pool, Scan, ScanPlan, SourceError,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -17,8 +17,8 @@ use crate::engines::{Engine, check_engines, options, topic};
 
 const ALL: usize = usize::MAX;
 
-/// Values that belong into one column. The first ones are the most common.
-const KINDS: [&[&str]; 8] = [
+/// Values that belong into one column. The first ones are the most common. `@` becomes the index of the record.
+const KINDS: [&[&str]; 15] = [
     &[
         "1",
         "-20",
@@ -71,8 +71,15 @@ const KINDS: [&[&str]; 8] = [
         r#"{"z":[1]}"#,
         r#"{"x":1,"x":2}"#,
     ],
+    &["123456789012345678.25", "-@", "0.5", "0.125", "1234567890123456789.5", "1e2", "00.5", "-0.00"],
+    &[r#"{"p":[@, "\u00e9\n"]}"#, "@", r#"[ "é" , NaN,null]"#, "[1 2]", r#""\/""#, "nulll", "1e400"],
+    &[r#"{"k@":@}"#, "{}", r#"{ "\u006b@" : null }"#, r#"{"k":1,"\u006b":2}"#, r#"{"é@":"x"}"#, r#"{"k" 1}"#],
+    &[r#"{"k@":{"x":[@]}}"#, r#"{"k1":{"y":null}}"#, r#"{"k@":{"x":[]}}"#, r#"{"k@":{"y":"a","x":[0.5]}}"#],
+    &["18446744073709551615", "@", "-0", "184467440737095516150", "1.0", "1.5"],
+    &[r#""n/a""#, "-1.50", "true", "1.5e-7", r#""\u00e9""#, "1e400", "truex", "[]"],
+    &["[]", "[{}]", r#"[{"x":null}]"#, r#"[{"x":@},null]"#, r#"[{"y@":[{"z":1}]}]"#],
 ];
-const TYPES: [&str; 10] = [
+const TYPES: [&str; 15] = [
     "long",
     "double",
     "string",
@@ -83,15 +90,23 @@ const TYPES: [&str; 10] = [
     "struct<x: long, y: string>",
     "decimal(20, 2)",
     "variant",
+    "map<string, long>",
+    "map<string, struct<x: array<double>>>",
+    "decimal(20, 0)",
+    "string",
+    "array<struct<x: long>>",
 ];
 const KEYS: [&str; 6] = ["a", "b", "c", r"\u0061", "d", "a key that is longer than sixteen bytes"];
+
+/// The choices of a key, a kind, a value, and of what is left out.
+type Member = (usize, usize, usize, usize);
 
 /// Returns a schema, and objects that mostly have the same keys and kinds of values.
 fn tables() -> impl Strategy<Value = (String, Vec<Vec<u8>>)> {
     // The smaller a choice, the more usual it is.
     let choice = || prop_oneof![40 => Just(0usize), 10 => 0usize..3, 2 => 0usize..100];
     let rarely = || prop_oneof![60 => Just(0usize), 1 => 0usize..100];
-    let records = vec((vec((rarely(), rarely(), choice(), rarely()), 3), rarely()), 1..40);
+    let records = vec((vec((rarely(), rarely(), choice(), rarely()), 3), rarely(), choice()), 1..40);
     (vec(0..KINDS.len(), 3), vec(rarely(), 3), 0..4, records).prop_map(|(kinds, retyped, form, records)| {
         let column = |at: usize| format!("{} {}", KEYS[at], TYPES[(kinds[at] + retyped[at]) % TYPES.len()]);
         let schema = match form {
@@ -99,8 +114,9 @@ fn tables() -> impl Strategy<Value = (String, Vec<Vec<u8>>)> {
             1 => format!("{}, ...", column(0)),
             _ => String::new(),
         };
-        let record = |(members, ending): &(Vec<(usize, usize, usize, usize)>, usize)| {
-            let members = members.iter().enumerate().filter(|(_, member)| member.3 % 4 != 1);
+        let record = |(index, (members, ending, turn)): (usize, &(Vec<Member>, usize, usize))| {
+            let members = members.iter().enumerate().cycle().skip(*turn).take(members.len());
+            let members = members.filter(|(_, member)| member.3 % 4 != 1);
             let members = members.map(|(at, (key, kind, value, gap))| {
                 let values = KINDS[(kinds[at] + kind) % KINDS.len()];
                 let value = if gap % 4 == 2 { "null" } else { values[value % values.len()] };
@@ -111,9 +127,10 @@ fn tables() -> impl Strategy<Value = (String, Vec<Vec<u8>>)> {
                 )
             });
             format!("{{{}{}", Vec::from_iter(members).join(","), ["}", " }\n", "", ",}", "}x"][ending % 5])
+                .replace('@', &index.to_string())
                 .into_bytes()
         };
-        (schema, records.iter().map(record).collect())
+        (schema, records.iter().enumerate().map(record).collect())
     })
 }
 
@@ -128,10 +145,25 @@ proptest! {
         let engines = engines.map(|(threads, kept_bytes)| Engine { threads, kept_bytes, cache: None });
         check_engines(&options(&schema, columns, bad_rows).unwrap(), &values, &engines);
     }
+
+    #[test]
+    fn a_screen_that_learns_hides_nothing_from_inference((schema, values) in tables(), cut in 1usize..20) {
+        // With a cache, each of these partitions is one piece. Inference itself reads all of the first one.
+        let (cache, (first, rest)) = (InferenceCache::default(), values.split_at(cut.min(values.len())));
+        let table = options(&schema, &["__fields"], Some(BadRows::Column)).unwrap();
+        let read = |kept_bytes, partitions| {
+            let mut outcome = Engine { threads: 1, kept_bytes, cache: Some(&cache) }.read(&table, topic(partitions));
+            // Their order depends on the batches.
+            outcome.warnings.sort();
+            outcome
+        };
+        let (whole, split) = ([&values[..]], [first, rest]);
+        prop_assert_eq!(read(ALL, &split), read(0, &whole));
+    }
 }
 
 /// Counts the records that are asked of a source.
-struct Counted(Source, Arc<AtomicUsize>);
+pub(crate) struct Counted(pub(crate) Source, pub(crate) Arc<AtomicUsize>);
 
 impl TopicSource for Counted {
     fn topic(&self) -> &Topic {
@@ -187,7 +219,11 @@ fn lines(count: usize, line: impl Fn(usize) -> String) -> Vec<Vec<u8>> {
 
 /// Returns how many of 300 rows a scan has to decode again, if the one in the middle is `odd`.
 fn decoded_again(odd: &str, column: &str) -> usize {
-    let values = lines(300, |at| if at == 150 { odd } else { r#"{"a":1,"b":{"x":1}}"# }.into());
+    let usual = r#"{"a":1,"b":{"x":1},"c":[{"x":1}],"d":[],"e":{}}"#;
+    count_decoded_again(&lines(300, |at| if at == 150 { odd } else { usual }.into()), column)
+}
+
+fn count_decoded_again(values: &[Vec<u8>], column: &str) -> usize {
     let (table, plan) = (
         options("", &["__offset", column], None).unwrap(),
         ScanPlan { piece_bytes: 1, ..ScanPlan::default() },
@@ -195,11 +231,11 @@ fn decoded_again(odd: &str, column: &str) -> usize {
     let (mut inferred, mut kept, keep) =
         (Inferred::default(), Kept::default(), Keep { rows: true, columns: None, bytes_max: ALL });
     InferenceScan { keep, ..InferenceScan::new(&table, &plan) }
-        .run(&mut inferred, &mut *topic(&[&values]), &mut kept)
+        .run(&mut inferred, &mut *topic(&[values]), &mut kept)
         .unwrap();
     let plan = ScanPlan { projection: table.inferred(&inferred, table.coverage()).unwrap(), ..plan };
     let [one, other] = [(); 2]
-        .map(|()| Vec::from_iter(Scan::after(plan.clone(), topic(&[&values]), &kept).unwrap().flatten()));
+        .map(|()| Vec::from_iter(Scan::after(plan.clone(), topic(&[values]), &kept).unwrap().flatten()));
     // Two scans share the columns that inference has kept.
     let new = one
         .iter()
@@ -215,6 +251,45 @@ fn only_rows_whose_types_have_widened_are_decoded_again() {
     assert_eq!(decoded_again(r#"{"new":true,"b":{"y":"new"}}"#, "__fields"), 6);
     assert_eq!(decoded_again(r#"{"a":0.5}"#, "b"), 3);
     assert_eq!(decoded_again(r#"{"a":0.5}"#, "a"), 153);
+    assert_eq!(decoded_again(r#"{"c":[{"y":1}],"d":["x"],"e":{"x":1}}"#, "__fields"), 6);
+    assert_eq!([r#"{"a":1,"b":{"#, "text"].map(|malformed| decoded_again(malformed, "__fields")), [3, 3]);
+}
+
+#[test]
+fn kept_rows_have_their_malformed_values() {
+    let values = lines(9, |at| [r#"{"a":1}"#, r#"{"a":1"#][usize::from(at == 7)].into());
+    let (table, plan) =
+        (options("", &["__fields"], None).unwrap(), ScanPlan { piece_bytes: 1, ..ScanPlan::default() });
+    let (mut inferred, mut kept) = (Inferred::default(), Kept::default());
+    let keep = Keep { rows: true, columns: None, bytes_max: ALL };
+    let inference = InferenceScan { keep, ..InferenceScan::new(&table, &plan) };
+    inference.run(&mut inferred, &mut *topic(&[&values]), &mut kept).unwrap();
+    let plan = ScanPlan { projection: table.inferred(&inferred, table.coverage()).unwrap(), ..plan };
+    let [found, expected] = [kept, Kept::default()]
+        .map(|kept| Scan::after(plan.clone(), topic(&[&values]), &kept).unwrap().last());
+    let (found, expected) = (found.unwrap().unwrap(), expected.unwrap().unwrap());
+    assert_eq!((&found, found["__value_raw"].null_count()), (&expected, 2));
+}
+
+#[test]
+fn objects_whose_keys_are_data_are_decoded_once() {
+    // The eleventh key shows that they are maps.
+    let values = lines(300, |at| format!(r#"{{"labels":{{"k{at}":"x"}}}}"#));
+    assert_eq!(count_decoded_again(&values, "labels"), 12);
+}
+
+#[test]
+fn pieces_shrink_if_their_rows_would_not_fit_into_memory() {
+    let schema = Vec::from_iter((0..100).map(|at| format!("f{at} long"))).join(", ");
+    let projection = options(&schema, &["__fields"], None).unwrap().known().unwrap().unwrap();
+    // A piece of 64 KiB has 2,000 rows of 800 bytes, and a thread may keep 1 MiB.
+    let limits = BatchLimits { decompressed: 8 << 20, ..BatchLimits::default() };
+    let plan =
+        ScanPlan { projection, limits, piece_bytes: 64 << 10, pool: Pool::new(2), ..ScanPlan::default() };
+    let scan = Scan::new(plan, topic(&[&lines(24_000, |_| "{}".into())])).unwrap();
+    let rows = Vec::from_iter(scan.map(|batch| batch.unwrap().num_rows()));
+    assert_eq!(rows.iter().sum::<usize>(), 24_000);
+    assert!(rows[0] > 2000 && rows[rows.len() - 2] < 1000, "{rows:?}");
 }
 
 #[test]

@@ -2,12 +2,14 @@
 //!
 //! JSON takes one of two paths. The [`fast_path`] reads the usual record, and gives up on anything else. The general
 //! path, [`row::Row::read`], defines the rules: it reads every record, and explains what is wrong with a bad one.
+//! Avro and Protobuf likewise go through [`slots`], or else through [`row::Row::put`].
 
 pub(crate) mod fast_path;
 mod nested;
 mod primitives;
 pub(crate) mod row;
 pub(crate) mod row_state;
+pub(crate) mod slots;
 mod values;
 
 use arrow_array::ArrayRef;
@@ -32,6 +34,7 @@ enum Content {
     Leaf(Leaf),
     Structs(Box<Structs>),
     Lists(Box<Lists<i32>>),
+    Maps(Box<Maps>),
     Other(Box<dyn Values>),
 }
 
@@ -42,10 +45,12 @@ macro_rules! with_values {
             Content::Leaf(Leaf::Longs($values)) => $call,
             Content::Leaf(Leaf::Ints($values)) => $call,
             Content::Leaf(Leaf::Doubles($values)) => $call,
+            Content::Leaf(Leaf::Decimals($values)) => $call,
             Content::Leaf(Leaf::Booleans($values)) => $call,
             Content::Leaf(Leaf::Strings($values)) => $call,
             Content::Structs($values) => $call,
             Content::Lists($values) => $call,
+            Content::Maps($values) => $call,
             Content::Leaf(Leaf::Other($values)) | Content::Other($values) => $call,
         }
     };
@@ -58,7 +63,7 @@ impl Column {
             DataType::List(item) => Content::Lists(Box::new(Lists::new(item)?)),
             DataType::LargeList(item) => Content::Other(Box::new(Lists::<i64>::new(item)?)),
             DataType::Struct(fields) => Content::Structs(Box::new(Structs::new(fields)?)),
-            DataType::Map(entries, _) => Content::Other(Box::new(Maps::new(entries)?)),
+            DataType::Map(entries, _) => Content::Maps(Box::new(Maps::new(entries)?)),
             _ => Content::Leaf(leaf(field)?),
         };
         Ok(Column { content, nulls: NullBufferBuilder::new(0) })
@@ -98,8 +103,21 @@ impl Column {
 
     /// Appends a null.
     pub(crate) fn null(&mut self) {
-        with_values!(self, values => values.skip());
+        with_values!(self, values => values.skip(1));
         self.nulls.append_null();
+    }
+
+    /// Appends nulls until the column has `len` values.
+    #[inline]
+    fn pad(&mut self, len: usize) {
+        if self.len() < len {
+            self.add_nulls(len - self.len());
+        }
+    }
+
+    fn add_nulls(&mut self, count: usize) {
+        with_values!(self, values => values.skip(count));
+        self.nulls.append_n_nulls(count);
     }
 
     /// Returns the number of values.

@@ -52,8 +52,8 @@ impl<O: OffsetSizeTrait> Values for Lists<O> {
         self.offsets.add(self.elements.len())
     }
 
-    fn skip(&mut self) {
-        self.offsets.skip();
+    fn skip(&mut self, count: usize) {
+        self.offsets.skip(count);
     }
 
     fn truncate(&mut self, len: usize) {
@@ -93,8 +93,8 @@ impl Values for Structs {
         Ok(self.row.read(json, state)?)
     }
 
-    fn skip(&mut self) {
-        self.row.null();
+    fn skip(&mut self, count: usize) {
+        self.row.add_nulls(count);
     }
 
     fn truncate(&mut self, len: usize) {
@@ -114,10 +114,10 @@ impl Values for Structs {
 pub(crate) struct Maps {
     entries: FieldRef,
     pair: Fields,
-    width: usize,
-    keys: Strings,
-    values: Column,
-    offsets: Offsets<i32>,
+    pub(super) width: usize,
+    pub(super) keys: Strings,
+    pub(super) values: Column,
+    pub(super) offsets: Offsets<i32>,
 }
 
 impl Maps {
@@ -166,8 +166,8 @@ impl Values for Maps {
         self.offsets.add(self.keys.len())
     }
 
-    fn skip(&mut self) {
-        self.offsets.skip();
+    fn skip(&mut self, count: usize) {
+        self.offsets.skip(count);
     }
 
     fn truncate(&mut self, len: usize) {

@@ -31,6 +31,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::row_state::RowState;
 use super::values::{Offsets, Values};
+use crate::tables::originals::holds_fractions;
 use crate::types::type_names;
 use crate::values::datum::Datum;
 use crate::values::encoding;
@@ -46,6 +47,7 @@ pub(super) enum Leaf {
     /// Also dates and times of 32 bits.
     Ints(Primitive<Int32Type>),
     Doubles(Primitive<Float64Type>),
+    Decimals(Primitive<Decimal128Type>),
     Booleans(Booleans),
     Strings(Strings),
     Other(Box<dyn Values>),
@@ -73,10 +75,10 @@ pub(super) fn leaf(field: &Field) -> Result<Leaf, ArrowError> {
             other(primitive::<Float32Type>(data_type, |value| float(value, |double| double as f32)))
         }
         DataType::Float64 => Leaf::Doubles(primitive(data_type, |value| float(value, |double| double))),
-        DataType::Decimal32(precision, scale) => decimal::<Decimal32Type>(field, *precision, *scale),
-        DataType::Decimal64(precision, scale) => decimal::<Decimal64Type>(field, *precision, *scale),
-        DataType::Decimal128(precision, scale) => decimal::<Decimal128Type>(field, *precision, *scale),
-        DataType::Decimal256(precision, scale) => decimal::<Decimal256Type>(field, *precision, *scale),
+        DataType::Decimal32(precision, scale) => other(decimal::<Decimal32Type>(field, *precision, *scale)),
+        DataType::Decimal64(precision, scale) => other(decimal::<Decimal64Type>(field, *precision, *scale)),
+        DataType::Decimal128(precision, scale) => Leaf::Decimals(decimal(field, *precision, *scale)),
+        DataType::Decimal256(precision, scale) => other(decimal::<Decimal256Type>(field, *precision, *scale)),
         DataType::Date32 => Leaf::Ints(primitive(data_type, |value| match value {
             Value::Text(text) => date(&text.resolve().ok()?),
             Value::Word(word) => encoding::date(word),
@@ -101,7 +103,7 @@ type Convert<T> = Box<dyn Fn(&Value<'_>) -> Option<T> + Send>;
 
 /// Numbers and times: one native value per row.
 pub(super) struct Primitive<P: ArrowPrimitiveType> {
-    data_type: DataType,
+    pub(super) data_type: DataType,
     read: Convert<P::Native>,
     /// Returns how to declare a type that accepts a rejected value, if one might.
     advice: fn(&Value<'_>) -> Option<&'static str>,
@@ -127,7 +129,7 @@ fn whole<P: ArrowPrimitiveType<Native: TryFrom<i128>>>(data_type: &DataType) -> 
     })
 }
 
-fn decimal<P: DecimalType>(field: &Field, precision: u8, scale: i8) -> Leaf {
+fn decimal<P: DecimalType>(field: &Field, precision: u8, scale: i8) -> Primitive<P> {
     // `1234` is valid base64 too, so the text alone cannot tell the encoding.
     let is_base64 = encoding::of(field) == Some(encoding::BASE64);
     let read = move |value: &Value<'_>| {
@@ -144,7 +146,7 @@ fn decimal<P: DecimalType>(field: &Field, precision: u8, scale: i8) -> Leaf {
         let is_padded = matches!(value, Value::Text(text) if text.plain()?.ends_with(b"="));
         is_padded.then_some(" (for the decimals of Kafka Connect, add `[base64]` to the type)")
     };
-    other(Primitive::<P> { advice, is_base64, ..primitive(field.data_type(), read) })
+    Primitive { advice, is_base64, ..primitive(field.data_type(), read) }
 }
 
 fn time(field: &Field, unit: TimeUnit, zone: Zone) -> Primitive<Int64Type> {
@@ -223,6 +225,12 @@ fn native<P: ArrowPrimitiveType>(
 
 /// Converts a count, which has further `nanos`, to another unit.
 fn in_unit(count: i64, nanos: u16, from: TimeUnit, to: TimeUnit, state: &mut RowState) -> Option<i64> {
+    // The usual cases need no division.
+    match (nanos, from, to) {
+        (0, ..) if from == to => return Some(count),
+        (0, TimeUnit::Millisecond, TimeUnit::Microsecond) => return count.checked_mul(1000),
+        _ => {}
+    }
     let (from, to, nanos) = (encoding::nanos_of(from), encoding::nanos_of(to), i64::from(nanos));
     if from >= to {
         state.is_rounded |= nanos % to != 0;
@@ -273,6 +281,19 @@ fn is_rounded(datum: &Datum<'_>, data_type: &DataType) -> bool {
     }
 }
 
+impl Primitive<Decimal128Type> {
+    /// Appends a decimal if the column holds it exactly, and returns whether it did.
+    pub(super) fn push_decimal(&mut self, unscaled: i128, scale: u8) -> bool {
+        let DataType::Decimal128(precision, own_scale) = self.data_type else { return false };
+        let rescaled = || {
+            let zeros = u8::try_from(own_scale).ok()?.checked_sub(scale)?;
+            let number = unscaled.checked_mul(10i128.checked_pow(zeros.into())?)?;
+            Decimal128Type::is_valid_decimal_precision(number, precision).then_some(number)
+        };
+        rescaled().map(|number| self.values.push(number)).is_some()
+    }
+}
+
 impl<P: ArrowPrimitiveType> Values for Primitive<P> {
     #[inline]
     fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
@@ -304,11 +325,17 @@ impl<P: ArrowPrimitiveType> Values for Primitive<P> {
             let number = text.and_then(Numbers::of).filter(|_| !self.is_base64);
             state.is_rounded |= number.is_some_and(|number| !number.keep_digits_in(&self.data_type));
         }
+        if holds_fractions(&self.data_type)
+            && let Value::Word(word) = value
+            && let Some(number) = float(&value, |double| double)
+        {
+            state.originals.note_number(number, word.iter().all(|byte| matches!(byte, b'-' | b'0'..=b'9')));
+        }
         Ok(())
     }
 
-    fn skip(&mut self) {
-        self.values.push(P::Native::default());
+    fn skip(&mut self, count: usize) {
+        self.values.resize(self.values.len() + count, P::Native::default());
     }
 
     fn truncate(&mut self, len: usize) {
@@ -340,8 +367,8 @@ impl Values for Nulls {
         Err(mismatch("null", &json.value()?))
     }
 
-    fn skip(&mut self) {
-        self.0 += 1;
+    fn skip(&mut self, count: usize) {
+        self.0 += count;
     }
 
     fn truncate(&mut self, len: usize) {
@@ -372,8 +399,8 @@ impl Values for Booleans {
         Ok(())
     }
 
-    fn skip(&mut self) {
-        self.0.append(false);
+    fn skip(&mut self, count: usize) {
+        self.0.append_n(count, false);
     }
 
     fn truncate(&mut self, len: usize) {
@@ -389,7 +416,7 @@ impl Values for Booleans {
 pub(crate) struct Strings {
     data_type: DataType,
     /// Whether the column holds JSON text, in which strings keep their quotes.
-    is_json: bool,
+    pub(super) is_json: bool,
     text: String,
     offsets: Offsets<i32>,
 }
@@ -408,6 +435,17 @@ impl Strings {
     pub(crate) fn push_str(&mut self, text: &str) -> Result<(), String> {
         self.text.push_str(text);
         self.offsets.add(self.text.len())
+    }
+
+    /// Appends the string that `write` adds to the text of the column, or nothing if it returns `None`.
+    #[inline]
+    pub(super) fn push_with<T>(&mut self, write: impl FnOnce(&mut String) -> Option<T>) -> Option<T> {
+        let start = self.text.len();
+        let result = write(&mut self.text).filter(|_| self.offsets.add(self.text.len()).is_ok());
+        if result.is_none() {
+            self.text.truncate(start);
+        }
+        result
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -444,8 +482,8 @@ impl Values for Strings {
         self.push(text).map_err(|reason| format!("{reason} in {}", shown(&value)))
     }
 
-    fn skip(&mut self) {
-        self.offsets.skip();
+    fn skip(&mut self, count: usize) {
+        self.offsets.skip(count);
     }
 
     fn truncate(&mut self, len: usize) {
@@ -456,7 +494,12 @@ impl Values for Strings {
         let next = String::with_capacity(self.text.len());
         let text = std::mem::replace(&mut self.text, next);
         let offsets = self.offsets.finish();
-        let array = StringArray::try_new(offsets, Buffer::from(text.into_bytes()), nulls)?;
+        assert!(
+            nulls.as_ref().is_none_or(|nulls| nulls.len() + 1 == offsets.len()),
+            "a null bit for each row"
+        );
+        // SAFETY: the text is a `String`, and each offset is a length that it had. It was only cut at such offsets.
+        let array = unsafe { StringArray::new_unchecked(offsets, Buffer::from(text.into_bytes()), nulls) };
         cast(&array, &self.data_type)
     }
 }
@@ -495,8 +538,8 @@ impl Values for Bytes {
         self.offsets.add(self.bytes.len())
     }
 
-    fn skip(&mut self) {
-        self.offsets.skip();
+    fn skip(&mut self, count: usize) {
+        self.offsets.skip(count);
     }
 
     fn truncate(&mut self, len: usize) {

@@ -35,6 +35,8 @@ pub(crate) struct RowState {
     bytes_max: usize,
     /// Whether `bytes_max` comes from the user's limit, and not from the size of the record.
     is_limited: bool,
+    /// The size of the names and defaults that it has got from other versions of its schema.
+    pub(super) added_bytes: usize,
     /// Whether the value of the current field has lost digits.
     pub(crate) is_rounded: bool,
     /// The names of all fields of the batch that have lost digits.

@@ -29,8 +29,8 @@ pub(crate) trait Values: Send {
         self.read(&mut Json::new(&text), state)
     }
 
-    /// Appends a placeholder.
-    fn skip(&mut self);
+    /// Appends placeholders.
+    fn skip(&mut self, count: usize);
 
     fn truncate(&mut self, len: usize);
 
@@ -59,10 +59,10 @@ impl<O: OffsetSizeTrait> Offsets<O> {
         Ok(())
     }
 
-    /// Adds a row without elements.
+    /// Adds rows without elements.
     #[inline]
-    pub(crate) fn skip(&mut self) {
-        self.ends.extend(self.ends.last().copied());
+    pub(crate) fn skip(&mut self, count: usize) {
+        self.ends.resize(self.ends.len() + count, self.ends[self.len()]);
     }
 
     /// Keeps `len` rows and returns the number of their elements.
