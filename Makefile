@@ -324,9 +324,12 @@ bench: .venv/release.stamp ## compare the Python client and the decoders with ot
 	@$(PY) tools/benches/decoding.py
 
 .PHONY: bench-tables
-bench-tables: .venv/release.stamp ## compare SQL, scans and exports of a topic with DuckDB on a file
+bench-tables: .venv/release.stamp .venv/benches.stamp ## compare SQL, scans and exports of a topic with DuckDB and other decoders
 	@$(PY) tools/benches/tables.py $(BENCH_ARGS)
+	@$(PY) tools/benches/tables.py --untidy $(BENCH_ARGS)
+	@$(PY) tools/benches/tables.py --questions $(BENCH_ARGS)
 	@$(PY) tools/benches/tables.py --send $(BENCH_ARGS)
+	@$(PY) tools/benches/binary_formats.py $(BENCH_ARGS)
 	@$(PY) tools/benches/tpch_json.py
 
 .PHONY: bench-changes
@@ -334,7 +337,7 @@ bench-changes: .venv/release.stamp ## measure an export of the current state and
 	@$(PY) tools/benches/current_tables.py $(BENCH_ARGS)
 
 .PHONY: bench-report
-bench-report: .venv/release.stamp .venv/spark.stamp kafka-jars spark-jars ## measure docs/performance.md and the README's chart on one release build
+bench-report: .venv/release.stamp .venv/benches.stamp .venv/spark.stamp kafka-jars spark-jars ## measure docs/performance.md and the README's chart on one release build
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
 	@$(PY) tools/benches/report.py $(BENCH_ARGS)
 
@@ -430,6 +433,10 @@ demo-packages: .venv/pip.stamp
 .venv/tools.stamp: pyproject.toml .venv/pip.stamp
 	@$(STEP) "python tools" $(PIP) --group dev
 	@touch $@ .venv/demo-tools.stamp
+
+.venv/benches.stamp: pyproject.toml | .venv/tools.stamp
+	@$(STEP) "pyruhvro and ptars" $(PIP) --group benches
+	@touch $@
 
 .venv/release-tools.stamp: .venv/demo-tools.stamp
 	@$(STEP) "release tools" $(PIP) --group release

@@ -48,6 +48,7 @@ PARTS = {
     "decoding": Part("decoding.py --confluent-records 100000"),
     "tables": Part("tables.py --rounds 3"),
     "sending": Part("tables.py --rounds 5 --send"),
+    "binary-formats": Part("binary_formats.py"),
     "tpch": Part("tpch_json.py"),
     "spark": Part(
         "spark.py --records 5000000 --value-bytes 100 --repeat 2 --servers headwater --sources headwater kafka"
@@ -178,6 +179,8 @@ def render() -> dict[Path, str]:
     """Returns the content of the page and of each plot."""
     page, files = PAGE.read_text(), {PLOTS / "overview.svg": overview()}
     for name, part in PARTS.items():
+        if not (RESULTS / f"{name}.jsonl").exists():
+            continue
         source, rows = load(name, part.shown)
         blocks = [table(rows), f"<small>{' '.join([source, *notes(rows)])}</small>"]
         if part.plotted:
