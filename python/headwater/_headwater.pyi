@@ -77,6 +77,7 @@ __all__ = [
     "exchange_paths",
     "first_rows",
     "forget_inferences",
+    "forget_originals",
     "is_backup",
     "is_bucket_url",
     "is_held_code",
@@ -1281,9 +1282,10 @@ class Inference:
 class Recognition:
     """The format and the envelope of a topic. Internal."""
     @property
-    def value_format(self) -> str | None: ...
+    def value_format(self) -> str: ...
     @property
-    def envelope(self) -> str | None: ...
+    def envelope(self) -> str:
+        """Is "auto" if the values have none to open."""
     @property
     def note(self) -> str | None:
         """Tells the user how the topic is read; None if the options say so already."""
@@ -1301,7 +1303,7 @@ class Plan:
         options: those of `scan` for a topic alone, but a plan recognizes nothing by itself, and reads bytes by default.
             `needs` is "state" or "history" if `losses` should say whether compaction has removed tombstones, or also
             earlier versions, after the checkpoint in `start`. With `is_schema_exact`, a `value_schema` of change events
-            does not get `__op` and `__source_ts_ms`.
+            does not get `__op` and `__source_ts_ms`. `keys` selects records by their stored keys, as in `narrow`.
     """
     def __new__(cls, topic: str, cluster: ClusterOrFiles, **options: Any) -> Self: ...
     @property
@@ -1310,7 +1312,19 @@ class Plan:
     def cluster(self) -> ClusterOrFiles: ...
     @property
     def options(self) -> dict[str, Any]:
-        """The options, without those that select records. A format is None for bytes, and `envelope` for "auto"."""
+        """The options as they were given, for `with_options`. Those that select records are left out."""
+    @property
+    def selection(self) -> list[str] | None:
+        """The names in `columns`, or in the last `select`."""
+    @property
+    def value_format(self) -> str: ...
+    @property
+    def key_format(self) -> str: ...
+    @property
+    def envelope(self) -> str: ...
+    @property
+    def keeps_bad_rows(self) -> bool:
+        """Whether `bad_rows` is "column"."""
     @property
     def offset_limits(self) -> tuple[int | str | Offsets | None, int | str | Offsets | None]:
         """The offsets in `start` and in `end`, as they were given."""
@@ -1345,9 +1359,6 @@ class Plan:
     @property
     def inference(self) -> Inference | None:
         """What inference has seen; None if the plan infers nothing."""
-    @property
-    def value_bytes(self) -> int:
-        """The average size of the first and last records, in bytes."""
     def prepare(self, columns: Sequence[str] | None = None, *, keeps_all: bool = False) -> None:
         """Infers the columns, and decodes these on its way. The next read of this or a derived plan gets their rows.
 
@@ -1383,15 +1394,33 @@ class Plan:
         """Continues the inference of `for_table` with the records in `__value_raw` and `__key_raw` of these rows."""
     def retyping(self, stored: TableColumns, hidden: Sequence[str], is_current: bool) -> Retyping:
         """Returns the conversion of a table to the types of this plan, without its `hidden` columns."""
-    def inferred_from(self, parts: Sequence[Plan], columns: Sequence[str] | None = None) -> Plan:
-        """Returns a plan whose columns fit the records of `parts`. Any other value is bad. It does not print them.
-
-        It prepares the `columns` of the last part.
-        """
     def select(self, columns: Sequence[str] | None) -> Plan:
         """Returns a plan with these columns, and the same types."""
-    def narrow(self, ranges: Mapping[int, tuple[int, int]], times: tuple[int | None, int | None] = ...) -> Plan:
-        """Returns a plan for the records within these ranges and times. It has no `losses` or `shortfalls`."""
+    def narrow(
+        self,
+        ranges: Mapping[int, tuple[int, int]],
+        times: tuple[int | None, int | None] = ...,
+        keys: Iterable[bytes | None] | None = None,
+        newest: int | None = None,
+    ) -> Plan:
+        """Returns a plan for the records within these ranges and times that have these keys, with the same types.
+
+        With `newest`, only that many with the largest timestamps remain, and their ties. The result has no `losses` or
+        `shortfalls`.
+        """
+    def restrict(
+        self,
+        ranges: Mapping[int, tuple[int, int]],
+        times: tuple[int | None, int | None] = ...,
+        keys: Iterable[bytes | None] | None = None,
+        newest: int | None = None,
+    ) -> Plan:
+        """Like `narrow`, but the result infers its types from its own records, unless this plan already has types."""
+    def look(self, rows: int) -> Plan | None:
+        """Returns at least the first rows, with types that fit them and a bounded sample of the other records.
+
+        Returns None if this plan is no more work: it is small, has no more rows, or has its types already.
+        """
     def batches(self, *, with_records: bool = False) -> TableReader:
         """Reads the rows, optionally with the columns that `split_bad` needs."""
     def stream(self, requested_schema: object | None, failures: list[Exception]) -> object:
@@ -1515,8 +1544,11 @@ class ClusterSnapshot:
 
 @final
 class SchemaCache:
-    """An argument `schema_registry` whose plans share the schemas that they have fetched. Internal."""
-    def __new__(cls, schema_registry: _Registry | None) -> Self: ...
+    """An argument `schema_registry` whose plans share the schemas that they have fetched. Internal.
+
+    Without `keeps_own`, that only applies to a registry at a URL, which the client settings may name too.
+    """
+    def __new__(cls, schema_registry: _Registry | None, *, keeps_own: bool = True) -> Self: ...
 
 def variants_from_json(rows: object) -> TableRows:
     """Returns the columns `value` and `metadata` of Spark's variants for the column `json`. Internal."""
@@ -1535,6 +1567,9 @@ def first_rows(data: _ArrowData, count: int) -> list[tuple[str, list[bytes | str
 
 def forget_inferences() -> None:
     """Makes the next inference read all records again. Internal, for benchmarks and tests."""
+
+def forget_originals(topic: str) -> None:
+    """Makes `send_arrow` assume that this topic's records had nulls, zones and both `1` and `1.0`. Internal."""
 
 def partition_bounds(
     topic: str, cluster: ClusterOrFiles, config: Mapping[str, Any] | None
@@ -1798,6 +1833,9 @@ def is_held_code(code: int, paths: Sequence[str | PathLike[str]]) -> bool:
 
 def is_linux() -> bool:
     """Returns whether the features that only Linux has are used. Internal."""
+
+def volume_kind(path: str | PathLike[str]) -> Literal["disk", "shared"] | None:
+    """Returns whether a directory is on a device of this machine, or others may mount it. None: unknown. Internal."""
 
 def local_time_zone() -> str | None:
     """Returns the name of this machine's time zone, such as `Europe/Berlin`, or None if it has none."""

@@ -39,18 +39,23 @@ def is_notebook() -> bool:
     return marimo() is not None
 
 
+def small_print(text: str) -> dict[str, str]:
+    """Returns the output for Jupyter that shows a text small and gray."""
+    import html
+
+    markup = f'<div style="opacity:.6;font-size:85%;overflow-wrap:anywhere">{html.escape(text)}</div>'
+    # Without this class, JupyterLab would take the text between two dollar signs for a formula.
+    markup = f'<div class="mathjax_ignore tex2jax_ignore">{markup}</div>'
+    return {"text/plain": f"headwater: {text}", "text/html": markup}
+
+
 class _NoteHandler(logging.Handler):
     """Shows a note in small gray text in Jupyter, on stdout in marimo, and otherwise on stderr."""
 
     def emit(self, record: logging.LogRecord) -> None:
         text = record.getMessage()
         if (notebook := shell()) is not None:
-            import html
-
-            markup = f'<div style="opacity:.6;font-size:85%;overflow-wrap:anywhere">{html.escape(text)}</div>'
-            # Without this class, JupyterLab would take the text between two dollar signs for a formula.
-            markup = f'<div class="mathjax_ignore tex2jax_ignore">{markup}</div>'
-            notebook.display_pub.publish({"text/plain": f"headwater: {text}", "text/html": markup})
+            notebook.display_pub.publish(small_print(text))
         elif type(sys.stdout).__module__.startswith("marimo."):
             # This also works in our own threads. marimo shows stderr as a problem.
             print(f"headwater: {text}")
@@ -80,6 +85,12 @@ def note(text: str) -> None:
     if (more := len(text) - NOTE_CHARACTERS_MAX) > 0:
         text = f"{text[:NOTE_CHARACTERS_MAX]}… ({more:,} more characters)"
     _notes.info(text)
+
+
+def shows_notes() -> bool:
+    """Returns false in a `quiet` block, and if the program has switched notes off."""
+    is_enabled = _notes.isEnabledFor(logging.INFO) and logging.getLogger("headwater").level <= logging.INFO
+    return is_enabled and not _is_quiet.get()
 
 
 @contextmanager

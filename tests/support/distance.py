@@ -11,6 +11,11 @@ from typing import Self
 
 import headwater
 
+# Otherwise clients would read the segment files directly, and no record would pass the relay.
+_OVER_TCP = {"headwater.local.reads.enable": False}
+# The settings of a producer whose batches are small, so that they hardly affect the bytes that a reader fetches.
+SMALL_BATCHES = {"compression.type": "none", "headwater.batch.size.max": 16_384}
+
 
 class Relay:
     """Passes the connections to `address` on to `target`, and delays each answer.
@@ -93,7 +98,7 @@ def distant_broker(delay_seconds: float = 0) -> Iterator[tuple[headwater.Broker,
     """Yields a broker, and the relay whose address it advertises. Clients that get the broker itself bypass it."""
     with (
         Relay(delay_seconds) as relay,
-        headwater.Broker(config={"advertised.listeners": f"PLAINTEXT://{relay.address}"}) as broker,
+        headwater.Broker(config={"advertised.listeners": f"PLAINTEXT://{relay.address}", **_OVER_TCP}) as broker,
     ):
         relay.target = str(broker.bootstrap_servers)
         yield broker, relay

@@ -11,6 +11,7 @@ from typing import Any
 import headwater
 import pytest
 from headwater import Topic
+from support.distance import SMALL_BATCHES
 
 DELAY_SECONDS = 0.05
 RECORDS = 1200
@@ -25,7 +26,7 @@ ROUND_TRIPS_MAX = {"sql": 15, "scan": 15, "to_polars": 15, "lazy": 15, "export":
 
 
 def filled(cluster: Any, partitions: int, text: str = "") -> str:
-    with headwater.Admin(cluster) as admin, headwater.Producer(cluster, compression_type="none") as producer:
+    with headwater.Admin(cluster) as admin, headwater.Producer(cluster, config=SMALL_BATCHES) as producer:
         admin.create_topic(topic := uuid.uuid4().hex, partitions=partitions)
         for partition in range(partitions):
             values = [json.dumps({"n": 1, "text": text})] * (RECORDS // partitions)
@@ -48,7 +49,8 @@ def test_round_trips_do_not_grow_with_the_partitions(distant: Any, name: str, tm
 @pytest.mark.parametrize("name", READS)
 def test_each_record_is_fetched_once(distant: Any, name: str, tmp_path: Path) -> None:
     broker, relay = distant
-    topic = filled(broker, 12, "x" * 4000)
+    topic = filled(broker, 12, "x" * 8000)
     relay.reset()
     assert READS[name](topic, relay.address, tmp_path) == RECORDS
-    assert relay.received_bytes / (RECORDS * 4000) < 1.1
+    # A new export fetches the first and last records separately, to choose the formats of its table.
+    assert 1 < relay.received_bytes / (RECORDS * 8000) < (1.3 if name == "export" else 1.2)

@@ -230,7 +230,7 @@ def test_the_signatures_have_the_same_names_and_defaults() -> None:
     defaults = {field.name: field.default for field in dataclasses.fields(ReadOptions)}
     assert defaults.keys() == ScanOptions.__annotations__.keys()
     topic, formats = headwater.Topic, {"value_format", "key_format", "envelope", "schema_registry"}
-    of_exports = defaults.keys() - {"sample", "lake"}
+    of_exports = defaults.keys() - {"grace", "sample", "lake"}
     expected: list[tuple[Any, Any]] = [
         *((call, defaults) for call in (headwater.scan, headwater.infer_schema, headwater.sql, headwater.watch_sql)),
         *((call, defaults) for call in (topic.scan, topic.count, topic.to_arrow, topic.to_pandas, topic.to_polars)),

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import importlib
-import shutil
 import sys
 import time
 from collections.abc import Callable
 from typing import Any, Generic, Protocol, TypeVar
 
-from headwater import _html, _notebook
+from headwater import _html, _notebook, _progress
 from headwater.errors import MisuseError
 
 
@@ -55,8 +54,7 @@ class Display(Generic[R]):
 
     def _print(self, line: str) -> None:
         if self._on_terminal:
-            # A line that wraps could not be overwritten.
-            print(f"\x1b[K{line[: shutil.get_terminal_size().columns - 1]}", end="\r", file=sys.stderr, flush=True)
+            _progress.overwrite_line(line)
 
 
 def notebook_bar(label: str) -> NotebookBar | None:

@@ -13,6 +13,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from headwater import _progress
 from headwater._runtime.waits import Stopped, Waits
 from headwater.errors import HeadwaterError
 
@@ -112,7 +113,8 @@ class Worker(ABC):
         self.waits.attach()
         for step in (self._retry, self.close):
             try:
-                step()
+                with _progress.hidden():
+                    step()
             except Stopped:
                 pass
             except BaseException as error:

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
+from headwater import _progress
 from headwater._extras import require
 from headwater._headwater import TableColumns, TableRows
 from headwater._sources.names import RecordColumns, columns_with
@@ -82,8 +83,9 @@ def _warn_of_lost_types(columns: TableColumns) -> None:
 
 
 def data_frame(source: Source) -> Any:
-    source.prepare(keeps_all=True)
-    return pl.concat([pl.DataFrame(schema=_schema(source)), *_frames(source)])
+    with _progress.task("reading"):
+        source.prepare(keeps_all=True)
+        return pl.concat([pl.DataFrame(schema=_schema(source)), *_frames(source)])
 
 
 def lazy_frame(source: Source) -> Any:
@@ -101,6 +103,8 @@ def _read(
         # Polars passes both for `head().filter()`, where the limit counts the rows before the condition.
         if limit is None:
             where = where_of(_condition(predicate, schema, source.record), source.record, source.columns, source.pin())
+            if source.key_format in ("bytes", "string"):
+                where = where._replace(keys=_keys(predicate, source.record.key))
     if limit == 0:
         return
     for frame in _frames(source.narrow(needed, where), limit):
@@ -110,6 +114,32 @@ def _read(
         yield (rows if predicate is None else rows.filter(predicate))[columns]
         if limit == 0:
             return
+
+
+def _keys(predicate: Any, column: str) -> set[bytes | None] | None:
+    """Returns the stored keys of the rows that can match; None if any key can."""
+    key, inputs = pl.col(column), predicate.meta.pop()[::-1]
+    if predicate.meta.eq(key.is_null()):
+        return {None}
+    if len(inputs) != 2 or column not in predicate.meta.root_names():
+        return None
+    left, right = inputs
+    if predicate.meta.eq(left & right):
+        known = [keys for each in inputs if (keys := _keys(each, column)) is not None]
+        return set.intersection(*known) if known else None
+    if predicate.meta.eq(left | right):
+        one, other = _keys(left, column), _keys(right, column)
+        return None if one is None or other is None else one | other
+    return _compared_keys(predicate, key, right if left.meta.eq(key) else left)
+
+
+def _compared_keys(predicate: Any, key: Any, constant: Any) -> set[bytes | None] | None:
+    forms = (key == constant, constant == key, key.is_in(constant))
+    if constant.meta.root_names() or not any(map(predicate.meta.eq, forms)):
+        return None
+    values = pl.select(constant).to_series()
+    values = values.explode() if values.dtype == pl.List else values
+    return set(values.cast(pl.Binary).drop_nulls()) if values.dtype in (pl.Binary, pl.String) else None
 
 
 def _always(*_: object) -> bool:

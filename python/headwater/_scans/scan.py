@@ -17,7 +17,7 @@ from headwater._headwater import InferredSchema, TableColumns, pinned
 from headwater._sources.formats import open_topic
 from headwater._sources.names import DECODED, TOMBSTONE, renamings
 from headwater._sources.options import ReadOptions, ScanOptions, accepts
-from headwater._sources.source import Source, TopicSource, converted
+from headwater._sources.source import Source, TopicSource, converted, describe_sample
 from headwater._types import ClusterOrFiles, Offsets
 from headwater.errors import HeadwaterError, MisuseError
 
@@ -25,9 +25,6 @@ if TYPE_CHECKING:
     import pandas
     import polars
     import pyarrow
-
-# The first rows of a scan are shown with the fields of this many records.
-PREVIEW_RECORDS = 10
 
 
 class Scan:
@@ -106,8 +103,8 @@ class Scan:
     def lazy(self) -> polars.LazyFrame:
         """Pins the offset range and the schema, and returns a `polars.LazyFrame`.
 
-        A query reads only the columns, rows, partitions, offsets and times that it needs. Polars 1 wraps the error of
-        a read in its own `ComputeError`.
+        A query decodes only the columns, rows, partitions, offsets, times and keys that it needs. Polars 1 wraps the
+        error of a read in its own `ComputeError`.
 
         Raises:
             MissingLibraryError: polars is not installed.
@@ -187,10 +184,15 @@ class Scan:
         title = _html.heading("Scan of", self._topic)
         try:
             with _notebook.quiet():
-                columns = _rows.columns_of(self._preview(), _rows.SHOWN_ROWS)
+                whole = self._preview()
+                shown = whole.look(_rows.SHOWN_ROWS)
+                # Inference by itself is quicker than in the small batches of this read.
+                _ = shown.columns
+                columns = _rows.columns_of(shown, _rows.SHOWN_ROWS)
         except (HeadwaterError, ValueError) as error:
             return _html.table(title, [], [], str(error))
-        return _rows.arrow_table(title, columns, "the first rows")
+        sample = "" if shown is whole else f"; {describe_sample(self._topic)}"
+        return _rows.arrow_table(title, columns, f"the first rows{sample}")
 
 
 @accepts(ScanOptions)
@@ -219,6 +221,9 @@ def scan(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOptions]) ->
             `{partition: offset}`, a datetime with a time zone, a date (midnight UTC), or one of them as text, such as
             "0:17,1:4", "2013-07-01T10:15Z" or "@MILLISECONDS". A number is never a time. `end` is exclusive. Times
             select exactly the records whose timestamp lies in the range. A tuple `(offsets, time)` applies both.
+        grace: how far a record's timestamp can be behind that of an earlier record of its partition, such as "5m". A
+            read with an end time then stops soon after it, and may miss records that are later than this. Default:
+            it reads on to the last record.
         partitions: the partitions to read, in this order; default: all.
         current_state: return only the last row of each key, without the keys that a tombstone or a change event has
             deleted. A record without a key is bad. Needs pyarrow, and memory for one row per key.
@@ -301,7 +306,8 @@ def open_scan(topic: str, cluster: Any, options: ReadOptions) -> Scan:
     """Returns the scan behind every reader of a topic, except for exports and consumers."""
     cluster = pinned(anchored(cluster), options.storage_options)
     source = _open(topic, cluster, options)
-    preview = partial(_preview, topic, cluster, options) if isinstance(source, TopicSource) else None
+    few_rows = replace(options, batch_size=_rows.SHOWN_ROWS)
+    preview = partial(open_topic, topic, cluster, few_rows) if isinstance(source, TopicSource) else None
     return Scan(source, topic, repr(cluster), preview)
 
 
@@ -330,14 +336,6 @@ def _open(topic: str, cluster: Any, options: ReadOptions) -> Source:
     if options.catalog is not None:
         raise MisuseError('catalog needs the name of a table, as in lake="NAMESPACE.TABLE"')
     return open_topic(topic, cluster, options)
-
-
-def _preview(topic: str, cluster: Any, options: ReadOptions) -> Source:
-    """Returns a source that reads only a few records before its first rows."""
-    plan = open_topic(topic, cluster, replace(options, batch_size=_rows.SHOWN_ROWS)).plan
-    if not plan.has_columns:
-        plan = plan.with_options(**plan.options | {"sample": options.sample or PREVIEW_RECORDS})
-    return TopicSource(plan)
 
 
 def anchored(cluster: ClusterOrFiles) -> ClusterOrFiles:

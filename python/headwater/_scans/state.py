@@ -88,6 +88,14 @@ class CurrentState(ProjectedSource):
         part.projection = self.projection.only(columns)
         return part
 
+    def look(self, rows: int = 0, hint: str | None = None) -> CurrentState:
+        # Even the first row depends on all records.
+        if rows or (history := self._history.look(0, hint)) is self._history:
+            return self
+        part = copy.copy(self)
+        part._history, part._first_read = history, []
+        return part
+
     def split(self) -> list[Source]:
         raise MisuseError(
             "the current state cannot be split, because one partition does not show whether a key has moved",
@@ -112,8 +120,8 @@ class CurrentState(ProjectedSource):
 
     def _rows(self, columns: list[str]) -> pa.Table:
         plan, record = self.plan, self.record
-        keeps_bad = plan.options.get("bad_rows") == "column"
-        may_have_unopened = plan.options["value_format"] and not plan.options["envelope"]
+        keeps_bad = plan.keeps_bad_rows
+        may_have_unopened = plan.value_format != "bytes" and plan.envelope == "auto"
         hint = f"{KEEP_BAD_ROWS}; {_UNOPENED_EVENTS}" if may_have_unopened else KEEP_BAD_ROWS
         needed = self._needed_columns()
         # The bytes of a bad row, if the query shows them.
@@ -143,7 +151,7 @@ class CurrentState(ProjectedSource):
         record, names = self.record, self._history.columns
         available = {*names, *self._history.optional_columns}
         # Bytes need no decoder to show a tombstone.
-        action = ACTION if ACTION in available or self.plan.options["value_format"] else record.value
+        action = ACTION if ACTION in available or self.plan.value_format != "bytes" else record.value
         needed = [record.key, record.partition, record.offset, action]
         if missing := set(needed) - available:
             raise MisuseError(

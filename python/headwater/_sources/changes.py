@@ -27,7 +27,7 @@ from headwater._sources.names import (
     TRUNCATE,
     UPSERT,
     VALUE_ERRORS,
-    record_columns,
+    record_columns_of,
 )
 from headwater._sources.order import MOVES_CHECKED_MAX, Move, Order, Place, Truncation
 from headwater.errors import CorruptRecordError
@@ -59,7 +59,7 @@ def mark_bad_records(rows: pa.RecordBatch, plan: Plan, hint: str | None) -> pa.R
     With a `hint`, it raises an error instead, unless inference has already warned of the record. If no value has
     fields, a warning is not enough, because no row of the table would be right.
     """
-    record, names = record_columns(plan.options), rows.schema.names
+    record, names = record_columns_of(plan), rows.schema.names
     lacks_key = _are_missing(rows[record.key])
     if KEY_ERRORS[0] in names:
         lacks_key = pc.or_(lacks_key, rows[KEY_ERRORS[0]].is_valid())
@@ -119,7 +119,7 @@ class Changes:
         has_key_schemas: bool | None = None,
     ) -> None:
         self._plan, self._order, self._topic = plan, order, plan.topic
-        self._record = record_columns(plan.options)
+        self._record = record_columns_of(plan)
         self.has_key_schemas = has_key_schemas
         self.truncations = {each.partition: each for each in truncations}
         # How many records with a key were added, by partition.

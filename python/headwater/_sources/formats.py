@@ -5,7 +5,7 @@ Rust reads a sample of the records, and has the rules (`formats/recognize.rs` in
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 from typing import Any, NamedTuple
 
@@ -18,22 +18,30 @@ FORMAT_OPTIONS = ("value_format", "key_format", "envelope")
 
 
 class Formats(NamedTuple):
-    # The `FORMAT_OPTIONS` for a `Plan`, where None means bytes, or no envelope to open.
-    options: dict[str, str | None]
-    # False if the topic has no values or schema yet, so that the options are only a default.
+    value_format: str
+    key_format: str
+    envelope: str
+    # False if the topic has no values or schema yet, so that the formats are only a default.
     is_final: bool = True
+
+    def replace_in(self, options: Mapping[str, Any]) -> dict[str, Any]:
+        """Returns the options of a `Plan` with these formats.
+
+        It names no default, so that options such as `sample` are no mistake if the values have turned out to be bytes.
+        """
+        defaults = {"value_format": "bytes", "key_format": "bytes", "envelope": "auto"}
+        named = {name: getattr(self, name) for name in FORMAT_OPTIONS if getattr(self, name) != defaults[name]}
+        return {name: value for name, value in options.items() if name not in FORMAT_OPTIONS} | named
 
 
 def resolve(plan: Plan, report: Callable[[str], object] = note) -> Formats:
     """Returns the formats of a plan. Recognizes and reports those that the user has not named."""
-    named = {name: plan.options[name] for name in FORMAT_OPTIONS}
     found = plan.recognize()
     if found is None:
-        return Formats(named)
+        return Formats(plan.value_format, plan.key_format, plan.envelope)
     if found.note:
         report(found.note)
-    recognized = {"value_format": found.value_format, "envelope": found.envelope}
-    return Formats(named | recognized, found.has_values)
+    return Formats(found.value_format, plan.key_format, found.envelope, found.has_values)
 
 
 def open_topic(topic: str, cluster: Any, options: ReadOptions) -> TopicSource:
@@ -60,7 +68,7 @@ class _RecognizedSource(TopicSource):
 
     @cached_property
     def plan(self) -> Plan:
-        return self._records.with_options(**self._options | self._formats.options)
+        return self._records.with_options(**self._formats.replace_in(self._options))
 
     @property
     def selection(self) -> Sequence[str] | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
-from headwater._headwater import TableColumns
+from headwater._headwater import Plan, TableColumns
 
 _LISTED_MAX = 4
 
@@ -46,8 +46,12 @@ OPTIONAL_COLUMNS = (*DECODED, "__key_bytes", TOMBSTONE, ACTION, "__schema_id", "
 
 
 def record_columns(options: Mapping[str, Any]) -> RecordColumns:
-    """Returns the names in a scan with these options."""
+    """Returns the names in a table that has stored these options, which name no default."""
     return DECODED if any(options.get(name) for name in ("value_format", "key_format", "envelope")) else RAW
+
+
+def record_columns_of(plan: Plan) -> RecordColumns:
+    return RAW if plan.value_format == plan.key_format == "bytes" else DECODED
 
 
 def renamings(fields: TableColumns, columns: TableColumns) -> list[str]:

@@ -15,6 +15,7 @@ from os import PathLike
 from types import EllipsisType
 from typing import Any, Literal, ParamSpec, Protocol, TypeAlias, TypedDict, TypeVar
 
+from headwater._durations import Duration
 from headwater._mistakes import explained
 from headwater._sources.order import check_on_unknown_order
 from headwater._types import Position
@@ -72,6 +73,7 @@ class TableOptions(FormatOptions, total=False):
 class ScanOptions(TableOptions, total=False):
     """All options."""
 
+    grace: Duration | None
     sample: int | None
     lake: str | PathLike[str] | None
 
@@ -83,6 +85,7 @@ class ReadOptions:
     columns: Sequence[str] | None = None
     start: Position | None = None
     end: Position | None = None
+    grace: Duration | None = None
     partitions: Sequence[int] | None = None
     current_state: bool | None = None
     value_format: str = "auto"
@@ -131,7 +134,7 @@ def for_changes(options: Mapping[str, Any]) -> dict[str, Any]:
     if options.get("envelope") not in (None, "auto", CHANGES):
         return dict(options)
     has_fields = options.get("value_format") in ("auto", "json", "avro", "protobuf", "json-schema")
-    return {**options, "envelope": CHANGES if has_fields else None}
+    return {**options, "envelope": CHANGES if has_fields else "auto"}
 
 
 def accepts(options: Any) -> Callable[[Callable[_Parameters, _Result]], Callable[_Parameters, _Result]]:

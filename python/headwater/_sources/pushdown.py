@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
 from headwater._sources.names import RecordColumns
@@ -23,6 +23,10 @@ class Where(NamedTuple):
     partitions: Sequence[int] | None = None
     offsets: Interval = (None, None)
     times: Interval = (None, None)
+    # The keys as they are stored. None among them selects the records without a key.
+    keys: Collection[bytes | None] | None = None
+    # Of the records that remain, this many with the largest timestamps, and all that tie with the last of these.
+    newest: int | None = None
 
 
 ALL: Where = Where()

@@ -8,16 +8,17 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Self, TypeVar
 
-from headwater import _notebook
+from headwater import _notebook, _progress
 from headwater._headwater import Plan
 from headwater._runtime.checkpoints import accept, describe_expired_keys, warn_of_loss
 from headwater._sources.names import (
     ALL_FIELDS,
+    DECODED,
     OPTIONAL_COLUMNS,
     TOMBSTONE,
     VALUE_ERRORS,
     RecordColumns,
-    record_columns,
+    record_columns_of,
 )
 from headwater._sources.options import for_changes
 from headwater._sources.pushdown import ALL, Where
@@ -25,6 +26,7 @@ from headwater._types import Offsets
 
 # Also the default of `batch_size`.
 BATCH_ROWS_MAX = 65_536
+HOW_TO_GET_ALL_FIELDS = "`headwater.infer_schema` reads all records"
 
 _Table = TypeVar("_Table")
 
@@ -59,7 +61,11 @@ class Source(ABC):
     @property
     def record(self) -> RecordColumns:
         """The names of the record's own columns."""
-        return record_columns(self.plan.options)
+        return record_columns_of(self.plan)
+
+    @property
+    def key_format(self) -> str:
+        return self.plan.key_format
 
     @property
     def value_fields(self) -> list[str]:
@@ -72,6 +78,25 @@ class Source(ABC):
     @abstractmethod
     def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> Source:
         """Returns a source that has at least these columns and rows, with the same types."""
+
+    def restrict(self, where: Where) -> Source:
+        """Returns at least these rows, for a read that computes something. Call it before asking for the columns.
+
+        A topic infers its types from exactly these records. The result may be this source if no row is left out.
+        """
+        return self
+
+    def look(self, rows: int = 0, hint: str | None = None) -> Source:
+        """Returns at least the first rows, for a read that only shows them or their columns.
+
+        A large topic infers its types from these rows and a bounded sample, and says so in a note that ends with
+        `hint`. Otherwise the result is this source.
+        """
+        return self
+
+    def without_values(self) -> Source | None:
+        """Returns the record's own columns, which need no look at the values; None if that saves no inference."""
+        return None
 
     def prepare(self, columns: Sequence[str] | None = None, *, keeps_all: bool = False) -> None:
         """Announces a read of all rows, so that inference can decode these columns on its way.
@@ -126,8 +151,7 @@ class TopicSource(Source):
 
     @property
     def selection(self) -> Sequence[str] | None:
-        columns: list[str] | None = self._records.options["columns"]
-        return columns
+        return self._records.selection
 
     def changes(self) -> TopicSource:
         records = self._pinned_records()
@@ -169,24 +193,52 @@ class TopicSource(Source):
         return self.plan.__arrow_c_schema__()
 
     def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> TopicSource:
-        first, end = where.offsets
-        offsets = first or 0, sys.maxsize if end is None else end
-        partitions = self.pin() if where.partitions is None else where.partitions
-        part = self._pinned().narrow(dict.fromkeys(partitions, offsets), where.times)
+        part = self._pinned().narrow(self._ranges(where), where.times, where.keys, where.newest)
         if columns is None:
             return TopicSource(part)
         present = set(self.columns)
         part = part.select(self._to_decode([name for name in columns if name in present]))
         if added := [name for name in columns if name not in present]:
-            part = part.select([*(part.options["columns"] or part.columns), *added])
+            part = part.select([*(part.selection or part.columns), *added])
         return TopicSource(part)
+
+    def _ranges(self, where: Where) -> dict[int, tuple[int, int]]:
+        first, end = where.offsets
+        partitions = self.pin() if where.partitions is None else where.partitions
+        return dict.fromkeys(partitions, (first or 0, sys.maxsize if end is None else end))
+
+    def restrict(self, where: Where) -> TopicSource:
+        whole = self._pinned()
+        part = whole.restrict(self._ranges(where), where.times, where.keys, where.newest)
+        is_whole = where.keys is None and (part.ranges, part.times) == (whole.ranges, whole.times)
+        return self if is_whole else TopicSource(part)
+
+    def look(self, rows: int = 0, hint: str | None = None) -> TopicSource:
+        first_rows = self._pinned().look(min(rows, sys.maxsize))
+        if first_rows is None:
+            return self
+        _notebook.note(describe_sample(first_rows.topic, hint))
+        return TopicSource(first_rows)
+
+    def without_values(self) -> TopicSource | None:
+        plan = self._pinned()
+        if plan.has_columns or plan.selection is not None or plan.options.get("sample"):
+            return None
+        names = [name for name in DECODED if name != DECODED.value]
+        if plan.key_format == "bytes":
+            return TopicSource(plan.select([]).select(names))._after(self)
+        of_values = ("value_format", "value_schema", "envelope")
+        options = {name: value for name, value in plan.options.items() if name not in of_values}
+        # `after` keeps the type of the keys from being printed.
+        keys = plan.with_options(**options | {"columns": names}).after(None, nanoseconds=True)
+        return TopicSource(keys)._after(self)
 
     def prepare(self, columns: Sequence[str] | None = None, *, keeps_all: bool = False) -> None:
         self._pinned().prepare(columns, keeps_all=keeps_all)
 
     def _to_decode(self, columns: list[str]) -> list[str] | None:
         """Returns the selection that gives these columns the same content as they have in the whole source."""
-        own: list[str] | None = self.plan.options["columns"]
+        own = self.plan.selection
         # A row's errors are those of all its fields.
         if {*VALUE_ERRORS} & {*columns}:
             return own
@@ -222,15 +274,23 @@ class TopicSource(Source):
         return TopicSource, (self._pinned(),)
 
 
+def describe_sample(topic: str, hint: str | None = None) -> str:
+    return (
+        f"the columns come from a sample of `{topic}`, and other records may have more fields or wider types; "
+        f"{hint or HOW_TO_GET_ALL_FIELDS}"
+    )
+
+
 def converted(source: Source, convert: Callable[[Any], _Table]) -> _Table:
     """Converts all rows with another library, and raises our exceptions instead of that library's."""
-    source.prepare(keeps_all=True)
     stream = _WatchedStream(source)
-    try:
-        return convert(stream)
-    except Exception:
-        if not stream.failures:
-            raise
+    with _progress.task("reading"):
+        source.prepare(keeps_all=True)
+        try:
+            return convert(stream)
+        except Exception:
+            if not stream.failures:
+                raise
     raise stream.failures.pop()
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from dataclasses import replace
 from functools import cached_property
 from itertools import chain
@@ -11,7 +12,9 @@ from typing import Any, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headwater._headwater import Loss, Plan, TableColumns
+from headwater import _progress
+from headwater._durations import seconds
+from headwater._headwater import Loss, Plan, TableColumns, forget_originals
 from headwater._notebook import note
 from headwater._runtime.checkpoints import accept, warn_of_loss
 from headwater._sources.names import ACTION, IS_TOMBSTONE, MARKERS, OPTIONAL_COLUMNS, TOMBSTONE
@@ -51,7 +54,12 @@ class TableSource(ProjectedSource):
         # The table may have what the topic has deleted, so this plan must not fail at a loss.
         bounds = {"start": options.start, "end": options.end, "on_data_loss": "warn"}
         self._bounds = Plan(topic, cluster, **bounds, batch_size=options.batch_size, config=options.config)
-        self._feed = Feed(topic, cluster, replace(options, columns=None, partitions=None, current_state=None))
+        if options.grace is not None:
+            # The table is searched by its days, so the result is exact without it.
+            seconds("grace", options.grace)
+        self._feed = Feed(
+            topic, cluster, replace(options, columns=None, partitions=None, current_state=None, grace=None)
+        )
 
     @cached_property
     def _table(self) -> tuple[Table, State]:
@@ -179,16 +187,21 @@ class TableSource(ProjectedSource):
         (table, _), (files, _, whole, stored) = self._table, self._rows
         fields = _fields(whole.fields, [*names, *selection.columns])
         columns = whole.columns_of(fields)
-        for file in files:
-            if not _may_match(whole, selection, file):
-                continue
-            try:
-                for rows in read(table, file, columns, stored, whole):
-                    yield selection.apply(pa.record_batch(rows.renamed(fields)))
-            except FileNotFoundError:
-                raise StorageError(
-                    f"`{file.path}` was merged or deleted after the scan began", hint="scan again"
-                ) from None
+        files = [file for file in files if _may_match(whole, selection, file)]
+        if files:
+            forget_originals(stored.topic)
+        done, total = 0, sum(file.rows for file in files)
+        with closing(_progress.Meter("reading", table.name)) as meter:
+            for file in files:
+                try:
+                    for rows in read(table, file, columns, stored, whole):
+                        done += len(rows)
+                        meter.update(done, total)
+                        yield selection.apply(pa.record_batch(rows.renamed(fields)))
+                except FileNotFoundError:
+                    raise StorageError(
+                        f"`{file.path}` was merged or deleted after the scan began", hint="scan again"
+                    ) from None
 
     def batches(self, expected_rows: int | None = None) -> Iterator[pa.RecordBatch]:
         whole = self._rows.whole.fields
@@ -220,10 +233,19 @@ class TableSource(ProjectedSource):
     def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> TableSource:
         part, tail = self._copy(), self._rows.tail
         part.projection = self.projection.only(columns)
-        part._selection = self._selection.within(where, self.pin())
         decoded = [name for name in part._stored_columns if name in tail.columns]
-        part._rows = self._rows._replace(tail=tail.narrow(decoded or None, where))
+        tail = tail.narrow(decoded or None, where)
+        if where.newest is not None and self.record.timestamp in self._rows.whole.fields.names:
+            # If the tail has that many rows, the table's older ones cannot be among the newest.
+            where = where._replace(times=intersect(where.times, (tail.plan.times[0], None)))
+        part._selection = self._selection.within(where, self.pin())
+        part._rows = self._rows._replace(tail=tail)
         return part
+
+    def restrict(self, where: Where) -> TableSource:
+        part = self.narrow(where=where)
+        is_whole = where._replace(newest=None) == ALL and part.plan.times == self.plan.times
+        return self if is_whole else part
 
     def __getstate__(self) -> dict[str, Any]:
         """Pins the rows, but leaves out the open table."""

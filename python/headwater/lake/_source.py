@@ -10,7 +10,17 @@ from dataclasses import replace
 from typing import Any
 
 from headwater._extras import require
-from headwater._headwater import Inference, Loss, Migration, Plan, Retyping, TableColumns, TableRows, pinned
+from headwater._headwater import (
+    Inference,
+    Loss,
+    Migration,
+    Plan,
+    Retyping,
+    SchemaCache,
+    TableColumns,
+    TableRows,
+    pinned,
+)
 from headwater._runtime.checkpoints import accept, check_on_data_loss, describe_expired_keys, warn_of_loss
 from headwater._runtime.waits import waiting
 from headwater._sources.formats import FORMAT_OPTIONS, resolve
@@ -56,6 +66,7 @@ class Feed:
         warn: reports an accepted loss.
         restart: how the user replaces the table if its topic was recreated.
         sets_bad_aside: whether bad records go to another topic instead of the table.
+        schemas: what all plans get in place of `schema_registry`.
         is_current: whether the table has only the last row of each key. `begin` takes this from an existing table.
     """
 
@@ -68,6 +79,7 @@ class Feed:
         self._wants_current = options.current_state
         self.is_current = bool(options.current_state)
         self.sets_bad_aside = False
+        self.schemas: SchemaCache | None = None
         self.warn: Callable[[str], object] = warn_of_loss
         self.restart = "an export to a new table starts again"
         # If the origin is a backup, each run reads one snapshot of it.
@@ -81,7 +93,7 @@ class Feed:
         self._stored = {name: _stored(name, value) for name, value in self._given.items() if name not in NOT_STORED}
 
     def _plan(self, stored: dict[str, Any], **changes: Any) -> Plan:
-        options = stored | self._given | changes
+        options = stored | self._given | changes | ({"schema_registry": self.schemas} if self.schemas else {})
         # JSON has turned the pair of a schema file and columns into a list.
         pairs = {name: tuple(options[name]) for name in SCHEMAS if type(options.get(name)) is list}
         return Plan(self.topic, self._cluster, **(options | pairs))
@@ -155,7 +167,7 @@ class Feed:
         plan = self._plan(formats, start=start, end=end, on_data_loss="warn", columns=None)
         with waiting(f"the cluster to return the first records of `{self.topic}`", after=SLOW_SECONDS):
             found = resolve(plan, log.info)
-        resolved = _changed(options, found.options)
+        resolved = found.replace_in(options)
         if not found.is_final:
             # The first values choose it, also if the table has stored tombstones by then.
             resolved.setdefault("envelope", OPEN)
@@ -359,7 +371,7 @@ class Feed:
         # Records whose format is ambiguous are no reason to leave bytes.
         with suppress(MisuseError), waiting(f"records of `{self.topic}`", after=SLOW_SECONDS):
             found = plan.recognize()
-            self._has_reported_bytes = bool(found and found.has_values and found.value_format)
+            self._has_reported_bytes = bool(found and found.has_values and found.value_format != "bytes")
         if self._has_reported_bytes:
             warn(
                 "the table stores its values as bytes, because its first records had no known format, but the new "
@@ -422,7 +434,7 @@ def _declared_types(table: Table, state: State, records: Plan) -> dict[str, str]
 
 def _with_source_time(records: Plan) -> Plan:
     """Also selects the database's time if the records have it, because it orders truncations."""
-    selected = records.options["columns"]
+    selected = records.selection or []
     lacks_time = not {ALL_FIELDS, SOURCE_TIME} & {*selected}
     if lacks_time and records.value_schema and SOURCE_TIME in records.value_schema.names:
         return records.select([*selected, SOURCE_TIME])
@@ -454,11 +466,6 @@ def _stored(name: str, value: object) -> Any:
         return REQUIRED if name == "schema_registry" else json.loads(json.dumps(value))
     except TypeError:
         return REQUIRED
-
-
-def _changed(options: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
-    """Returns the options with these changes, of which None removes one."""
-    return {name: value for name, value in (options | changes).items() if value is not None}
 
 
 def _ends(plan: Plan) -> dict[int, int]:

@@ -4,11 +4,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 use headwater_arrow::{
-    BadRows, Decoding, Definition, Encoding, Envelope, FieldSource, Format, OnDataLoss, ReadAs, ScanBound,
-    Schemas, TableOptions, ValueSchema, ValueSchemaError,
+    BadRows, Definition, Envelope, FieldSource, Format, OnDataLoss, PartArguments, ReadAs, ScanBound,
+    Schemas, TableArguments, TableOptions, ValueSchema, ValueSchemaError,
 };
 use headwater_client::{IsolationLevel, SecuritySettings};
 use headwater_env::Disk;
+use headwater_error::Explanation;
 use headwater_registry::Registry;
 use serde::{Serialize, Serializer};
 use tokio::runtime::Handle;
@@ -106,48 +107,50 @@ impl FormatFlags {
     /// Returns the options of a table with all columns.
     pub(crate) fn table(&self, session: &Session, client: &ClientFlags) -> Result<TableOptions, Failure> {
         let envelope = self.envelope.as_deref().map_or(Ok(None), Envelope::parse).map_err(Failure::usage)?;
-        let opens_envelope = envelope.is_some_and(Envelope::is_opened);
-        if opens_envelope && self.value_format == Some(ReadAs::Bytes) {
-            return Err(Failure::usage("`--envelope` has no effect with `--value-format bytes`"));
-        }
-        let value_format = self.value_format.or(opens_envelope.then_some(ReadAs::Decoded(Format::Auto)));
-        let (value, fields) = encoding(value_format, &self.value_schema, FieldSource::parse)?;
-        let (key, key_type) =
-            encoding(self.key_format, &self.key_schema, |text| ValueSchema::parse(&format!("key {text}")))?;
-        let fields = value.is_some().then(|| fields.unwrap_or(FieldSource::Records { sample: None }));
-        let mut decoding =
-            Decoding { value: value.unwrap_or_default(), key, envelope, ..Decoding::default() };
-        let registry = if decoding.uses_registry() {
-            Some(match self.schema_registry.open(session, &client.security())? {
+        let key_type = |text: &str| ValueSchema::parse(&format!("key {text}"));
+        let arguments = TableArguments {
+            value: part(self.value_format, self.value_schema.as_deref(), FieldSource::parse)?,
+            key: part(self.key_format, self.key_schema.as_deref(), key_type)?,
+            envelope,
+            names_registry: self.schema_registry.schema_registry.is_some(),
+            ..TableArguments::default()
+        };
+        let mut table = arguments.into_options().map_err(|problem| Failure::usage(with_flags(problem)))?;
+        if table.decoding.uses_registry() {
+            let registry = match self.schema_registry.open(session, &client.security())? {
                 Some(registry) => registry,
                 None => Registry::in_cluster(client.side_admin(session)?),
-            })
-        } else if self.schema_registry.schema_registry.is_some() {
-            return Err(Failure::usage("`--schema-registry` needs a format with schemas")
-                .hint("add `--value-format auto`"));
-        } else {
-            None
-        };
-        decoding.registry = registry.map(|registry| Schemas::new(registry, Handle::current()));
-        Ok(TableOptions { fields, key_type, decoding, ..TableOptions::default() })
+            };
+            table.decoding.registry = Some(Schemas::new(registry, Handle::current()));
+        }
+        Ok(table)
     }
 }
 
-/// Reads a schema: a file, or the types that `parse` reads.
-fn encoding<T>(
-    read_as: Option<ReadAs>,
-    schema: &Option<String>,
+/// Reads a format and a schema, which is a file or the types that `parse` reads. A schema implies the format `auto`.
+fn part<T>(
+    format: Option<ReadAs>,
+    schema: Option<&str>,
     parse: fn(&str) -> Result<T, ValueSchemaError>,
-) -> Result<(Option<Encoding>, Option<T>), Failure> {
-    let Some(schema) = schema else {
-        return Ok((read_as.and_then(ReadAs::format).map(Encoding::from), None));
-    };
-    let Some(format) = read_as.map_or(Some(Format::Auto), ReadAs::format) else {
-        return Err(Failure::usage("a schema has no effect with the format `bytes`"));
-    };
-    let definition = Definition::read(&Disk::REAL, format, schema).map_err(Failure::usage)?;
-    let fields = definition.is_none().then(|| parse(schema));
-    Ok((Some(Encoding { format, definition }), fields.transpose().map_err(Failure::usage)?))
+) -> Result<PartArguments<T>, Failure> {
+    let Some(schema) = schema else { return Ok(PartArguments { format, ..PartArguments::default() }) };
+    let format = format.unwrap_or(ReadAs::Decoded(Format::Auto));
+    let definition = Definition::read(&Disk::REAL, format.format().unwrap_or(Format::Auto), schema);
+    let definition = definition.map_err(Failure::usage)?;
+    let types = definition.is_none().then(|| parse(schema)).transpose().map_err(Failure::usage)?;
+    Ok(PartArguments { format: Some(format), definition, types })
+}
+
+/// Spells the arguments that a problem mentions as options of the command line.
+fn with_flags(problem: Explanation) -> Explanation {
+    problem.arguments().to_vec().into_iter().fold(problem, |problem, (name, value)| {
+        let flag = name.replace('_', "-");
+        let (argument, option) = match value {
+            Some(value) => (format!("`{name}=\"{value}\"`"), format!("`--{flag} {value}`")),
+            None => (format!("`{name}`"), format!("`--{flag}`")),
+        };
+        problem.map_text(&|text| text.replace(&argument, &option))
+    })
 }
 
 // The options that `sql` and `export` share. A doc comment would replace the description of the command.

@@ -56,17 +56,25 @@ pub(crate) fn check_stop(py: Python<'_>) -> PyResult<()> {
 
 /// Returns an interrupt that stops the work if [`check_stop`] raises.
 pub(crate) fn python_interrupt() -> Arc<dyn Interrupt> {
-    Arc::new(|| {
-        if !has_raised()
-            && is_check_due()
-            && let Some(Err(raised)) = Python::try_attach(check_stop)
-        {
-            RAISED.set(Some(raised));
-            // SAFETY: needs neither the GIL nor a thread state, and `raise_pending` ignores its argument.
-            unsafe { pyo3::ffi::Py_AddPendingCall(Some(raise_pending), std::ptr::null_mut()) };
-        }
-        if has_raised() { Err(Interruption::Cancelled) } else { Ok(()) }
-    })
+    Arc::new(|| check_and_call(&|_| Ok(())))
+}
+
+/// Does the check of [`python_interrupt`]. Whenever that takes the GIL, it also calls `work`, which may raise too.
+pub(crate) fn check_and_call(work: &dyn Fn(Python<'_>) -> PyResult<()>) -> Result<(), Interruption> {
+    if !has_raised()
+        && is_check_due()
+        && let Some(Err(raised)) = Python::try_attach(|py| check_stop(py).and_then(|()| work(py)))
+    {
+        raise_later(raised);
+    }
+    if has_raised() { Err(Interruption::Cancelled) } else { Ok(()) }
+}
+
+/// Keeps an exception until it is taken, or until the interpreter runs Python code again.
+pub(crate) fn raise_later(raised: PyErr) {
+    RAISED.set(Some(raised));
+    // SAFETY: needs neither the GIL nor a thread state, and `raise_pending` ignores its argument.
+    unsafe { pyo3::ffi::Py_AddPendingCall(Some(raise_pending), std::ptr::null_mut()) };
 }
 
 /// Returns the exception of the handler that has interrupted work on this thread, unless it was raised already.

@@ -9,6 +9,7 @@ use headwater_error::{Explain, Explanation};
 use crate::interrupt::Interruption;
 use crate::sources::error::{PartitionError, SourceError};
 use crate::tables::error::DecodeError;
+use crate::tables::projection::ProjectionError;
 use crate::types::warnings::listed;
 
 /// Why a scan ended early. Arrow readers get it as `ArrowError::ExternalError`.
@@ -58,6 +59,12 @@ pub enum ScanError {
         /// Their numbers.
         partitions: Vec<i32>,
     },
+    /// A call to the [`crate::Host`] has failed.
+    #[error(transparent)]
+    Host(Box<dyn std::error::Error + Send + Sync>),
+    /// The columns of a table are invalid.
+    #[error(transparent)]
+    Columns(#[from] ProjectionError),
     /// The scan was interrupted.
     #[error(transparent)]
     Interrupted(#[from] Interruption),
@@ -69,6 +76,7 @@ impl Explain for ScanError {
             Self::Decode(error) => error.explain(),
             Self::Source { topic, partition, source } => source.context(&format!("{topic}-{partition}")),
             Self::Backup(error) => error.explain(),
+            Self::Columns(error) => error.explain(),
             _ => self.to_string().into(),
         }
     }

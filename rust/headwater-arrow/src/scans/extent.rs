@@ -13,6 +13,9 @@ use crate::sources::error::PartitionError;
 use crate::sources::{Topic, TopicSource};
 use crate::types::warnings::listed;
 
+/// Partitions and their offsets, in the order of reading.
+pub(crate) type Ranges = Vec<(i32, Range<i64>)>;
+
 /// The offsets of a scan, fixed when it begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Extent {
@@ -114,7 +117,7 @@ impl Extent {
     }
 
     /// Returns the offsets of each partition, in the order of reading.
-    pub(crate) fn ranges(&self) -> Vec<(i32, Range<i64>)> {
+    pub(crate) fn ranges(&self) -> Ranges {
         self.partitions.iter().map(|part| (part.partition, part.range.clone())).collect()
     }
 

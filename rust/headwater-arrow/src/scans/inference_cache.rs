@@ -13,14 +13,20 @@ use std::sync::Arc;
 
 use arrow_array::{RecordBatch, UInt32Array};
 use arrow_schema::{ArrowError, DataType};
+use headwater_client::IsolationLevel;
 use headwater_env::sync::Mutex;
 use headwater_record::{RecordId, Uuid};
 
 use super::error::ScanError;
 use super::extent::Extent;
+use crate::formats::options::{Decoding, Envelope, Format, Part};
 use crate::interrupt::Interrupt;
 use crate::sources::error::SourceError;
 use crate::sources::{Reading, TopicSource};
+use crate::tables::BadRows;
+use crate::tables::options::{FieldSource, TableOptions};
+use crate::types::partial::PartialSchema;
+use crate::values::limit::DecodeLimit;
 
 /// The number of inferences that are remembered.
 const ENTRIES_MAX: usize = 16;
@@ -33,9 +39,27 @@ const TOPIC_BYTES_MIN: usize = 1 << 20;
 #[derive(Clone, Default)]
 pub struct InferenceCache(Arc<Mutex<VecDeque<(Key, Summary)>>>);
 
+/// Where records and their schemas come from. Sources with equal ids return the same records for a topic id.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceId {
+    /// The cluster, the directory or the snapshot of a backup.
+    pub place: String,
+    /// The schema registry, unless it is that of the place.
+    pub registry: Option<String>,
+    /// Whether records of open and aborted transactions are returned.
+    pub isolation: IsolationLevel,
+}
+
+/// All that decides what inference makes of the records.
 #[derive(Clone, PartialEq)]
-struct Key {
-    options: String,
+pub(super) struct Key {
+    source: SourceId,
+    formats: (Format, Option<Format>, Option<Envelope>),
+    /// Whether the types of keys and of values are inferred.
+    infers: [bool; 2],
+    chosen: Option<PartialSchema>,
+    bad_rows: Option<BadRows>,
+    limit: DecodeLimit,
     topic: (Arc<str>, Uuid),
     /// The first partition. Reads that begin elsewhere have their own entries.
     first: Option<(i32, i64)>,
@@ -133,9 +157,26 @@ impl Summary {
 }
 
 impl Key {
-    fn new(options: &str, extent: &Extent) -> Key {
-        let first = extent.partitions.first().map(|first| (first.partition, first.range.start));
-        Key { options: options.to_owned(), topic: (extent.topic.clone(), extent.topic_id), first }
+    /// Returns `None` if the table has a schema file, whose content can change.
+    pub(super) fn new(source: &SourceId, table: &TableOptions, extent: &Extent) -> Option<Key> {
+        let Decoding { value, key, envelope, limit, .. } = &table.decoding;
+        if key.iter().chain([value]).any(|encoding| encoding.definition.is_some()) {
+            return None;
+        }
+        let chosen = match &table.fields {
+            Some(FieldSource::Partial { chosen, .. }) => Some(chosen.clone()),
+            _ => None,
+        };
+        Some(Key {
+            source: source.clone(),
+            formats: (value.format, key.as_ref().map(|key| key.format), *envelope),
+            infers: [Part::Key, Part::Value].map(|part| table.infers(part)),
+            chosen,
+            bad_rows: table.bad_rows,
+            limit: *limit,
+            topic: (extent.topic.clone(), extent.topic_id),
+            first: extent.partitions.first().map(|first| (first.partition, first.range.start)),
+        })
     }
 }
 
@@ -148,13 +189,13 @@ impl InferenceCache {
     /// Returns what is known about the records at the start of `extent`, which may be nothing. Blocking.
     pub(super) fn get(
         &self,
-        options: &str,
+        key: &Key,
         extent: &Extent,
         source: &mut dyn TopicSource,
         interrupt: &dyn Interrupt,
     ) -> Result<Summary, ScanError> {
-        let (key, mut empty) = (Key::new(options, extent), Summary::empty(extent, true));
-        let fits = |(known, summary): &&(Key, Summary)| *known == key && summary.is_start_of(extent);
+        let mut empty = Summary::empty(extent, true);
+        let fits = |(known, summary): &&(Key, Summary)| known == key && summary.is_start_of(extent);
         let found =
             self.0.lock().iter().filter(fits).max_by_key(|(_, summary)| summary.stored_bytes).cloned();
         let Some((_, mut summary)) = found else { return Ok(empty) };
@@ -171,9 +212,9 @@ impl InferenceCache {
         }
     }
 
-    pub(super) fn put(&self, options: &str, extent: &Extent, summary: Summary) {
+    pub(super) fn put(&self, key: Key, extent: &Extent, summary: Summary) {
         if summary.is_complete && summary.stored_bytes >= TOPIC_BYTES_MIN {
-            let (key, mut entries) = (Key::new(options, extent), self.0.lock());
+            let mut entries = self.0.lock();
             // A read of fewer records does not replace the entry of the whole topic.
             entries.retain(|(known, summary)| *known != key || !summary.is_start_of(extent));
             entries.truncate(ENTRIES_MAX - 1);

@@ -1,10 +1,11 @@
 //! What one pass over a topic leaves for the next, so that records are neither fetched nor decoded twice.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 
 use headwater_record::Uuid;
 
+use super::plan::RecordFilter;
 use crate::sources::RawBatches;
 use crate::tables::projection::Projection;
 use crate::tables::selection::EarlyRows;
@@ -13,8 +14,8 @@ use crate::tables::selection::EarlyRows;
 #[derive(Clone, Debug, Default)]
 pub struct Kept {
     topic_id: Uuid,
-    /// The timestamps that the rows were selected by.
-    times: Option<RangeInclusive<i64>>,
+    /// What the rows were selected by.
+    filter: Option<RecordFilter>,
     parts: BTreeMap<i32, Vec<(Range<i64>, Content)>>,
     pub(super) fetched_bytes: usize,
     pub(super) row_bytes: usize,
@@ -38,14 +39,14 @@ pub(super) struct Part {
 
 impl Kept {
     /// Prepares for the results of a new pass. Only the fetched batches of the same topic stay.
-    pub(super) fn begin(&mut self, topic_id: Uuid, times: RangeInclusive<i64>) {
+    pub(super) fn begin(&mut self, topic_id: Uuid, filter: RecordFilter) {
         if self.topic_id != topic_id {
             *self = Kept { topic_id, ..Kept::default() };
         }
         self.parts
             .values_mut()
             .for_each(|parts| parts.retain(|(_, content)| matches!(content, Content::Fetched(_))));
-        (self.times, self.row_bytes) = (Some(times), 0);
+        (self.filter, self.row_bytes) = (Some(filter), 0);
     }
 
     /// Adds whole batches, which have all records from `start` up to their `end_offset`.
@@ -65,15 +66,16 @@ impl Kept {
         self.parts.entry(partition).or_default().push((offsets, Content::Rows(rows)));
     }
 
-    /// Divides the ranges of a pass by where their records are. Rows count if they fit the `wanted` columns and times.
+    /// Divides the ranges of a pass by where their records are. Rows count if they fit the `wanted` columns and filter.
     pub(super) fn parts(
         &self,
         topic_id: Uuid,
         ranges: &[(i32, Range<i64>)],
-        wanted: Option<(&Projection, RangeInclusive<i64>)>,
+        wanted: Option<(&Projection, RecordFilter)>,
     ) -> VecDeque<Part> {
-        let projection =
-            wanted.filter(|(_, times)| self.times.as_ref() == Some(times)).map(|(projection, _)| projection);
+        let projection = wanted
+            .filter(|(_, filter)| self.filter.as_ref() == Some(filter))
+            .map(|(projection, _)| projection);
         let mut found = VecDeque::new();
         for (partition, range) in ranges {
             let mut add = |offsets: Range<i64>, content| {

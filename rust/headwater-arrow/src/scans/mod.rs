@@ -6,13 +6,15 @@
 //!                          └───────────────────── Kept ◄─────────────────────────┘
 //! ```
 //!
-//! [`pipeline`] explains why the results do not depend on the number of threads.
+//! A [`table::Table`] runs the passes of one reader, each when it is first needed. [`pipeline`] explains why the results do
+//! not depend on the number of threads.
 
 pub(crate) mod bound;
 pub(crate) mod compaction;
 pub(crate) mod error;
 pub(crate) mod extent;
 mod history;
+pub(crate) mod host;
 pub(crate) mod inference;
 pub(crate) mod inference_cache;
 pub(crate) mod kept;
@@ -21,5 +23,9 @@ pub(crate) mod pieces;
 pub(crate) mod pipeline;
 pub(crate) mod plan;
 pub(crate) mod planner;
+pub(crate) mod progress;
+pub(crate) mod records;
 pub(crate) mod scan;
 pub(crate) mod stored_schemas;
+pub(crate) mod table;
+mod time_search;

@@ -1,4 +1,4 @@
-//! Reads a sample of a topic or of a poll, to recognize its format.
+//! Reads a few records of a topic or of a poll: to recognize their format, or to learn their size.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -8,7 +8,7 @@ use arrow_array::cast::AsArray;
 use headwater_client::FetchedPartition;
 
 use super::error::ScanError;
-use super::extent::Extent;
+use super::extent::{Extent, Ranges};
 use super::kept::Kept;
 use super::pieces::{Pieces, Step};
 use super::plan::ScanPlan;
@@ -17,7 +17,7 @@ use crate::formats::options::{Decoding, Part};
 use crate::formats::reader::Reader;
 use crate::formats::recognize::Recognizer;
 use crate::sources::{Stored, TopicSource};
-use crate::tables::decoder::{BatchLimits, Decoder};
+use crate::tables::decoder::BatchLimits;
 use crate::tables::error::DecodeError;
 use crate::tables::poll::decode_fetched;
 use crate::tables::projection::{Column, Projection};
@@ -35,26 +35,19 @@ const TYPE_SEARCH_VALUES: usize = 100;
 const KEPT_BYTES_MAX: usize = 16 << 20;
 
 /// The first and the last records of the longest partitions.
-pub struct Peek(Vec<RecordBatch>);
+pub(super) struct Peek(Vec<RecordBatch>);
 
 impl Peek {
     /// Reads the records within the offsets of `plan`, and adds what it fetches to `kept`. Blocking.
-    ///
-    /// # Errors
-    /// [`ScanError`].
-    pub fn read(plan: &ScanPlan, source: &mut dyn TopicSource, kept: &mut Kept) -> Result<Peek, ScanError> {
+    pub(super) fn read(
+        plan: &ScanPlan,
+        source: &mut dyn TopicSource,
+        kept: &mut Kept,
+    ) -> Result<Peek, ScanError> {
         let (extent, mut batches) = (plan.extent_in(source)?, Vec::new());
-        let mut ranges = extent.ranges();
-        ranges.sort_by_key(|(_, range)| Reverse(range.end - range.start));
-        ranges.truncate(PARTITIONS_MAX);
-        ranges.sort_by_key(|(partition, _)| *partition);
-        let ends = ranges.into_iter().map(|(partition, Range { start, end })| {
-            let middle = end.min(start + OFFSETS_PER_END);
-            ((partition, start..middle), (partition, middle.max(end - OFFSETS_PER_END)..end))
-        });
         // The fetch of the first records often brings the last ones too.
-        for ranges in <[Vec<_>; 2]>::from(ends.unzip::<_, _, Vec<_>, Vec<_>>()) {
-            let result = read(&at_any_time(plan), &extent, &ranges, source, kept, &mut |batch| {
+        for ranges in ends(extent.ranges(), |_| OFFSETS_PER_END) {
+            let result = read(&all_values(plan), &extent, &ranges, source, kept, &mut |_, batch| {
                 batches.push(batch);
                 Ok(true)
             });
@@ -67,10 +60,25 @@ impl Peek {
     }
 
     /// Returns the average size of their values.
-    pub fn value_bytes(&self) -> usize {
+    pub(super) fn value_bytes(&self) -> usize {
         let bytes: usize = self.0.iter().flat_map(values).map(|(value, _)| value.len()).sum();
         bytes / self.0.iter().map(RecordBatch::num_rows).sum::<usize>().max(1)
     }
+}
+
+/// Returns the first and the last offsets of the longest ranges. `length` gets the number of these ranges, and returns
+/// the offsets per end.
+pub(super) fn ends(mut ranges: Ranges, length: impl Fn(usize) -> i64) -> [Ranges; 2] {
+    ranges.retain(|(_, range)| !range.is_empty());
+    ranges.sort_by_key(|(_, range)| Reverse(range.end - range.start));
+    ranges.truncate(PARTITIONS_MAX);
+    ranges.sort_by_key(|(partition, _)| *partition);
+    let length = length(ranges.len().max(1));
+    let ends = ranges.into_iter().map(|(partition, Range { start, end })| {
+        let middle = end.min(start.saturating_add(length));
+        ((partition, start..middle), (partition, middle.max(end - length)..end))
+    });
+    ends.unzip::<_, _, Vec<_>, Vec<_>>().into()
 }
 
 /// Shows `recognizer` the first and the last values within the offsets of `plan`. Blocking.
@@ -99,7 +107,7 @@ pub fn sample_topic(
     let mut fetched = Kept::default();
     recognizer.count_again(|recognizer| {
         stretches(&extent.ranges()).into_iter().try_for_each(|stretch| {
-            read(&at_any_time(plan), &extent, &[stretch], source, &mut fetched, &mut |batch| {
+            read(&all_values(plan), &extent, &[stretch], source, &mut fetched, &mut |_, batch| {
                 show(recognizer, &batch).map(|()| true)
             })
         })
@@ -146,8 +154,9 @@ fn stretches(ranges: &[(i32, Range<i64>)]) -> Vec<(i32, Range<i64>)> {
     stretches
 }
 
-fn at_any_time(plan: &ScanPlan) -> ScanPlan {
-    ScanPlan { interrupt: plan.interrupt.clone(), limits: plan.limits, ..ScanPlan::default() }
+/// Returns a plan for the values and headers of all records, whatever their times and keys are.
+fn all_values(plan: &ScanPlan) -> ScanPlan {
+    ScanPlan { projection: value_columns(), ..plan.without_bounds() }
 }
 
 /// Copies, because a view would keep a whole decompressed batch in memory.
@@ -166,9 +175,10 @@ pub fn first_record_type(
     kept: &mut Kept,
 ) -> Result<Option<String>, ScanError> {
     let (extent, mut reader) = (plan.extent_in(source)?, Reader::skimming(decoding, Part::Value));
-    let plan = ScanPlan { limits: BatchLimits { rows: TYPE_SEARCH_VALUES, ..plan.limits }, ..plan.clone() };
+    let limits = BatchLimits { rows: TYPE_SEARCH_VALUES, ..plan.limits };
+    let plan = ScanPlan { limits, projection: value_columns(), ..plan.clone() };
     let (mut found, mut count) = (None, 0);
-    read(&plan, &extent, &extent.ranges(), source, kept, &mut |batch| {
+    read(&plan, &extent, &extent.ranges(), source, kept, &mut |_, batch| {
         for (value, header) in values(&batch) {
             reader.prepare(value, header).map_err(DecodeError::Registry)?;
             found = reader.read(value, header).ok().and_then(|(_, writer)| writer?.only_type());
@@ -182,23 +192,23 @@ pub fn first_record_type(
     Ok(found)
 }
 
-/// Passes the values and headers in `ranges` to `visit`, until it returns false. Skips records that were deleted.
-fn read(
+/// Passes the rows in `ranges` and their partition to `visit`, until it returns false. Skips records that were deleted.
+pub(super) fn read(
     plan: &ScanPlan,
     extent: &Extent,
     ranges: &[(i32, Range<i64>)],
     source: &mut dyn TopicSource,
     kept: &mut Kept,
-    visit: &mut dyn FnMut(RecordBatch) -> Result<bool, DecodeError>,
+    visit: &mut dyn FnMut(i32, RecordBatch) -> Result<bool, DecodeError>,
 ) -> Result<(), ScanError> {
-    kept.begin(extent.topic_id, plan.times());
+    kept.begin(extent.topic_id, plan.filter());
     let mut pieces = Pieces::new(&extent.topic, kept.parts(extent.topic_id, ranges, None), plan);
-    let mut decoder = Decoder::new(value_columns(), plan.limits).with_times(plan.times());
+    let mut decoder = plan.decoder(plan.projection.clone(), plan.limits);
     while let Some(step) = pieces.next(source, &*plan.interrupt)? {
         let Step::Piece(piece) = step else { continue };
         let raw = piece.open(&mut decoder)?;
         while let Some(batch) = decoder.next_rows()? {
-            if !visit(batch)? {
+            if !visit(piece.partition, batch)? {
                 return Ok(());
             }
         }

@@ -1,7 +1,7 @@
 //! Cuts the ranges of a pass into pieces, which any thread can decode.
 //!
-//! The cuts depend on the stored bytes alone, and not on the number of threads. The first piece is small, so that a
-//! reader who only wants a few rows gets them at once.
+//! The first piece is small, so that a reader who only wants a few rows gets them at once. Later ones stay small if the
+//! threads find that their records expand much, through compression or thousands of empty columns.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -13,6 +13,7 @@ use headwater_record::{BatchHeader, BatchView, Compression};
 use super::error::ScanError;
 use super::kept::{Content, Part};
 use super::plan::ScanPlan;
+use super::progress::Progress;
 use crate::interrupt::Interrupt;
 use crate::sources::error::SourceError;
 use crate::sources::{RawBatches, Reading, Stored, TopicSource};
@@ -22,6 +23,8 @@ use crate::tables::selection::EarlyRows;
 
 /// The size of the first piece. Each of the next ones is twice as large, up to [`ScanPlan::piece_bytes`].
 const FIRST_PIECE_BYTES: usize = 256 << 10;
+/// No expansion makes a piece smaller than this.
+const LIMIT_BYTES_MIN: usize = 16 << 10;
 /// How many times smaller a piece of compressed batches is.
 const COMPRESSION_RATIO: usize = 4;
 
@@ -60,8 +63,11 @@ pub(super) struct Pieces {
     bytes: usize,
     bytes_max: usize,
     is_compressed: bool,
+    /// The size whose result can wait in memory.
+    fitting_bytes: usize,
     /// Announced at the first step, so that nothing is fetched for a pass that never begins.
     reading: Option<Reading>,
+    progress: Progress,
 }
 
 impl Pieces {
@@ -73,18 +79,26 @@ impl Pieces {
             maps_files: plan.projection.layout() == BytesLayout::View,
         };
         let (topic, bytes_max) = (topic.clone(), plan.piece_bytes);
+        parts.iter().for_each(|part| plan.progress.expect(part.offsets.end.abs_diff(part.offsets.start)));
         Pieces {
             topic,
             parts,
             bytes: FIRST_PIECE_BYTES.min(bytes_max),
             bytes_max,
             is_compressed: false,
+            fitting_bytes: usize::MAX,
             reading: Some(reading),
+            progress: plan.progress.clone(),
         }
     }
 
     pub(super) fn bytes_max(&self) -> usize {
         self.bytes_max
+    }
+
+    /// Limits the size of the next pieces, until the next call.
+    pub(super) fn limit(&mut self, bytes: u64) {
+        self.fitting_bytes = usize::try_from(bytes).unwrap_or(usize::MAX).max(LIMIT_BYTES_MIN);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -108,7 +122,10 @@ impl Pieces {
         }
         while let Some(Part { partition, offsets, content }) = self.parts.pop_front() {
             let step = match content {
-                Content::Rows(rows) => Some(Step::Rows(rows)),
+                Content::Rows(rows) => {
+                    self.progress.advance(offsets.end.abs_diff(offsets.start), 0);
+                    Some(Step::Rows(rows))
+                }
                 Content::Fetched(raw) => self.cut(partition, offsets, raw),
                 Content::Unread => self.read(source, partition, offsets, interrupt).map_err(|error| {
                     self.parts.clear();
@@ -123,7 +140,7 @@ impl Pieces {
     }
 
     fn piece_bytes(&self) -> usize {
-        if self.is_compressed { self.bytes / COMPRESSION_RATIO } else { self.bytes }
+        self.fitting_bytes.min(if self.is_compressed { self.bytes / COMPRESSION_RATIO } else { self.bytes })
     }
 
     /// Makes these offsets the next part, unless there are none.
@@ -207,6 +224,7 @@ impl Pieces {
         let end = last.map_or(offsets.end, |last| last.next_offset().min(offsets.end));
         self.is_compressed =
             last.is_some_and(|last| last.compression().is_ok_and(|codec| codec != Compression::None));
+        self.progress.advance(end.abs_diff(offsets.start), stored.bytes());
         // Many short ranges do not make the pieces grow, because most of each would be read in vain.
         if end < offsets.end {
             self.bytes = (2 * self.bytes).min(self.bytes_max);

@@ -1,4 +1,4 @@
-//! What a scan reads: partitions, offsets, times, columns and batch sizes.
+//! What a scan reads: partitions, offsets, times, keys, columns and batch sizes.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -7,10 +7,12 @@ use headwater_client::checkpoint::OnDataLoss;
 
 use super::bound::ScanBound;
 use super::extent::Extent;
+use super::progress::Progress;
 use crate::interrupt::{Interrupt, Uninterrupted};
 use crate::pool::Pool;
 use crate::sources::topic_state::Needs;
-use crate::tables::decoder::BatchLimits;
+use crate::tables::decoder::{BatchLimits, Decoder};
+use crate::tables::key_set::KeySet;
 use crate::tables::projection::{BytesLayout, Projection};
 
 /// A scan: which records, as which columns, in batches of which size. Cheap to clone.
@@ -24,6 +26,11 @@ pub struct ScanPlan {
     pub end: ScanBound,
     /// The partitions to read, in this order (default: all).
     pub partitions: Option<Vec<i32>>,
+    /// The keys of the records to read (default: all).
+    pub keys: Option<KeySet>,
+    /// How far a record's timestamp can be behind that of an earlier record of its partition, in ms. With it, an end
+    /// time ends the read (default: any distance).
+    pub grace_ms: Option<i64>,
     /// The losses that only cause a warning (default: none).
     pub on_data_loss: OnDataLoss,
     /// Which records count as lost if compaction has removed them after the checkpoint in `start` (default: none).
@@ -38,7 +45,12 @@ pub struct ScanPlan {
     pub pool: Pool,
     /// Checked between batches (default: never interrupts).
     pub interrupt: Arc<dyn Interrupt>,
+    /// Receives how far the pass has come.
+    pub progress: Progress,
 }
+
+/// The timestamps and the keys that a pass selects within its offsets.
+pub(super) type RecordFilter = (RangeInclusive<i64>, Option<KeySet>);
 
 impl Default for ScanPlan {
     fn default() -> ScanPlan {
@@ -47,6 +59,8 @@ impl Default for ScanPlan {
             start: ScanBound::default(),
             end: ScanBound::default(),
             partitions: None,
+            keys: None,
+            grace_ms: None,
             on_data_loss: OnDataLoss::FAIL,
             needs: None,
             extent: None,
@@ -54,6 +68,7 @@ impl Default for ScanPlan {
             piece_bytes: 4 << 20,
             pool: Pool::default(),
             interrupt: Arc::new(Uninterrupted),
+            progress: Progress::default(),
         }
     }
 }
@@ -65,16 +80,30 @@ impl ScanPlan {
         self.start.time_ms.unwrap_or(i64::MIN)..=last
     }
 
+    pub(super) fn filter(&self) -> RecordFilter {
+        (self.times(), self.keys.clone())
+    }
+
+    /// Returns a decoder for the records of the plan.
+    pub(super) fn decoder(&self, projection: Projection, limits: BatchLimits) -> Decoder {
+        Decoder::new(projection, limits).with_times(self.times()).with_keys(self.keys.clone())
+    }
+
     /// Returns a plan for all records of the topic; `None` if this is one.
     pub fn whole_topic(&self) -> Option<ScanPlan> {
-        let (interrupt, pool) = (self.interrupt.clone(), self.pool.clone());
-        let whole = ScanPlan {
-            interrupt,
-            pool,
+        let whole = self.without_bounds();
+        let is_bounded = self.start != whole.start || self.end != whole.end;
+        (is_bounded || self.partitions.is_some() || self.keys.is_some()).then_some(whole)
+    }
+
+    /// Returns a plan that reads in the same way, but selects all records.
+    pub(super) fn without_bounds(&self) -> ScanPlan {
+        ScanPlan {
+            interrupt: self.interrupt.clone(),
+            pool: self.pool.clone(),
             limits: self.limits,
             piece_bytes: self.piece_bytes,
             ..ScanPlan::default()
-        };
-        (self.start != whole.start || self.end != whole.end || self.partitions.is_some()).then_some(whole)
+        }
     }
 }

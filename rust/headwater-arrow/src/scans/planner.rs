@@ -7,7 +7,7 @@
 //!
 //! A bound with offsets is a checkpoint, so [`resume`] decides about it. A start time gives the first offset through the
 //! time index. An end time gives no last offset, because the index only knows the largest timestamps: an older record
-//! can follow anywhere.
+//! can follow anywhere, unless the plan has a grace period.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -20,7 +20,7 @@ use super::bound::ScanBound;
 use super::compaction;
 use super::error::ScanError;
 use super::extent::{Extent, PartitionExtent, accept, check_partitions, firsts_at};
-use super::history::records_at;
+use super::history::{records_at, signs_of_rollback};
 use super::plan::ScanPlan;
 use crate::sources::error::PartitionError;
 use crate::sources::{Bounds, Topic, TopicSource};
@@ -63,7 +63,7 @@ impl Extent {
         // A moment later, a scan without a particular start would not have had the deleted records either.
         let skips_deleted = plan.start == ScanBound::default() || plan.start == ScanBound::EARLIEST;
         let (shortfalls, Planner { topic, losses, .. }) = (planner.shortfalls(), planner);
-        Ok(Extent {
+        let mut extent = Extent {
             topic: topic.name,
             topic_id: topic.id,
             partitions,
@@ -71,7 +71,9 @@ impl Extent {
             losses,
             shortfalls,
             skips_deleted,
-        })
+        };
+        extent.stop_after_grace(plan, source)?;
+        Ok(extent)
     }
 }
 
@@ -156,7 +158,16 @@ impl<'a> Planner<'a> {
             return Ok(Resumed::default());
         };
         let compaction = self.compaction(&checkpoint, source, found)?.unwrap_or_default();
-        Ok(resume(&checkpoint, &TopicState { compaction, ..self.topic.clone() })?)
+        let mut resumed = resume(&checkpoint, &TopicState { compaction, ..self.topic.clone() })?;
+        let missing = BTreeMap::from_iter(found.iter().filter_map(|(partition, bounds)| {
+            let (last, log) = (*resumed.last_records.get(partition)?, bounds.start..bounds.end);
+            let is_there = self.topic.records.get(partition).is_some_and(|found| found.offset == last.offset);
+            (log.contains(&last.offset) && !is_there).then_some((*partition, (last, log)))
+        }));
+        resumed.losses.extend(signs_of_rollback(source, &missing, &*self.plan.interrupt)?);
+        // The next plan of this reader need not search again.
+        resumed.last_records.retain(|partition, _| !missing.contains_key(partition));
+        Ok(resumed)
     }
 
     /// Searches the unread offsets for the traces of compaction, if the plan asks for that.

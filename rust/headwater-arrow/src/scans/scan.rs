@@ -11,9 +11,10 @@ use super::error::ScanError;
 use super::extent::{Extent, accept};
 use super::kept::Kept;
 use super::pieces::{Piece, Pieces, Step};
-use super::pipeline::{Pipeline, Worker};
+use super::pipeline::{Budget, Pipeline, Worker};
 use super::plan::ScanPlan;
 use crate::formats::options::Part;
+use crate::interrupt::Uninterrupted;
 use crate::sources::Source;
 use crate::tables::decoder::{Decoder, DecoderVersion};
 use crate::tables::error::DecodeError;
@@ -51,11 +52,11 @@ enum Current {
 impl Worker for Decoder {
     type Output = VecDeque<RecordBatch>;
 
-    fn run(&mut self, piece: &Piece, bytes_max: usize) -> Option<Self::Output> {
-        let (version, mut batches, mut bytes_left) = (self.version(), VecDeque::new(), bytes_max);
+    fn run(&mut self, piece: &Piece, budget: &mut Budget) -> Option<Self::Output> {
+        let (version, mut batches) = (self.version(), VecDeque::new());
         piece.open(self).ok()?;
         while let Some(batch) = self.next_rows().ok()? {
-            bytes_left = bytes_left.checked_sub(batch.get_array_memory_size())?;
+            budget.charge(batch.get_array_memory_size())?;
             batches.push_back(batch);
         }
         (self.version() == version).then_some(batches)
@@ -77,9 +78,9 @@ impl Scan {
     /// Those of [`Extent::of`].
     pub fn after(plan: ScanPlan, mut source: Source, kept: &Kept) -> Result<Scan, ScanError> {
         let extent = plan.extent_in(&mut *source)?;
-        let parts = kept.parts(extent.topic_id, &extent.ranges(), Some((&plan.projection, plan.times())));
+        let parts = kept.parts(extent.topic_id, &extent.ranges(), Some((&plan.projection, plan.filter())));
         let pipeline = Pipeline::new(Pieces::new(&extent.topic, parts, &plan), &plan);
-        let decoder = Decoder::new(plan.projection.clone(), plan.limits).with_times(plan.times());
+        let decoder = plan.decoder(plan.projection.clone(), plan.limits);
         let (version, current) = (decoder.version(), Current::Batches(VecDeque::new()));
         let running = Some(Box::new(Running { source, pipeline, decoder, version, current }));
         Ok(Scan { plan, extent, losses: Warnings::default(), running })
@@ -107,9 +108,13 @@ impl Scan {
     /// [`ScanError`].
     pub fn next_batch(&mut self) -> Result<Option<RecordBatch>, ScanError> {
         let Some(mut running) = self.running.take() else { return Ok(None) };
-        let batch = self.advance(&mut running)?;
-        self.running = batch.is_some().then_some(running);
-        Ok(batch)
+        let batch = self.advance(&mut running);
+        match batch {
+            Ok(Some(_)) => self.running = Some(running),
+            // Dropping the interrupt tells a host that the pass has ended.
+            _ => self.plan.interrupt = Arc::new(Uninterrupted),
+        }
+        batch
     }
 
     fn advance(&self, running: &mut Running) -> Result<Option<RecordBatch>, ScanError> {

@@ -1,8 +1,8 @@
 //! Decodes raw Kafka batches into Arrow batches.
 //!
 //! The decoder gets a range of whole Kafka batches and fills columns until they are full or the range is used up. It
-//! can pause between any two records. It skips records outside the requested offsets and times, control batches, and
-//! records of aborted transactions.
+//! can pause between any two records. It skips records outside the requested offsets, times and keys, control batches,
+//! and records of aborted transactions.
 
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
@@ -13,14 +13,18 @@ use bytes::Bytes;
 use headwater_client::TooLarge;
 use headwater_record::{
     AbortedFilter, BatchError, BatchHeader, BatchView, Compression, DECOMPRESSED_BYTES_MAX, DecompressBuffer,
-    DecompressError, RecordIter, RecordPosition, RecordView, TimestampType, TopicPartition, compression,
+    DecompressError, RecordIter, RecordPosition, RecordView, TimestampType, TopicPartition,
 };
 
 use super::error::DecodeError;
+use super::key_set::KeySet;
 use super::projection::Projection;
 use super::records::{Block, Columns};
 use super::value_decoder::Version;
 use crate::sources::RawBatches;
+
+/// Views point into a copy of a decompressed batch up to this size. A larger one gets its own buffer.
+const COPIED_BYTES_MAX: usize = 16 << 10;
 
 /// The maximum size of an Arrow batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +61,7 @@ pub enum Filled {
 pub struct Decoder {
     limits: BatchLimits,
     times: RangeInclusive<i64>,
+    keys: Option<KeySet>,
     columns: Columns,
     buffer: DecompressBuffer,
     input: Option<Input>,
@@ -108,6 +113,7 @@ impl Decoder {
                 ..limits
             },
             times: i64::MIN..=i64::MAX,
+            keys: None,
             columns: Columns::new(projection),
             buffer: DecompressBuffer::new(),
             input: None,
@@ -121,6 +127,11 @@ impl Decoder {
         Decoder { times, ..self }
     }
 
+    /// Limits the decoder to records with these keys.
+    pub(crate) fn with_keys(self, keys: Option<KeySet>) -> Decoder {
+        Decoder { keys, ..self }
+    }
+
     /// Returns a decoder for another thread. It fails at a schema that this one has not seen, and has its own warnings.
     /// If its [version](Decoder::version) stays the same, it has decoded exactly what this one would have.
     pub(crate) fn fork(&self) -> Decoder {
@@ -128,6 +139,7 @@ impl Decoder {
         Decoder {
             limits: self.limits,
             times,
+            keys: self.keys.clone(),
             columns,
             buffer: DecompressBuffer::new(),
             input: None,
@@ -242,7 +254,11 @@ impl Decoder {
                 let before = self.columns.rows();
                 let context =
                     FillContext { columns: &mut self.columns, limits: self.limits, buffer: &self.buffer };
-                let filter = Filter { offsets: input.range.clone(), times: self.times.clone() };
+                let filter = Filter {
+                    offsets: input.range.clone(),
+                    times: self.times.clone(),
+                    keys: self.keys.as_ref(),
+                };
                 let filled = context.fill(&input.raw.bytes, &mut input.block, &filter, open);
                 let rows = self.columns.rows() - before;
                 let timestamp_type = open.header.timestamp_type() as i32;
@@ -328,13 +344,13 @@ impl Decoder {
             let size = batch.header().size();
             return Ok(Records::Plain(at + size - batch.encoded_records().len()..at + size));
         }
-        if self.columns.wants_blocks() {
-            let bytes = compression::decompress(codec, batch.encoded_records(), self.limits.decompressed)?;
+        let length = self.buffer.decompress(codec, batch.encoded_records(), self.limits.decompressed)?.len();
+        if self.columns.wants_blocks() && length > COPIED_BYTES_MAX {
+            let bytes = std::mem::take(&mut self.buffer).into_vec();
             self.expanded += bytes.capacity();
             return Ok(Records::Shared(Bytes::from(bytes)));
         }
-        self.buffer.decompress(codec, batch.encoded_records(), self.limits.decompressed)?;
-        self.expanded += self.buffer.bytes().len();
+        self.expanded += length;
         Ok(Records::Decompressed)
     }
 
@@ -395,9 +411,10 @@ impl Input {
 }
 
 /// The records to decode.
-struct Filter {
+struct Filter<'a> {
     offsets: Range<i64>,
     times: RangeInclusive<i64>,
+    keys: Option<&'a KeySet>,
 }
 
 /// The state that the inner loop uses.
@@ -412,11 +429,11 @@ impl FillContext<'_> {
         self,
         raw: &Bytes,
         raw_block: &mut Option<Block>,
-        filter: &Filter,
+        filter: &Filter<'_>,
         open: &mut OpenBatch,
     ) -> Result<StopReason, BatchError> {
         let FillContext { columns, limits, buffer } = self;
-        let block = block_of(columns, raw, raw_block, &open.records);
+        let block = block_of(columns, raw, raw_block, buffer, &open.records);
         let bytes = match &open.records {
             Records::Plain(range) => &raw[range.clone()],
             Records::Decompressed => buffer.bytes(),
@@ -463,7 +480,7 @@ enum StopReason {
 fn take_run<'a>(
     columns: &Columns,
     limits: BatchLimits,
-    filter: &Filter,
+    filter: &Filter<'_>,
     records: &mut RecordIter<'a>,
     run: &mut Vec<RecordView<'a>>,
 ) -> Result<TakenRun, BatchError> {
@@ -476,7 +493,10 @@ fn take_run<'a>(
             records.finish()?;
             return Ok(TakenRun { size, stopped: StopReason::BatchEnd });
         };
-        if !filter.offsets.contains(&record.offset) || !filter.times.contains(&record.timestamp) {
+        if !filter.offsets.contains(&record.offset)
+            || !filter.times.contains(&record.timestamp)
+            || filter.keys.is_some_and(|keys| !keys.contains(record.key))
+        {
             continue;
         }
         let grown = size + columns.size_of(&record);
@@ -500,6 +520,7 @@ fn block_of(
     columns: &mut Columns,
     raw: &Bytes,
     raw_block: &mut Option<Block>,
+    buffer: &DecompressBuffer,
     records: &Records,
 ) -> Option<Block> {
     if !columns.wants_blocks() {
@@ -507,6 +528,9 @@ fn block_of(
     }
     match records {
         Records::Shared(bytes) => Some(columns.add_block(Buffer::from(bytes.clone()))),
-        _ => Some(*raw_block.get_or_insert_with(|| columns.add_block(Buffer::from(raw.clone())))),
+        Records::Decompressed => Some(columns.add_copy(buffer.bytes())),
+        Records::Plain(_) => {
+            Some(*raw_block.get_or_insert_with(|| columns.add_block(Buffer::from(raw.clone()))))
+        }
     }
 }

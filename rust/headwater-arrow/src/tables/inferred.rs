@@ -128,9 +128,10 @@ impl Inferred {
             return Ok(published.merge(known, fields));
         }
         known.merge(fields);
-        if known.count() > FIELDS_MAX {
-            find_maps(known, &Objects::default());
+        if known.count() <= FIELDS_MAX {
+            return Ok(Vec::new());
         }
+        find_maps(known, &Objects::default());
         if known.count() > FIELDS_MAX { Err(DecodeError::TooManyFields) } else { Ok(Vec::new()) }
     }
 
@@ -200,6 +201,11 @@ impl Inferred {
         let schema = Some(self.schema(coverage).to_string()).filter(|fields| !fields.is_empty());
         let plural = if self.records == 1 { "" } else { "s" };
         format!("from {} record{plural}: {}", self.records, schema.as_deref().unwrap_or("no fields"))
+    }
+
+    /// Returns the note that shows the user the schema of a topic.
+    pub fn note(&self, topic: &str, coverage: Coverage) -> String {
+        format!("value schema of {topic}, {}", self.summary(coverage))
     }
 
     /// Returns a copy whose chosen timestamps have `zone` instead of UTC, and so read times without a zone in it.

@@ -12,7 +12,7 @@ use super::shape::{Chosen, DEPTH_MAX, LIST_DEPTH, Objects, Shape, Undeclared};
 use super::warnings::is_similar;
 
 /// The fields that the user has fixed, if the others are inferred.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartialSchema(pub(crate) Objects);
 
 impl PartialSchema {

@@ -226,8 +226,8 @@ impl From<ScanError> for Error {
             ScanError::UnknownPartitions { .. } => {
                 Self::new(StatusCode::NOT_FOUND, "UNKNOWN_PARTITION", error)
             }
-            ScanError::Reversed => Self::invalid(error),
-            ScanError::Backup(_) | ScanError::Interrupted(_) => Self::not_ready(error),
+            ScanError::Reversed | ScanError::Columns(_) => Self::invalid(error),
+            ScanError::Backup(_) | ScanError::Host(_) | ScanError::Interrupted(_) => Self::not_ready(error),
         }
     }
 }

@@ -51,7 +51,7 @@ use crate::errors::{IntoPyErr, misuse};
 use crate::mistakes;
 use crate::runtime::{OwnerProcess, env};
 use crate::tables::schema_registry::LastRegistry;
-use crate::tables::values::TableArguments;
+use crate::tables::values::TableKeywords;
 
 /// Default number of records per poll, as in Kafka's `max.poll.records`.
 const RECORDS_MAX: usize = 500;
@@ -276,7 +276,7 @@ impl Consumer {
         let value = (value_format.or(Some(Format::Auto.name())), value_schema);
         let arguments =
             (max_records, &columns, key, value, envelope, schema_registry, bad_rows).into_py_any(py)?;
-        let table = TableArguments { columns, value, key, envelope, schema_registry, bad_rows, sample: None };
+        let table = TableKeywords { columns, value, key, envelope, schema_registry, bad_rows, sample: None };
         let table = table.read(py, |given| this.registry.get(given, this.inner.client()).map(Some))?;
         let mut table = table.with_event_fields();
         table.decoding.warnings = this.decoding_warnings.clone();

@@ -303,7 +303,7 @@ fn report(py: Python<'_>, consumer: &Consumer, decoded: Result<Decoded, Failure>
     if let Some((topic, after)) = widened {
         let before = consumer.state().inferred.clone();
         if after.schema(Coverage::SoFar).fields() != before.schema(Coverage::SoFar).fields() {
-            values::print_schema(py, &topic, &after, Coverage::SoFar)?;
+            values::print_note(py, &after.note(&topic, Coverage::SoFar))?;
         }
         let (issued, mut warnings) = (table.warnings(&before), table.warnings(&after));
         warnings.retain(|warning| !issued.contains(warning));

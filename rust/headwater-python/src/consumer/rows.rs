@@ -13,7 +13,7 @@ use pyo3::types::{IntoPyDict, PyBytes, PyDict, PyTuple, PyType};
 use crate::consumer::Consumer;
 use crate::consumer::record::Record;
 use crate::errors::{IntoPyErr, misuse};
-use crate::tables::values::TableArguments;
+use crate::tables::values::TableKeywords;
 use crate::wait::without_gil;
 
 /// Decodes keys and values to Python objects; see the stub.
@@ -44,7 +44,7 @@ impl RowDecoder {
     ) -> PyResult<Self> {
         let (py, consumer) = (consumer.py(), consumer.get());
         let (key, value) = ((Some(key_format), None), (Some(value_format), None));
-        let table = TableArguments { value, key, envelope, schema_registry, ..TableArguments::default() };
+        let table = TableKeywords { value, key, envelope, schema_registry, ..TableKeywords::default() };
         let mut table =
             table.read(py, |given| consumer.registry.get(given, consumer.inner.client()).map(Some))?;
         table.decoding.limit = consumer.limit();

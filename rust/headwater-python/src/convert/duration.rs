@@ -32,7 +32,7 @@ pub(crate) fn duration_seconds(name: &str, duration: &Bound<'_, PyAny>) -> PyRes
     read(name, duration).map(|duration| duration.as_secs_f64())
 }
 
-fn read(name: &str, given: &Bound<'_, PyAny>) -> PyResult<Duration> {
+pub(crate) fn read(name: &str, given: &Bound<'_, PyAny>) -> PyResult<Duration> {
     let duration = match given.cast::<PyString>() {
         Ok(text) => parse_duration(text.to_str()?).ok(),
         Err(_) if given.is_instance_of::<PyBool>() => None,

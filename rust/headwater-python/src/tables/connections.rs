@@ -3,27 +3,21 @@
 //! A query lists the topics, recognizes their formats, infers their fields and reads them. On a distant cluster, new
 //! connections for each step would take far longer than the steps themselves.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_arrow::Kept;
 use headwater_arrow::sources::{Cluster, ClusterSources};
 use headwater_client::{Admin, AdminConfig, ConsumerConfig};
 use headwater_env::sync::Mutex;
 use headwater_registry::Registry;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
-use tokio::time::Instant;
 
 use crate::call::Style;
 use crate::convert::client_settings::warn;
 use crate::convert::cluster;
 use crate::errors::IntoPyErr;
 use crate::runtime::{Owned, env, runtime};
-
-/// How long the results of one pass wait for the next. Later, compaction may have changed the topic too much.
-const KEPT_FOR: Duration = Duration::from_secs(60);
 
 type Settings = Arc<Py<PyDict>>;
 
@@ -42,23 +36,6 @@ pub(crate) struct Connection {
     pub(crate) style: Style,
     /// The schemas in the cluster's own topic.
     pub(crate) registry: Registry,
-    /// What recognizing the format of each topic has fetched.
-    pub(crate) peeked: Mutex<HashMap<String, Recent>>,
-}
-
-/// The results of a pass, until they are taken or too old.
-#[derive(Default)]
-pub(crate) struct Recent(Option<(Instant, Kept)>);
-
-impl Recent {
-    pub(crate) fn new(kept: Kept) -> PyResult<Recent> {
-        Ok(Recent(Some((env()?.now(), kept))))
-    }
-
-    pub(crate) fn take(&mut self) -> PyResult<Option<Kept>> {
-        let now = env()?.now();
-        Ok(self.0.take().filter(|(since, _)| now - *since < KEPT_FOR).map(|(_, kept)| kept))
-    }
 }
 
 #[pymethods]
@@ -113,7 +90,6 @@ impl Connection {
             sources,
             cluster: Cluster { admin, runtime },
             registry,
-            peeked: Mutex::default(),
         })
     }
 }

@@ -1,6 +1,6 @@
 //! The results of inference, which a `Plan` returns. The stub documents them.
 
-use headwater_arrow::{Envelope, Format, Recognizer};
+use headwater_arrow::{Envelope, Format, ReadAs, Recognizer};
 use pyo3::prelude::*;
 use pyo3::types::PyType;
 
@@ -65,8 +65,8 @@ impl Inference {
 /// The format and the envelope of a topic.
 #[pyclass(frozen, get_all, module = "headwater._headwater")]
 pub(crate) struct Recognition {
-    value_format: Option<&'static str>,
-    envelope: Option<&'static str>,
+    value_format: &'static str,
+    envelope: &'static str,
     note: Option<String>,
     has_values: bool,
 }
@@ -75,8 +75,8 @@ impl Recognition {
     pub(super) fn new(py: Python<'_>, topic: &str, recognizer: &Recognizer) -> PyResult<Recognition> {
         let found = recognizer.finish().map_err(|ambiguity| misuse(py, &ambiguity.explain(topic)))?;
         Ok(Recognition {
-            value_format: found.format.map(Format::name),
-            envelope: found.envelope.map(Envelope::name),
+            value_format: found.format.map_or(ReadAs::Bytes.name(), Format::name),
+            envelope: found.envelope.map_or("auto", Envelope::name),
             note: found.note(topic),
             has_values: !recognizer.is_empty(),
         })

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use headwater_arrow::sources::{RawBatches, ReadOnlySources, Reading, TopicSource};
-use headwater_arrow::{Interrupt, ScanError, SourceError};
+use headwater_arrow::{Interrupt, Metadata, ScanError, SourceError};
 use headwater_client::{ClientError, FetchedPartition};
 use headwater_env::Disk;
 use headwater_record::{BatchError, batches};
@@ -20,7 +20,7 @@ use crate::consumer::record::{Deserializers, Record, decode};
 use crate::errors::IntoPyErr;
 use crate::runtime::env;
 use crate::signals::python_interrupt;
-use crate::tables::sources::{Metadata, Origin, directory};
+use crate::tables::sources::{Origin, directory};
 use crate::wait::without_gil;
 
 /// Bytes per read. Small, because only a few records are needed; a read always returns at least one whole batch.

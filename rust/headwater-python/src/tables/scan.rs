@@ -9,7 +9,7 @@ use headwater_error::{Explain, Explanation};
 use pyo3::prelude::*;
 use pyo3::types::PyList;
 
-use crate::errors::{ExceptionClass, IntoPyErr, in_context};
+use crate::errors::{ExceptionClass, IntoPyErr, in_context, misuse};
 use crate::runtime::Owned;
 use crate::signals::StopCheck;
 use crate::tables::{loss, values};
@@ -124,6 +124,10 @@ impl IntoPyErr for ScanError {
                 in_context(py, source.into_py_err(py), &format!("{topic}-{partition}"), "")
             }
             ScanError::Backup(error) => error.into_py_err(py),
+            ScanError::Host(error) => error
+                .downcast::<PyErr>()
+                .map_or_else(|other| misuse(py, &other.to_string()), |raised| *raised),
+            ScanError::Columns(error) => error.into_py_err(py),
             ScanError::Interrupted(_) => signals::interruption(),
             ScanError::DataLoss { ref losses, accepted_by } => {
                 let hint = format!("`on_data_loss=\"{accepted_by}\"` accepts this loss");

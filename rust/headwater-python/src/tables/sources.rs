@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use headwater_arrow::sources::{LogSource, ReadOnlySources, SCAN_SETTINGS, Source, StoppedDirError};
-use headwater_arrow::{DecodeLimit, Schemas};
+use headwater_arrow::{DecodeLimit, Metadata, Schemas, SourceId};
 use headwater_client::{AdminConfig, ConsumerConfig, IsolationLevel};
 use headwater_error::Explain;
 use headwater_log::OpenDirError;
@@ -29,13 +29,6 @@ pub(crate) struct Origin {
     /// The settings as the user has given them.
     given: Py<PyDict>,
     config: ConsumerConfig,
-}
-
-/// Whether a cluster is asked for the partitions of a topic that its connections already know.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Metadata {
-    Current,
-    Known,
 }
 
 impl Origin {
@@ -68,14 +61,17 @@ impl Origin {
         DecodeLimit::of(&self.config.client)
     }
 
-    /// Returns a text that is equal if two origins with the same topic id return the same records.
-    pub(crate) fn identity(&self, py: Python<'_>) -> PyResult<String> {
+    /// Returns the id of the sources, which get their schemas from the argument `schema_registry`.
+    pub(crate) fn id(&self, py: Python<'_>, registry: Option<&Bound<'_, PyAny>>) -> PyResult<SourceId> {
         let cluster = self.cluster.bind(py);
-        let place =
+        let mut place =
             if cluster.is_instance_of::<Broker>() { String::new() } else { cluster.repr()?.to_string() };
-        // A new backup in the same place numbers its manifests from the start again.
-        let time = cluster.is_instance_of::<BackupSnapshot>().then(|| cluster.getattr("time")).transpose()?;
-        Ok(format!("{place} {time:?} {:?} {:?}", self.config.isolation_level, self.limit()))
+        if cluster.is_instance_of::<BackupSnapshot>() {
+            // A new backup in the same place numbers its manifests from the start again.
+            place += &cluster.getattr("time")?.repr()?.to_string();
+        }
+        let registry = registry.map(|given| given.repr()).transpose()?.map(|text| text.to_string());
+        Ok(SourceId { place, registry, isolation: self.config.isolation_level })
     }
 
     /// Returns the connections that the query shares; `None` unless the cluster is an address.
@@ -147,13 +143,21 @@ impl Origin {
         py: Python<'_>,
         given: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Option<Schemas>> {
+        let at_url = |given: Option<&Bound<'_, PyAny>>| -> PyResult<Option<Schemas>> {
+            let named = schema_registry::open(py, given, &self.config.client.security)?;
+            named.map(schema_registry::cached).transpose()
+        };
+        let named = match SchemaCache::of(given) {
+            Some(cache) if cache.keeps_own => {
+                return cache.get_or_open(py, &|given| self.registry(py, given));
+            }
+            Some(cache) => cache.get_or_open(py, &at_url)?,
+            None => at_url(given)?,
+        };
+        if named.is_some() {
+            return Ok(named);
+        }
         let cluster = self.cluster.bind(py);
-        if let Some(cache) = SchemaCache::of(given) {
-            return cache.get_or_open(py, &|given| self.registry(py, given));
-        }
-        if let Some(named) = schema_registry::open(py, given, &self.config.client.security)? {
-            return schema_registry::cached(named).map(Some);
-        }
         if let Ok(snapshot) = cluster.cast::<BackupSnapshot>() {
             return snapshot.get().schemas().map(Some);
         }
@@ -191,13 +195,7 @@ impl IntoPyErr for headwater_arrow::SourceError {
                 false,
                 false,
             ),
-            error => ExceptionClass::Storage.error(
-                py,
-                &error.to_string(),
-                Some("KAFKA_STORAGE_ERROR"),
-                false,
-                false,
-            ),
+            error => ExceptionClass::Storage.error(py, &error, Some("KAFKA_STORAGE_ERROR"), false, false),
         }
     }
 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use arrow_schema::Field;
 use headwater_arrow::{
-    Coverage, Decoding, Definition, Encoding, Envelope, FieldSource, Format, Inferred, Part, PartialSchema,
-    ProjectionError, ReadAs, Schemas, TableOptions, ValueSchema, ValueSchemaError,
+    Coverage, Definition, Envelope, FieldSource, Format, Inferred, Part, PartArguments, PartialSchema,
+    ProjectionError, ReadAs, Schemas, TableArguments, TableOptions, ValueSchema, ValueSchemaError,
 };
 use headwater_error::Explain;
 use headwater_macros::from_stub;
@@ -23,9 +23,9 @@ use crate::tables::capsule;
 
 type Object<'a, 'py> = Option<&'a Bound<'py, PyAny>>;
 
-/// The arguments that choose the columns, as in `scan`. Keys and values that none of them mentions stay bytes.
+/// The Python objects from which [`TableArguments`] are read.
 #[derive(Default)]
-pub(crate) struct TableArguments<'a, 'py> {
+pub(crate) struct TableKeywords<'a, 'py> {
     pub(crate) columns: Option<Vec<String>>,
     /// `value_format` and `value_schema`.
     pub(crate) value: (Option<&'a str>, Object<'a, 'py>),
@@ -36,114 +36,68 @@ pub(crate) struct TableArguments<'a, 'py> {
     pub(crate) sample: Option<usize>,
 }
 
-impl<'a, 'py> TableArguments<'a, 'py> {
+impl<'a, 'py> TableKeywords<'a, 'py> {
     /// Checks the arguments. Calls `registry` with `schema_registry` if a format needs one.
     pub(crate) fn read(
         self,
         py: Python<'py>,
         registry: impl FnOnce(Object<'a, 'py>) -> PyResult<Option<Schemas>>,
     ) -> PyResult<TableOptions> {
-        let bad_rows = self.bad_rows.map(|given| choice(py, "bad_rows", given)).transpose()?;
         let envelope = self.envelope.map_or(Ok(None), Envelope::parse);
-        let envelope = envelope.map_err(|expects| invalid_argument(py, "envelope", &expects))?;
-        let opens_envelope = envelope.is_some_and(Envelope::is_opened);
-        let value_format = self.value.0.or(opens_envelope.then_some(Format::Auto.name()));
-        let (value, fields) = encoding(py, Part::Value, (value_format, self.value.1))?;
-        if opens_envelope && value.is_none() {
-            return Err(needs_format(py, "envelope", Part::Value));
-        }
-        let (key, key_type) = encoding(py, Part::Key, self.key)?;
-        // Values that were only recognized as bytes leave the options for decoded values unused.
-        let has_format = self.value.0.is_some();
-        let fields = match (&value, fields, self.sample) {
-            (_, _, Some(0)) => return Err(misuse(py, "sample expects a number of records ≥ 1, got 0")),
-            (None, _, Some(_)) if has_format => return Err(needs_format(py, "sample", Part::Value)),
-            (None, ..) => None,
-            (_, None, sample) => Some(FieldSource::Records { sample }),
-            (_, Some(schema), sample) => Some(match value_schema(&schema)? {
-                FieldSource::Partial { chosen, .. } => FieldSource::Partial { chosen, sample },
-                fixed if sample.is_none() => fixed,
-                _ => {
-                    let problem =
-                        "has no effect with `value_schema`".explain().mentions("value_schema", None);
-                    return Err(invalid_argument(py, "sample", &problem));
-                }
-            }),
+        let arguments = TableArguments {
+            columns: self.columns,
+            bad_rows: self.bad_rows.map(|given| choice(py, "bad_rows", given)).transpose()?,
+            envelope: envelope.map_err(|expects| invalid_argument(py, "envelope", &expects))?,
+            value: part(py, Part::Value, self.value, value_schema)?,
+            key: part(py, Part::Key, self.key, key_type)?,
+            sample: self.sample,
+            names_registry: super::schema_registry::is_named(self.schema_registry),
+            allows_unused: self.value.0.is_none(),
         };
-        let key_type = key_type.map(|given| {
-            if let Ok(known) = given.cast::<InferredSchema>() {
-                return known.get().for_keys(py);
-            }
-            ValueSchema::new(&vec![field("key", &given)?].into()).map_err(|error| error.into_py_err(py))
-        });
-        let key_type = key_type.transpose()?;
-        let mut decoding =
-            Decoding { value: value.unwrap_or_default(), key, envelope, ..Decoding::default() };
-        if decoding.uses_registry() {
-            decoding.registry = registry(self.schema_registry)?;
-        } else if has_format && super::schema_registry::is_named(self.schema_registry) {
-            return Err(misuse(
-                py,
-                &"`schema_registry` needs a format with schemas, such as `value_format=\"auto\"`"
-                    .explain()
-                    .mentions("schema_registry", None)
-                    .mentions("value_format", Some("auto")),
-            ));
+        let mut table = arguments.into_options().map_err(|problem| misuse(py, &problem))?;
+        if table.decoding.uses_registry() {
+            table.decoding.registry = registry(self.schema_registry)?;
         }
-        Ok(TableOptions { columns: self.columns, fields, key_type, bad_rows, decoding })
+        Ok(table)
     }
 }
 
-fn needs_format(py: Python<'_>, argument: &str, part: Part) -> PyErr {
-    let format = format!("{}_format", part.name());
-    let hint =
-        format!("remove it, or choose another format, such as `{format}=\"json\"` or `{format}=\"avro\"`");
-    let problem = format!("has no effect with `{format}=\"bytes\"`").with_hint(&hint);
-    invalid_argument(py, argument, &problem.mentions(&format, Some("bytes")))
-}
-
-/// Reads a format and a schema: an `.avsc` or `.proto`, column types, or a pair of both. Returns the types unread.
-fn encoding<'py>(
+/// Reads a format and a schema: an `.avsc` or `.proto`, the types that `read_types` reads, or a pair of both.
+fn part<'py, T>(
     py: Python<'py>,
     part: Part,
     (format, schema): (Option<&str>, Object<'_, 'py>),
-) -> PyResult<(Option<Encoding>, Option<Bound<'py, PyAny>>)> {
+    read_types: fn(&Bound<'_, PyAny>) -> PyResult<T>,
+) -> PyResult<PartArguments<T>> {
     let name = part.name();
-    let read_as = match format {
-        Some(given) => choice(py, &format!("{name}_format"), given)?,
-        None => ReadAs::Bytes,
-    };
-    let Some(format) = read_as.format() else {
-        return schema.map_or(Ok((None, None)), |_| Err(needs_format(py, &format!("{name}_schema"), part)));
-    };
-    let Some(schema) = schema else { return Ok((Some(format.into()), None)) };
+    let format: Option<ReadAs> =
+        format.map(|given| choice(py, &format!("{name}_format"), given)).transpose()?;
+    let Some(schema) = schema else { return Ok(PartArguments { format, ..PartArguments::default() }) };
     let (mut source, types) = schema.extract().unwrap_or_else(|_| (schema.clone(), None));
     if source.get_item("type").is_ok_and(|kind| kind.eq("record").unwrap_or(false)) {
         source = py.import("json")?.call_method1("dumps", (source,))?;
     }
+    let language = format.and_then(ReadAs::format).unwrap_or(Format::Auto);
     let definition = match source.extract::<std::path::PathBuf>() {
-        Ok(text) => Definition::read(env()?.disk(), format, &text.to_string_lossy()).map_err(|reason| {
+        Ok(text) => Definition::read(env()?.disk(), language, &text.to_string_lossy()).map_err(|reason| {
             misuse(py, &reason.context(&format!("`{name}_schema`")).mentions(&format!("{name}_schema"), None))
         })?,
         Err(_) => None,
     };
-    let types = if definition.is_some() { types } else { Some(schema.clone()) };
-    Ok((Some(Encoding { format, definition }), types))
+    let types: Option<Bound<'py, PyAny>> = if definition.is_some() { types } else { Some(schema.clone()) };
+    Ok(PartArguments { format, definition, types: types.as_ref().map(read_types).transpose()? })
+}
+
+fn key_type(given: &Bound<'_, PyAny>) -> PyResult<ValueSchema> {
+    if let Ok(known) = given.cast::<InferredSchema>() {
+        return known.get().for_keys(given.py());
+    }
+    ValueSchema::new(&vec![field("key", given)?].into()).map_err(|error| error.into_py_err(given.py()))
 }
 
 /// Writes a line to Python's stderr. Notebooks do not show the stderr of the process.
 pub(crate) fn print_note(py: Python<'_>, note: &str) -> PyResult<()> {
     py.import("headwater._notebook")?.call_method1("note", (note,)).map(drop)
-}
-
-/// Prints an inferred schema.
-pub(crate) fn print_schema(
-    py: Python<'_>,
-    topic: &str,
-    inferred: &Inferred,
-    coverage: Coverage,
-) -> PyResult<()> {
-    print_note(py, &format!("value schema of {topic}, {}", inferred.summary(coverage)))
 }
 
 /// Issues a `RuntimeWarning` for each sentence, unless the read only serves a picture in a notebook.

@@ -216,7 +216,8 @@ impl Queue {
                 partition: range.partition,
                 offsets: range.unfetched.clone(),
                 last_epoch: range.last_epoch,
-                bytes_max: (2 * expected + self.batch_bytes_max)
+                // Bytes after the end of the range are wasted, and too few cost a round trip.
+                bytes_max: (expected + expected / 4 + self.batch_bytes_max)
                     .max(PARTITION_BYTES_MIN)
                     .min(self.partition_bytes_max),
                 is_at_replica: range.replica == Some(node),

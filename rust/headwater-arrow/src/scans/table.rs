@@ -1,0 +1,302 @@
+//! Some records of a topic with their columns. This is where the types of a read come from:
+//!
+//! | The read | Infers from |
+//! |---|---|
+//! | computes something | exactly the records that it selects: [`Table::restrict`] |
+//! | only looks | a bounded sample, and the rows that it shows: [`Table::look`] |
+//! | continues a table that has its types | nothing more: [`Table::narrow`], [`Table::select`] |
+
+use std::sync::{Arc, OnceLock};
+
+use super::error::ScanError;
+use super::extent::Ranges;
+use super::inference::{InferenceScan, Keep};
+use super::peek::{self, Peek, sample_topic};
+use super::progress::Activity;
+use super::records::{Records, Subset};
+use crate::formats::options::{Decoding, Part};
+use crate::formats::recognize::Recognizer;
+use crate::tables::inferred::{Coverage, Inference, Inferred};
+use crate::tables::options::{FieldSource, TableOptions};
+use crate::tables::projection::Projection;
+
+/// Records of the topic that give a scan without values its format and its columns.
+const SAMPLE_IF_EMPTY: usize = 10_000;
+/// What inference keeps if no read is announced: enough for a small topic on a distant cluster.
+const FETCHED_ONLY: Keep = Keep { rows: false, columns: None, bytes_max: 16 << 20 };
+/// A look infers from all records if they have at most about this size.
+const SMALL_BYTES: usize = 16 << 20;
+/// Otherwise it reads this much of the first and the last records.
+const SAMPLE_BYTES: usize = 2 << 20;
+/// What a record is assumed to take besides its value.
+const RECORD_BYTES: usize = 20;
+
+/// An immutable table. It infers its columns once, when they are first needed, and tables derived from it keep them.
+///
+/// All methods may block, and fail with the errors of a pass or with [`ScanError::Columns`].
+#[derive(Clone)]
+pub struct Table {
+    records: Records,
+    options: TableOptions,
+    coverage: Coverage,
+    /// What earlier tables have inferred, if this one continues them.
+    earlier: Option<Arc<Inferred>>,
+    /// Whether the target of the rows has timestamps with nanoseconds.
+    nanoseconds: bool,
+    inferred: OnceLock<Arc<Inferred>>,
+    projection: OnceLock<Projection>,
+}
+
+impl Table {
+    /// Creates a table. Reads nothing.
+    pub fn new(records: Records, options: TableOptions) -> Result<Table, ScanError> {
+        Ok(Table {
+            records,
+            coverage: options.coverage(),
+            earlier: None,
+            nanoseconds: true,
+            inferred: OnceLock::new(),
+            projection: known_projection(&options)?,
+            options,
+        })
+    }
+
+    /// Returns its records.
+    pub fn records(&self) -> &Records {
+        &self.records
+    }
+
+    /// Returns its options.
+    pub fn options(&self) -> &TableOptions {
+        &self.options
+    }
+
+    /// Returns the columns if they are known without reading records.
+    pub fn known_projection(&self) -> Option<&Projection> {
+        self.projection.get()
+    }
+
+    /// Returns the columns. The first call reports the inferred schema and its warnings.
+    pub fn projection(&self) -> Result<&Projection, ScanError> {
+        if let Some(known) = self.projection.get() {
+            return Ok(known);
+        }
+        let (inferred, host) = (self.inferred()?, &self.records.host);
+        let projection = self.options.inferred(inferred, self.coverage)?;
+        if self.earlier.is_none() {
+            host.note(&inferred.note(self.records.topic(), self.coverage))?;
+        }
+        host.warn(&self.new_warnings(inferred))?;
+        Ok(self.projection.get_or_init(|| projection))
+    }
+
+    /// Returns what the records have shown.
+    pub fn inferred(&self) -> Result<&Arc<Inferred>, ScanError> {
+        self.inferred_keeping(FETCHED_ONLY)
+    }
+
+    /// Returns the inference behind the columns; `None` if they need none.
+    pub fn inference(&self) -> Result<Option<Inference>, ScanError> {
+        self.projection()?;
+        Ok(self
+            .inferred
+            .get()
+            .map(|inferred| Inference { inferred: inferred.clone(), coverage: self.coverage }))
+    }
+
+    /// Infers the columns, and decodes these on its way for the next read. It keeps as many rows as fit the limit of
+    /// decoding, unless the reader `keeps_all` of them anyway.
+    pub fn prepare(&self, columns: Option<Vec<String>>, keeps_all: bool) -> Result<(), ScanError> {
+        if self.projection.get().is_none() {
+            let bytes_max = if keeps_all { usize::MAX } else { self.options.decoding.limit.0 };
+            self.inferred_keeping(Keep { rows: true, columns, bytes_max })?;
+        }
+        Ok(())
+    }
+
+    /// Shows a sample to a recognizer, and returns it; `None` if the options leave nothing open.
+    pub fn recognize(&self) -> Result<Option<Recognizer>, ScanError> {
+        let Some(choices) = self.options.open_choices() else { return Ok(None) };
+        let mut recognizer = Recognizer::new(&self.options.decoding, choices);
+        let is_empty = self.records.extent()?.partitions.iter().all(|part| part.range.is_empty());
+        let whole = self.records.whole_topic().unwrap_or_else(|| self.records.clone());
+        let records = if is_empty { &whole } else { &self.records };
+        records.pass(Activity::Searching, |plan, source, kept| {
+            sample_topic(&mut recognizer, plan, source, kept)
+        })?;
+        if recognizer.is_empty() {
+            // The subject of an empty topic can have a schema, and values can lie between tombstones.
+            let options = TableOptions {
+                fields: Some(FieldSource::Records { sample: Some(SAMPLE_IF_EMPTY) }),
+                decoding: Decoding { key: None, envelope: None, ..self.options.decoding.clone() },
+                ..TableOptions::default()
+            };
+            Table::new(whole, options)?.inferred()?.show_to(&mut recognizer);
+        }
+        Ok(Some(recognizer))
+    }
+
+    /// Returns the record type of the first values if the fields are given. Otherwise inference has all types.
+    pub fn first_record_type(&self) -> Result<Option<String>, ScanError> {
+        let decoding = &self.options.decoding;
+        if self.options.infers(Part::Value) || !decoding.values_name_types() {
+            return Ok(None);
+        }
+        self.records.pass(Activity::Searching, |plan, source, kept| {
+            peek::first_record_type(decoding, plan, source, kept)
+        })
+    }
+
+    /// Returns a subset of the records. Its types come from that subset, unless this table already has its own.
+    pub fn restrict(&self, subset: &Subset) -> Result<Table, ScanError> {
+        Ok(Table { records: self.records.subset(subset)?, ..self.clone() })
+    }
+
+    /// Returns a subset of the records, with the types of this table.
+    pub fn narrow(&self, subset: &Subset) -> Result<Table, ScanError> {
+        self.projection()?;
+        self.restrict(subset)
+    }
+
+    /// Returns the table with these columns, and the same types.
+    pub fn select(&self, columns: Option<Vec<String>>) -> Result<Table, ScanError> {
+        self.records.extent()?;
+        if columns.as_ref().is_none_or(|columns| !columns.is_empty()) {
+            self.projection()?;
+        }
+        let table = Table { options: TableOptions { columns, ..self.options.clone() }, ..self.clone() };
+        match self.inferred.get() {
+            Some(inferred) => {
+                table.with_inference(Inference { inferred: inferred.clone(), coverage: self.coverage })
+            }
+            None => Ok(Table { projection: known_projection(&table.options)?, ..table }),
+        }
+    }
+
+    /// Returns at least the first `rows` rows, with types that fit them and a bounded sample of the others. Returns
+    /// `None` if this table is no more work: it is small, has no more rows, or has its types already.
+    pub fn look(&self, rows: usize) -> Result<Option<Table>, ScanError> {
+        let has_types = self.projection.get().is_some() || self.inferred.get().is_some();
+        if has_types || self.options.sample().is_some() {
+            return Ok(None);
+        }
+        let mut unread = self.records.extent()?.ranges();
+        let record_bytes = RECORD_BYTES + self.records.pass(Activity::Searching, Peek::read)?.value_bytes();
+        let offsets =
+            unread.iter().fold(0, |sum: u64, (_, range)| sum.saturating_add(range.end.abs_diff(range.start)));
+        if offsets <= rows.max(SMALL_BYTES / record_bytes) as u64 {
+            return Ok(None);
+        }
+
+        let (mut inferred, aside) = (self.earlier(), self.records.aside());
+        let (wanted, mut length) = (inferred.records.saturating_add(rows as u64), rows as u64);
+        // Transactions, compaction and conditions leave offsets without a row.
+        while inferred.records < wanted && unread.iter().any(|(_, range)| !range.is_empty()) {
+            let keep = Keep { rows: true, columns: None, bytes_max: self.options.decoding.limit.0 };
+            self.add_part(&self.records.within(take_first(&mut unread, length))?, &mut inferred, keep)?;
+            length = length.saturating_mul(4);
+        }
+        if unread.iter().all(|(_, range)| range.is_empty()) {
+            return self.finish_inference(inferred).map(|_| None);
+        }
+        let first_rows =
+            self.records.within(unread.iter().map(|(partition, range)| (*partition, 0..range.start)))?;
+        let per_end = |partitions: usize| 1 + (SAMPLE_BYTES / record_bytes / (2 * partitions)) as i64;
+        for ranges in peek::ends(unread, per_end) {
+            self.add_part(&aside.within(ranges)?, &mut inferred, Keep::default())?;
+        }
+        let table = Table { records: first_rows, ..self.clone() };
+        table.finish_inference(inferred)?;
+        table.projection()?;
+        Ok(Some(table))
+    }
+
+    /// Returns the table with columns that also fit the records of an `earlier` inference. It does not report them.
+    pub fn after(&self, earlier: Inferred, nanoseconds: bool) -> Result<Table, ScanError> {
+        Ok(Table {
+            records: self.records.without_kept(),
+            earlier: Some(Arc::new(earlier)),
+            nanoseconds,
+            inferred: OnceLock::new(),
+            projection: known_projection(&self.options)?,
+            ..self.clone()
+        })
+    }
+
+    /// Returns what the table continues; nothing unless it is the result of [`Table::after`].
+    pub fn earlier(&self) -> Inferred {
+        self.earlier.as_deref().cloned().unwrap_or_default()
+    }
+
+    /// Returns the table with the columns of this inference.
+    pub fn with_inference(self, Inference { inferred, coverage }: Inference) -> Result<Table, ScanError> {
+        let projection = self.options.inferred(&inferred, coverage)?;
+        Ok(Table { coverage, inferred: inferred.into(), projection: projection.into(), ..self })
+    }
+
+    fn inferred_keeping(&self, keep: Keep) -> Result<&Arc<Inferred>, ScanError> {
+        if let Some(known) = self.inferred.get() {
+            return Ok(known);
+        }
+        let (mut inferred, sample) = (self.earlier(), self.options.sample());
+        let (cache, id) = self.records.host.inference_cache()?;
+        let activity = if sample.is_some() { Activity::Searching } else { Activity::Inferring };
+        self.records.pass(activity, |plan, source, kept| {
+            let scan = InferenceScan { table: &self.options, plan, sample, keep, cache: Some((&cache, &id)) };
+            scan.run(&mut inferred, source, kept)
+        })?;
+        self.finish_inference(inferred)
+    }
+
+    /// Adds a part of a sample.
+    fn add_part(&self, part: &Records, inferred: &mut Inferred, keep: Keep) -> Result<(), ScanError> {
+        part.pass(Activity::Searching, |plan, source, kept| {
+            InferenceScan { keep, ..InferenceScan::new(&self.options, plan) }.run(inferred, source, kept)
+        })
+    }
+
+    /// Stores the result of inference. If it has no fields, those of the topic's first records are added.
+    fn finish_inference(&self, mut inferred: Inferred) -> Result<&Arc<Inferred>, ScanError> {
+        let lacks_fields =
+            inferred.records == 0 || self.options.infers(Part::Value) && !inferred.has_values();
+        if let Some(whole) = self.records.whole_topic().filter(|_| lacks_fields) {
+            whole.pass(Activity::Searching, |plan, source, kept| {
+                let scan = InferenceScan {
+                    sample: Some(SAMPLE_IF_EMPTY),
+                    ..InferenceScan::new(&self.options, plan)
+                };
+                scan.run(&mut inferred, source, kept)
+            })?;
+        }
+        if !self.nanoseconds {
+            inferred.avoid_nanoseconds();
+        }
+        self.records.host.warn(&self.options.decoding.warnings.take())?;
+        Ok(self.inferred.get_or_init(|| Arc::new(inferred)))
+    }
+
+    /// Returns the warnings of inference, without what the earlier scans have reported.
+    fn new_warnings(&self, inferred: &Inferred) -> Vec<String> {
+        let (mut earlier, mut own) = (self.earlier(), inferred.clone());
+        own.bad -= std::mem::take(&mut earlier.bad);
+        let reported = self.options.warnings(&earlier);
+        self.options.warnings(&own).into_iter().filter(|warning| !reported.contains(warning)).collect()
+    }
+}
+
+/// Returns the columns, unless they must be inferred.
+fn known_projection(options: &TableOptions) -> Result<OnceLock<Projection>, ScanError> {
+    Ok(options.known()?.map(OnceLock::from).unwrap_or_default())
+}
+
+/// Removes the first `count` offsets from `ranges`, and returns them.
+fn take_first(ranges: &mut Ranges, mut count: u64) -> Ranges {
+    let mut taken = Vec::new();
+    for (partition, range) in ranges {
+        let end = range.end.min(range.start.saturating_add_unsigned(count));
+        count -= end.abs_diff(range.start);
+        taken.push((*partition, range.start..end));
+        range.start = end;
+    }
+    taken
+}

@@ -1,0 +1,108 @@
+//! Checks that the arguments of a reader fit together. Python and the command line share these rules.
+
+use headwater_error::{Explain, Explanation};
+
+use super::BadRows;
+use super::options::{FieldSource, TableOptions};
+use super::value_schema::ValueSchema;
+use crate::formats::options::{Decoding, Definition, Encoding, Envelope, Format, Part, ReadAs};
+
+/// What the user has said about the columns of a table. The default leaves keys and values as bytes.
+#[derive(Default)]
+pub struct TableArguments {
+    /// The names of the columns.
+    pub columns: Option<Vec<String>>,
+    /// `value_format` and `value_schema`.
+    pub value: PartArguments<FieldSource>,
+    /// `key_format` and `key_schema`.
+    pub key: PartArguments<ValueSchema>,
+    /// What surrounds the rows. One that is opened implies the format `auto`.
+    pub envelope: Option<Envelope>,
+    /// How to handle bad values.
+    pub bad_rows: Option<BadRows>,
+    /// The number of records to infer the fields from.
+    pub sample: Option<usize>,
+    /// Whether the user has named a schema registry.
+    pub names_registry: bool,
+    /// Whether `sample` and the registry may be left unused, because the user has not chosen the format.
+    pub allows_unused: bool,
+}
+
+/// The format and the schema of keys or of values.
+pub struct PartArguments<T> {
+    /// The format (default: bytes).
+    pub format: Option<ReadAs>,
+    /// The `.avsc` or `.proto` file in the schema.
+    pub definition: Option<Definition>,
+    /// The types in the schema.
+    pub types: Option<T>,
+}
+
+impl<T> Default for PartArguments<T> {
+    fn default() -> Self {
+        PartArguments { format: None, definition: None, types: None }
+    }
+}
+
+impl<T> PartArguments<T> {
+    /// Returns the encoding, which is `None` for bytes, and the types.
+    fn split(self, part: Part) -> Result<(Option<Encoding>, Option<T>), Explanation> {
+        let PartArguments { format, definition, types } = self;
+        match format.and_then(ReadAs::format) {
+            Some(format) => Ok((Some(Encoding { format, definition }), types)),
+            None if definition.is_none() && types.is_none() => Ok((None, None)),
+            None => Err(needs_format(&format!("{}_schema", part.name()), part)),
+        }
+    }
+}
+
+impl TableArguments {
+    /// Returns the options. The caller adds a registry if [`Decoding::uses_registry`].
+    ///
+    /// # Errors
+    /// An argument has no effect. The explanation mentions the arguments by their names in Python.
+    pub fn into_options(mut self) -> Result<TableOptions, Explanation> {
+        if self.envelope.is_some_and(Envelope::is_opened) {
+            let format = self.value.format.get_or_insert(ReadAs::Decoded(Format::Auto));
+            if *format == ReadAs::Bytes {
+                return Err(needs_format("envelope", Part::Value));
+            }
+        }
+        let (value, fields) = self.value.split(Part::Value)?;
+        let (key, key_type) = self.key.split(Part::Key)?;
+        let fields = match (&value, fields, self.sample) {
+            (_, _, Some(0)) => return Err("sample expects a number of records ≥ 1, got 0".into()),
+            (None, _, Some(_)) if !self.allows_unused => return Err(needs_format("sample", Part::Value)),
+            (None, ..) => None,
+            (_, None, sample) => Some(FieldSource::Records { sample }),
+            (_, Some(FieldSource::Partial { chosen, .. }), sample) => {
+                Some(FieldSource::Partial { chosen, sample })
+            }
+            (_, fixed, None) => fixed,
+            (_, _, Some(_)) => {
+                let problem = "`sample` has no effect with `value_schema`".explain();
+                return Err(problem.mentions("value_schema", None).mentions("sample", None));
+            }
+        };
+        let decoding = Decoding {
+            value: value.unwrap_or_default(),
+            key,
+            envelope: self.envelope,
+            ..Decoding::default()
+        };
+        if self.names_registry && !self.allows_unused && !decoding.uses_registry() {
+            let problem =
+                "`schema_registry` needs a format with schemas, such as `value_format=\"auto\"`".explain();
+            return Err(problem.mentions("schema_registry", None).mentions("value_format", Some("auto")));
+        }
+        Ok(TableOptions { columns: self.columns, fields, key_type, bad_rows: self.bad_rows, decoding })
+    }
+}
+
+fn needs_format(argument: &str, part: Part) -> Explanation {
+    let format = format!("{}_format", part.name());
+    format!("`{argument}` has no effect with `{format}=\"bytes\"`")
+        .with_hint("remove it, or choose another format, such as `json` or `avro`")
+        .mentions(&format, Some("bytes"))
+        .mentions(argument, None)
+}
