@@ -12,7 +12,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, Literal, Protocol
+from typing import TYPE_CHECKING, Any, BinaryIO, Protocol
 
 from headwater._headwater import is_held_code, is_linux, sync_path
 
@@ -29,8 +29,6 @@ END_OF_INPUT = "Ctrl-Z" if IS_WINDOWS else "Ctrl-D"
 
 _PATH_TYPES = (str, bytes, os.PathLike)
 _LITTER = re.compile(r"\..*|~\$.*|.*~|#.*#|thumbs\.db|desktop\.ini|icon\r|@eadir|lost\+found", re.IGNORECASE)
-# The types of network drives and mounted buckets, without those that container engines use for this machine's disk.
-_SHARED_VOLUME = re.compile(rb"nfs|cifs|smb|ceph|lustre|gpfs|fuse(?!\.(fuse-overlayfs|grpcfuse|osxfs))")
 
 
 class _Readable(Protocol):
@@ -273,21 +271,6 @@ else:
     def resume(process: Popen[Any]) -> None:
         """Lets a paused child continue."""
         process.send_signal(signal.SIGCONT)
-
-
-def volume_kind(path: Path) -> Literal["disk", "shared"] | None:
-    """Returns whether a directory is on a device of this machine, or other machines may mount it too. None: unknown."""
-    if not IS_LINUX:
-        return None
-    device = path.stat().st_dev
-    major, minor = (device >> 8) & 0xFFF, (device & 0xFF) | ((device >> 12) & 0xFFF00)
-    if major:
-        return "disk"
-    with contextlib.suppress(OSError):
-        for line in Path("/proc/self/mountinfo").read_bytes().splitlines():
-            if line.split()[2] == b"0:%d" % minor and _SHARED_VOLUME.match(line.partition(b" - ")[2]):
-                return "shared"
-    return None
 
 
 def sockets_by_ports() -> dict[tuple[int, int], str]:

@@ -38,7 +38,7 @@ class Offsets(dict[int, int]):
 
     Attributes:
         topic_id: the id of the topic, or None if the cluster has no topic ids.
-        last_records: by partition, the offset and the checksum of the last record that was read, where that is known.
+        last_records: by partition, the offset and the checksums of the last record that was read, where that is known.
     """
 
     def __init__(
@@ -52,7 +52,7 @@ class Offsets(dict[int, int]):
 
     @property
     def text(self) -> str:
-        """The form to store, such as `0:17/16-9f3a01bc,1:0@TOPIC_ID`.
+        """The form to store, such as `0:17/16-9f3a01bc-3479c1e0a4b5d6f1,1:0@TOPIC_ID`.
 
         `start` accepts it, also on the command line and in REST.
         """
@@ -470,7 +470,7 @@ class Records(list["Record"]):
         from headwater._rows import records_table
 
         topics, shown = {record.topic for record in self}, self[: _html.SHOWN_ROWS]
-        subtitle = f"of topic {next(iter(topics))}" if len(topics) == 1 else ""
+        subtitle = f"topic {next(iter(topics))}" if len(topics) == 1 else ""
         title = _html.heading("", _html.counted(len(self), "record"), subtitle)
         note = f"showing the first {len(shown)}" if len(self) > len(shown) else ""
         return records_table(title, shown, self._decode(shown) if hasattr(self, "_decode") else None, note)

@@ -126,11 +126,34 @@ def test_two_exporters_create_the_table(owner: IcebergOwner) -> None:
 def test_a_missing_namespace_is_created(owner: IcebergOwner) -> None:
     owner.lake.to = f"new{owner.lake.to}"
     if hasattr(owner.catalog, "glue"):
-        with pytest.raises(ConfigError, match="has no location for the table"):
-            owner.add({})
         owner.options["catalog"].properties["warehouse"] = "s3://lake/warehouse"
     owner.add({})
     assert is_complete(owner)
+
+
+@pytest.mark.parametrize("verb", ["create", "update"])
+def test_glue_names_the_command_for_a_database_with_a_location(glue: IcebergOwner, verb: str) -> None:
+    glue.lake.to = f"new{glue.lake.to}"
+    client, database = glue.catalog.glue, glue.lake.to.partition(".")[0]
+    if verb == "update":
+        glue.catalog.create_namespace(database)
+    before = glue.catalog.list_namespaces()
+    with pytest.raises(ConfigError, match=f"aws glue {verb}-database.* --database-input Name={database},LocationUri="):
+        glue.add({})
+    assert glue.catalog.list_namespaces() == before
+    name = {"Name": database} if verb == "update" else {}
+    getattr(client, f"{verb}_database")(**name, DatabaseInput={"Name": database, "LocationUri": "s3://lake/chosen"})
+    glue.add({})
+    assert is_complete(glue)
+    assert glue.table().location() == "s3://lake/chosen/orders"
+
+
+def test_the_rest_endpoint_of_glue_gets_no_database_without_a_location(rest: IcebergOwner) -> None:
+    rest.lake.to, before = f"new{rest.lake.to}", rest.catalog.list_namespaces()
+    rest.options["catalog"].properties |= {"rest.signing-name": "glue", "warehouse": "123456789012"}
+    with pytest.raises(ConfigError, match="aws glue create-database"):
+        rest.add({})
+    assert rest.catalog.list_namespaces() == before
 
 
 def allow_only(gateway: Gateway, *actions: str) -> None:

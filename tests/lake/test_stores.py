@@ -25,6 +25,7 @@ from headwater.lake import _store
 from headwater.lake._formats import open_table
 from headwater.lake._store import BucketStore, store_at
 from headwater.lake._table import ConflictError
+from support import TESTS
 from support.lakes import FORMATS, Lake
 from support.stores import KINDS, isolate
 
@@ -154,11 +155,31 @@ def test_backup_and_restore(place: Place, directory: Lake) -> None:
     location = place.new()
     for _ in range(2):
         directory.send(2)
-        copies.backup(directory.target, location, topics=directory.topic)
+        notes = copies.backup(directory.target, location, topics=directory.topic).warnings
+        assert sum("cannot exclude a second writer" in note for note in notes) == (place.kind == "rclone")
     assert copies.check_backup(location, full=True)
     assert headwater.scan(directory.topic, location).count() == 4
     copies.restore(location, directory.target, topics=directory.topic, prefix="restored-")
     assert headwater.scan(f"restored-{directory.topic}", directory.target).count() == 4
+
+
+@pytest.mark.linux("LD_PRELOAD")
+@pytest.mark.parametrize(
+    ("missing", "text"), [("LOCKS", "cannot exclude a second writer"), ("RENAMES", "that can rename files")]
+)
+def test_a_backup_names_what_its_file_system_lacks(
+    broker: Any, topic: str, tmp_path: Path, missing: str, text: str
+) -> None:
+    source, library = TESTS / "support/programs/missing_call.c", tmp_path / "missing_call.so"
+    subprocess.run(["cc", "-shared", "-fPIC", f"-DWITHOUT_{missing}", "-o", library, source, "-ldl"], check=True)
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, "a")
+    command = [sys.executable, "-m", "headwater", "backup", str(tmp_path / "backup"), "-b", broker.bootstrap_servers]
+    variables = os.environ | {"LD_PRELOAD": str(library)}
+    done = subprocess.run([*command, topic], env=variables, capture_output=True, text=True, check=False)
+    assert done.stderr.count(text) == 1, done.stderr
+    assert (done.returncode == 0) == (missing == "LOCKS")
+    assert done.returncode or headwater.scan(topic, tmp_path / "backup").count() == 1
 
 
 class Killed(BaseException):

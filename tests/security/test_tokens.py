@@ -207,6 +207,44 @@ def test_a_rejection_by_the_registry_is_no_outage(
             runner.catch_up(timeout=60)
 
 
+@pytest.mark.parametrize("problem", ["is not signed by a CA", "is not valid for"])
+def test_an_untrusted_registry_is_no_outage(
+    broker: Any, topic: str, issuer: Issuer, registry: Web, tmp_path: Path, *, problem: str
+) -> None:
+    make_certificates(tmp_path)
+    with Web(registry.answer, tmp_path / "server.pem") as with_tls:
+        login = {"url": with_tls.url, "oauth_cb": lambda _: issuer.token()}
+        if problem == "is not valid for":
+            login |= {"url": with_tls.url.replace("127.0.0.1", "localhost"), "ssl.ca.location": tmp_path / "ca.crt"}
+        for runner in (
+            Exporter(topic, broker, tmp_path / "table", schema_registry=login),
+            Backup(broker, tmp_path / "backup", topics=topic, schema_registry=login),
+        ):
+            with pytest.raises(HeadwaterError, match=f"schema registry at .*its certificate {problem}") as caught:
+                runner.catch_up(timeout=60)
+            assert not caught.value.retriable
+        with pytest.raises(AuthenticationError, match=problem):
+            ids(topic, broker, schema_registry=login)
+        # Another server of the same registry is still tried.
+        with Web(registry.answer) as plain:
+            both = {"url": f"{with_tls.url},{plain.url}", "bearer.auth.token": issuer.token()}
+            assert ids(topic, broker, schema_registry=both) == [1, 2]
+
+
+def test_an_export_keeps_the_schemas_of_the_registry_in_a_file(
+    broker: Any, topic: str, issuer: Issuer, registry: Web, tmp_path: Path
+) -> None:
+    (file := tmp_path / "client.properties").write_text(
+        f"schema.registry.url={registry.url}\nbearer.auth.token={issuer.token()}\n"
+    )
+    exporter = Exporter(topic, broker, tmp_path / "table", commit_interval="10ms", config={"config_file": file})
+    with exporter.start(), headwater.Producer(broker) as producer:
+        for _ in range(2):
+            producer.send_arrow(topic, ROWS, value_format="avro")
+            exporter.catch_up()
+    assert sum("/schemas/ids/" in request.target for request in registry.requests) == 1
+
+
 def test_a_live_query_keeps_its_schemas(broker: Any, topic: str, issuer: Issuer, registry: Web) -> None:
     login = {"url": registry.url, "bearer.auth.token": issuer.token()}
     view = headwater.watch_sql(f'SELECT sum(id) FROM "{topic}"', broker, schema_registry=login)

@@ -29,6 +29,7 @@ from support.server import QUICK_GROUPS
 KINDS = ("deleted", "truncated", "recreated", "not-copied")
 JSON = {"value_format": "json", "value_schema": "n long"}
 SETTINGS = {**QUICK_GROUPS, "log.cleaner.backoff.ms": 50}
+COMPACTED = {"cleanup.policy": "compact", "segment.ms": 1, "min.cleanable.dirty.ratio": 0}
 
 
 @dataclass
@@ -203,9 +204,7 @@ def deleted_in_an_added_partition(world: World) -> None:
 
 
 def compacted(world: World) -> None:
-    world.create(
-        {"cleanup.policy": "compact", "delete.retention.ms": 0, "segment.ms": 1, "min.cleanable.dirty.ratio": 0}
-    )
+    world.create(COMPACTED | {"delete.retention.ms": 0})
     world.write([0], key="first", timestamp=1)
     world.expect([0])
     for number, key in [(1, "a"), (2, "a"), (3, "b")]:
@@ -214,20 +213,45 @@ def compacted(world: World) -> None:
     world.expect([0, 2, 3], "compacted", f"{world.topic}-0: compaction may have removed tombstones")
 
 
-def roll_back(world: World) -> None:
-    """Lets the readers have 12 records, and then returns the log to 10."""
-    _begin(world, 10)
+@contextmanager
+def _undone(world: World) -> Iterator[None]:
+    """Returns the log to its present state at the end of the block."""
     # Only this partition goes back, because a job has its checkpoint in the same cluster.
     with world.stopped(world) as data:
         shutil.copytree(log := next(data.rglob(f"{world.topic}-0")), world.folder / "snapshot")
         flushed = {file: file.read_bytes() for file in log.parent.glob("re*-offset-checkpoint")}
-    world.write([10, 11])
-    world.expect(range(12))
+    yield
     with world.stopped(world):
         shutil.rmtree(log)
         shutil.copytree(world.folder / "snapshot", log)
         for file, content in flushed.items():
             file.write_bytes(content)
+
+
+def roll_back(world: World) -> None:
+    """Lets the readers have 12 records, and then returns the log to 10."""
+    _begin(world, 10)
+    with _undone(world):
+        world.write([10, 11])
+        world.expect(range(12))
+
+
+def write_keys(world: World, first: int, keys: str, *, kept: int | None = None) -> None:
+    """Writes a number with each key, and waits until compaction has left `kept` records in the topic."""
+    for number, key in enumerate(keys, first):
+        world.write([number], key=key)
+    until(lambda: kept is None or headwater.scan(world.topic, world.cluster).count() == kept)
+
+
+def compacted_after_a_rollback_and_without(world: World) -> None:
+    world.create(COMPACTED)
+    with _undone(world):
+        write_keys(world, 0, "a")
+        world.expect([0])
+    write_keys(world, 1, "bbc", kept=2)
+    world.expect([0, 2, 3], "compacted", f"{world.topic}-0: the log may have been rolled back")
+    write_keys(world, 4, "cd", kept=3)
+    world.expect([0, 2, 3, 4, 5])
 
 
 def truncated(world: World) -> None:
@@ -295,4 +319,5 @@ SITUATIONS = [
     cloned,
     moved_twice,
     missing_in_a_restored_topic,
+    compacted_after_a_rollback_and_without,
 ]

@@ -265,7 +265,7 @@ def _disk(_: pytest.MonkeyPatch, folder: Path) -> Iterator[str]:
 @contextmanager
 def _without_links(patch: pytest.MonkeyPatch, folder: Path) -> Iterator[str]:
     _remove(patch, folder, errno.EPERM, os, "link")
-    patch.setattr("headwater._platform.volume_kind", lambda _: "disk")
+    patch.setattr("headwater.lake._store.volume_kind", lambda _: "disk")
     yield str(folder)
 
 

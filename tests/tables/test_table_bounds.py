@@ -223,7 +223,7 @@ def test_the_command_has_the_same_rules(broker: headwater.Broker, topic: str, tm
     assert rows("--start", "1:2", "--end", "2026-03-02") == 1
     ends = json.loads(export("--json").stdout)["end_offsets"]
     assert ends == headwater.scan(topic, broker).end_offsets.text
-    assert re.fullmatch(r"0:6/5-\w{8},1:3/\d-\w{8},2:0@.+", ends)
+    assert re.fullmatch(r"0:6/5-\w{8}-\w+,1:3/\d-\w{8}-\w+,2:0@.+", ends)
     assert rows("--start", ends) == 0
 
     headwater.Admin(broker).delete_records({(topic, 1): 2})

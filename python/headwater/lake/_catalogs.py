@@ -2,6 +2,7 @@
 
 An export to an existing table only loads it and commits to it. Other requests follow from a rejection: the table is
 created if it is missing, its namespace if the catalog misses that, and a location is named if the catalog wants one.
+Glue gives a new namespace no location, so none is created there unless the settings have one for the table.
 Staged creation is never used, because several catalogs lack it. A new table is empty until its first commit.
 """
 
@@ -124,6 +125,11 @@ def open_catalog(given: object, storage_options: StorageOptions) -> Catalog:
     return catalog
 
 
+def _is_glue(catalog: Catalog) -> bool:
+    """Returns whether a catalog is Glue, through its own API or its REST endpoint."""
+    return hasattr(catalog, "_update_glue_table") or catalog.properties.get("rest.signing-name") == "glue"
+
+
 def _adjust_glue(catalog: Any) -> None:
     update, is_s3_tables = catalog._update_glue_table, getattr(catalog, "_is_s3tables_database", None)
 
@@ -162,6 +168,7 @@ def create_table(catalog: Catalog, name: str, **definition: Any) -> None:
         try:
             _create_somewhere(catalog, name, definition)
         except exceptions.NoSuchNamespaceError:
+            _check_new_namespace(catalog, name)
             hint = "check the name, or let an administrator create the namespace"
             with (
                 catalog_errors(
@@ -173,6 +180,23 @@ def create_table(catalog: Catalog, name: str, **definition: Any) -> None:
             _create_somewhere(catalog, name, definition)
 
 
+def _check_new_namespace(catalog: Catalog, name: str) -> None:
+    """Raises a `ConfigError` if the table would have no location in a namespace that the export creates."""
+    # At the REST endpoint, `warehouse` names the catalog. That of S3 Tables chooses the locations.
+    warehouse = catalog.properties.get("warehouse", "")
+    if _is_glue(catalog) and "://" not in warehouse and "s3tablescatalog" not in warehouse:
+        raise ConfigError(
+            f"Glue has no database for the table `{name}`",
+            hint=f"check the name, or create the database with a location: {_glue_command('create', name)}",
+        ) from None
+
+
+def _glue_command(verb: str, name: str) -> str:
+    database = ".".join(Catalog.namespace_from(name))
+    option = f" --name {database}" if verb == "update" else ""
+    return f"`aws glue {verb}-database{option} --database-input Name={database},LocationUri=s3://BUCKET/PREFIX`"
+
+
 def _create_somewhere(catalog: Catalog, name: str, definition: dict[str, Any]) -> None:
     try:
         catalog.create_table(name, **definition)
@@ -182,8 +206,9 @@ def _create_somewhere(catalog: Catalog, name: str, definition: dict[str, Any]) -
         # Glue's REST endpoint chooses no location.
         properties = catalog.load_namespace_properties(Catalog.namespace_from(name))
         if not (parent := properties.get("location") or properties.get("LocationUri")):
+            how = f" with {_glue_command('update', name)}" if _is_glue(catalog) else ""
             raise ConfigError(
                 f"the catalog has no location for the table `{name}`: {_described(error, (catalog.properties,))}",
-                hint="give its namespace a `location`, or create the empty table yourself",
+                hint=f"add a `location` to its existing namespace{how}, or create the empty table yourself",
             ) from None
         catalog.create_table(name, location=f"{parent.rstrip('/')}/{Catalog.table_name_from(name)}", **definition)

@@ -101,11 +101,15 @@ def _application(state: State, partition: int) -> str:
     return f"headwater:{state.topic}:{state.topic_id}:{partition}"
 
 
-def _packed(record: str | None, offset: int) -> int:
-    """Returns a last record as the version of a `txn`: its distance from the offset, and its checksum. 0 is none."""
-    last, _, checksum = (record or f"{offset}-0").partition("-")
+def _packed(record: str | None, offset: int) -> dict[str, int]:
+    """Returns a last record as the versions of two `txn`: its distance and its checksum, and its trace. 0 is none."""
+    last, checksum, trace, *_ = (*(record or f"{offset}-0").split("-"), "0")
     distance = offset - int(last)
-    return distance << 32 | int(checksum, 16) if 0 < distance < 1 << 31 else 0
+    return {":record": distance << 32 | int(checksum, 16) if 0 < distance < 1 << 31 else 0, ":trace": int(trace, 16)}
+
+
+def _unpacked(offset: int, record: int, trace: int | None) -> str:
+    return f"{offset - (record >> 32)}-{record & 0xFFFF_FFFF:08x}" + (f"-{trace:x}" if trace else "")
 
 
 class DeltaTable(SharedTable):
@@ -265,7 +269,11 @@ class DeltaTable(SharedTable):
         if None in offsets.values():
             raise self.unsupported("its offsets have been removed")
         packed = {at: table.transaction_version(f"{_application(state, at)}:record") for at in offsets}
-        records = {at: f"{offsets[at] - (each >> 32)}-{each & 0xFFFF_FFFF:08x}" for at, each in packed.items() if each}
+        records = {
+            at: _unpacked(offsets[at], record, table.transaction_version(f"{_application(state, at)}:trace"))
+            for at, record in packed.items()
+            if record
+        }
         return replace(state, offsets=offsets, last_records=records)
 
     def _row_counts(self, added: pa.Table) -> list[int]:
@@ -425,7 +433,7 @@ class DeltaTable(SharedTable):
         actions += [{"protocol": protocol}] if protocol != self._protocol else []
         actions += [{"metaData": metadata}] if metadata != self._metadata else []
         for at, end in state.offsets.items():
-            versions = {"": end, ":record": _packed(state.last_records.get(at), end)}
+            versions = {"": end} | _packed(state.last_records.get(at), end)
             actions += [
                 {"txn": {"appId": _application(state, at) + name, "version": n}} for name, n in versions.items()
             ]

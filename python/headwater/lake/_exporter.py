@@ -97,11 +97,11 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         self._clients = Clients(cluster, read.config)  # type: ignore[arg-type]
         self._can_follow = read.end is None and not is_offline
         self._commit_seconds, self._dead_letters = seconds("commit_interval", commit_interval, 0.001), dead_letters
-        if read.schema_registry is not None:
-            # Otherwise each commit would connect to the registry, and fetch the same schemas again.
-            read = replace(read, schema_registry=SchemaCache(read.schema_registry))
+        feed = Feed(topic, cluster, replace(read, config=self._clients.for_scans))
+        # Otherwise each commit would connect to the registry, and fetch the same schemas again.
+        feed.schemas = SchemaCache(read.schema_registry, keeps_own=False)
         self._settings = Settings(
-            feed=Feed(topic, cluster, replace(read, config=self._clients.for_scans)),
+            feed=feed,
             to=to,
             format=format,
             catalog=read.catalog,

@@ -25,7 +25,7 @@ from typing import IO, Any, TypeAlias, TypeVar, cast
 from urllib.parse import unquote
 
 from headwater import _platform
-from headwater._headwater import BucketClient, is_bucket_url
+from headwater._headwater import BucketClient, is_bucket_url, volume_kind
 from headwater._runtime.waits import sleep, wait_while, waiting
 from headwater._runtime.worker import is_temporary
 from headwater.errors import MisuseError, StorageError
@@ -348,7 +348,7 @@ class LocalStore(Store):
         # A commit to a Parquet directory replaces a file, which only a lock can make conditional.
         if self._is_private or self.location in _unprotected or (self.has_links and format != "parquet"):
             return
-        volume = _platform.volume_kind(self.root)
+        volume = volume_kind(self.root)
         with locked_directory(self.root / OWN_FOLDER) as has_locks:
             if has_locks and (volume == "disk" or (volume is None and self.has_links)):
                 return

@@ -18,7 +18,7 @@ use std::time::Duration;
 use self::held::PATIENCE;
 use crate::dispatch;
 use crate::net::Descriptor;
-pub use crate::os::DiskSpace;
+pub use crate::os::{DiskSpace, Volume};
 use crate::real::{RealDisk, RealFile};
 #[cfg(feature = "sim")]
 use crate::sim;
@@ -161,6 +161,24 @@ impl Disk {
     /// Returns the size of the file system that contains `path`.
     pub fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         dispatch!(DiskKind, self.space(path))
+    }
+
+    /// Returns who can reach the file system that contains `path`.
+    pub fn volume(&self, path: &Path) -> Volume {
+        match &self.0 {
+            DiskKind::Real(disk) => disk.volume(path).unwrap_or(Volume::Unknown),
+            #[cfg(feature = "sim")]
+            DiskKind::Simulated(_) => Volume::Local,
+        }
+    }
+
+    /// Gives a file a second name. The simulated disk does not support this.
+    pub fn hard_link(&self, file: &Path, name: &Path) -> io::Result<()> {
+        match &self.0 {
+            DiskKind::Real(disk) => disk.hard_link(file, name),
+            #[cfg(feature = "sim")]
+            DiskKind::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
     }
 
     /// Opens a directory. The returned function does the same as [`Disk::sync_dir`], but needs no new file descriptor.

@@ -32,3 +32,9 @@ pub fn is_out_of_descriptors(error: &io::Error) -> bool {
 pub fn is_device_error(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|code| os::DEVICE_ERRORS.contains(&code))
 }
+
+/// Returns whether the file system does not have a call, as some have no locks or no renames.
+pub fn is_unsupported(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::Unsupported
+        || error.raw_os_error().is_some_and(|code| os::UNSUPPORTED.contains(&code))
+}

@@ -40,10 +40,10 @@ pub mod time;
 pub use disk::held::{Claim, LONG_PATIENCE};
 pub use disk::{
     DIRECT_BLOCK_BYTES, DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileMap, LockError, LockHolder,
-    OpenMode, path_of_file_url,
+    OpenMode, Volume, path_of_file_url,
 };
 pub use env::{CLOCK_TOLERANCE_MS, ClockEstimate, Env, TimeRange};
-pub use io_error::{is_device_error, is_full, is_held, is_out_of_descriptors, is_temporary};
+pub use io_error::{is_device_error, is_full, is_held, is_out_of_descriptors, is_temporary, is_unsupported};
 pub use latencies::Latencies;
 pub use os::is_linux;
 pub use task::{TaskError, TaskHandle, panic_message};

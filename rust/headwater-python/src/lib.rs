@@ -70,7 +70,9 @@ mod _headwater {
     #[pymodule_export]
     use super::errors::error_codes;
     #[pymodule_export]
-    use super::platform::{FileLock, exchange_paths, is_held_code, is_linux, local_time_zone, sync_path};
+    use super::platform::{
+        FileLock, exchange_paths, is_held_code, is_linux, local_time_zone, sync_path, volume_kind,
+    };
     #[pymodule_export]
     use super::producer::delivery::{Delivery, RecordMetadata};
     #[pymodule_export]
@@ -89,7 +91,8 @@ mod _headwater {
     use super::tables::engine::forget_inferences;
     #[pymodule_export]
     use super::tables::export::{
-        Migration, Retyping, TableColumns, TableFile, TableReader, TableRows, manifest_file, manifest_text,
+        Migration, Retyping, TableColumns, TableFile, TableReader, TableRows, forget_originals,
+        manifest_file, manifest_text,
     };
     #[pymodule_export]
     use super::tables::inference::{Inference, Recognition, sql_type_of_text, wider_sql_type};

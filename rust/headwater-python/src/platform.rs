@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use headwater_env::sync::Mutex;
-use headwater_env::{DirLock, Disk, LockError, is_held};
+use headwater_env::{DirLock, Disk, LockError, Volume, is_held};
 use headwater_error::Explain;
 use jiff::tz::TimeZone;
 use pyo3::exceptions::PyOSError;
@@ -69,6 +69,16 @@ impl FileLock {
 #[pyfunction]
 pub(crate) fn is_linux() -> bool {
     headwater_env::is_linux()
+}
+
+/// Returns "disk" for a device of this machine, and "shared" if other machines may mount the file system too.
+#[pyfunction]
+pub(crate) fn volume_kind(py: Python<'_>, path: PathBuf) -> Option<&'static str> {
+    match without_gil(py, || Disk::REAL.volume(&path)) {
+        Volume::Local => Some("disk"),
+        Volume::Shared => Some("shared"),
+        Volume::Unknown => None,
+    }
 }
 
 /// Returns the name of this machine's time zone, if it has one.

@@ -51,7 +51,7 @@ pub use header::{
 pub use indexed::IndexedBatch;
 pub use recompress::{RecompressError, recompress};
 pub use record::{HeaderView, HeadersIter, HeadersView, RecordIter, RecordPosition, RecordView};
-pub use record_id::RecordId;
+pub use record_id::{RecordId, Trace};
 pub use recycle::Recycler;
 pub use topic_partition::TopicPartition;
 pub use uuid::{ParseUuidError, Uuid};

@@ -31,6 +31,8 @@ pub(crate) enum Code {
     /// The newest versions of Confluent send 40901, but its clients and other registries expect this.
     Incompatible = 409,
     InvalidBody = 422,
+    /// No server sends this code. The client cannot connect until someone fixes a certificate, the URL or the proxy.
+    Refused = 40190,
     Denied = 40301,
     UnknownSubject = 40401,
     UnknownVersion = 40402,
@@ -85,6 +87,10 @@ impl Error {
     /// Returns whether changes are rejected, because another registry uses the topic.
     pub fn is_foreign(&self) -> bool {
         self.code == Code::Foreign as u32
+    }
+
+    pub(crate) fn is_refused_connection(&self) -> bool {
+        self.code == Code::Refused as u32
     }
 
     /// Returns whether a schema cannot be parsed.

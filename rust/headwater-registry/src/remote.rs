@@ -1,5 +1,6 @@
 //! A registry at a URL.
 
+use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -67,10 +68,11 @@ impl Remote {
                     let mut headers = self.routing.headers(Some(&issued.token));
                     headers.push(("authorization", format!("Bearer {}", issued.token.value)));
                     match self.call_servers(request, &headers).await {
-                        Err(error) if error.status() == 401 => issued.rejected(
-                            "it rejected the token"
-                                .with_hint("check the issuer, audience, scope and expiry of the token"),
-                        ),
+                        Err(error) if error.status() == 401 && !error.is_refused_connection() => issued
+                            .rejected(
+                                "it rejected the token"
+                                    .with_hint("check the issuer, audience, scope and expiry of the token"),
+                            ),
                         outcome => return outcome.inspect(|_| issued.accepted()),
                     }
                 }
@@ -95,15 +97,23 @@ impl Remote {
         let is_repeatable =
             request.method != "DELETE" || request.path.last().is_none_or(|last| last != "latest");
         let (attempts, mut attempt) = (if is_repeatable { count * PAUSES_MS.len() } else { 1 }, 0);
+        let mut outage = None;
         loop {
             let index = (first + attempt) % count;
             let outcome = send(&self.env, &self.servers[index], request, headers).await;
             attempt += 1;
-            if attempt == attempts
-                || !outcome.as_ref().is_err_and(|error| matches!(error.status(), 429 | 500..))
-            {
+            match &outcome {
+                // Another server may work.
+                Err(error) if error.is_refused_connection() => {}
+                Err(error) if matches!(error.status(), 429 | 500..) => outage = Some(error.clone()),
+                _ => {
+                    self.preferred.store(index, Ordering::Relaxed);
+                    return outcome;
+                }
+            }
+            if attempt == attempts || (attempt == count && outage.is_none()) {
                 self.preferred.store(index, Ordering::Relaxed);
-                return outcome;
+                return outage.map_or(outcome, Err);
             }
             sleep(Duration::from_millis(PAUSES_MS[attempt / count])).await;
         }
@@ -116,8 +126,8 @@ async fn send(env: &Env, api: &Api, request: &Request, headers: &Headers) -> Res
     let Response { status, body } =
         timeout(REQUEST_TIMEOUT, api.send(env, &request.method, &request.target(), headers, body))
             .await
-            .unwrap_or_else(|_| Err(std::io::Error::other(format!("no answer in {REQUEST_TIMEOUT:?}"))))
-            .map_err(|why| Code::Store.error(why.context(&format!("cannot reach {name}"))))?;
+            .unwrap_or_else(|_| Err(io::Error::other(format!("no answer in {REQUEST_TIMEOUT:?}"))))
+            .map_err(|error| unanswered(&name, &error))?;
     let answer = parse_json_within(&body, ANSWER_MEMORY_BYTES_MAX).unwrap_or_default();
     let reason = match (status, answer["message"].as_str()) {
         // The answer is the text of a schema, which need not be JSON.
@@ -136,4 +146,17 @@ async fn send(env: &Env, api: &Api, request: &Request, headers: &Headers) -> Res
         _ => format!("unexpected answer with HTTP status {status} from {name}").with_hint("check the URL"),
     };
     Err(Error { code: u32::deserialize(&answer["error_code"]).unwrap_or(status.into()), reason })
+}
+
+fn unanswered(name: &str, error: &io::Error) -> Error {
+    if !matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::PermissionDenied) {
+        return Code::Store.error(error.context(&format!("cannot reach {name}")));
+    }
+    let reason = error.context(&format!("cannot connect to {name}"));
+    // The hints of TLS are worded for brokers.
+    let own_settings = reason.hint().is_some_and(|hint| hint.contains("`ssl.")).then_some(
+        "the registry has its own settings: give them with its URL, or as client settings that start with \
+         `schema.registry.`",
+    );
+    Code::Refused.error(reason.and_hint(own_settings))
 }

@@ -8,8 +8,8 @@ use crate::interrupt::Interrupt;
 use crate::sources::error::SourceError;
 use crate::sources::{Reading, TopicSource};
 
-/// The bytes of one read in the search for a gap.
-const READ_BYTES: usize = 1 << 20;
+/// The bytes of one read in a search.
+pub(super) const READ_BYTES: usize = 1 << 20;
 /// How far before a checkpoint that search begins, to find a record that tells the age of a gap.
 const OFFSETS_BEFORE: i64 = 8;
 /// The age that is assumed if compaction has removed all of these records too.

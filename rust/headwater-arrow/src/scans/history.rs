@@ -1,18 +1,22 @@
 //! Looks up single records, by which a reader recognizes the history that it has read.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use headwater_client::checkpoint::LastRecords;
+use headwater_client::checkpoint::{LastRecords, Loss, Search};
 use headwater_env::TimeRange;
 use headwater_record::{BatchHeader, RecordId};
 
-use super::compaction::gap_age_ms;
+use super::compaction::{READ_BYTES, gap_age_ms};
 use super::error::ScanError;
 use super::extent::Extent;
 use crate::interrupt::Interrupt;
 use crate::sources::error::SourceError;
 use crate::sources::topic_state::Needs;
 use crate::sources::{Reading, TopicSource};
+
+/// How often a search continues in the records that have arrived meanwhile.
+const CATCH_UPS_MAX: usize = 3;
 
 impl Extent {
     /// Returns the last record before the end of each partition, for the checkpoint of a next scan. Blocking.
@@ -110,6 +114,59 @@ pub(super) fn records_at(
     read_at(source, offsets, interrupt, |bytes, offset| RecordId::last_before(bytes, offset + 1))
 }
 
+/// Returns the signs of a rollback in partitions that lack a record within these offsets.
+pub(super) fn signs_of_rollback(
+    source: &mut dyn TopicSource,
+    missing: &BTreeMap<i32, (RecordId, Range<i64>)>,
+    interrupt: &dyn Interrupt,
+) -> Result<Vec<Loss>, ScanError> {
+    let searches = missing.iter().map(|(at, (record, log))| (*at, Search::new(*record, log.start), log.end));
+    let (searches, mut losses) = (Vec::from_iter(searches), Vec::new());
+    let firsts = searches.iter().filter_map(|(partition, search, end)| {
+        Some((*partition, search.next_offset(*end)?..missing[partition].0.offset + 1))
+    });
+    if !searches.is_empty() {
+        source.announce(&Reading { ranges: firsts.collect(), ..Reading::default() });
+    }
+    for (partition, search, end) in searches {
+        match run_search(source, partition, search, end, interrupt) {
+            Ok(loss) => losses.extend(loss),
+            Err(error) if is_gone(&error) => {}
+            Err(error) => return Err(ScanError::source(&source.topic().name, (partition, error))),
+        }
+    }
+    Ok(losses)
+}
+
+fn run_search(
+    source: &mut dyn TopicSource,
+    partition: i32,
+    mut search: Search,
+    mut end: i64,
+    interrupt: &dyn Interrupt,
+) -> Result<Option<Loss>, SourceError> {
+    for _ in 0..=CATCH_UPS_MAX {
+        while let Some(offset) = search.next_offset(end) {
+            interrupt.check()?;
+            let raw = source.read(partition, offset..end, READ_BYTES, interrupt)?.load()?;
+            search.add(&raw.bytes, raw.end_offset);
+        }
+        if search.next_offset(i64::MAX).is_none() {
+            break;
+        }
+        // Compaction may have replaced the record with one that has arrived since.
+        let bounds = source.bounds(&[partition], interrupt).map_err(|(_, error)| error)?;
+        let Some(grown) = bounds.first().filter(|bounds| bounds.end > end) else { break };
+        end = grown.end;
+    }
+    Ok(search.loss(&source.topic().name, partition))
+}
+
+/// Returns whether the records are gone, so that there is nothing to compare.
+fn is_gone(error: &SourceError) -> bool {
+    matches!(error, SourceError::OffsetOutOfRange { .. } | SourceError::Missing { .. } | SourceError::Gap(_))
+}
+
 fn headers_at(
     source: &mut dyn TopicSource,
     offsets: &BTreeMap<i32, i64>,
@@ -133,9 +190,7 @@ fn read_at<T>(
     for (partition, offsets) in ranges {
         match source.read(partition, offsets.clone(), 1, interrupt).and_then(|stored| stored.load()) {
             Ok(raw) => found.extend(examine(&raw.bytes, offsets.start).map(|one| (partition, one))),
-            // The record is gone, so there is nothing to compare.
-            Err(SourceError::OffsetOutOfRange { .. } | SourceError::Missing { .. } | SourceError::Gap(_)) => {
-            }
+            Err(error) if is_gone(&error) => {}
             Err(error) => return Err(ScanError::source(&source.topic().name, (partition, error))),
         }
     }

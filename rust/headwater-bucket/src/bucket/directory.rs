@@ -1,20 +1,24 @@
 //! A bucket in a directory, with one file per object. Reading needs no lock and no permission to write.
 //!
 //! A new object is written and synced in another folder, and then renamed. A rename replaces an existing file, so a
-//! lock covers the check for one and the rename.
+//! lock covers the check for one and the rename. Where no lock reaches all writers, the user gets a warning.
 //!
 //! Deleting old records takes new manifests, so a file reserves space for them. Data objects never get that space.
 
 use std::io::{self, ErrorKind};
 use std::ops::{Range, RangeInclusive};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use headwater_env::sync::Mutex;
-use headwater_env::{Env, LockError, OpenMode, crashsafe, is_full, is_held, is_out_of_descriptors};
-use headwater_error::Explain;
+use headwater_env::{
+    DirLock, Env, LockError, OpenMode, Volume, crashsafe, is_full, is_held, is_out_of_descriptors,
+    is_unsupported,
+};
+use headwater_error::{Explain, Explanation};
 use headwater_record::Recycler;
 
 use super::{Answer, Bucket, Entry, READ_BYTES_MAX, within};
@@ -44,6 +48,8 @@ struct Files {
     buffers: Recycler,
     /// Whether the incomplete files of earlier writers are gone. Threads also wait here for the lock file.
     is_prepared: Mutex<bool>,
+    /// Whether the file system has locks, as the first attempt has shown.
+    has_locks: OnceLock<bool>,
     /// The size of the largest object that is not a data object.
     largest_bytes: AtomicUsize,
 }
@@ -56,6 +62,7 @@ impl Directory {
             root: path.into(),
             buffers,
             is_prepared: Mutex::new(false),
+            has_locks: OnceLock::new(),
             largest_bytes: AtomicUsize::new(0),
         };
         Directory { location: path.to_owned(), files: Arc::new(files) }
@@ -73,6 +80,10 @@ impl Directory {
                 Error::Unavailable(text.into())
             } else if is_full(&error) {
                 Error::Full(text.with_hint("free some space there, or run again with a shorter retention"))
+            } else if is_unsupported(&error) {
+                Error::Failed(text.with_hint(
+                    "a backup needs a file system that can rename files; for a mounted bucket, pass its URL",
+                ))
             } else {
                 Error::Failed(text.with_hint("check that the location is a directory that you may use"))
             }
@@ -108,9 +119,45 @@ impl Bucket for Directory {
             if_found(crashsafe::remove_file_durably(files.env.disk(), &files.root.join(key))).map(drop)
         }))
     }
+
+    fn exclusion_warning(&self) -> BoxFuture<'_, Option<Explanation>> {
+        Box::pin(async {
+            let files = self.files.clone();
+            let writer = self.files.env.blocking(move || files.unexcluded_writer()).await?;
+            let message = format!(
+                "the file system of `{}` cannot exclude {writer}, which could damage the backup",
+                self.location
+            );
+            Some(message.with_hint(
+                "run only one backup to this location at a time; if it is in a bucket, its URL excludes others",
+            ))
+        })
+    }
 }
 
 impl Files {
+    /// Names the writers that the lock does not stop.
+    fn unexcluded_writer(&self) -> Option<&'static str> {
+        if self.has_locks.get() == Some(&false) {
+            return Some("a second writer");
+        }
+        let is_shared = match self.env.disk().volume(&self.root) {
+            Volume::Local => false,
+            Volume::Shared => true,
+            Volume::Unknown => self.lacks_links(),
+        };
+        is_shared.then_some("a second writer that uses another mount or machine")
+    }
+
+    /// Returns whether the file system has no hard links, which is the sign of a mounted bucket.
+    fn lacks_links(&self) -> bool {
+        let (disk, link) = (self.env.disk(), self.incomplete_path());
+        let outcome = disk.hard_link(&self.work_path(LOCK_FILE), &link);
+        // If this fails, the next writer removes the link.
+        disk.remove_file(&link).ok();
+        outcome.is_err_and(|error| error.kind() != ErrorKind::NotFound && !is_full(&error))
+    }
+
     fn create_with_reserve(&self, key: &str, parts: &[Bytes]) -> io::Result<bool> {
         if key.split('/').next() == Some(Folder::Data.name()) {
             return self.fill_reserve().and_then(|()| self.create(key, parts));
@@ -141,8 +188,8 @@ impl Files {
     /// Returns whether the key was free.
     fn create(&self, key: &str, parts: &[Bytes]) -> io::Result<bool> {
         let (disk, path) = (self.env.disk(), self.root.join(key));
-        let temporary =
-            self.prepare_work_folder()?.join(format!("{INCOMPLETE_PREFIX}{:016x}", self.env.random_u64()));
+        self.prepare_work_folder()?;
+        let temporary = self.incomplete_path();
         disk.create_dir_all(crashsafe::parent(&path))?;
         let outcome = self.write(&temporary, parts).and_then(|()| self.publish(&temporary, &path));
         if !matches!(outcome, Ok(true)) {
@@ -161,8 +208,12 @@ impl Files {
         self.root.join(WORK_FOLDER).join(name)
     }
 
+    fn incomplete_path(&self) -> PathBuf {
+        self.work_path(&format!("{INCOMPLETE_PREFIX}{:016x}", self.env.random_u64()))
+    }
+
     /// Creates the folder, and removes the incomplete objects of earlier writers.
-    fn prepare_work_folder(&self) -> io::Result<PathBuf> {
+    fn prepare_work_folder(&self) -> io::Result<()> {
         let (disk, folder) = (self.env.disk(), self.root.join(WORK_FOLDER));
         let mut is_prepared = self.is_prepared.lock();
         if !*is_prepared {
@@ -175,7 +226,7 @@ impl Files {
             }
             *is_prepared = true;
         }
-        Ok(folder)
+        Ok(())
     }
 
     fn write(&self, path: &Path, parts: &[Bytes]) -> io::Result<()> {
@@ -188,13 +239,24 @@ impl Files {
         file.sync()
     }
 
+    /// Returns `None` if the file system has no locks.
+    fn lock(&self) -> io::Result<Option<DirLock>> {
+        match self.env.disk().lock(&self.work_path(LOCK_FILE)) {
+            Ok(lock) => {
+                self.has_locks.get_or_init(|| true);
+                Ok(Some(lock))
+            }
+            Err(LockError::Io { source, .. }) if !is_unsupported(&source) => Err(source),
+            Err(LockError::Io { .. }) if !self.has_locks.get_or_init(|| false) => Ok(None),
+            // Another writer has the lock, or the lock service of a network drive is down.
+            Err(error) => Err(io::Error::new(ErrorKind::WouldBlock, error)),
+        }
+    }
+
     fn publish(&self, temporary: &Path, path: &Path) -> io::Result<bool> {
         let disk = self.env.disk();
         let _turn = self.is_prepared.lock();
-        let _lock = disk.lock(&self.work_path(LOCK_FILE)).map_err(|error| match error {
-            LockError::Io { source, .. } => source,
-            held => io::Error::new(ErrorKind::WouldBlock, held),
-        })?;
+        let _lock = self.lock()?;
         if disk.exists(path)? {
             return Ok(false);
         }

@@ -1,4 +1,4 @@
-//! [`Bucket`]: the four operations that a backup needs from a store.
+//! [`Bucket`]: the operations that a backup needs from a store.
 
 mod aws;
 mod azure;
@@ -19,6 +19,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use headwater_env::{Env, path_of_file_url};
+use headwater_error::Explanation;
 
 use crate::{Error, Result};
 
@@ -56,6 +57,11 @@ pub trait Bucket: Send + Sync {
 
     /// Deletes an object if it exists.
     fn delete<'a>(&'a self, key: &'a str) -> Answer<'a, ()>;
+
+    /// Returns a warning if two writers could both create the same key. Call it after an object has been created.
+    fn exclusion_warning(&self) -> BoxFuture<'_, Option<Explanation>> {
+        Box::pin(async { None })
+    }
 }
 
 /// Returns the bucket at a path, a `file://` URL or the URL of an object store, without accessing it.

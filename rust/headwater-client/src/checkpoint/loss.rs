@@ -15,7 +15,8 @@ pub enum LossKind {
     Recreated,
     /// A clone, a mirror or a backup lacks records of its source.
     NotCopied,
-    /// Compaction may have removed records before they were read. This is never certain, so it never stops a reader.
+    /// Compaction may have removed records before they were read, or the proof of a rollback. This is never certain, so
+    /// it never stops a reader.
     Compacted,
 }
 

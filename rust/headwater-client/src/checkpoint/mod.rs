@@ -11,11 +11,12 @@
 //! checkpoint, and apply the user's [`OnDataLoss`].
 //!
 //! A log that was rolled back and has grown again has the same id and offsets. Only the last record that the reader has
-//! read tells the difference.
+//! read tells the difference. If compaction has removed that record, a [`Search`] examines the others.
 //!
 //! Deliberately absent: I/O and clocks. `headwater-arrow` looks up the [`TopicState`] in a cluster or a backup.
 
 mod loss;
+mod search;
 #[cfg(test)]
 mod tests;
 
@@ -26,6 +27,7 @@ use std::sync::Arc;
 use headwater_mirror::Origin;
 use headwater_record::{RecordId, Uuid};
 pub use loss::{Loss, LossKind, OnDataLoss};
+pub use search::Search;
 
 /// A missing offset of this size is more likely a time in milliseconds.
 const TIME_LIKE_MIN: i64 = 100_000_000_000;

@@ -167,7 +167,7 @@ impl<'a> Run<'a> {
                 None => tokio::time::sleep(RETRY_PAUSE).await,
             }
         };
-        let (backup, mut required) = (store::open(bucket, job), options.topics.clone());
+        let (backup, mut required) = (store::open(bucket.clone(), job), options.topics.clone());
         // The deletion of a topic must not keep its backup from restarting.
         if check_found(&required, &found, job).is_err() {
             let known = backup.state(At::Latest).await.unwrap_or_default();
@@ -175,6 +175,9 @@ impl<'a> Run<'a> {
             check_found(&required, &found, job)?;
         }
         let writer = Writer::start(backup, &cluster_id).await?;
+        if let Some(warning) = bucket.exclusion_warning().await {
+            job.warn(warning);
+        }
         let next = writer.state().clone();
         if let Some(damage) = &next.skipped {
             job.warn(damage.context("continuing from an earlier manifest"));

@@ -3,13 +3,14 @@
 //! Each fetch names the topic by its id (KIP-516) and has the epoch of the last copied batch (KIP-320), so the source
 //! itself reports that it was recreated or truncated. A source that was rolled back to a snapshot of its disk repeats
 //! its epochs, so the last copied record is compared too. That is needed once per connection, because a rollback takes a
-//! restart.
+//! restart. If compaction has removed that record, a [`Search`] examines the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
 use headwater_client::admin::OffsetSpec;
+use headwater_client::checkpoint::Search;
 use headwater_client::{ClientError, ConnectionId, ErrorCode, IsolationLevel};
 use headwater_error::Explain;
 use headwater_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
@@ -27,6 +28,8 @@ const EMPTY_FETCHES: usize = 3;
 const EMPTY_FETCH_WAIT: Duration = Duration::from_millis(100);
 /// The bytes per partition of a fetch that only compares a record. A larger batch takes a separate fetch.
 const COMPARED_BYTES: usize = 64 << 10;
+/// The bytes of one fetch of a [`Search`].
+const SEARCHED_BYTES: usize = 1 << 20;
 
 /// A rollback in one partition is taken to affect those that could not be compared within this time.
 const DOUBT_TIME: Duration = Duration::from_secs(300);
@@ -148,11 +151,11 @@ impl ClusterSource {
         });
         let request = ReadRequest { positions: earlier.collect(), wait: Duration::ZERO, ..*request };
         let (found, answering) = self.send_fetch(&request, COMPARED_BYTES).await?;
-        let (mut errors, mut is_first) = (Each::new(), true);
+        let (mut errors, mut missing, mut is_first) = (Each::new(), Vec::new(), true);
         unchecked.retain(|(name, position, last)| {
             let may_be_cut_off = !std::mem::take(&mut is_first);
-            let bytes = match found.get(name) {
-                Some(Ok(fetched)) if answering == *connection => &fetched.bytes,
+            let Fetched { bytes, log, .. } = match found.get(name) {
+                Some(Ok(fetched)) if answering == *connection => fetched,
                 // The next fetch finds out what has happened.
                 _ => {
                     errors.insert(name.clone(), Err(rejected(ErrorCode::OffsetNotAvailable, name)));
@@ -165,18 +168,51 @@ impl ClusterSource {
             let (now, mut doubts) = (self.job.env().now(), self.doubts.lock());
             let offsets = last.offset..position.offset;
             match RecordId::last_before(bytes, last.offset + 1) {
-                Some(found) if found == *last => {}
                 Some(found) if last.is_replaced_by(found) => {
                     errors.insert(name.clone(), Err(Error::stopped(name, offsets, Cause::Replaced)));
                     doubts.rollback = Some(now);
-                    return false;
                 }
-                _ => _ = doubts.partitions.insert(name.clone(), (now, offsets)),
+                Some(found) if found.offset == last.offset => {
+                    self.checked.lock().insert(name.clone(), connection.clone());
+                }
+                _ => {
+                    doubts.partitions.insert(name.clone(), (now, offsets));
+                    missing.push((name.clone(), *position, Search::new(*last, log.start), log.end));
+                }
             }
-            self.checked.lock().insert(name.clone(), connection.clone());
             false
         });
+        for (name, position, search, log_end) in missing {
+            if self.warn_of_rollback(&request, (&name, position), search, log_end).await? {
+                self.checked.lock().insert(name, connection.clone());
+            } else {
+                errors.insert(name.clone(), Err(rejected(ErrorCode::OffsetNotAvailable, &name)));
+            }
+        }
         Ok(errors)
+    }
+
+    /// Runs a search, and reports its result. Returns `false` if the partition has not answered.
+    async fn warn_of_rollback(
+        &self,
+        request: &ReadRequest,
+        (name, position): (&TopicPartition, Position),
+        mut search: Search,
+        mut log_end: i64,
+    ) -> Result<bool> {
+        while let Some(offset) = search.next_offset(log_end) {
+            let positions = vec![(name.clone(), Position { offset, epoch: None, ..position })];
+            let (mut found, _) =
+                self.send_fetch(&ReadRequest { positions, ..*request }, SEARCHED_BYTES).await?;
+            let Some(Ok(fetched)) = found.remove(name) else { return Ok(false) };
+            search.add(&fetched.bytes, None);
+            log_end = fetched.log.end;
+        }
+        if let Some(loss) = search.loss(&name.topic, name.partition) {
+            let hint = "if it was, the copy differs from its source: copy the topic again";
+            self.job.warn(loss.message.with_hint(hint));
+        }
+        Ok(true)
     }
 
     async fn send_fetch(

@@ -65,6 +65,17 @@ pub struct ProcessUsage {
     pub descriptors: usize,
 }
 
+/// Who can reach a file system.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Volume {
+    /// It is on a device of this machine.
+    Local,
+    /// It is a network drive or a mounted bucket, so its locks may only apply to this mount.
+    Shared,
+    /// The system does not tell.
+    Unknown,
+}
+
 /// The size of a file system, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskSpace {

@@ -180,6 +180,14 @@ impl RealDisk {
         os::space(&self.native(path)?)
     }
 
+    pub(crate) fn volume(&self, path: &Path) -> io::Result<os::Volume> {
+        os::volume(&self.native(path)?)
+    }
+
+    pub(crate) fn hard_link(&self, file: &Path, name: &Path) -> io::Result<()> {
+        fs::hard_link(self.native(file)?, self.native(name)?)
+    }
+
     pub(crate) fn open_dir<'a>(&'a self, path: &'a Path) -> io::Result<SyncDir<'a>> {
         let directory = os::open_dir(&self.native(path)?).map_err(|error| mark_held_file(error, path))?;
         Ok(Box::new(move || {

@@ -49,6 +49,8 @@ type Open<'a> = dyn Fn(Option<&Bound<'_, PyAny>>) -> PyResult<Option<Schemas>> +
 #[pyclass(frozen, module = "headwater._headwater")]
 pub(crate) struct SchemaCache {
     given: Option<Py<PyAny>>,
+    /// Whether the cluster's own registry is kept too, or only one at a URL.
+    pub(crate) keeps_own: bool,
     /// Only locked with the GIL held.
     schemas: Mutex<Option<Owned<Schemas>>>,
 }
@@ -56,8 +58,9 @@ pub(crate) struct SchemaCache {
 #[pymethods]
 impl SchemaCache {
     #[new]
-    fn new(schema_registry: Option<Py<PyAny>>) -> SchemaCache {
-        SchemaCache { given: schema_registry, schemas: Mutex::default() }
+    #[pyo3(signature = (schema_registry, *, keeps_own = true))]
+    fn new(schema_registry: Option<Py<PyAny>>, keeps_own: bool) -> SchemaCache {
+        SchemaCache { given: schema_registry, keeps_own, schemas: Mutex::default() }
     }
 }
 

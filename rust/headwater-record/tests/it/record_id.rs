@@ -73,6 +73,10 @@ fn a_damaged_batch_identifies_nothing() {
 
 #[test]
 fn the_text_reads_back() {
-    assert_eq!("12-9f3a01bc".parse::<RecordId>().unwrap().to_string(), "12-9f3a01bc");
-    assert!(["", "12", "-1-0", "12-x"].iter().all(|text| text.parse::<RecordId>().is_err()));
+    for text in ["12-9f3a01bc", "12-9f3a01bc-3479c1e0a4b5d6f1"] {
+        assert_eq!(text.parse::<RecordId>().unwrap().to_string(), text);
+    }
+    assert!(
+        ["", "12", "-1-0", "12-x", "12-0-", "12-0--1"].iter().all(|text| text.parse::<RecordId>().is_err())
+    );
 }

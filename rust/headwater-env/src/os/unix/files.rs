@@ -11,7 +11,7 @@ use rustix::fs::{Access, CWD, OFlags, RenameFlags, access, renameat_with};
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
-use crate::os::{DiskSpace, FileId, parent};
+use crate::os::{DiskSpace, FileId, Volume, parent};
 
 /// Whether files can be claimed, and keep their names while they are open. A file system with the rules of Windows can
 /// also refuse a call here, but offers no claims; see [`mark_held`].
@@ -20,6 +20,8 @@ pub(crate) const HOLDS_FILES: bool = false;
 pub(crate) const OUT_OF_DESCRIPTORS: &[i32] = &[libc::EMFILE, libc::ENFILE];
 /// The error codes of a device that cannot read or write.
 pub(crate) const DEVICE_ERRORS: &[i32] = &[libc::EIO];
+/// The error codes of a call that a file system does not have. The last two differ only on macOS.
+pub(crate) const UNSUPPORTED: &[i32] = &[libc::ENOLCK, libc::ENOSYS, libc::EOPNOTSUPP, libc::ENOTSUP];
 
 /// Returns the form of a path that the system's calls need.
 pub(crate) fn native(path: &Path) -> io::Result<Cow<'_, Path>> {
@@ -110,6 +112,33 @@ pub(crate) fn space(path: &Path) -> io::Result<DiskSpace> {
     let status = rustix::fs::statvfs(path)?;
     let bytes = |blocks: u64| blocks.saturating_mul(status.f_frsize);
     Ok(DiskSpace { total: bytes(status.f_blocks), usable: bytes(status.f_bavail) })
+}
+
+#[cfg(target_os = "linux")]
+pub(crate) fn volume(path: &Path) -> io::Result<Volume> {
+    const SHARED: [&str; 7] = ["nfs", "cifs", "smb", "ceph", "lustre", "gpfs", "fuse"];
+    // A device, or what container engines use for the disk of this machine.
+    const NOT_SHARED: [&str; 4] = ["fuseblk", "fuse.fuse-overlayfs", "fuse.grpcfuse", "fuse.osxfs"];
+    let device = fs::metadata(path)?.dev();
+    let major = rustix::fs::major(device);
+    let number = format!("{major}:{}", rustix::fs::minor(device));
+    let mounts = fs::read("/proc/self/mountinfo").unwrap_or_default();
+    let mounts = String::from_utf8_lossy(&mounts);
+    let mount = mounts.lines().find(|line| line.split(' ').nth(2) == Some(number.as_str()));
+    let kind = mount.and_then(|line| line.split_once(" - ")).unwrap_or_default().1;
+    let is_in = |kinds: &[&str]| kinds.iter().any(|prefix| kind.starts_with(prefix));
+    Ok(match major {
+        _ if is_in(&SHARED) && !is_in(&NOT_SHARED) => Volume::Shared,
+        0 => Volume::Unknown,
+        _ => Volume::Local,
+    })
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn volume(path: &Path) -> io::Result<Volume> {
+    let is_local = rustix::fs::statfs(path)?.f_flags & libc::MNT_LOCAL.cast_unsigned() != 0;
+    // A mounted bucket can claim to be local.
+    Ok(if is_local { Volume::Unknown } else { Volume::Shared })
 }
 
 /// Returns the number of a file's descriptor, where that shows how many are in use.

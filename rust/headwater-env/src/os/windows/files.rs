@@ -22,10 +22,12 @@ use windows_sys::Win32::Storage::FileSystem::{
 };
 
 use super::{check, is_one_of, wide};
-use crate::os::{DiskSpace, FileId};
+use crate::os::{DiskSpace, FileId, Volume};
 
 pub(crate) const HOLDS_FILES: bool = true;
 pub(crate) const OUT_OF_DESCRIPTORS: &[i32] = &[ERROR_TOO_MANY_OPEN_FILES.cast_signed()];
+pub(crate) const UNSUPPORTED: &[i32] =
+    &[ERROR_INVALID_FUNCTION.cast_signed(), ERROR_NOT_SUPPORTED.cast_signed()];
 pub(crate) const DEVICE_ERRORS: &[i32] = &[
     ERROR_IO_DEVICE.cast_signed(),
     ERROR_CRC.cast_signed(),
@@ -132,6 +134,15 @@ pub(crate) fn space(path: &Path) -> io::Result<DiskSpace> {
         GetDiskFreeSpaceExW(folder.as_ptr(), &raw mut space.usable, &raw mut space.total, ptr::null_mut())
     })?;
     Ok(space)
+}
+
+pub(crate) fn volume(path: &Path) -> io::Result<Volume> {
+    // This replaces the letter of a network drive with its share.
+    let resolved = path.canonicalize()?;
+    Ok(match resolved.components().next() {
+        Some(Component::Prefix(prefix)) if matches!(prefix.kind(), Prefix::VerbatimUNC(..)) => Volume::Shared,
+        _ => Volume::Unknown,
+    })
 }
 
 pub(crate) fn file_number(_file: &File) -> u64 {
