@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use super::{DecompressError, snappy, with_stream};
+use super::{DecompressError, small, snappy, with_stream};
 use crate::Compression;
 
 /// Initial size of the buffer, as a multiple of the compressed size.
@@ -45,9 +45,7 @@ impl DecompressBuffer {
             }
             // Blocks are decoded directly into the buffer, without a stream.
             Compression::Snappy => snappy::decompress(source, limit, self),
-            _ => {
-                with_stream(codec, source, limit, |reader| self.read_all(codec, reader, source.len(), limit))
-            }
+            _ => self.read_compressed(codec, source, limit),
         };
         if let Err(error) = done {
             self.filled = 0;
@@ -82,19 +80,32 @@ impl DecompressBuffer {
         &mut self.bytes[start..self.filled]
     }
 
+    fn read_compressed(
+        &mut self,
+        codec: Compression,
+        source: &[u8],
+        limit: usize,
+    ) -> Result<(), DecompressError> {
+        let first = source.len().saturating_mul(GROWTH_FIRST).max(SIZE_MIN).min(limit.saturating_add(1));
+        if self.bytes.len() < first {
+            self.bytes.resize(first, 0);
+        }
+        let room = self.bytes.len().min(limit);
+        match small::decompress(codec, source, &mut self.bytes[..room]) {
+            Some(length) => self.filled = length,
+            None => with_stream(codec, source, limit, |reader| self.read_all(codec, reader, limit))?,
+        }
+        Ok(())
+    }
+
     fn read_all(
         &mut self,
         codec: Compression,
         reader: &mut dyn Read,
-        compressed: usize,
         limit: usize,
     ) -> Result<(), DecompressError> {
         // Reading one byte more than the limit shows whether the data exceeds it.
         let most = limit.saturating_add(1);
-        let first = compressed.saturating_mul(GROWTH_FIRST).max(SIZE_MIN).min(most);
-        if self.bytes.len() < first {
-            self.bytes.resize(first, 0);
-        }
         loop {
             if self.filled == self.bytes.len() {
                 let doubled = self.bytes.len().saturating_mul(2).min(most);

@@ -1,10 +1,11 @@
 //! The four codecs, with the framing of Kafka's Java client.
 //!
 //! Callers pass a limit for the decompressed size, because a kilobyte of zstd can expand to gigabytes. Contexts that
-//! are expensive to create (zstd, the lz4 hash table) are thread-locals.
+//! are expensive to create (zstd, inflate, the lz4 hash table) are thread-locals.
 
 mod buffer;
 mod encode;
+mod small;
 mod snappy;
 mod stream;
 

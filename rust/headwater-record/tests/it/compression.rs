@@ -73,6 +73,33 @@ fn incomplete_data_is_an_error() {
 }
 
 #[test]
+fn damaged_small_data_is_read_as_by_a_stream() {
+    use std::io::Read;
+    let source = br#"{"level": "info", "path": "/index.html", "referrer": "/index.html", "level2": "info"}"#;
+    for codec in [Compression::Gzip, Compression::Lz4] {
+        let data = compress(codec, None, source).unwrap();
+        let flipped = (0..8 * data.len()).map(|bit| {
+            let mut copy = data.clone();
+            copy[bit / 8] ^= 1 << (bit % 8);
+            copy
+        });
+        let cut = (0..=data.len()).map(|length| data[..length].to_vec());
+        for damaged in flipped.chain(cut).chain([data.repeat(2)]) {
+            let mut expected = Vec::new();
+            let read = match codec {
+                Compression::Gzip => {
+                    flate2::bufread::MultiGzDecoder::new(&*damaged).read_to_end(&mut expected)
+                }
+                _ => lz4_flex::frame::FrameDecoder::new(&*damaged).read_to_end(&mut expected),
+            };
+            assert_eq!(decompress(codec, &damaged, LIMIT).ok(), read.ok().map(|_| expected), "{damaged:?}");
+        }
+        let limit = source.len() - 1;
+        assert_eq!(decompress(codec, &data, limit), Err(DecompressError::TooLarge { codec, limit }));
+    }
+}
+
+#[test]
 fn snappy_has_java_framing_and_raw_data_is_readable() {
     let source = vec![b'x'; 40_000];
     let framed = compress(Compression::Snappy, None, &source).unwrap();
