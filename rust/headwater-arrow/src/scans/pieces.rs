@@ -96,9 +96,14 @@ impl Pieces {
         self.bytes_max
     }
 
-    /// Limits the size of the next pieces, until the next call.
-    pub(super) fn limit(&mut self, bytes: u64) {
-        self.fitting_bytes = usize::try_from(bytes).unwrap_or(usize::MAX).max(LIMIT_BYTES_MIN);
+    /// Sizes the next pieces for results of `wanted` bytes, given that `piece` had a result of `found` bytes.
+    pub(super) fn adapt(&mut self, piece: &Piece, found: usize, wanted: usize) {
+        let Some(fitting) = (piece.stored.bytes() as u64 * wanted as u64).checked_div(found as u64) else {
+            return;
+        };
+        let fitting = usize::try_from(fitting).unwrap_or(usize::MAX).max(LIMIT_BYTES_MIN);
+        // A small result may be mostly spare capacity, so it is no reason for smaller pieces.
+        self.fitting_bytes = if found > wanted { fitting } else { fitting.max(self.fitting_bytes) };
     }
 
     pub(super) fn is_empty(&self) -> bool {

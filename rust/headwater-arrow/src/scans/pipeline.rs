@@ -24,12 +24,26 @@ const RESULT_BYTES_MAX: usize = 32 << 20;
 pub(super) trait Worker: Send + 'static {
     type Output: Send + 'static;
 
-    /// Returns the result for a piece, which may take `bytes_max` bytes. `None` leaves it to the calling thread.
-    fn run(&mut self, piece: &Piece, bytes_max: usize) -> Option<Self::Output>;
+    /// Returns the result for a piece, and charges its memory to `budget`. `None` leaves it to the calling thread.
+    fn run(&mut self, piece: &Piece, budget: &mut Budget) -> Option<Self::Output>;
 }
 
-/// A worker with its generation, and its result.
-type Finished<W> = Option<(W, u64, <W as Worker>::Output)>;
+/// The memory of the result of one piece.
+pub(super) struct Budget {
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl Budget {
+    /// Returns `None` if the result has become too large.
+    pub(super) fn charge(&mut self, bytes: usize) -> Option<()> {
+        self.bytes += bytes;
+        (self.bytes <= self.bytes_max).then_some(())
+    }
+}
+
+/// The bytes that were charged, and the worker with its generation and its result.
+type Finished<W> = (usize, Option<(W, u64, <W as Worker>::Output)>);
 
 /// A step that was read ahead.
 struct Waiting<W: Worker> {
@@ -105,10 +119,13 @@ impl<W: Worker> Pipeline<W> {
             self.window = (self.window + 2).min(self.handle.pool.tasks_max());
         }
         let Some(Waiting { step, task }) = self.waiting.pop_front() else { return Ok(None) };
+        let finished = task.map(|task| task.wait(&*self.interrupt)).transpose()?;
+        let (result_bytes, finished) = finished.unwrap_or_default();
         if let Ok(Step::Piece(piece)) = &step {
             self.taken_bytes += piece.stored.bytes();
+            // A third, because later records may expand more.
+            self.pieces.adapt(piece, result_bytes, self.result_bytes_max / 3);
         }
-        let finished = task.map(|task| task.wait(&*self.interrupt)).transpose()?.flatten();
         let output = finished.map(|(worker, generation, output)| {
             self.idle.extend((generation == self.generation).then_some(worker));
             output
@@ -123,8 +140,12 @@ impl<W: Worker> Pipeline<W> {
                 return;
             }
             let (piece, mut worker) = (piece.clone(), self.idle.pop().unwrap_or_else(fork));
-            let (generation, bytes_max) = (self.generation, self.result_bytes_max);
-            let run = move || worker.run(&piece, bytes_max).map(|output| (worker, generation, output));
+            let (generation, mut budget) =
+                (self.generation, Budget { bytes: 0, bytes_max: self.result_bytes_max });
+            let run = move || {
+                let output = worker.run(&piece, &mut budget);
+                (budget.bytes, output.map(|output| (worker, generation, output)))
+            };
             waiting.task = Some(self.handle.spawn(run));
         }
     }

@@ -118,14 +118,20 @@ impl<'a> Inferrer<'a> {
     }
 
     /// Returns a screen for the records that add nothing to what is known now. It decodes the selected fields too.
-    pub(crate) fn screen(&self, selection: Option<&Selection>) -> Screen {
+    pub(crate) fn screen(&self, selection: Option<&Arc<Selection>>) -> Screen {
         let needs_actions = selection
             .is_some_and(|selection| selection.records.iter().any(|(slot, _)| *slot == Slot::Action));
         let sieve = |one: &Examiner| {
-            let shapes = if one.part == Part::Key { &self.inferred.key } else { &self.inferred.fields };
-            let fields =
-                selection.filter(|_| one.part == Part::Value).map(|selection| selection.fields(shapes));
-            Sieve::new(one.part, &one.reader, &one.resolver, shapes, fields, needs_actions, &self.decoding)
+            let selection = selection.filter(|_| one.part == Part::Value);
+            Sieve::new(
+                one.part,
+                &one.reader,
+                &one.resolver,
+                self.inferred,
+                selection,
+                needs_actions,
+                &self.decoding,
+            )
         };
         Screen::new(self.examiners.iter().map(sieve).collect(), self.uses_registry, self.inferred.has_untyped)
     }

@@ -190,6 +190,13 @@ impl Objects {
         other.0.into_iter().for_each(|(name, shape)| self.add(name, shape));
     }
 
+    /// Merges only the numbers of `other` that have more digits before the point, and change no type.
+    pub(crate) fn merge_digits(&mut self, other: &Objects) {
+        for (name, shape) in &other.0 {
+            self.0.get_mut(name).into_iter().for_each(|known| known.merge_digits(shape));
+        }
+    }
+
     /// Calls `change` for the shapes of all levels, the outer ones first.
     pub(crate) fn visit(&mut self, change: &dyn Fn(&mut Shape)) {
         self.0.values_mut().for_each(|shape| shape.visit(change));
@@ -321,6 +328,25 @@ impl Shape {
         }
     }
 
+    fn merge_digits(&mut self, other: &Shape) {
+        match (self, other) {
+            (Shape::Number(known), Shape::Number(other)) => {
+                *known = known.with_digits_of(*other).unwrap_or(*known)
+            }
+            (Shape::List(known), Shape::List(other)) => known.merge_digits(other),
+            (Shape::Map(known), Shape::Undeclared(other)) => {
+                other.fields.0.values().for_each(|value| known.merge_digits(value));
+            }
+            (
+                Shape::Object(fields) | Shape::Undeclared(Undeclared { fields, .. }),
+                Shape::Undeclared(other),
+            ) => {
+                fields.merge_digits(&other.fields);
+            }
+            _ => {}
+        }
+    }
+
     fn admit<'a>(&mut self, datum: &'a Datum<'_>, widens: bool) -> Option<&'a str> {
         match (&mut *self, datum) {
             (Shape::Object(fields), _) => fields.admit(datum, widens),
@@ -372,7 +398,7 @@ impl Shape {
     }
 
     /// Returns whether the type is `variant`, which holds any value.
-    pub(super) fn is_json(&self) -> bool {
+    pub(crate) fn is_json(&self) -> bool {
         matches!(self, Shape::Json | Shape::Declared(Scalar::Json))
     }
 

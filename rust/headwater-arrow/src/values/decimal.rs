@@ -1,5 +1,6 @@
-//! Reads the usual JSON numbers in one step: those with up to 19 digits and without an exponent.
+//! Reads the usual JSON numbers in one step: those with up to 19 digits, and longer ones for decimal columns.
 
+use super::scalar::PRECISION_MAX;
 use super::search::{POWERS_OF_TEN, append_digits};
 
 /// The most digits that always fit into 64 bits.
@@ -25,7 +26,7 @@ pub(crate) struct Decimal {
     digits: u64,
     /// The number of digits before the point. The zero of `0.5` does not count.
     pub(super) whole_digits: usize,
-    /// The number of digits after the point, as it is written.
+    /// The number of digits after the point. Only a number that is written as an integer has none.
     pub(super) places: usize,
 }
 
@@ -45,13 +46,38 @@ impl Decimal {
             _ => ((whole, point), false),
         };
         let places = end - point - usize::from(has_point);
-        if has_point && places == 0 || matches!(text.get(end), Some(b'e' | b'E')) {
+        if has_point && places == 0 {
             return None;
         }
         if length + places > DIGITS_MAX && !fits_after_zeros(&text[start..end]) {
             return None;
         }
+        if matches!(text.get(end), Some(b'e' | b'E')) {
+            return Decimal::with_exponent(is_negative, digits, places, text, end + 1);
+        }
         let whole_digits = length - usize::from(whole == 0 && digits != 0);
+        Some((Decimal { is_negative, digits, whole_digits, places }, end))
+    }
+
+    /// Reads the exponent at `at`, and moves the point of the number before it.
+    #[cold]
+    fn with_exponent(
+        is_negative: bool,
+        digits: u64,
+        places: usize,
+        text: &[u8],
+        at: usize,
+    ) -> Option<(Decimal, usize)> {
+        let sign = text.get(at).filter(|sign| matches!(sign, b'-' | b'+'));
+        let start = at + usize::from(sign.is_some());
+        let (exponent, end) = append_digits(0, text, start);
+        let exponent = (1..=2).contains(&(end - start)).then_some(exponent as usize)?;
+        let (digits, places) = match sign {
+            Some(b'-') if exponent > 0 => (digits, places + exponent),
+            _ if exponent < places => (digits, places - exponent),
+            _ => (digits.checked_mul(*POWERS_OF_TEN.get(exponent - places + 1)?)?, 1),
+        };
+        let whole_digits = (digits.checked_ilog10()? as usize + 1).saturating_sub(places);
         Some((Decimal { is_negative, digits, whole_digits, places }, end))
     }
 
@@ -87,6 +113,56 @@ impl Decimal {
             _ => corrected(quotient, self.digits, exact_divisor)?,
         };
         Some((if self.is_negative { -size } else { size }, survives))
+    }
+}
+
+/// A number of any length without an exponent, with the fields of a [`Decimal`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WideDecimal<'a> {
+    is_negative: bool,
+    whole: &'a [u8],
+    fraction: &'a [u8],
+    pub(super) whole_digits: usize,
+    pub(crate) places: usize,
+}
+
+impl WideDecimal<'_> {
+    /// Reads the number at `at`, and returns it with its end. The caller must check what follows it.
+    #[inline]
+    pub(crate) fn parse(text: &[u8], at: usize) -> Option<(WideDecimal<'_>, usize)> {
+        let digits_at =
+            |start| Some(&text[start..append_digits(0, text, start).1]).filter(|all| !all.is_empty());
+        let is_negative = *text.get(at)? == b'-';
+        let whole = digits_at(at + usize::from(is_negative))?;
+        let point = at + usize::from(is_negative) + whole.len();
+        let has_point = text.get(point) == Some(&b'.');
+        let fraction = if has_point { digits_at(point + 1)? } else { &[] };
+        let end = point + usize::from(has_point) + fraction.len();
+        if matches!(whole, [b'0', _, ..]) || matches!(text.get(end), Some(b'e' | b'E')) {
+            return None;
+        }
+        let is_below_one = whole == b"0" && fraction.iter().any(|digit| *digit != b'0');
+        let (whole_digits, places) = (whole.len() - usize::from(is_below_one), fraction.len());
+        Some((WideDecimal { is_negative, whole, fraction, whole_digits, places }, end))
+    }
+
+    /// Returns whether a digit after the point is not zero.
+    #[inline]
+    pub(crate) fn has_fraction(self) -> bool {
+        self.fraction.iter().any(|digit| *digit != b'0')
+    }
+
+    /// Returns the stored value in a column of `decimal128`, if that has room for all digits.
+    #[inline]
+    pub(crate) fn scaled(self, precision: u8, scale: i8) -> Option<i128> {
+        let scale = usize::try_from(scale).ok()?;
+        let zeros = scale.checked_sub(self.places)?;
+        if self.whole_digits + scale > precision.min(PRECISION_MAX).into() {
+            return None;
+        }
+        let append = |size: i128, digit: &u8| 10 * size + i128::from(digit - b'0');
+        let size = self.whole.iter().chain(self.fraction).fold(0, append) * 10i128.pow(zeros as u32);
+        Some(if self.is_negative { -size } else { size })
     }
 }
 

@@ -90,15 +90,15 @@ impl Moment {
         (self.times.kind == Kind::Date).then(|| self.day.to_epoch_days())
     }
 
-    /// Returns the time since 1970 in `unit`, if that keeps all its digits.
+    /// Returns the time since 1970 in `unit`, and whether that drops digits.
     #[inline(always)]
-    pub(crate) fn count(self, unit: TimeUnit) -> Option<i64> {
+    pub(crate) fn count(self, unit: TimeUnit) -> Option<(i64, bool)> {
         let seconds = i64::from(self.day.to_epoch_days()) * 86_400 + i64::from(self.seconds);
         let in_unit = |per_second: u32| {
             let nanos_per_unit = 1_000_000_000 / per_second;
-            let fraction =
-                self.nanos.is_multiple_of(nanos_per_unit).then_some(self.nanos / nanos_per_unit)?;
-            seconds.checked_mul(per_second.into())?.checked_add(fraction.into())
+            let count =
+                seconds.checked_mul(per_second.into())?.checked_add((self.nanos / nanos_per_unit).into())?;
+            Some((count, !self.nanos.is_multiple_of(nanos_per_unit)))
         };
         match unit {
             TimeUnit::Second => in_unit(1),

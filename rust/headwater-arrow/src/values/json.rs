@@ -347,8 +347,10 @@ impl<'a> Json<'a> {
     }
 
     fn copy_text(&mut self, text: Text<'a>, out: &mut String) -> Result<(), Malformed> {
-        let text = text.resolve().map_err(|problem| self.malformed(problem))?;
-        out.push_str(&serde_json::Value::from(text).to_string());
+        match text.resolve().map_err(|problem| self.malformed(problem))? {
+            Cow::Borrowed(plain) => out.extend(["\"", plain, "\""]),
+            Cow::Owned(resolved) => out.push_str(&serde_json::Value::from(resolved).to_string()),
+        }
         Ok(())
     }
 
@@ -454,7 +456,8 @@ fn checked(bytes: &[u8]) -> Result<&str, &'static str> {
 }
 
 /// Returns the character for the escape after a backslash, and the length of the escape.
-fn escape(text: &[u8]) -> Result<(char, usize), &'static str> {
+#[inline]
+pub(crate) fn escape(text: &[u8]) -> Result<(char, usize), &'static str> {
     let char = match text.first().ok_or(INVALID_ESCAPE)? {
         b'"' => '"',
         b'\\' => '\\',
@@ -471,11 +474,11 @@ fn escape(text: &[u8]) -> Result<(char, usize), &'static str> {
 }
 
 /// Decodes `uXXXX` or a surrogate pair. Writers produce unpaired surrogates when they cut text within a character.
+#[inline]
 fn unicode_escape(text: &[u8]) -> Result<(char, usize), &'static str> {
     let unit = code_unit(text).ok_or(INVALID_ESCAPE)?;
-    let next = text[5..].strip_prefix(b"\\").and_then(code_unit);
-    if let Some(low @ 0xdc00..0xe000) = next
-        && (0xd800..0xdc00).contains(&unit)
+    if (0xd800..0xdc00).contains(&unit)
+        && let Some(low @ 0xdc00..0xe000) = text[5..].strip_prefix(b"\\").and_then(code_unit)
     {
         let pair = 0x1_0000 + ((unit - 0xd800) << 10) + (low - 0xdc00);
         return Ok((char::from_u32(pair).ok_or(INVALID_ESCAPE)?, 11));
@@ -484,7 +487,19 @@ fn unicode_escape(text: &[u8]) -> Result<(char, usize), &'static str> {
 }
 
 /// Returns the number in `uXXXX`.
+#[inline]
 fn code_unit(text: &[u8]) -> Option<u32> {
-    let digits = text.strip_prefix(b"u")?.get(..4)?;
-    digits.iter().try_fold(0, |unit, digit| Some(unit << 4 | char::from(*digit).to_digit(16)?))
+    // A table, because a branch between digits and letters would be hard to predict.
+    const VALUES: [i8; 256] = {
+        let (mut values, mut byte) = ([-1; 256], 0);
+        while byte < values.len() {
+            if let Some(value) = (byte as u8 as char).to_digit(16) {
+                values[byte] = value as i8;
+            }
+            byte += 1;
+        }
+        values
+    };
+    let digits = text.strip_prefix(b"u")?.first_chunk::<4>()?;
+    digits.iter().fold(0, |unit, digit| unit << 4 | i32::from(VALUES[usize::from(*digit)])).try_into().ok()
 }

@@ -7,7 +7,7 @@ use arrow_cast::parse::parse_decimal;
 use arrow_schema::DataType;
 use serde::{Deserialize, Serialize};
 
-use super::decimal::Decimal;
+use super::decimal::{Decimal, WideDecimal};
 use super::scalar::PRECISION_MAX;
 
 /// Returns whether `word` is a valid JSON number.
@@ -197,10 +197,22 @@ impl Numbers {
             && (!self.doubles || number.survives_double())
     }
 
-    /// Returns the properties with `number`, if it only has more digits before the point, and keeps the type.
-    pub(crate) fn with_digits_of(self, number: Decimal) -> Option<Numbers> {
-        let wider = Numbers { whole_digits: self.whole_digits.max(number.whole_digits as u8), ..self };
-        (wider.cover(number) && wider.data_type() == self.data_type()).then_some(wider)
+    /// Like [`Numbers::cover`], if the numbers [need decimals](Numbers::need_decimals).
+    #[inline]
+    pub(crate) fn cover_wide(self, number: WideDecimal<'_>) -> bool {
+        number.whole_digits <= self.whole_digits.into()
+            && (number.places == 0 || !self.integers && number.places <= self.scale.into())
+    }
+
+    /// Returns whether only a decimal, of up to 38 digits, holds the numbers.
+    pub(crate) fn need_decimals(self) -> bool {
+        !self.doubles && !self.longs && self.decimal().is_some()
+    }
+
+    /// Returns the properties with `other`, if those only have more digits before the point, and keep the type.
+    pub(crate) fn with_digits_of(self, other: Numbers) -> Option<Numbers> {
+        let wider = Numbers { whole_digits: self.whole_digits.max(other.whole_digits), ..self };
+        (wider == self.and(other) && wider.data_type() == self.data_type()).then_some(wider)
     }
 
     /// Combines the properties of two sets of numbers.
@@ -269,6 +281,8 @@ mod tests {
         });
         prop_oneof![
             prop_oneof![double.clone(), near_power].prop_map(|double| double.to_string()),
+            double.clone().prop_map(|double| format!("{double:e}")),
+            r"-?[0-9]{1,3}(\.[0-9]{0,17})?[eE][-+]?[0-2]?[0-9]?",
             (double, 0usize..24).prop_map(|(double, places)| format!("{double:.places$}")),
             r"-?(0|[0-9]{1,21})(\.0{0,5}[0-9]{0,20})?",
         ]
@@ -278,6 +292,16 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(20_000))]
         #[test]
         fn a_decimal_agrees_with_the_general_rules(text in numbers(), other in numbers()) {
+            if let Some((wide, end)) = WideDecimal::parse(text.as_bytes(), 0) {
+                prop_assert_eq!(end, text.len());
+                let own = Numbers::of(text.as_bytes()).unwrap();
+                for (precision, scale) in [(20, 0), (38, 19), (3, 3)] {
+                    let expected = parse_decimal::<Decimal128Type>(&text, precision, scale).ok();
+                    prop_assert!(wide.scaled(precision, scale).is_none_or(|found| Some(found) == expected));
+                }
+                let known = Numbers::of(other.as_bytes()).filter(|known| known.need_decimals());
+                prop_assert!(known.is_none_or(|known| !known.cover_wide(wide) || known.and(own) == known));
+            }
             let Some((number, end)) = Decimal::parse(text.as_bytes(), 0) else { return Ok(()) };
             prop_assert_eq!(end, text.len());
             let own = Numbers::of(text.as_bytes()).unwrap();
@@ -295,7 +319,9 @@ mod tests {
 
     #[test]
     fn doubles_with_17_digits_need_no_printing() {
-        for text in ["0.30000000000000004", "-1234.5678901234567", "0.00012345678901234567", "0.5", "17"] {
+        for text in
+            ["0.30000000000000004", "-1234.5678901234567", "0.00012345678901234567", "1.5E-7", "0.5", "17"]
+        {
             let number = Decimal::parse(text.as_bytes(), 0).unwrap().0;
             assert!(Numbers::of(text.as_bytes()).unwrap().cover(number), "{text}");
         }

@@ -63,6 +63,20 @@ pub(crate) fn plain_ascii(text: &[u8], start: usize) -> &str {
     }
 }
 
+/// Returns the position of the first quote, backslash or control character from `at` on, or else the end of the text.
+#[inline]
+pub(crate) fn plain_end(text: &[u8], mut at: usize) -> usize {
+    loop {
+        let bytes = eight_bytes(text, at);
+        let controls = bytes.wrapping_sub(each(b' ')) & !bytes;
+        let length = before_first(controls | equal(bytes, b'"') | equal(bytes, b'\\'));
+        if length < 8 {
+            return at + length;
+        }
+        at += 8;
+    }
+}
+
 /// Returns the position of the first of these bytes from `at` on. None of them may be zero.
 #[inline(always)]
 pub(crate) fn find<const N: usize>(text: &[u8], mut at: usize, wanted: [u8; N]) -> Option<usize> {
@@ -118,6 +132,8 @@ mod tests {
             let rest = || text[start..].iter();
             let plain = rest().take_while(|byte| !matches!(byte, ..b' ' | b'"' | b'\\' | 0x80..)).count();
             prop_assert_eq!(plain_ascii(&text, start).len(), plain);
+            let plain = rest().take_while(|byte| !matches!(byte, ..b' ' | b'"' | b'\\')).count();
+            prop_assert_eq!(plain_end(&text, start), start + plain);
             let found = rest().position(|byte| b"\"\\".contains(byte)).map(|at| start + at);
             prop_assert_eq!(find(&text, start, [b'"', b'\\']), found);
             let digits = rest().take_while(|byte| byte.is_ascii_digit());

@@ -233,3 +233,16 @@ fn fetched_partitions_share_a_batch() {
     assert_eq!(split.iter().map(RecordBatch::num_rows).collect::<Vec<_>>(), [4, 4, 2]);
     assert_eq!(all_rows(&split), rows);
 }
+
+#[test]
+fn views_of_small_compressed_batches_share_their_buffers() {
+    let batch = |index: usize| {
+        let records = if index == 701 { 20 } else { 1 };
+        simple(&format!("{index:01000}"), records, 0, Compression::ALL[index % 5])
+    };
+    let (raw, expected) = partition("t", 3, 0, &Vec::from_iter((0..1500).map(|index| batch(index + 1))));
+    let all = Projection::all(BytesLayout::View);
+    let batches = decode(&all, BatchLimits::default(), RawBatches::new(raw), 0..i64::MAX).unwrap();
+    assert_eq!(all_rows(&batches), expected);
+    assert!(batches[0]["value"].to_data().buffers().len() < 10);
+}

@@ -12,10 +12,15 @@ use crate::values::datum::{self, Datum};
 use crate::values::json::{Json, Malformed, Text};
 
 /// Columns for the fields of objects. Each object adds exactly one value to every column.
+///
+/// The null of an absent field is only appended before the next value of its column, together with the others. So a
+/// record with ten of a thousand fields takes ten steps.
 pub(crate) struct Row {
     names: Names,
     pub(super) columns: Vec<Column>,
     pub(super) rows: usize,
+    /// Whether a column may have fewer values than there are rows.
+    has_gaps: bool,
     /// The field names of the last decoded record, and the index of each column's field among them.
     sources: (datum::Names, Vec<Option<usize>>),
     /// The column and the position of each valid value of the last JSON object, without nulls.
@@ -29,6 +34,7 @@ impl Row {
             names: Names::new(fields),
             columns,
             rows: 0,
+            has_gaps: false,
             sources: Default::default(),
             found: Vec::new(),
         })
@@ -41,18 +47,38 @@ impl Row {
     /// Reads an object. An invalid field becomes null and is added to `state`. After an error no row is added.
     pub(crate) fn read(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), Malformed> {
         self.read_fields(json, state).inspect_err(|_| self.truncate(self.rows))?;
-        self.end_object();
+        self.end_row(self.found.len());
         Ok(())
     }
 
-    /// Gives the fields that the object lacks a null.
-    pub(super) fn end_object(&mut self) {
-        self.columns.iter_mut().filter(|column| column.len() == self.rows).for_each(Column::null);
+    /// Returns a column for its value of the next row.
+    #[inline(always)]
+    pub(super) fn column(&mut self, index: usize) -> &mut Column {
+        let column = &mut self.columns[index];
+        if self.has_gaps {
+            column.pad(self.rows);
+        }
+        column
+    }
+
+    /// Ends a row that has added a value to at least this many columns. The others are null.
+    #[inline]
+    pub(super) fn end_row(&mut self, filled: usize) {
+        self.has_gaps = filled < self.columns.len();
         self.rows += 1;
+    }
+
+    /// Appends the outstanding nulls, so that each column is ready for its value of the next row.
+    #[inline]
+    fn fill_gaps(&mut self) {
+        if std::mem::take(&mut self.has_gaps) {
+            self.columns.iter_mut().for_each(|column| column.pad(self.rows));
+        }
     }
 
     /// Adds a decoded record. An invalid field becomes null and is added to `state`.
     pub(crate) fn put(&mut self, names: &datum::Names, fields: &[Datum<'_>], state: &mut RowState) {
+        self.fill_gaps();
         if !Arc::ptr_eq(names, &self.sources.0) {
             self.sources = (names.clone(), vec![None; self.columns.len()]);
             for (field, name) in names.iter().enumerate() {
@@ -105,6 +131,7 @@ impl Row {
         state: &mut RowState,
     ) -> Result<(), Malformed> {
         let column = &mut self.columns[index];
+        column.pad(self.rows);
         let start = json.position();
         let known = state.problems.len();
         let reason = if column.len() > self.rows {
@@ -137,8 +164,13 @@ impl Row {
     }
 
     pub(crate) fn null(&mut self) {
-        self.columns.iter_mut().for_each(|column| column.null());
-        self.rows += 1;
+        self.add_nulls(1);
+    }
+
+    #[inline]
+    pub(super) fn add_nulls(&mut self, count: usize) {
+        self.has_gaps = true;
+        self.rows += count;
     }
 
     /// Keeps the first `rows` rows, and removes the values of a partially read object.
@@ -148,6 +180,7 @@ impl Row {
     }
 
     pub(crate) fn finish(&mut self) -> Result<Vec<ArrayRef>, ArrowError> {
+        self.fill_gaps();
         self.rows = 0;
         self.columns.iter_mut().map(|column| column.finish()).collect()
     }

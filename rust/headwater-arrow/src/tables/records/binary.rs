@@ -81,9 +81,11 @@ impl BinaryColumn {
                 values.for_each(|value| data.extend_from_slice(value));
             }
             Content::Views(views) => views.extend(values.map(|value| match block {
-                Some(block) if value.len() > INLINE_MAX => {
-                    make_view(value, block.index, (value.as_ptr() as usize - block.address) as u32)
-                }
+                Some(block) if value.len() > INLINE_MAX => make_view(
+                    value,
+                    block.index,
+                    (value.as_ptr() as usize).wrapping_sub(block.address) as u32,
+                ),
                 _ => make_view(value, 0, 0),
             })),
         }

@@ -26,12 +26,15 @@ use super::value_decoder::{Decoded, Extras, Undecodable, ValueDecoder, Version};
 use crate::formats::changes::Action;
 use crate::formats::options::Part;
 
+/// A block of copies takes no further ones at this size.
+const COPIES_BYTES_MAX: usize = 1 << 20;
+
 /// The buffer that contains a record's bytes, for columns that point into it.
 #[derive(Clone, Copy)]
 pub(crate) struct Block {
     /// Index of the buffer in the batch under construction.
     pub(crate) index: u32,
-    /// Address of its first byte.
+    /// The address of its first byte. For a copy, the address that this byte would have before the original.
     pub(crate) address: usize,
 }
 
@@ -50,6 +53,8 @@ pub(crate) struct Columns {
     headers: Option<HeadersColumn>,
     runs: Vec<Run>,
     blocks: Vec<Buffer>,
+    /// The index of the block that collects small batches, and its bytes so far.
+    copies: Option<(usize, Vec<u8>)>,
     constants: Constants,
     /// Its last `rows` records are not taken yet.
     rest: Option<Collected>,
@@ -100,6 +105,7 @@ impl Columns {
             headers: (is_selected(Column::Headers) || has_ids).then(HeadersColumn::default),
             runs: Vec::new(),
             blocks: Vec::new(),
+            copies: None,
             constants: Constants::default(),
             rest: None,
             projection,
@@ -129,6 +135,26 @@ impl Columns {
         let block = Block { index: self.blocks.len() as u32, address: buffer.as_ptr() as usize };
         self.blocks.push(buffer);
         block
+    }
+
+    /// Like [`Columns::add_block`] with a copy of `bytes`, which shares its buffer with other copies.
+    pub(crate) fn add_copy(&mut self, bytes: &[u8]) -> Block {
+        if self.copies.as_ref().is_some_and(|(_, copies)| copies.len() + bytes.len() > COPIES_BYTES_MAX) {
+            self.end_copies();
+        }
+        let (index, copies) = self.copies.get_or_insert_with(|| {
+            self.blocks.push(Buffer::default());
+            (self.blocks.len() - 1, Vec::new())
+        });
+        let address = (bytes.as_ptr() as usize).wrapping_sub(copies.len());
+        copies.extend_from_slice(bytes);
+        Block { index: *index as u32, address }
+    }
+
+    fn end_copies(&mut self) {
+        if let Some((index, copies)) = self.copies.take() {
+            self.blocks[index] = Buffer::from_vec(copies);
+        }
     }
 
     /// Reserves space for `rows` more records with a total of at most `bytes`.
@@ -263,6 +289,7 @@ impl Columns {
 
     fn collect(&mut self, rows: usize) -> Result<Collected, ArrowError> {
         self.bytes = 0;
+        self.end_copies();
         let blocks: Arc<[Buffer]> = std::mem::take(&mut self.blocks).into();
         Ok(Collected {
             rows,

@@ -1,0 +1,305 @@
+//! What the values of a field usually are, and how each of these forms is read.
+
+use arrow_schema::{DataType, Field, TimeUnit};
+
+use super::Record;
+use super::leaves::{boolean, decimal, json_text, number, string, time, word_as_text};
+use super::object::Object;
+use super::text::{hash_of, read_string};
+use crate::tables::fields::{Column, Content};
+use crate::types::shape::Shape;
+use crate::values::encoding::is_json;
+use crate::values::iso_times::Times;
+use crate::values::json::{Json, after_space, ascii_text};
+use crate::values::numbers::Numbers;
+use crate::values::scalar::Scalar;
+use crate::values::search::eight_bytes;
+use crate::values::time_zone::Zone;
+
+/// The keys of a larger map are sorted to find one that occurs twice.
+const COMPARED_KEYS_MAX: usize = 16;
+
+/// What a value usually is.
+pub(super) struct Expected {
+    form: Form,
+    /// For the values that do not have the form. Nested forms have none, and only accept null instead.
+    shape: Option<Shape>,
+}
+
+/// The form of a value, with what it must not exceed.
+enum Form {
+    Number(Option<Numbers>),
+    /// With the precision and the scale of the column.
+    Decimal(Option<Numbers>, (u8, i8)),
+    Text,
+    /// A string, or a number or a boolean that becomes text.
+    Mixed,
+    /// With the unit and the zone of a timestamp column.
+    Time(Option<Times>, Option<(TimeUnit, Zone)>),
+    Boolean,
+    /// Any value, as its JSON text.
+    Json,
+    Object(Box<Object>),
+    List(Box<Expected>),
+    Map(Box<Expected>),
+    /// No form fits both the shape and the column, as for a map whose keys each have a shape. The first step checks the
+    /// value, and the second converts it.
+    TwoSteps(Box<[Expected; 2]>),
+    /// It has no column, and is not checked.
+    Ignored,
+    /// Only the general code can read it.
+    Other,
+}
+
+impl Form {
+    fn new(field: Option<&Field>, shape: Option<&Shape>) -> Form {
+        use DataType::{
+            Boolean, Date32, Decimal128, Float64, Int32, Int64, LargeUtf8, List, Map, Struct, Timestamp,
+            Utf8, Utf8View,
+        };
+        let numbers = shape.and_then(|shape| match shape {
+            Shape::Number(numbers) => Some(*numbers),
+            Shape::Declared(Scalar::Long) => Some(Numbers::LONGS),
+            Shape::Declared(Scalar::Double) => Some(Numbers::DOUBLES),
+            _ => None,
+        });
+        let times = if let Some(Shape::Time(times)) = shape { Some(*times) } else { None };
+        let keys_max =
+            if let Some(Shape::Undeclared(objects)) = shape { objects.keys_max } else { usize::MAX };
+        let objects = shape.and_then(Shape::as_object);
+        let object = |fields| Form::Object(Box::new(Object::new(fields, objects, keys_max)));
+        let list = |item, shape| Form::List(Box::new(Expected::new(item, shape)));
+        let is_unchecked = shape.is_none();
+        let map = |value, shape| Form::Map(Box::new(Expected::new(value, shape)));
+        let are_decimals = numbers.is_some_and(Numbers::need_decimals);
+        let is_any_value = shape.is_none_or(Shape::is_json);
+        match (field.map(Field::data_type), shape) {
+            (None, None) => Form::Ignored,
+            _ if is_any_value && field.is_none_or(is_json) => Form::Json,
+            _ if field.is_some_and(is_json) => Form::Other,
+            (None, _) if are_decimals => Form::Decimal(numbers, Default::default()),
+            (Some(&Decimal128(precision, scale)), _) if is_unchecked || are_decimals => {
+                Form::Decimal(numbers, (precision, scale))
+            }
+            (None | Some(Int32 | Int64 | Float64), _) if is_unchecked || numbers.is_some() => {
+                Form::Number(numbers)
+            }
+            (None | Some(Utf8 | LargeUtf8 | Utf8View), Some(Shape::Text | Shape::Declared(Scalar::Text))) => {
+                Form::Text
+            }
+            (None | Some(Utf8 | LargeUtf8 | Utf8View), None | Some(Shape::Mixed)) => Form::Mixed,
+            (None | Some(Date32), None | Some(Shape::Time(_))) => Form::Time(times, None),
+            (Some(Timestamp(unit, zone)), None | Some(Shape::Time(_))) => Zone::parse(zone.as_deref())
+                .map_or(Form::Other, |zone| Form::Time(times, Some((*unit, zone)))),
+            (None | Some(Boolean), None | Some(Shape::Boolean)) => Form::Boolean,
+            (None, _) if objects.is_some() => object(None),
+            (Some(Struct(fields)), _) if is_unchecked || objects.is_some() => object(Some(fields)),
+            (None, Some(Shape::List(shape))) => list(None, Some(&**shape)),
+            (Some(List(item)), Some(Shape::List(shape))) => list(Some(&**item), Some(&**shape)),
+            (Some(List(item)), None) => list(Some(&**item), None),
+            (None, Some(Shape::Map(shape))) => map(None, Some(&**shape)),
+            (Some(Map(entries, _)), None | Some(Shape::Map(_)))
+                if let Struct(pair) = entries.data_type()
+                    && let [_, value] = &pair[..] =>
+            {
+                map(Some(&**value), if let Some(Shape::Map(shape)) = shape { Some(&**shape) } else { None })
+            }
+            _ => Form::Other,
+        }
+    }
+
+    fn is_nested(&self) -> bool {
+        matches!(self, Form::Object(_) | Form::List(_) | Form::Map(_))
+    }
+}
+
+impl Expected {
+    pub(super) fn new(field: Option<&Field>, shape: Option<&Shape>) -> Expected {
+        // No value changes a chosen type, but the first one shows that the field exists.
+        let shape = shape.filter(|shape| !matches!(shape, Shape::Chosen(chosen) if chosen.is_seen));
+        match Form::new(field, shape) {
+            Form::Other if field.is_some() && shape.is_some_and(|shape| *shape != Shape::Null) => {
+                let steps = [Expected::new(None, shape), Expected::new(field, None)];
+                Expected { form: Form::TwoSteps(Box::new(steps)), shape: None }
+            }
+            form => Expected { shape: shape.filter(|_| !form.is_nested()).cloned(), form },
+        }
+    }
+
+    /// Reads the value at `at`, and returns its end. After `None`, `column` may have a part of it.
+    #[inline(always)]
+    pub(super) fn read(
+        &mut self,
+        record: &mut Record<'_>,
+        at: usize,
+        mut column: Option<&mut Column>,
+    ) -> Option<usize> {
+        let (text, content) = (record.text, column.as_deref_mut().map(|column| &mut column.content));
+        let end = match &mut self.form {
+            Form::Number(numbers) => number(record, at, *numbers, content),
+            Form::Decimal(numbers, column) => decimal(record, at, *numbers, *column, content),
+            Form::Text => string(text, at, content),
+            Form::Mixed if text.get(at) == Some(&b'"') => string(text, at, content),
+            Form::Mixed => word_as_text(text, at, content),
+            Form::Time(times, timestamps) => time(record, at, *times, timestamps.as_ref(), content),
+            Form::Boolean => boolean(text, at, content),
+            Form::Json => json_text(text, at, content),
+            Form::Object(object) if text.get(at) == Some(&b'{') => Some(nested(record, at, object, content)?),
+            Form::List(item) if text.get(at) == Some(&b'[') => Some(list(record, at, item, content)?),
+            Form::Map(value) if text.get(at) == Some(&b'{') => Some(map(record, at, value, content)?),
+            Form::TwoSteps(steps) => return in_two_steps(record, at, steps, column),
+            Form::Ignored => return skip(text, at),
+            _ => None,
+        };
+        match (end, column) {
+            (None, column) => return self.read_other(record, at, column),
+            (_, Some(column)) => column.nulls.append_non_null(),
+            _ => {}
+        }
+        end
+    }
+
+    /// Reads a value that does not have the expected form: a null, or else with the general code.
+    #[inline(never)]
+    fn read_other(
+        &mut self,
+        record: &mut Record<'_>,
+        at: usize,
+        column: Option<&mut Column>,
+    ) -> Option<usize> {
+        let text = record.text;
+        if eight_bytes(text, at).to_le_bytes().starts_with(b"null")
+            && !matches!(self.shape, Some(Shape::Chosen(_)))
+        {
+            record.state.originals.has_nulls |= column.is_some();
+            column.into_iter().for_each(Column::null);
+            return Some(at + "null".len());
+        }
+        if after_space(text, at) > at {
+            return self.read(record, after_space(text, at), column);
+        }
+        let mut json = Json::at(text, at);
+        let is_covered = |shape: &Shape| shape.covers(&mut json, &mut record.scratch.comparison);
+        if self.form.is_nested() || !self.shape.as_ref().is_none_or(is_covered) {
+            return None;
+        }
+        let Some(column) = column else { return skip(text, at) };
+        json.rewind(at);
+        column.read(&mut json, record.state).ok().filter(|()| record.state.problems.is_empty())?;
+        Some(json.position())
+    }
+}
+
+fn skip(text: &[u8], at: usize) -> Option<usize> {
+    let mut json = Json::at(text, at);
+    json.value().ok().map(|_| json.position())
+}
+
+#[inline(never)]
+fn in_two_steps(
+    record: &mut Record<'_>,
+    at: usize,
+    [check, convert]: &mut [Expected; 2],
+    column: Option<&mut Column>,
+) -> Option<usize> {
+    let end = check.read(record, at, None)?;
+    if column.is_none() { Some(end) } else { convert.read(record, at, column) }
+}
+
+fn nested(
+    record: &mut Record<'_>,
+    at: usize,
+    object: &mut Object,
+    content: Option<&mut Content>,
+) -> Option<usize> {
+    let Some(Content::Structs(structs)) = content else { return object.read(record, at, None) };
+    let (rows, end) = (structs.row.rows, object.read(record, at, Some(&mut structs.row)));
+    if end.is_none() {
+        structs.row.truncate(rows);
+    }
+    end
+}
+
+#[inline(never)]
+fn list(
+    record: &mut Record<'_>,
+    at: usize,
+    item: &mut Expected,
+    content: Option<&mut Content>,
+) -> Option<usize> {
+    let text = record.text;
+    let mut lists = if let Some(Content::Lists(lists)) = content { Some(lists) } else { None };
+    let mut at = after_space(text, at + 1);
+    if text.get(at) != Some(&b']') {
+        loop {
+            if let Some(lists) = &lists {
+                record.state.add_bytes(lists.width).ok()?;
+            }
+            at = after_space(text, item.read(record, at, lists.as_mut().map(|lists| &mut lists.elements))?);
+            match text.get(at)? {
+                b',' => at = after_space(text, at + 1),
+                b']' => break,
+                _ => return None,
+            }
+        }
+    }
+    if let Some(lists) = lists {
+        lists.offsets.add(lists.elements.len()).ok()?;
+    }
+    Some(at + 1)
+}
+
+#[inline(never)]
+fn map(
+    record: &mut Record<'_>,
+    at: usize,
+    value: &mut Expected,
+    content: Option<&mut Content>,
+) -> Option<usize> {
+    let (text, enclosing) = (record.text, record.scratch.hashes.len());
+    let mut maps = if let Some(Content::Maps(maps)) = content { Some(maps) } else { None };
+    let mut at = after_space(text, at + 1);
+    if text.get(at) != Some(&b'}') {
+        loop {
+            let (key, hash, end) = match ascii_text(text, at) {
+                Some(key) => (key, hash_of(text, at + 1..at + 1 + key.len()), at + key.len() + 2),
+                None => {
+                    let key = &mut record.scratch.text;
+                    key.clear();
+                    let end = read_string(text, at, Some(key))?;
+                    (key.as_str(), hash_of(key.as_bytes(), 0..key.len()), end)
+                }
+            };
+            if let Some(maps) = &mut maps {
+                record.state.add_bytes(maps.width).ok()?;
+                maps.keys.push_str(key).ok()?;
+            }
+            record.scratch.hashes.push(hash);
+            let colon = Some(after_space(text, end)).filter(|at| text.get(*at) == Some(&b':'))?;
+            let values = maps.as_mut().map(|maps| &mut maps.values);
+            at = after_space(text, value.read(record, after_space(text, colon + 1), values)?);
+            match text.get(at)? {
+                b',' => at = after_space(text, at + 1),
+                b'}' => break,
+                _ => return None,
+            }
+        }
+    }
+    if has_duplicates(&mut record.scratch.hashes[enclosing..]) {
+        return None;
+    }
+    record.scratch.hashes.truncate(enclosing);
+    if let Some(maps) = maps {
+        maps.offsets.add(maps.keys.len()).ok()?;
+    }
+    Some(at + 1)
+}
+
+#[inline]
+fn has_duplicates(hashes: &mut [u64]) -> bool {
+    if hashes.len() <= COMPARED_KEYS_MAX {
+        return (1..hashes.len()).any(|at| hashes[..at].contains(&hashes[at]));
+    }
+    hashes.sort_unstable();
+    hashes.windows(2).any(|pair| pair[0] == pair[1])
+}

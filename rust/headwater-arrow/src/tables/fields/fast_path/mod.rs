@@ -1,0 +1,98 @@
+//! The fast path for JSON objects: checks each value against its shape and appends it to its column, in one step.
+//!
+//! Records of a topic usually have the same keys in the same order. So each field remembers the key that followed it in
+//! the record before, with its quotes and spaces, and one comparison replaces parsing and looking up that key. Other
+//! keys are found by their hash.
+//!
+//! This path only succeeds for a record that is valid and adds nothing to the shapes. It converts the common forms of
+//! values itself, and leaves the others to the general code, value by value. At anything else it gives up, undoes what
+//! it has appended, and the general path reads the record. `tools/fuzz` compares the two paths.
+
+mod expected;
+mod leaves;
+mod object;
+mod text;
+
+use arrow_schema::Fields;
+use object::Object;
+
+use super::row::Row;
+use super::row_state::RowState;
+use crate::formats::debezium::event_keys;
+use crate::types::comparison::Comparison;
+use crate::types::shape::Objects;
+use crate::values::json::after_space;
+
+/// Reads the usual records of one schema.
+pub(crate) struct FastPath {
+    root: Object,
+    scratch: Scratch,
+    /// The members of each set of [`event_keys`] that the root has completely.
+    event_members: Vec<Vec<usize>>,
+    /// How many members the root had when these were looked up.
+    examined_members: usize,
+}
+
+#[derive(Default)]
+struct Scratch {
+    comparison: Comparison,
+    text: String,
+    other_keys: usize,
+    /// The hashes of the keys of the open maps, the innermost last.
+    hashes: Vec<u64>,
+}
+
+/// The record that is being read.
+struct Record<'a> {
+    text: &'a [u8],
+    state: &'a mut RowState,
+    scratch: &'a mut Scratch,
+}
+
+impl FastPath {
+    /// Creates the path into the columns of `fields`, for values that add nothing to `shapes`. With `ignores_others`,
+    /// a record may have further fields.
+    pub(crate) fn new(fields: &Fields, shapes: Option<&Objects>, ignores_others: bool) -> FastPath {
+        let mut root = Object::new(Some(fields), shapes, usize::MAX);
+        root.ignores_others = ignores_others;
+        FastPath { root, scratch: Scratch::default(), event_members: Vec::new(), examined_members: 0 }
+    }
+
+    /// Adds a record to `row`, which has the columns of the fields. Returns false, and adds nothing, if it is unusual.
+    #[inline]
+    pub(crate) fn read(&mut self, text: &[u8], row: &mut Row, state: &mut RowState) -> bool {
+        let (rows, bytes) = (row.rows, state.bytes);
+        let is_usual = self.read_root(text, Some(row), state);
+        if !is_usual {
+            row.truncate(rows);
+            state.problems.clear();
+            (state.bytes, state.is_rounded) = (bytes, false);
+        }
+        is_usual
+    }
+
+    /// Returns whether a record is usual, without converting its values.
+    #[inline]
+    pub(crate) fn check(&mut self, text: &[u8], state: &mut RowState) -> bool {
+        self.read_root(text, None, state)
+    }
+
+    /// Returns whether the last record, which was usual, has the keys of a change event.
+    #[inline]
+    pub(crate) fn may_be_event(&mut self) -> bool {
+        let root = &self.root;
+        if self.examined_members != root.member_count() {
+            let of_set = |keys: Vec<&str>| keys.iter().map(|key| root.member_named(key)).collect();
+            self.event_members = event_keys().filter_map(of_set).collect();
+            self.examined_members = root.member_count();
+        }
+        self.event_members.iter().any(|set| set.iter().all(|member| root.has_just_read(*member)))
+    }
+
+    #[inline]
+    fn read_root(&mut self, text: &[u8], row: Option<&mut Row>, state: &mut RowState) -> bool {
+        self.scratch.hashes.clear();
+        let end = self.root.read(&mut Record { text, state, scratch: &mut self.scratch }, 0, row);
+        end.is_some_and(|end| after_space(text, end) == text.len())
+    }
+}
