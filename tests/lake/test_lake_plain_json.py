@@ -242,6 +242,21 @@ def test_a_string_that_looks_like_another_value_is_reported(directory: Lake) -> 
         directory.scan()
 
 
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+@pytest.mark.parametrize(
+    "runs",
+    [[[[1], "x"], ["80"]], [[{}], ["true", [1]]], [["80"], [[1]]], [[[1]], ["[1]"]], [[{"a": [[1], "80"]}], [None]]],
+    ids=["a later commit", "after empty objects", "stored text", "a repaired row", "nested"],
+)
+def test_such_a_string_is_reported_however_it_reaches_the_table(directory: Lake, runs: list[list[Any]]) -> None:
+    for values in runs:
+        directory.send([{"v": value} for value in values])
+        directory.export()
+    directory.export(retype=True, merge=True)
+    with pytest.warns(RuntimeWarning, match="this scan returns it as that"):
+        directory.scan()
+
+
 @pytest.mark.filterwarnings("ignore:no type holds")
 @pytest.mark.parametrize(
     "wrap",

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
 from decimal import Decimal
 from typing import Any
 
@@ -143,6 +145,49 @@ def test_another_zone_is_reported_once(
     with pytest.warns(RuntimeWarning, match=message) as caught:
         sent = sent_on(broker, topic, filtered(broker, topic, library, **options))
     assert (len(caught), sent[0]["inner"]) == (1, {"at": "2026-01-01T08:00:00Z"})
+
+
+def texts_sent_on(broker: Any, topic: str, rows: Any) -> list[str]:
+    sent_on(broker, topic, rows)
+    copy = headwater.scan(f"{topic}-copy", broker, value_format="bytes").to_arrow().sort_by("key")
+    return [value.decode() for value in copy["value"].to_pylist()]
+
+
+@pytest.mark.filterwarnings("error:whole numbers")
+@pytest.mark.parametrize("library", ["arrow", "pandas", "sql", "polars"])
+@pytest.mark.parametrize(
+    ("texts", "options"),
+    [
+        (['{"x":1}', '{"x":2.5}', '{"x":-12345678901}', '{"y":[0.5,100]}'], {}),
+        (['{"x":1.0}', '{"x":2.5}'], {}),
+        (['{"x":100}', '{"x":2.25}'], {"value_schema": "x decimal(9, 2)"}),
+    ],
+    ids=["integers", "fractions", "decimals"],
+)
+def test_whole_numbers_keep_their_form(broker: Any, topic: str, library: str, texts: list[str], options: Any) -> None:
+    fill(broker, topic, texts * 2)
+    assert texts_sent_on(broker, topic, filtered(broker, topic, library, **options)) == texts * 2
+
+
+@pytest.mark.filterwarnings("error:whole numbers")
+def test_both_forms_of_whole_numbers_are_reported(broker: Any, topic: str) -> None:
+    fill(broker, topic, ['{"x":1}', '{"x":2.0}', '{"x":2.5}'])
+    rows = filtered(broker, topic, "arrow")
+    sent_on(broker, f"{topic}-fraction", rows[2:])
+    with pytest.warns(RuntimeWarning, match="written like `1.0`, also where the original record had `1`"):
+        assert texts_sent_on(broker, topic, rows) == ['{"x":1.0}', '{"x":2.0}', '{"x":2.5}']
+    with pytest.warns(RuntimeWarning, match="written like `1.0`"):
+        sent_on(broker, f"{topic}-unnamed", rows.drop_columns("__topic"))
+
+
+def test_rows_of_an_exported_table_are_reported(broker: Any, topic: str, tmp_path: Any) -> None:
+    fill(broker, topic, [{"n": None, "at": "2026-01-01T10:00:00+02:00"}])
+    # This process must only decode the later record.
+    export = ["export", topic, "-b", broker.bootstrap_servers, "--to", tmp_path]
+    subprocess.run([sys.executable, "-m", "headwater", *export], check=True, capture_output=True)
+    fill(broker, topic, [{"n": 1}])
+    with pytest.warns(RuntimeWarning, match="null fields are left out and times are written in UTC"):
+        sent_on(broker, topic, filtered(broker, topic, "arrow", lake=tmp_path))
 
 
 def test_the_original_value_keeps_the_whole_record(broker: Any, topic: str) -> None:

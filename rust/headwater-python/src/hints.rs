@@ -75,9 +75,9 @@ fn general(error: &ClientError) -> Option<&'static str> {
         ClientError::TopicRecreated { .. } => {
             Some("poll again to read the new topic, and commit the offsets of its records")
         }
-        ClientError::CorruptBatch { .. } => {
-            Some("seek() past it, or stop the server and run `headwater repair` to skip the damage")
-        }
+        ClientError::CorruptBatch { .. } => Some(
+            "stop the server and run `headwater repair` to skip the damage; a Consumer can also seek() past it",
+        ),
         ClientError::PolledTooLate(_) => Some("poll more often, or raise max_poll_interval_ms"),
         ClientError::Closed => Some("create a new one"),
         ClientError::Rejected { code, .. } => of_code(*code),

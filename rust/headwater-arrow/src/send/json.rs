@@ -27,6 +27,7 @@ use headwater_error::{Explain, Explanation};
 
 use super::bytes::{BytesColumn, has_duplicates, is_text};
 use super::error::RowProblem;
+use crate::tables::originals::{holds_fractions, is_whole};
 use crate::types::retype::fields_inside;
 use crate::values::encoding::{DAY, DAYS, is_json, nanos_of};
 use crate::values::json::compact_json;
@@ -41,29 +42,36 @@ type FirstError = Arc<OnceLock<String>>;
 /// The JSON format, with the errors of its encoders.
 pub(crate) struct Json {
     options: EncoderOptions,
+    /// Whether a whole number is `1` instead of `1.0`.
+    writes_integers: bool,
     first_error: FirstError,
 }
 
 impl Json {
-    fn new(options: EncoderOptions, is_strict: bool) -> Self {
+    fn new(options: EncoderOptions, is_strict: bool, writes_integers: bool) -> Self {
         let first_error = FirstError::default();
-        let encoders = Arc::new(SparkEncoders { is_strict, first_error: Arc::clone(&first_error) });
-        Self { options: options.with_encoder_factory(encoders), first_error }
+        let encoders = SparkEncoders { is_strict, writes_integers, first_error: Arc::clone(&first_error) };
+        Self { options: options.with_encoder_factory(Arc::new(encoders)), writes_integers, first_error }
     }
 
     /// Returns the format of records. Without `has_nulls`, objects omit their null fields; lists and maps never do.
     pub(crate) fn of_records(has_nulls: bool) -> Self {
-        Self::new(EncoderOptions::default().with_explicit_nulls(has_nulls), true)
+        Self::new(EncoderOptions::default().with_explicit_nulls(has_nulls), true, false)
+    }
+
+    /// Returns the same format of records, in which a whole float or decimal has no fraction.
+    pub(super) fn with_integers(&self) -> Self {
+        Self::new(self.options.clone(), true, true)
     }
 
     /// Returns the same format for another thread, with its own errors.
     pub(super) fn fork(&self) -> Self {
-        Self::of_records(self.options.explicit_nulls())
+        Self::new(self.options.clone(), true, self.writes_integers)
     }
 
     /// Returns the format of downloads, in which objects also have their null fields.
     pub(crate) fn with_nulls() -> Self {
-        Self::new(EncoderOptions::default().with_explicit_nulls(true), false)
+        Self::new(EncoderOptions::default().with_explicit_nulls(true), false, false)
     }
 
     /// Checks whether a column can be written as JSON. The error is the reason.
@@ -128,6 +136,19 @@ impl JsonColumn<'_> {
     pub(super) fn has_zoned_times(&self) -> bool {
         has_zoned_times(self.array.data_type())
     }
+
+    /// Returns whether a float or a decimal is a whole number.
+    pub(super) fn has_whole_numbers(&self) -> bool {
+        has_whole_numbers(&self.array)
+    }
+}
+
+fn has_whole_numbers(array: &ArrayRef) -> bool {
+    if holds_fractions(array.data_type()) {
+        let doubles = arrow_cast::cast(array, &DataType::Float64);
+        return doubles.is_ok_and(|all| all.as_primitive::<Float64Type>().iter().flatten().any(is_whole));
+    }
+    array.to_data().child_data().iter().any(|child| has_whole_numbers(&make_array(child.clone())))
 }
 
 fn has_zoned_times(data_type: &DataType) -> bool {
@@ -196,6 +217,7 @@ impl JsonRows<'_> {
 struct SparkEncoders {
     /// Whether to reject times that a scan would not read back. Downloads show them.
     is_strict: bool,
+    writes_integers: bool,
     first_error: FirstError,
 }
 
@@ -241,9 +263,12 @@ impl EncoderFactory for SparkEncoders {
             DataType::LargeBinary => bytes(array.as_binary::<i64>()),
             DataType::BinaryView => bytes(array.as_binary_view()),
             DataType::FixedSizeBinary(_) => bytes(array.as_fixed_size_binary()),
-            DataType::Float16 => float::<Float16Type>(field, array, |value| f64::from(value.to_f32()))?,
-            DataType::Float32 => float::<Float32Type>(field, array, f64::from)?,
-            DataType::Float64 => float::<Float64Type>(field, array, |value| value)?,
+            DataType::Float16 => {
+                self.float::<Float16Type>(field, array, |value| f64::from(value.to_f32()))?
+            }
+            DataType::Float32 => self.float::<Float32Type>(field, array, f64::from)?,
+            DataType::Float64 => self.float::<Float64Type>(field, array, |value| value)?,
+            decimal if self.writes_integers && holds_fractions(decimal) => short_decimal(field, array)?,
             DataType::Dictionary(..) => return dictionary(field, array, options).map(Some),
             DataType::Map(..) => self.map(field, array, options)?,
             other => match self.moment(other, field, array) {
@@ -282,18 +307,14 @@ fn bytes<'a, A: ArrayAccessor<Item = &'a [u8]> + 'a>(array: A) -> Boxed<'a> {
     })
 }
 
-fn float<'a, T: ArrowPrimitiveType>(
-    field: &'a FieldRef,
-    array: &'a dyn Array,
-    widened: fn(T::Native) -> f64,
-) -> Result<Boxed<'a>, ArrowError> {
+/// Returns an encoder for decimals that leaves out a fraction of zeros.
+fn short_decimal<'a>(field: &'a FieldRef, array: &'a dyn Array) -> Result<Boxed<'a>, ArrowError> {
     let mut plain = make_encoder(field, array, &PLAIN)?;
-    let values = array.as_primitive::<T>();
-    Ok(encoder(move |index, out| match widened(values.value(index)) {
-        value if value.is_nan() => out.extend_from_slice(b"\"NaN\""),
-        f64::INFINITY => out.extend_from_slice(b"\"Infinity\""),
-        f64::NEG_INFINITY => out.extend_from_slice(b"\"-Infinity\""),
-        _ => plain.encode(index, out),
+    Ok(encoder(move |index, out| {
+        plain.encode(index, out);
+        if let Some(last) = out.iter().rposition(|byte| *byte != b'0').filter(|last| out[*last] == b'.') {
+            out.truncate(last);
+        }
     }))
 }
 
@@ -334,6 +355,23 @@ fn dictionary<'a>(
 }
 
 impl SparkEncoders {
+    fn float<'a, T: ArrowPrimitiveType>(
+        &self,
+        field: &'a FieldRef,
+        array: &'a dyn Array,
+        widened: fn(T::Native) -> f64,
+    ) -> Result<Boxed<'a>, ArrowError> {
+        let mut plain = make_encoder(field, array, &PLAIN)?;
+        let (values, writes_integers) = (array.as_primitive::<T>(), self.writes_integers);
+        Ok(encoder(move |index, out| match widened(values.value(index)) {
+            value if value.is_nan() => out.extend_from_slice(b"\"NaN\""),
+            f64::INFINITY => out.extend_from_slice(b"\"Infinity\""),
+            f64::NEG_INFINITY => out.extend_from_slice(b"\"-Infinity\""),
+            value if writes_integers && is_whole(value) => drop(write!(out, "{value}")),
+            _ => plain.encode(index, out),
+        }))
+    }
+
     /// Returns an encoder for strings that already are JSON.
     fn json_text<'a>(&self, field: &'a FieldRef, array: &dyn Array) -> Result<Boxed<'a>, ArrowError> {
         let texts = BytesColumn::new(&make_array(array.to_data()))?;

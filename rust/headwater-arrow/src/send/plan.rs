@@ -130,6 +130,8 @@ pub(super) struct SendPlan {
     /// Whether the rows come from a scan, and nothing tells its tombstones from values without fields.
     hides_tombstones: bool,
     json: Json,
+    /// For the rows of topics that write whole numbers without a fraction.
+    json_with_integers: Json,
     format: ValueFormat,
     /// The topic of all rows; empty if a column names it.
     pub(super) only_topic: String,
@@ -203,6 +205,7 @@ impl SendPlan {
             bad_values,
             is_from_scan,
             hides_tombstones,
+            json_with_integers: json.with_integers(),
             json,
             format,
             only_topic,
@@ -222,7 +225,7 @@ impl SendPlan {
         Ok(Readers {
             topic: of(&self.topic, batch, BytesColumn::new)?.map(|(column, _)| column),
             key: of(&self.key, batch, key_column)?.map(|(column, _)| column),
-            value: self.value_column(batch, &self.json)?,
+            value: self.value_column(batch, self.json_for(batch))?,
             bad_keys: of(&self.bad_keys, batch, BytesColumn::new)?.map(|(column, _)| column),
             bad_values: of(&self.bad_values, batch, BytesColumn::new)?.map(|(column, _)| column),
             headers: headers.and_then(|(column, name)| Some((column?, name))),
@@ -258,6 +261,12 @@ impl SendPlan {
             if omits_nulls || moves_times {
                 warnings.add(format!("{changes}; {KEEP_RECORDS}"));
             }
+            if originals.has_integers && originals.has_whole_fractions && json.has_whole_numbers() {
+                warnings.add(format!(
+                    "whole numbers among fractions are written like `1.0`, also where the original record had `1`; \
+                     {KEEP_RECORDS}"
+                ));
+            }
         }
         if !self.hides_tombstones {
             return;
@@ -289,7 +298,7 @@ impl SendPlan {
 
     /// Encodes the values of a batch on any thread. `None` if one of them fails, or needs a request to the registry.
     pub(super) fn encode(&self, batch: &RecordBatch) -> Option<EncodedValues> {
-        let (json, mut encoded) = (self.json.fork(), EncodedValues::default());
+        let (json, mut encoded) = (self.json_for(batch).fork(), EncodedValues::default());
         let topics =
             self.topic.as_ref().map(|at| BytesColumn::new(batch.column(at.index))).transpose().ok()?;
         let column = self.value_column(batch, &json).ok()?;
@@ -300,6 +309,16 @@ impl SendPlan {
             encoded.push(values.of(row, topic).ok()?, batch.num_rows())?;
         }
         Some(encoded)
+    }
+
+    fn json_for(&self, batch: &RecordBatch) -> &Json {
+        let has_fields = self.is_from_scan && matches!(self.value, ValuePlan::Object(..));
+        let originals = if has_fields { originals_of(batch) } else { Originals::UNKNOWN };
+        if originals.has_integers && !originals.has_whole_fractions {
+            &self.json_with_integers
+        } else {
+            &self.json
+        }
     }
 
     fn value_column<'a>(
@@ -331,9 +350,13 @@ impl SendPlan {
 
 /// Returns what the records that these rows were read from had besides their columns.
 fn originals_of(batch: &RecordBatch) -> Originals {
+    // Every exported table has `__action`, and another program may have read its files.
+    if batch.column_by_name(ACTION).is_some() {
+        return Originals::UNKNOWN;
+    }
     let column = batch.column_by_name(Column::Topic.prefixed_name());
     let Some(topics) = column.and_then(|column| BytesColumn::new(column).ok()) else {
-        return Originals::UNKNOWN;
+        return Originals::of_any_topic();
     };
     let changes = (0..batch.num_rows()).filter(|row| *row == 0 || topics.get(*row) != topics.get(*row - 1));
     changes

@@ -74,6 +74,9 @@ impl Explain for SourceError {
         match self {
             Self::Backup(error) => error.explain(),
             Self::Client(error) => error.explain(),
+            Self::Storage(StorageError::Damaged(_)) => self
+                .to_string()
+                .with_hint("stop the broker and run `headwater repair` on its directory to skip the damage"),
             _ => self.to_string().into(),
         }
     }

@@ -71,6 +71,9 @@ impl Explain for DecodeError {
             .mentions("value_schema", None)
             .mentions("columns", None),
             Self::Registry(error) => error.explain(),
+            Self::Corrupt { .. } => self.to_string().with_hint(
+                "if a server has this batch, stop it and run `headwater repair` to skip the damage",
+            ),
             _ => self.to_string().into(),
         }
     }

@@ -1,69 +1,126 @@
-//! Remembers what the JSON of a topic had that its columns do not show, for the warning when its rows are sent on.
+//! Remembers what the JSON of a topic had that its columns do not show, for when its rows are sent on.
 //!
-//! A null in a column may have been `null` or an absent field, and a timestamp may have had any offset from UTC. Only
-//! the decoder sees which. The table cannot carry that to the sender, because Polars and SQL drop metadata. But its
-//! rows name their topic, so the process keeps two bits for each topic that it has read.
+//! A null in a column may have been `null` or an absent field, a timestamp may have had any offset from UTC, and a whole
+//! number among fractions may have been `1` or `1.0`. Only the decoder sees which. The table cannot carry that to the
+//! sender, because Polars and SQL drop metadata. But its rows name their topic, so the process keeps a few bits for each
+//! topic that it has read.
 
 use std::hash::{DefaultHasher, Hasher};
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
-const SLOTS: usize = 1024;
+use arrow_schema::DataType;
+
+const SLOTS: usize = 1 << 16;
+/// A topic that finds no free slot among this many stays unknown.
+const PROBES_MAX: usize = 64;
 const NULLS: u64 = 1;
 const OFFSETS: u64 = 2;
-const FLAGS: u64 = NULLS | OFFSETS;
+const INTEGERS: u64 = 4;
+const WHOLE_FRACTIONS: u64 = 8;
+const FLAGS: u64 = NULLS | OFFSETS | INTEGERS | WHOLE_FRACTIONS;
 
-/// Each slot has the hash of a topic and its flags, until another topic needs it. A lock would stay taken after a fork.
+/// Each slot is zero, or has the hash of a topic and its flags for good. A lock would stay taken after a fork.
 static TOPICS: [AtomicU64; SLOTS] = [const { AtomicU64::new(0) }; SLOTS];
+/// Whether any topic has had `has_integers`.
+static HAS_INTEGERS: AtomicBool = AtomicBool::new(false);
 
-/// What some records had that is lost if their rows are written as JSON.
+/// What some records had that their rows do not show.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Originals {
     /// A field whose value was `null`.
     pub(crate) has_nulls: bool,
     /// A timestamp whose offset from UTC was not zero.
     pub(crate) has_offsets: bool,
+    /// A number such as `1` in a column that holds fractions.
+    pub(crate) has_integers: bool,
+    /// A number such as `1.0` in such a column.
+    pub(crate) has_whole_fractions: bool,
 }
 
 impl Originals {
-    /// Records that this process has not decoded may have had both.
-    pub(crate) const UNKNOWN: Originals = Originals { has_nulls: true, has_offsets: true };
+    /// Records that this process has not decoded may have had all of these.
+    pub(crate) const UNKNOWN: Originals = Originals::from_bits(FLAGS);
 
     /// Returns what all reads of a topic have found.
     pub(crate) fn of(topic: &[u8]) -> Originals {
-        let (slot, hash) = slot_of(topic);
-        let stored = slot.load(Relaxed);
-        if stored & !FLAGS != hash {
-            return Originals::UNKNOWN;
-        }
-        Originals { has_nulls: stored & NULLS != 0, has_offsets: stored & OFFSETS != 0 }
+        let (slots, hash) = slots_of(topic);
+        let mut taken = slots.map(|slot| slot.load(Relaxed)).take_while(|stored| *stored != 0);
+        taken.find(|stored| stored & !FLAGS == hash).map_or(Originals::UNKNOWN, Originals::from_bits)
+    }
+
+    /// Returns what rows without a topic may have had. Most tables have whole numbers, and many were never in a topic.
+    pub(crate) fn of_any_topic() -> Originals {
+        Originals { has_integers: HAS_INTEGERS.load(Relaxed), ..Originals::UNKNOWN }
     }
 
     /// Adds this to what is known about a topic.
     pub(crate) fn remember(self, topic: &str) {
-        let (slot, hash) = slot_of(topic.as_bytes());
-        let stored = slot.load(Relaxed);
-        if stored & !FLAGS != hash {
-            // If this fails, another thread of the same read has been first.
-            let _ = slot.compare_exchange(stored, hash, Relaxed, Relaxed);
+        HAS_INTEGERS.fetch_or(self.has_integers, Relaxed);
+        let (slots, hash) = slots_of(topic.as_bytes());
+        for slot in slots {
+            let add =
+                |stored| (stored == 0 || stored & !FLAGS == hash).then_some(stored | hash | self.bits());
+            if slot.fetch_update(Relaxed, Relaxed, add).is_ok() {
+                return;
+            }
         }
-        let nulls = if self.has_nulls { NULLS } else { 0 };
-        let offsets = if self.has_offsets { OFFSETS } else { 0 };
-        slot.fetch_or(nulls | offsets, Relaxed);
+    }
+
+    /// Takes a number for a column that holds fractions, and whether it is written without a point or an exponent.
+    #[inline(always)]
+    pub(crate) fn note_number(&mut self, value: f64, is_integer: bool) {
+        self.has_integers |= is_integer;
+        self.has_whole_fractions |= !is_integer & is_whole(value);
     }
 
     /// Combines two sets of records.
     pub(crate) fn and(self, other: Originals) -> Originals {
+        Originals::from_bits(self.bits() | other.bits())
+    }
+
+    const fn from_bits(bits: u64) -> Originals {
         Originals {
-            has_nulls: self.has_nulls || other.has_nulls,
-            has_offsets: self.has_offsets || other.has_offsets,
+            has_nulls: bits & NULLS != 0,
+            has_offsets: bits & OFFSETS != 0,
+            has_integers: bits & INTEGERS != 0,
+            has_whole_fractions: bits & WHOLE_FRACTIONS != 0,
         }
+    }
+
+    fn bits(self) -> u64 {
+        (u64::from(self.has_nulls) * NULLS)
+            | (u64::from(self.has_offsets) * OFFSETS)
+            | (u64::from(self.has_integers) * INTEGERS)
+            | (u64::from(self.has_whole_fractions) * WHOLE_FRACTIONS)
     }
 }
 
-fn slot_of(topic: &[u8]) -> (&'static AtomicU64, u64) {
+/// Notes that the process has rows of a topic that it has not decoded itself, such as those of an exported table.
+pub fn forget_originals(topic: &str) {
+    Originals::UNKNOWN.remember(topic);
+}
+
+/// Returns whether the numbers of a type are usually written with a point.
+pub(crate) fn holds_fractions(data_type: &DataType) -> bool {
+    use DataType::{Decimal32, Decimal64, Decimal128, Decimal256};
+    data_type.is_floating()
+        || matches!(
+            data_type,
+            Decimal32(_, 1..) | Decimal64(_, 1..) | Decimal128(_, 1..) | Decimal256(_, 1..)
+        )
+}
+
+/// Returns whether a 64-bit integer holds a number. `fract` would call the math library on older processors.
+#[inline(always)]
+pub(crate) fn is_whole(value: f64) -> bool {
+    (value as i64 as f64).to_bits() << 1 == value.to_bits() << 1
+}
+
+fn slots_of(topic: &[u8]) -> (impl Iterator<Item = &'static AtomicU64>, u64) {
     let mut hasher = DefaultHasher::new();
     hasher.write(topic);
     let hash = hasher.finish();
-    (&TOPICS[hash as usize % SLOTS], hash & !FLAGS)
+    let first = hash as usize % SLOTS;
+    ((first..first + PROBES_MAX).map(|at| &TOPICS[at % SLOTS]), hash & !FLAGS)
 }
