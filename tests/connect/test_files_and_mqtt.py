@@ -190,6 +190,18 @@ def test_logs_that_start_alike_are_not_confused(pipeline, tmp_path, banner):
     assert "".join(lines) == "--1-2-3"
 
 
+def test_a_truncated_log_with_the_same_long_banner_is_read_again(pipeline, tmp_path):
+    log, banner = tmp_path / "app.log", "#" * 5000
+    source = LogSource(path=log, topic=pipeline.name)
+    log.write_text(f"{banner}\na\n")
+    pipeline.run(source)
+    append(log, "b\n")
+    shutil.copy(log, tmp_path / "app.log.1")
+    log.write_text(f"{banner}\nc\nd\n")
+    pipeline.run(source)
+    assert [record.value.decode() for record in pipeline.records()] == [banner, "a", "b", banner, "c", "d"]
+
+
 def test_a_key_that_is_not_unicode_is_a_dead_letter(pipeline, tmp_path):
     (tmp_path / "a.jsonl").write_text('{"n":"\\ud83d"}\n{"n":1}\n')
     source = FileSource(path=tmp_path, topic=pipeline.name, key=["n"], stable_for=0, dead_letters=pipeline.dead)

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import json
 import random
+import subprocess
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -19,7 +21,9 @@ import polars as pl
 import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from headwater import connect, streams
+from support.damage import overwrite
 from support.pipelines import Pipeline, SqliteFile
+from support.server import QUICK_GROUPS
 
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning", "ignore::headwater.errors.DataLossWarning")
 
@@ -35,9 +39,9 @@ def row(id: int, v: object, **more: object) -> tuple[Any, Any]:
 class Topic(Pipeline):
     """Has the row 1 when a reader first runs."""
 
-    def __init__(self, pipeline: Pipeline, folder: Path) -> None:
+    def __init__(self, pipeline: Pipeline, folder: Path, database: Any = None) -> None:
         super().__init__(pipeline.target, pipeline.name)
-        self.folder, self.database = folder, SqliteFile(folder / "db")
+        self.folder, self.database = folder, database or SqliteFile(folder / "db")
         self.admin = headwater.Admin(self.target)
         self.admin.create_topic(self.name, partitions=1, topic_config={"retention.ms": -1})
         self.send(row(1, 1))
@@ -425,7 +429,30 @@ def send_an_avro_key(topic: Topic) -> None:
     topic.send((topic.register("-key", ("id", "long")) + b"\x04", row(2, 2)[1]))
 
 
+def halved(schema: Any = None) -> Callable[..., Any]:
+    def halve(rows: pl.DataFrame) -> pl.DataFrame:
+        return rows.with_columns(pl.col("v") / 2) if (rows["v"] > 1).any() else rows
+
+    return lambda job, topic: stream(job, topic).map_batches(halve, schema)
+
+
 JOB = ANY_READER | {
+    "a function that changes its types": Stop(
+        lambda topic: topic.send(row(3, 3)),
+        "for an empty batch",
+        "map_batches(function, schema=...)",
+        {"build": halved({"id": pl.Int64, "v": pl.Float64})},
+        {"build": halved()},
+        [(1, 1), (3, 1.5)],
+    ),
+    "a fraction where a function has stated integers": Stop(
+        lambda topic: topic.send(row(3, 3)),
+        "has a fraction",
+        "correct the job's schema",
+        {"build": halved({"id": pl.Int64, "v": pl.Float64})},
+        {"build": halved({"id": pl.Int64, "v": pl.Int64})},
+        [(1, 1), (3, 1.5)],
+    ),
     **rejected_dead_letters("a-job"),
     "a huge row of the state, filtered": Stop(
         HUGE,
@@ -701,6 +728,61 @@ SINK = ANY_READER | {
 }
 
 
+def in_own_table(columns: str, bad: tuple[Any, Any], error: str) -> Stop:
+    return Stop(with_table(f"id int primary key, {columns}", bad), error, "dead_letters", DEAD, has_first_run=False)
+
+
+def after_sql(sql: str, *pairs: tuple[Any, Any]) -> Callable[[Topic], object]:
+    return lambda topic: (topic.database(sql), sending(*pairs)(topic))
+
+
+REJECTING_TRIGGER = """create function reject() returns trigger language plpgsql as
+    $$ begin if new.v = 3 then raise 'no threes'; end if; return new; end $$;
+    create trigger reject before insert on t for each row execute function reject()"""
+POSTGRES = {
+    "a value of another type": in_own_table("v int", row(3, "x"), "invalid input syntax"),
+    "a number out of range": in_own_table("v smallint", row(3, 70_000), "out of range"),
+    "text that is too long": in_own_table("v int, code varchar(2)", row(3, 3, code="abc"), "too long"),
+    "an invalid date": in_own_table("v int, day date", row(3, 3, day="2026-02-30"), "out of range"),
+    "a null": in_own_table("v int not null", row(3, None), "not-null"),
+    "a NUL in text": Stop(sending(row(3, 3, text="\0")), "Unicode escape", "dead_letters", DEAD),
+    "the name of a system column": Stop(sending(row(3, 3, xmin=1)), "system column", "dead_letters", DEAD),
+    "too many columns": SINK["too many columns"],
+    "a value that is too large for an index": Stop(
+        after_sql("alter table t add text text; create index on t (text)", row(3, 3, text=RANDOM_TEXT)),
+        "index row",
+        "dead_letters",
+        DEAD,
+    ),
+    "no partition for a row": Stop(
+        after_sql(
+            "create table t (id int primary key, v int) partition by range (id);"
+            "create table low partition of t for values from (0) to (3)",
+            row(3, 3),
+        ),
+        "no partition",
+        "dead_letters",
+        DEAD,
+        has_first_run=False,
+    ),
+    "a trigger that raises an error": Stop(after_sql(REJECTING_TRIGGER, row(3, 3)), "no threes", "dead_letters", DEAD),
+    "a foreign key": Stop(
+        after_sql("create table p (id numeric primary key); alter table t add foreign key (v) references p not valid"),
+        "foreign key",
+        "replica = true",
+        {"replica": True},
+    ),
+    "an exclusion constraint": Stop(
+        after_sql("alter table t add constraint one exclude (v with =)", row(3, 1)),
+        "conflicts with another row",
+        "make it `DEFERRABLE` and set `replica = true`",
+        {"replica": True},
+        rows=[(1, 1), (2, 2), (3, 1)],
+        repair=lambda topic: topic.database("alter table t drop constraint one, add exclude (v with =) deferrable"),
+    ),
+}
+
+
 def follow(topic: Topic, run: Callable[..., list[Any]], stop: Stop) -> None:
     with topic.admin:
         if stop.has_first_run:
@@ -729,6 +811,55 @@ def test_a_job(pipeline: Pipeline, tmp_path: Path, stop: str) -> None:
 def test_a_sink(pipeline: Pipeline, tmp_path: Path, stop: str) -> None:
     topic = Topic(pipeline, tmp_path)
     follow(topic, topic.sink, SINK[stop])
+
+
+@pytest.mark.parametrize("stop", POSTGRES)
+def test_a_sink_for_postgresql(pipeline: Pipeline, pg: Any, tmp_path: Path, stop: str) -> None:
+    topic = Topic(pipeline, tmp_path, pg)
+    follow(topic, topic.sink, POSTGRES[stop])
+
+
+def test_a_view_of_a_column_that_must_widen(pipeline: Pipeline, pg: Any, tmp_path: Path) -> None:
+    def cause(topic: Topic) -> None:
+        topic.send(row(1, 1, at="2026-01-02"))
+        topic.sink()
+        after_sql("create view days as select at from t", row(3, 3, at="2026-01-02T03:04:05"))(topic)
+
+    topic = Topic(pipeline, tmp_path, pg)
+    stop = Stop(cause, "used by a view", "drop the view", {}, rows=ALL_THREE, repair=lambda _: pg("drop view days"))
+    follow(topic, topic.sink, stop)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("finder", "is_embedded"), [("broker", False), ("broker", True), ("reader", False)])
+def test_a_damaged_batch(tmp_path: Path, finder: str, is_embedded: bool) -> None:
+    def start() -> headwater.Broker:
+        config = {"headwater.verify.reads": finder == "broker", "headwater.log.scrub.bytes.per.second": 0}
+        return headwater.Broker(data, config=QUICK_GROUPS | config)
+
+    def target() -> Any:
+        return broker if is_embedded else broker.bootstrap_servers
+
+    data = tmp_path / "data"
+    with start() as broker:
+        topic = Topic(Pipeline(target(), "t"), tmp_path)
+        readers = [topic.export, topic.job, topic.sink]
+        with topic.admin, headwater.Producer(broker) as producer:
+            assert [run() for run in readers] == [[(1, 1)]] * 3
+            producer.send("t", '{"id": 3, "v": 3, "text": "intact"}', key="3").result()
+        sending()(topic)
+    # After a restart, the broker has no copy of the batch in its memory or its journal.
+    with start() as broker:
+        topic.target = target()
+        overwrite(data / "t-0", b"intact", b"broken")
+        for run in readers:
+            with pytest.raises(headwater.HeadwaterError) as raised:
+                run()
+            assert "run `headwater repair`" in (raised.value.hint or ""), str(raised.value)
+    subprocess.run([sys.executable, "-m", "headwater", "repair", data, "--yes"], check=True)
+    with start() as broker:
+        topic.target = target()
+        assert [sorted(run()) for run in readers] == [[(1, 1), (2, 2)]] * 3
 
 
 @pytest.mark.parametrize("reader", ["export", "job", "sink"])

@@ -122,6 +122,69 @@ def test_rows_behind_the_position_are_reported(sql, change):
     assert (poll(), poll.warnings) == ([], "")
 
 
+def fill(sql, count):
+    rows = ", ".join(f"({id}, {2 * id}, 'a')" for id in range(count))
+    sql(f"{TABLE}; insert into t values {rows}")
+
+
+def test_other_changes_hide_no_missed_row(sql):
+    fill(sql, 3000)
+    poll = Polls(sql)
+    poll()
+    sql("delete from t where id < 1500; update t set at = 9000 + id where id > 2000; insert into t values (-1, 7, '')")
+    with pytest.raises(PipelineError, match="at least 1 row of"):
+        poll()
+    sql("delete from t where id = -1; update t set note = 'b' where id = 1700")
+    assert len(poll()) == 999
+    assert "did not set that column" in poll.warnings
+    assert (poll(), poll.warnings) == ([], "")
+    assert sum(len(text or "") for name, text in poll.position.items() if name.startswith("audit ")) < 1501 * 22
+
+
+def test_added_columns_are_reported_if_earlier_rows_have_values(sql):
+    fill(sql, 5)
+    poll = Polls(sql)
+    poll()
+    sql("alter table t add column empty int")
+    assert (poll(), poll.warnings) == ([], "")
+    sql("alter table t add column filled int default 1")
+    assert poll() == [4]
+    assert "earlier rows are not sent again" in poll.warnings
+
+
+def test_equal_keys_are_reported(sqlite):
+    fill(sqlite, 5)
+    poll = Polls(sqlite, key=["id", "note"])
+    sqlite(
+        "create table u as select * from t; drop table t; alter table u rename to t; insert into t values (1, 9, 'a')"
+    )
+    assert len(poll()) == 6
+    assert "have the same key" in poll.warnings
+
+
+def test_a_huge_table_is_checked_in_part(sqlite, monkeypatch):
+    monkeypatch.setattr(audit, "ROWS_MAX", 100)
+    fill(sqlite, 160)
+    poll = Polls(sqlite)
+    poll()
+    assert "only 1 row in 2 is checked" in poll.warnings
+    sqlite("update t set at = at - 1 where id < 50")
+    with pytest.raises(PipelineError, match="missed"):
+        poll()
+
+
+def test_the_audit_can_be_turned_on_again(sqlite):
+    fill(sqlite, 5)
+    poll = Polls(sqlite)
+    for id, is_on in [(10, True), (11, False), (12, False), (13, True)]:
+        sqlite(f"insert into t values ({id}, {id}, '')")
+        poll.source.audit = is_on
+        assert (poll()[-1], poll.warnings) == (id, "")
+    sqlite("insert into t values (20, 1, '')")
+    with pytest.raises(PipelineError, match="at least 1 row of"):
+        poll()
+
+
 def test_a_row_among_too_many_equal_values_is_reported_and_can_be_repaired(sql, monkeypatch):
     monkeypatch.setattr(polling, "TIES_MAX", 1)
     sql(f"{TABLE}; insert into t (id, at) values (2, 0), (3, 0)")
@@ -173,7 +236,7 @@ def test_a_large_table_is_not_searched_at_every_poll(sqlite, monkeypatch):
     poll()
     sqlite("insert into t (id, at) values (1, 1)")
     assert poll() == []
-    poll.position["rows"]["audited"] -= 2e6
+    poll.position["audit"]["audited"] -= 2e6
     with pytest.raises(PipelineError, match="missed"):
         poll()
 

@@ -166,6 +166,26 @@ def test_a_snapshot_continues_after_a_key_of_a_composite_type(pipeline, pg, sour
     assert pipeline.run(interrupted(source, 1)).records == 3
 
 
+@pytest.mark.parametrize(
+    ("change", "undo", "warning"),
+    [
+        ("table t rename n to m", "table t rename m to n", "a column `m` that is gone"),
+        ("type state rename value 'new' to 'open'", "type state rename value 'open' to 'new'", "`new` was altered"),
+        (
+            "table t drop constraint t_pkey, add primary key (n)",
+            "table t drop constraint t_pkey, add primary key (id)",
+            "the key `n`, which is gone",
+        ),
+    ],
+)
+def test_a_schema_change_that_was_undone_is_reported(pipeline, pg, source, *, change, undo, warning):
+    pg("create type state as enum ('new'); create table t (id int primary key, n int not null, state state)")
+    pipeline.run(source)
+    pg(f"alter {change}; insert into t values (1, 1, enum_first(null::state)); alter {undo}")
+    (found,) = pipeline.run(source).warnings
+    assert warning in found
+
+
 def test_a_renamed_enum_value_stops_the_pipeline(pipeline, pg, source):
     pg("create type state as enum ('new'); create table t (id int primary key, states state[])")
     pipeline.run(source)

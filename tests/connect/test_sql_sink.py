@@ -13,7 +13,6 @@ import pyarrow as pa
 import pytest
 from headwater import connect, streams
 from headwater.connect import PipelineError, PostgresSource, SqlSink, SqlSource
-from headwater.errors import MisuseError
 from support.cluster import until
 from support.pipelines import Pipeline, SqliteFile
 from support.server import QUICK_GROUPS
@@ -224,13 +223,39 @@ def test_the_order_check_survives_a_restart(pipeline, sql, monkeypatch):
     assert sql("select * from headwater_keys") == []
 
 
-def test_timestamps_do_not_matter_after_the_sink_has_caught_up(pipeline, lite):
-    for version, partitions in enumerate((2, 3)):
-        send_versions(pipeline, partitions, version, 1000 - version)
-        with pipeline.start(sink_of(pipeline, lite)) as runner:
-            runner.catch_up()
-            until(lambda: not lite("select * from headwater_keys"))
-    assert lite("select id, version from t order by id") == [(id, 1) for id in range(100) if id % 10 != 1]
+def send_at(pipeline, *records):
+    """Takes the partition, the timestamp, the id and the version of each record. No version is a tombstone."""
+    with headwater.Producer(pipeline.target) as producer:
+        for partition, timestamp, id, version in records:
+            value = version and json.dumps({"id": id, "version": version})
+            producer.produce(pipeline.name, value, key=str(int(id)), partition=partition, timestamp=timestamp)
+
+
+def test_times_also_decide_after_the_sink_has_caught_up(pipeline, sql, monkeypatch):
+    monkeypatch.setattr("headwater.connect._sql.sink.DELETED_KEYS_MAX", 2)
+    headwater.Admin(pipeline.target).create_topic(pipeline.name, partitions=2, topic_config={"retention.ms": -1})
+    sink = sink_of(pipeline, sql, key=["id"], on_unknown_order="warn")
+    send_at(pipeline, (0, 2000, 1, 2), (0, 2000, 2, None), (0, 2000, 3, 1))
+    assert pipeline.run(sink).warnings == []
+    send_at(pipeline, (1, 1000, 1.0, 1), (1, 1000, 2, 1), (1, 3000, 3, 2))
+    assert pipeline.run(sink).warnings
+    assert sql("select id, version from t order by id") == [(1, 2), (3, 2)]
+    send_at(pipeline, (0, 4000, 1, None))
+    with pipeline.start(sink):
+        until(lambda: len(sql("select * from headwater_keys")) == 1)
+
+
+def test_early_times_in_the_second_partition_are_reported(pipeline, lite):
+    admin, sink = headwater.Admin(pipeline.target), sink_of(pipeline, lite, key=["id"])
+    admin.create_topic(pipeline.name, partitions=1, topic_config={"retention.ms": -1})
+    send_at(pipeline, (0, 2000, 1, 1), (0, 2000, 2, 1))
+    pipeline.run(sink)
+    admin.create_partitions(pipeline.name, 2)
+    send_at(pipeline, (1, 3000, 1, 2))
+    assert pipeline.run(sink).warnings == []
+    send_at(pipeline, (1, 1000, 2, 2))
+    assert "are not later than all earlier ones" in pipeline.run(sink).warnings[0]
+    assert lite("select id, version from t order by id") == [(1, 2), (2, 2)]
 
 
 def rows(*pairs):
@@ -472,25 +497,6 @@ def test_changed_schemas_are_reported(pipeline, pg, caplog):
     assert "another name for `a`" in caplog.text
     assert "bytes as base64" in caplog.text
     assert pg("select sum(b) from t") == [(2.5,)]
-
-
-def test_the_order_check_keeps_a_sample_of_old_keys(pipeline, lite, monkeypatch):
-    monkeypatch.setattr("headwater.connect._sql.key_order.KEYS_MAX", 10)
-    records = [headwater.Record("t", partition, 0) for partition in (0, 1)]
-    with closing(sink_of(pipeline, lite, key=["id"])) as sink:
-        sink.parse_key = lambda record: connect.Row(record, {}, {})
-
-        def write(ids, partition):
-            sink.write([connect.Row(records[partition], {"id": id}, {}) for id in ids], {"offsets": {"0": 0, "1": 0}})
-
-        pipeline.open(sink)
-        for first in range(0, 1000, 25):
-            write(range(first, first + 25), 0)
-        sink.close()
-        assert sum(len(json.loads(keys)) for (keys,) in lite("select keys from headwater_keys")) < 30
-        pipeline.open(sink)
-        with pytest.raises(MisuseError, match="is in the partitions"):
-            write(range(500), 1)
 
 
 def test_a_password_without_a_host_is_not_shown(pipeline):

@@ -14,6 +14,7 @@ Headers = Sequence[tuple[str, str | bytes | None]]
 # What a producer and a topic must allow besides key and value. Kafka's default limit is 1,000,000 bytes plus this.
 OVERHEAD_BYTES = 48_588
 REJECTED_HINT = "give the dead-letter topic a higher `max.message.bytes`, and `cleanup.policy=delete`"
+_RECORD_ERRORS = ("MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP")
 _ERROR_LENGTH_MAX = 2000
 _ORIGINAL_HEADERS_BYTES = 32 << 10
 _HEADER_FRAMING_BYTES = 6
@@ -46,13 +47,18 @@ def place(record: Record | BadRecord) -> str:
     return f"topic `{record.topic}`, partition {record.partition}, offset {record.offset}"
 
 
+def is_rejected_record(error: Exception) -> bool:
+    """Returns whether a topic has rejected a record, so that sending it again cannot help."""
+    return isinstance(error, HeadwaterError) and error.code in _RECORD_ERRORS
+
+
 @contextmanager
 def sending_dead_letters() -> Iterator[None]:
     """Explains why a topic rejects a dead letter. A compacted one takes none without a key."""
     try:
         yield
     except HeadwaterError as error:
-        if error.code != "INVALID_RECORD":
+        if error.code not in ("INVALID_RECORD", "MESSAGE_TOO_LARGE"):
             raise
         raise error.reworded(hint=REJECTED_HINT) from None
 

@@ -13,6 +13,7 @@ from typing import Any, ClassVar, Literal, NamedTuple
 from headwater._durations import Duration
 from headwater._headwater import Admin, Record
 from headwater._platform import volume_id
+from headwater._runtime.dead_letters import is_rejected_record
 from headwater._runtime.worker import is_temporary
 from headwater._types import Position
 from headwater.errors import HeadwaterError, TransactionError
@@ -152,6 +153,8 @@ class Connector:
 
     def is_temporary(self, error: Exception) -> bool:
         """Returns whether to retry after an error. By default, these are `OSError` and outages of the cluster."""
+        if is_rejected_record(error):
+            return False
         if isinstance(error, OSError | TransactionError):
             return True
         # The coordinator also fences a producer whose transaction has timed out.

@@ -1,7 +1,8 @@
 """Follows a log file and its rotated predecessors.
 
 Names change with each rotation, inodes are reused, and `copytruncate` moves the content to another inode. So a file is
-recognized by its first bytes, and the inode only decides between files that start alike.
+recognized by its first bytes, and the inode only decides between files that start alike. The live file must also still
+have the bytes that were read last, because it can start alike after a truncation.
 
 There can be more rotated files than the process may open, so a file is only open while it is read.
 """
@@ -40,6 +41,8 @@ class _Mark(NamedTuple):
     offset: int
     checksum: int
     may_have_more: bool
+    # The checksum of the bytes before `offset`.
+    tail: int | None = None
 
 
 class _RotatedError(Exception):
@@ -58,6 +61,11 @@ def _opened(path: Path, inode: int | None = None) -> Iterator[int]:
         yield file.fileno()
 
 
+def _before(descriptor: int, offset: int) -> bytes:
+    length = min(offset, _HEAD_BYTES)
+    return read_at(descriptor, length, offset - length)
+
+
 @dataclass
 class _File:
     path: Path
@@ -65,11 +73,21 @@ class _File:
     head: bytes
     is_live: bool
     offset: int = 0
+    tail: int | None = None
 
     def fits(self, mark: _Mark) -> bool:
         if self.is_live and (self.stat.st_size < mark.offset or not mark.may_have_more):
             return False
-        return not self.offset and zlib.crc32(self.head[: mark.offset]) == mark.checksum
+        if self.offset or zlib.crc32(self.head[: mark.offset]) != mark.checksum:
+            return False
+        if not self.is_live or mark.tail is None:
+            return True
+        with _opened(self.path, self.stat.st_ino) as descriptor:
+            tail = zlib.crc32(_before(descriptor, mark.offset))
+            # If it was truncated just now, its copy may not be listed yet.
+            if os.fstat(descriptor).st_size < self.stat.st_size or read_at(descriptor, len(self.head), 0) != self.head:
+                raise _RotatedError
+        return tail == mark.tail
 
     def may_be_copy_of(self, live: _File) -> bool:
         if not live.head.startswith(self.head):
@@ -83,7 +101,7 @@ class _File:
 
     def mark(self) -> _Mark:
         may_have_more = self.is_live or self.offset < self.stat.st_size
-        return _Mark(self.stat.st_ino, self.offset, zlib.crc32(self.head[: self.offset]), may_have_more)
+        return _Mark(self.stat.st_ino, self.offset, zlib.crc32(self.head[: self.offset]), may_have_more, self.tail)
 
 
 @dataclass(kw_only=True)
@@ -184,6 +202,7 @@ class LogSource(Source):
         """Reads the next complete lines, and advances the offset of the file."""
         size_max = self.record_bytes_max - len(Path(self.path).name.encode())
         data = read_at(descriptor, max(0, min(size_max, file.stat.st_size - file.offset)), file.offset)
+        before = _before(descriptor, file.offset)
         if not data or read_at(descriptor, len(file.head), 0) != file.head:
             return []
         if b"\n" in data:
@@ -192,7 +211,7 @@ class LogSource(Source):
             context.warn("a line is longer than `record_bytes_max`, and was split into several records")
         elif file.is_live or time.time() - file.stat.st_mtime < _COMPLETE_SECONDS:
             return []
-        file.offset += len(data)
+        file.offset, file.tail = file.offset + len(data), zlib.crc32((before + data[-_HEAD_BYTES:])[-_HEAD_BYTES:])
         return [line.removesuffix(b"\r") for line in data.removesuffix(b"\n").split(b"\n")]
 
 
@@ -206,7 +225,8 @@ def _recognize(files: list[_File], marks: list[_Mark], context: Context) -> list
     # The mark of a removed file that held only a banner fits every file with that banner, so it must come last.
     for mark in sorted(marks, key=certainty, reverse=True):
         if fitting := [file for file in files if file.fits(mark)]:
-            max(fitting, key=lambda file: file.stat.st_ino == mark.inode).offset = mark.offset
+            file = max(fitting, key=lambda file: file.stat.st_ino == mark.inode)
+            file.offset, file.tail = mark.offset, mark.tail
         elif mark.may_have_more:
             context.warn(f"a file was removed, compressed or truncated; any lines after byte {mark.offset} are missing")
     last = files[-1]

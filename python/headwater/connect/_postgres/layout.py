@@ -5,9 +5,10 @@ It compares the catalog with the layout that the position has stored. An event t
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TypedDict
 
+from headwater.connect._postgres.pgoutput import Relation
 from headwater.connect._sql.database import MARK, Postgres
 
 _WIDER = {("smallint", "integer"), ("smallint", "bigint"), ("integer", "bigint")}
@@ -17,8 +18,8 @@ _TREE = f"""with recursive tree(id, attached) as (select {MARK}::oid, null::text
     select json_build_object(
         'columns', (select coalesce(json_object_agg(attnum, json_build_array(attname, xmin, atttypid::regtype)), '{{}}')
             from pg_attribute where attrelid = root.oid and attnum > 0 and not attisdropped),
-        'labels', (select coalesce(json_object_agg(oid, enumlabel), '{{}}') from pg_enum where enumtypid in (
-            select unnest(array[t.oid, typelem, typbasetype]) from pg_attribute, pg_type t
+        'labels', (select coalesce(json_object_agg(oid, json_build_array(enumlabel, xmin)), '{{}}') from pg_enum
+            where enumtypid in (select unnest(array[t.oid, typelem, typbasetype]) from pg_attribute, pg_type t
             where attrelid = root.oid and t.oid = atttypid)),
         'key', (select (indkey::int2[])[:indnkeyatts - 1] from pg_index
             where indrelid = root.oid and (indisprimary or indisreplident) order by indisreplident desc limit 1),
@@ -32,8 +33,8 @@ class Layout(TypedDict):
 
     # The name, the transaction that has last altered the column, and the type.
     columns: dict[str, list[str]]
-    # The values of the enums that the columns use.
-    labels: dict[str, str]
+    # The values of the enums that the columns use, and the transaction that has last altered each.
+    labels: dict[str, list[str]]
     key: list[int] | None
     # The transaction that has attached the partition.
     partitions: dict[str, str]
@@ -63,8 +64,8 @@ def breaking_changes(database: Postgres, oid: int, old: Layout, new: Layout, com
             # A changed key always matters, because no event removes the rows with the old keys.
             if int(number) in (new["key"] or ()) or _has_row(database, oid, f"age(xmin) >= age('{altered_now}'::xid)"):
                 yield f"the column `{name}` was altered and the table rewritten"
-    for number, label in old["labels"].items():
-        if (label_now := new["labels"].get(number, label)) != label:
+    for number, (label, _) in old["labels"].items():
+        if (label_now := new["labels"].get(number, [label])[0]) != label:
             yield f"the enum value `{label}` was renamed to `{label_now}`"
     if old["partitions"].items() - new["partitions"].items():
         yield "a partition was detached or dropped"
@@ -84,8 +85,22 @@ def other_changes(database: Postgres, oid: int, old: Layout, new: Layout) -> Ite
         name = new["columns"][number][0]
         if _rewritten(old, new) or (True,) in database.execute(sql, list(new["files"]), name):
             yield f"the column `{name}` was added, and its default reaches copies only with the next change of a row"
+    for number, (label, altered) in old["labels"].items():
+        label_now, altered_now = new["labels"].get(number, (label, altered))
+        if label_now == label and altered_now != altered:
+            yield f"the enum value `{label}` was altered; if it had another name for a while, copies may have that"
     if _rewritten(old, new) - {str(oid)}:
         yield "a partition was rewritten or truncated; copies keep the rows of a partition that is truncated alone"
+
+
+def undone_changes(relation: Relation, layouts: Sequence[Layout]) -> Iterator[str]:
+    """Describes what the events of a table have, but neither its stored layout nor the current one."""
+    names = {name for layout in layouts for name, *_ in layout["columns"].values()}
+    for name in sorted({column.name for column in relation.columns} - names):
+        yield f"some events have a column `{name}` that is gone; if it was renamed, copies have its values there"
+    keys = [{layout["columns"][str(number)][0] for number in layout["key"] or ()} for layout in layouts]
+    if relation.identity and set(relation.identity) not in keys:
+        yield f"some events have the key `{'`, `'.join(relation.identity)}`, which is gone, so copies may be wrong"
 
 
 def _rewritten(old: Layout, new: Layout) -> set[str]:

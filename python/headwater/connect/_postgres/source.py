@@ -33,7 +33,7 @@ from headwater.connect._connector import (
     Source,
 )
 from headwater.connect._postgres.change_events import Events, Options, topic_name, transaction_at
-from headwater.connect._postgres.layout import breaking_changes, other_changes, read_layout
+from headwater.connect._postgres.layout import breaking_changes, other_changes, read_layout, undone_changes
 from headwater.connect._postgres.pgoutput import Column, Relation, Values
 from headwater.connect._postgres.replication import Stream
 from headwater.connect._sql.database import MARK, DatabaseConnector, Postgres, await_transactions, quote_table
@@ -181,6 +181,7 @@ class PostgresSource(DatabaseConnector, Source):
         def events(relation: Relation) -> Events | None:
             # The server describes a table again before its first change after `ALTER TABLE`.
             described.add(relation.oid)
+            self._check_relation(database, context, relation)
             return self._events(database, context, relation)
 
         described: set[int] = set()
@@ -197,6 +198,13 @@ class PostgresSource(DatabaseConnector, Source):
             if batch.caught_up and time.monotonic() >= verify_at:
                 self._verify(database, slot)
                 verify_at = time.monotonic() + _VERIFY_SECONDS
+
+    def _check_relation(self, database: Postgres, context: Context, relation: Relation) -> None:
+        """Reports a schema change that was undone before the catalog was compared."""
+        for table in [table for table, oid in self._oids.items() if oid == relation.oid]:
+            layouts = self._layouts.get(f"layout {table}"), read_layout(database, relation.oid)
+            for change in undone_changes(relation, [layout for layout in layouts if layout]):
+                context.warn(f"in `{table}`, {change}")
 
     def _compare_layouts(self, database: Postgres, context: Context, oids: set[int]) -> dict[str, Any]:
         """Reports the schema changes of these tables, and returns the entries of the position that change."""

@@ -1,35 +1,51 @@
-"""Finds rows that have appeared behind the position of a polling source, whatever the cause.
+"""Finds rows that have appeared or changed behind the position of a polling source, whatever the cause.
 
-Deletes and proper updates only remove rows from behind the position, so their number must never grow. One total would
-let a delete hide an insert. The source therefore counts the rows that it passes in 256 buckets, by a hash of their
-increasing value and key, and the audit compares these counts with the table.
+Every row behind the position must be the last version that the source has sent for its key. So the position has a
+fingerprint of each row that was sent, and the audit compares these with the table. Counts or checksums of groups of
+rows would be smaller, but any deletion or update in a group would hide a missed row.
 
-A recreated table can have the same ids as before. So the audit also compares the content of a few rows.
+The fingerprints are a log in the entries `audit 0`, `audit 1` and so on. A batch only appends to it, and the audit
+drops the outdated ones when they are the majority.
 """
 
 from __future__ import annotations
 
 import hashlib
 import time
-from collections.abc import Callable
+from base64 import b64decode, b64encode
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing
+from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from headwater._runtime.waits import waiting
 from headwater.connect._json import loads
 from headwater.connect._sql.clock import TIME_TEXT
-from headwater.connect._sql.database import MARK, Database, Postgres, marks, quote, quote_table
+from headwater.connect._sql.database import (
+    FINGERPRINT_BYTES,
+    KEY_HASH_BYTES,
+    MARK,
+    Database,
+    Postgres,
+    marks,
+    quote,
+    quote_table,
+)
 
-BUCKETS = 256
-# An audit reads the whole table, so a table of a million rows gets one every 100 s.
-ROWS_PER_SECOND = 10_000
+ENTRY = "audit"
+# An audit reads the whole table, so a table of a million rows gets one every 100 s. A large row counts as several.
+ROWS_PER_SECOND, _ROW_BYTES = 10_000, 500
+# Of a larger table, only some buckets have fingerprints.
+ROWS_MAX = 5_000_000
+# Keys are compared one bucket at a time, which limits the memory. The first byte of a fingerprint is its bucket.
+_BUCKETS = 256
 _ROWS_AT_START_MAX = 100_000
-_SAMPLE_ROWS = 5
 _REPLACED_ROWS_MIN = 3
-
-
-def bucket(*values: Any) -> int:
-    return hashlib.sha256(",".join([str(value) for value in values if value is not None]).encode()).digest()[0]
+# An entry fits into the smallest `record_bytes_max`. The last one is written again with each batch while it is small.
+_ENTRY_BYTES_MIN, _ENTRY_BYTES_MAX = 250 * FINGERPRINT_BYTES, 2000 * FINGERPRINT_BYTES
+# The part of a fingerprint for the key and the increasing value.
+_PLACE_BYTES = KEY_HASH_BYTES + 4
 
 
 def digest(row: str) -> str:
@@ -50,27 +66,87 @@ def _format(value: Any) -> str | None:
     return f"text of {len(value)} digits" if value.isdigit() else "text"
 
 
+def _split(data: bytes | bytearray) -> Iterator[bytes]:
+    data = bytes(data)
+    return (data[at : at + FINGERPRINT_BYTES] for at in range(0, len(data), FINGERPRINT_BYTES))
+
+
+def without_audit(stored: Mapping[str, Any]) -> dict[str, None]:
+    """Returns the entries that remove the fingerprints, which get outdated while the audit is turned off."""
+    return {name: None for name, value in stored.items() if name.startswith(ENTRY) and value}
+
+
+@dataclass
+class _Summary:
+    """The entry `audit` of the position."""
+
+    # A hash of the columns at the last audit.
+    columns: str
+    entries: int = 0
+    buckets: int = _BUCKETS
+    # The rows that the last audit has found, and those that were sent since then.
+    rows: int = 0
+    sent_rows: int = 0
+    sent_bytes: int = 0
+    audited: float = 0
+
+
+@dataclass
+class _Findings:
+    """The fingerprints of the rows that an audit has compared."""
+
+    same: bytearray = field(default_factory=bytearray)
+    # Rows that have other values than those that were sent, but the same increasing value.
+    changed: bytearray = field(default_factory=bytearray)
+    # Rows behind the position that were not sent with their increasing value.
+    missed: bytearray = field(default_factory=bytearray)
+    has_missed_changes: bool = False
+    has_equal_keys: bool = False
+
+    def compare(self, sent: dict[bytes, bytes], behind: bytearray, others: bytearray) -> None:
+        rows = [*((each, True) for each in _split(behind)), *((each, False) for each in _split(others))]
+        counts = Counter(each[:KEY_HASH_BYTES] for each, _ in rows)
+        for each, is_behind in rows:
+            known = sent.get(key := each[:KEY_HASH_BYTES], b"")
+            if counts[key] > 1:
+                self.has_equal_keys = True
+                self.same += each if each == known else b""
+            elif each == known:
+                self.same += each
+            elif each[:_PLACE_BYTES] == known[:_PLACE_BYTES]:
+                self.changed += each
+                self.has_missed_changes |= is_behind
+            elif is_behind:
+                self.missed += each
+
+
 class Audit:
-    """`order` is the increasing column and the key. `on_loss` gets what was missed, and `warn` what may be missed."""
+    """`order` is the increasing column and the key. `on_loss` gets what was missed, and `warn` what may be missed.
+
+    `add` and `run` return the entries of the position that they change.
+    """
 
     def __init__(
         self,
         database: Database,
         table: str,
         order: list[str],
+        stored: Mapping[str, Any],
+        *,
         warn: Callable[[str], None],
         on_loss: Callable[[str], None],
     ) -> None:
         self._database, self._table, self._order, self._warn, self._on_loss = database, table, order, warn, on_loss
         self._column, self._is_first = quote(order[0]), True
+        summary = stored.get(ENTRY)
+        self._summary = _Summary(**summary) if summary else _Summary(self._columns())
+        self._entries = [b64decode(stored[f"{ENTRY} {number}"]) for number in range(self._summary.entries)]
+        # If rows were sent without an audit, the first one can only take the table as it is.
+        self._has_baseline = bool(summary) or "last" not in stored.get("rows", {})
         if isinstance(database, Postgres):
-            texts = ", ".join(f"{quote(name)}::text" for name in order)
-            self._bucket = f"get_byte(sha256(convert_to(concat_ws(',', {texts}), 'UTF8')), 0)"
             self._check_server(database)
         else:
-            database.connection.create_function("headwater_bucket", -1, bucket)
             database.connection.create_function("headwater_format", 1, _format)
-            self._bucket = f"headwater_bucket({quote(*order)})"
 
     def _check_server(self, database: Postgres) -> None:
         if database.value("select pg_is_in_recovery()"):
@@ -79,21 +155,37 @@ class Audit:
         if database.value(sql, quote_table(self._table), self._order[0]):
             self._warn(f"rows can be missed, because the sequence of `{self._order[0]}` has a `CACHE` above 1")
 
-    def run(self, position: dict[str, Any]) -> dict[str, Any]:
-        """Checks the table if that is due, and returns the position with the new findings."""
+    def add(self, fingerprints: list[bytes], size_bytes: int) -> dict[str, Any]:
+        """Takes the rows of a batch."""
+        self._summary.rows += len(fingerprints)
+        self._summary.sent_rows += len(fingerprints)
+        self._summary.sent_bytes += size_bytes
+        return self._append(fingerprints)
+
+    def run(self, position: Mapping[str, Any]) -> dict[str, Any]:
+        """Checks the table if that is due."""
         is_first, self._is_first = self._is_first, False
         if "last" not in position:
-            return position
-        rows, found = sum(position["counts"]), dict(position)
-        is_small = rows <= (_ROWS_AT_START_MAX if is_first else ROWS_PER_SECOND)
-        is_due = is_small or abs(time.time() - position.get("audited", 0)) >= rows / ROWS_PER_SECOND
+            return {}
+        summary, before = self._summary, asdict(self._summary)
+        cost = summary.rows * max(1, summary.sent_bytes / max(summary.sent_rows, 1) / _ROW_BYTES)
+        is_small = cost <= (_ROWS_AT_START_MAX if is_first else ROWS_PER_SECOND)
+        if not is_small and abs(time.time() - summary.audited) < cost / ROWS_PER_SECOND:
+            return {}
         with waiting(f"the search for missed rows in `{self._table}`, which a lock may be blocking"):
-            if is_due:
-                self._check_formats()
-                found["counts"] = self._count(position)
-            if is_due or is_first:
-                found["sample"] = self._sample(position)
-        return found | {"audited": time.time()} if is_due and not is_small else found
+            self._check_formats()
+            found, columns = self._compare(position), self._columns()
+        if self._has_baseline:
+            self._report(found, position["last"][0], has_same_columns=columns == summary.columns)
+        self._has_baseline, summary.columns = True, columns
+        summary.audited = summary.audited if is_small else time.time()
+        accepted = found.changed + found.missed
+        if sum(map(len, self._entries)) > 2 * len(found.same) + _ENTRY_BYTES_MIN:
+            return self._write(0, bytes(found.same + accepted))
+        return self._append(_split(accepted)) if accepted or asdict(summary) != before else {}
+
+    def _columns(self) -> str:
+        return _hash(self._database.columns(self._table))
 
     def _check_formats(self) -> None:
         if not isinstance(self._database, Postgres):
@@ -101,46 +193,81 @@ class Audit:
             if len(formats := [each for (each,) in self._database.execute(sql) if each]) > 1:
                 self._warn(f"rows can be missed, because `{self._order[0]}` mixes {' and '.join(formats)}")
 
-    def _count(self, position: dict[str, Any]) -> list[int]:
+    def _compare(self, position: Mapping[str, Any]) -> _Findings:
         last = position["last"]
         # Rows with the same value as the position are read again, unless there are too many of them.
-        behind, parameters = f"{self._column} < {MARK}", last[:1]
+        is_behind, parameters = f"{self._column} < {MARK}", last[:1]
         if position["ties"] is None:
-            behind, parameters = f"({quote(*self._order)}) <= ({marks(len(last))})", last
-        sql = f"select {self._bucket}, count(*) from {quote_table(self._table)} where {behind} group by 1"
-        found = dict(self._database.execute(sql, *parameters).fetchall())
-        counts = [found.get(number, 0) for number in range(BUCKETS)]
-        if missed := sum(max(0, now - before) for now, before in zip(counts, position["counts"], strict=True)):
-            self._on_loss(
-                f"missed at least {missed:,} {'row' if missed == 1 else 'rows'} of `{self._table}` that appeared "
-                f"behind the position (`{self._order[0]}` = {last[0]}), as after a late commit, a clock or sequence "
-                "that went back, or a recreated table"
-            )
-        return counts
+            is_behind, parameters = f"({quote(*self._order)}) <= ({marks(len(last))})", last
+        where, count = f"where {self._column} <= {MARK}", 0
+        behind, others = ([bytearray() for _ in range(self._summary.buckets)] for _ in range(2))
+        found = self._database.fingerprints(self._table, self._order, is_behind, where, *parameters, last[0])
+        with closing(found):
+            for fingerprint, passes in found:
+                count += 1
+                if fingerprint[0] < len(behind):
+                    (behind if passes or not self._has_baseline else others)[fingerprint[0]].extend(fingerprint)
+        findings, self._summary.rows = _Findings(), count
+        for bucket in zip(self._last_versions(), behind, others, strict=True):
+            findings.compare(*bucket)
+        return findings
 
-    def _sample(self, position: dict[str, Any]) -> dict[str, str]:
-        """Returns the digests of the first and last rows. Their keys include the columns, which may be altered."""
-        sample, before, columns = {}, position.get("sample", {}), self._database.columns(self._table)
-        last, behind = position["last"][0], set()
-        for direction in ("asc", "desc"):
-            order = ", ".join(f"{quote(name)} {direction}" for name in self._order)
-            rest = f"where {self._column} <= {MARK} order by {order} limit {_SAMPLE_ROWS}"
-            with closing(self._database.select(self._table, self._order, rest, last)) as rows:
-                for text, at in rows:
-                    is_behind = at[0] != last or position["ties"] is None
-                    # Include `is_behind`, because a change from before the row fell behind was read, and is no loss.
-                    sample[key := _hash((at, columns, is_behind))] = digest(text)
-                    if is_behind:
-                        behind.add(key)
-        compared = sample.keys() & before.keys()
-        changed = {key for key in compared if sample[key] != before[key]}
-        if changed & behind:
-            problem = f"missed changes of rows in `{self._table}` that have kept their `{self._order[0]}`"
-            if changed == compared and len(changed) >= _REPLACED_ROWS_MIN:
+    def _report(self, found: _Findings, last: object, *, has_same_columns: bool) -> None:
+        table, column = self._table, self._order[0]
+        if missed := len(found.missed) // FINGERPRINT_BYTES:
+            self._on_loss(
+                f"missed at least {missed:,} {'row' if missed == 1 else 'rows'} of `{table}` that appeared behind the "
+                f"position (`{column}` = {last}), as after a late commit, a clock or sequence that went back, or a "
+                "recreated table"
+            )
+        if found.has_missed_changes:
+            problem = f"missed changes of rows in `{table}` that have kept their `{column}`"
+            if not has_same_columns:
+                self._warn(f"{problem}: the columns of the table have changed, but earlier rows are not sent again")
+            elif not found.same and len(found.changed) >= _REPLACED_ROWS_MIN * FINGERPRINT_BYTES:
                 self._on_loss(
                     f"{problem}: either the table was recreated, or an update of all compared rows did not set that"
                     " column (to read updates, `increasing` must be a column that each of them sets)"
                 )
             else:
                 self._warn(f"{problem}: an update did not set that column, or the table was recreated")
-        return sample
+        if found.has_equal_keys:
+            self._warn(
+                f"several rows of `{table}` have the same key, so the source can miss them, and compaction keeps only "
+                "one; set `key` to the columns that identify a row"
+            )
+        if (buckets := self._summary.buckets) < _BUCKETS:
+            self._warn(
+                f"`{table}` is so large that only 1 row in {_BUCKETS // buckets} is checked, so missed rows can stay "
+                "unnoticed; a `postgres-source` misses none, and `audit = false` ends the checks and this warning"
+            )
+
+    def _last_versions(self) -> Iterator[dict[bytes, bytes]]:
+        """Yields the last fingerprint of each key, one bucket at a time."""
+        buckets = [bytearray() for _ in range(self._summary.buckets)]
+        for entry in self._entries:
+            for each in _split(entry):
+                buckets[each[0]].extend(each)
+        return ({each[:KEY_HASH_BYTES]: each for each in _split(bucket)} for bucket in buckets)
+
+    def _append(self, fingerprints: Iterable[bytes]) -> dict[str, Any]:
+        summary, entries = self._summary, self._entries
+        first = len(entries) - bool(entries and len(entries[-1]) < _ENTRY_BYTES_MIN)
+        added = (each for each in fingerprints if each[0] < summary.buckets)
+        changed = self._write(first, b"".join([*entries[first:], *added]))
+        limit = ROWS_MAX * FINGERPRINT_BYTES
+        if sum(map(len, entries)) <= 1.5 * limit or summary.buckets == 1:
+            return changed
+        buckets = [b"".join(versions.values()) for versions in self._last_versions()]
+        if sum(map(len, buckets)) > limit:
+            summary.buckets //= 2
+        return changed | self._write(0, b"".join(buckets[: summary.buckets]))
+
+    def _write(self, first: int, data: bytes) -> dict[str, Any]:
+        """Replaces the entries from the number `first` on."""
+        names = [f"{ENTRY} {number}" for number in range(first, len(self._entries))]
+        parts = [data[at : at + _ENTRY_BYTES_MAX] for at in range(0, len(data), _ENTRY_BYTES_MAX)]
+        self._entries[first:] = parts
+        self._summary.entries = len(self._entries)
+        written = {f"{ENTRY} {number}": b64encode(part).decode() for number, part in enumerate(parts, first)}
+        return dict.fromkeys(names) | written | {ENTRY: asdict(self._summary)}

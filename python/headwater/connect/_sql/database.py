@@ -13,15 +13,18 @@ import os
 import re
 import socket
 import sqlite3
+import struct
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from decimal import Decimal
+from hashlib import blake2b
 from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, unquote
+from zlib import crc32
 
 from headwater._extras import require
 from headwater._runtime.redaction import rewritten
@@ -33,11 +36,14 @@ from headwater.connect._sql.binary import mark_binary
 from headwater.errors import ConfigError
 
 Row = dict[str, Any]
-Selected = Generator[tuple[str, list[Any]], None, None]
+Selected = Generator[tuple[str, list[Any], bytes], None, None]
 
 # Stands for a parameter in SQL. Unlike `?` and `%s`, it cannot occur in a name.
 MARK = "\0"
 POSITIONS = "headwater_positions"
+# The fingerprint of a row has a hash of its key, 4 bytes for its increasing value, and 4 for all its values. Nulls at
+# the end do not count, so that an added column changes nothing.
+KEY_HASH_BYTES, FINGERPRINT_BYTES = 8, 16
 _SQLITE = "sqlite:///"
 _LOCK_SECONDS_MAX = 10
 # SQLite cannot be interrupted while it waits for a lock, so it waits in short steps.
@@ -155,6 +161,9 @@ class Database(ABC):
     or_abort = ""
     # Whether the names of columns are the same if they differ only in the case of ASCII letters.
     ignores_case = False
+    columns_max: int
+    # A table with the columns `key` and `value`, for a JSON object as its parameter.
+    pairs: str
 
     def close(self) -> None:
         self.connection.close()
@@ -196,11 +205,20 @@ class Database(ABC):
 
     @abstractmethod
     def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
-        """Yields each row as JSON, with its values of `order` in a form that works as parameters. Close it soon."""
+        """Yields each row as JSON, its values of `order` in a form that works as parameters, and its fingerprint.
+
+        `order` is the increasing column and the key. Close the generator soon.
+        """
+
+    @abstractmethod
+    def fingerprints(
+        self, table: str, order: Sequence[str], test: str, rest: str, *parameters: Any
+    ) -> Generator[tuple[bytes, bool], None, None]:
+        """Yields the fingerprint of each row, as `select` does, and whether the row passes `test`."""
 
     def first(self, table: str, order: Sequence[str], rest: str = "", *parameters: Any) -> list[Any]:
         """Returns the values of `order` in the first row; nothing if there is no row."""
-        return [value for _, values in self.select(table, order, f"{rest} limit 1", *parameters) for value in values]
+        return [value for _, values, _ in self.select(table, order, f"{rest} limit 1", *parameters) for value in values]
 
     @abstractmethod
     def for_rows(self, before: str, types: Mapping[str, str], rows: Sequence[_rows.Row], after: str) -> int:
@@ -245,11 +263,13 @@ class Database(ABC):
 class Sqlite(Database):
     or_abort = "or abort"
     ignores_case = True
+    pairs = f"json_each({MARK})"
 
     def __init__(self, path: Path, create: bool) -> None:
         if not (needed := path.parent if create else path).exists():
             raise ConfigError(f"`{needed}` does not exist")
         self.connection = sqlite3.connect(path, timeout=_BUSY_SECONDS, isolation_level=None)
+        self.columns_max = self.connection.getlimit(sqlite3.SQLITE_LIMIT_COLUMN)
         # Without this, a commit on macOS can stay in the drive's cache. Other systems ignore it.
         self.execute("pragma fullfsync = on")
         # A batch stays in memory until its commit, so that only `begin` and `commit` wait for locks.
@@ -311,7 +331,14 @@ class Sqlite(Database):
                 for name in flags:
                     if row.get(name) in (0, 1):
                         row[name] = bool(row[name])
-                yield mark_binary(dumps(row), binary), at
+                yield mark_binary(dumps(row), binary), at, _fingerprint(at, values)
+
+    def fingerprints(
+        self, table: str, order: Sequence[str], test: str, rest: str, *parameters: Any
+    ) -> Generator[tuple[bytes, bool], None, None]:
+        sql, count = f"select {quote(*order)}, *, {test} from {quote_table(table)} {rest}", len(order)
+        with closing(self.execute(sql, *parameters)) as cursor:
+            yield from ((_fingerprint(row[:count], row[count:-1]), bool(row[-1])) for row in cursor)
 
     def for_rows(self, before: str, types: Mapping[str, str], rows: Sequence[_rows.Row], after: str) -> int:
         # `where` keeps the parser from reading `on conflict` as part of a join.
@@ -323,8 +350,7 @@ class Sqlite(Database):
         return int(self.connection.executemany(f"{before} {query} {after}", values).rowcount)
 
     def rejects_data(self, error: Exception) -> bool:
-        is_value = isinstance(error, sqlite3.IntegrityError | sqlite3.DataError | OverflowError | UnicodeError)
-        return is_value or "too many columns" in str(error)
+        return isinstance(error, sqlite3.IntegrityError | sqlite3.DataError | OverflowError | UnicodeError)
 
     def is_conflict(self, error: Exception) -> bool:
         conflicts = ("SQLITE_CONSTRAINT_UNIQUE", "SQLITE_CONSTRAINT_PRIMARYKEY", "SQLITE_CONSTRAINT_ROWID")
@@ -350,6 +376,14 @@ class Sqlite(Database):
         return "text" if kind == "decimal" and is_key else _SQLITE_TYPES.get(kind, "text")
 
 
+def _fingerprint(at: Sequence[Any], values: tuple[Any, ...]) -> bytes:
+    end = len(values)
+    while end and values[end - 1] is None:
+        end -= 1
+    key = blake2b(repr(tuple(at[1:])).encode(), digest_size=KEY_HASH_BYTES).digest()
+    return key + struct.pack(">II", crc32(repr(at[0]).encode()), crc32(repr(values[:end]).encode()))
+
+
 def _for_sqlite(value: Any, is_text: bool) -> Any:
     if isinstance(value, dict | list):
         return document(value)
@@ -364,6 +398,8 @@ def _for_sqlite(value: Any, is_text: bool) -> Any:
 
 class Postgres(Database):
     overriding = "overriding system value"
+    columns_max = 1600
+    pairs = f"json_each_text({MARK}::json)"
 
     def __init__(self, url: str, password: str | None, *, replication: bool = False) -> None:
         if not url.startswith(("postgres://", "postgresql://")):
@@ -466,10 +502,22 @@ class Postgres(Database):
             encoded = "replace(encode({0}, 'base64'), chr(10), '') as {0}"
             fields = ", ".join(encoded.format(quote(name)) if name in binary else quote(name) for name in columns)
             as_json = f"(select row_to_json(r.*) from (select {fields}) r)"
-        sql = f"select array[{as_json}::text, {texts}] from (select * from {quote_table(table)} {rest}) t"
+        selected = f"{as_json}::text, {_fingerprint_sql(order)}, {texts}"
+        with closing(self._selected(selected, table, rest, *parameters)) as rows:
+            yield from ((mark_binary(row[0], binary), row[2:], bytes.fromhex(row[1])) for row in rows)
+
+    def fingerprints(
+        self, table: str, order: Sequence[str], test: str, rest: str, *parameters: Any
+    ) -> Generator[tuple[bytes, bool], None, None]:
+        with closing(self._selected(f"{_fingerprint_sql(order)}, ({test})::text", table, rest, *parameters)) as rows:
+            yield from ((bytes.fromhex(fingerprint), passes == "true") for fingerprint, passes in rows)
+
+    def _selected(self, texts: str, table: str, rest: str, *parameters: Any) -> Generator[list[Any], None, None]:
+        """Yields these expressions for each row, which they can call `t`."""
+        sql = f"select array[{texts}] from (select * from {quote_table(table)} {rest}) t"
         self.execute("begin")
         try:
-            yield from ((mark_binary(row[0], binary), row[1:]) for row in self.arrays(sql, *parameters))
+            yield from self.arrays(sql, *parameters)
         finally:
             if not self.connection.closed:
                 self.execute("rollback")
@@ -508,14 +556,21 @@ class Postgres(Database):
         return kind.startswith(("numeric", "decimal", "smallint", "integer", "bigint", "real", "double", "float8"))
 
     def rejects_data(self, error: Exception) -> bool:
-        # One row changed twice, invalid value, constraint, size limit, name of a system column.
-        codes = ("21", "22", "23", "54", "42701")
+        # One row changed twice, invalid value, constraint, size limit, name of a system column, `RAISE` in a trigger.
+        codes = ("21", "22", "23", "54", "42701", "P0")
         return isinstance(error, UnicodeError) or (getattr(error, "pgcode", None) or "").startswith(codes)
 
     def open_transactions(self) -> set[tuple[int, str]]:
         sql = """select pid, virtualxid from pg_locks join pg_stat_activity using (pid) where locktype = 'virtualxid'
             and datname = current_database() and usesysid is not null and pid <> pg_backend_pid()"""
         return set(self.execute(sql))
+
+
+def _fingerprint_sql(order: Sequence[str]) -> str:
+    key, increasing = (f"row({quote(*names)})::text" for names in (order[1:], order[:1]))
+    parts = [(key, KEY_HASH_BYTES), (increasing, 4), ("rtrim(row(t.*)::text, ',)')", 4)]
+    hashes = (f"substr(sha256(convert_to({text}, 'UTF8')), 1, {length})" for text, length in parts)
+    return f"encode({' || '.join(hashes)}, 'hex')"
 
 
 def _for_postgres(types: Mapping[str, str], rows: Sequence[_rows.Row]) -> list[Row]:

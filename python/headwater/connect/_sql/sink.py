@@ -20,7 +20,7 @@ from headwater.connect._rows import Row, RowSink
 from headwater.connect._sql.binary import restore_binary
 from headwater.connect._sql.constraints import act_as_replica, check_foreign_keys, check_unique, unique_hint
 from headwater.connect._sql.database import MARK, POSITIONS, Database, DatabaseConnector, quote, quote_table
-from headwater.connect._sql.key_order import KeyOrder, after_truncations, place_of
+from headwater.connect._sql.key_order import DELETED_KEYS_MAX, KeyOrder, after_truncations, place_of
 from headwater.connect._sql.record_keys import RecordKeys, field_of
 from headwater.connect._sql.state import State, StateStore, beside
 from headwater.connect._sql.table import Changes, Key, Table, latest, with_nulls
@@ -221,25 +221,20 @@ class SqlSink(DatabaseConnector, RowSink):
         keyed = [(self._key_of(row), row) for row in rows[max(truncates, default=-1) + 1 :]]
         if self._key:
             self._check_key_fields(keyed)
-        if self._key and partition_count > 1:
-            keyed = self._order.in_order(keyed, order)
+            keyed = self._order.in_order(keyed, self._key, self._store.state, order)
         try:
             with self._store.transaction() as state:
                 bad_rows = self._change_table(latest(keyed), state, partition_count, clears=bool(truncates))
                 state.position, state.lineages = position, self._decoder.lineages
                 state.truncations = list(map(list, truncations))
                 self._record_keys.store(state)
-                self._order.store()
+                self._order.store(state)
         except Exception as error:
             if not (isinstance(error, BadRecordError | RecursionError) or self._database.rejects_data(error)):
                 raise
             self._database.execute("rollback")
             raise self._rejection(error, rows) from None
         self._context.count_bad_rows(bad_rows)
-        self._order.remember()
-        if self._order.is_full:
-            with self._store.transaction():
-                self._order.shrink()
 
     def _truncations(self, offsets: Mapping[str, int]) -> list[Truncation]:
         """Returns those that were applied, unless the position has moved back because the topic has lost records."""
@@ -269,8 +264,7 @@ class SqlSink(DatabaseConnector, RowSink):
             state.position = {**position, "offsets": offsets, "last records": {}}
             state.truncations = [list(each) for each in earlier if each.partition != place.partition]
             state.truncations.append(list(truncation))
-            if self._order.known:
-                self._order.forget()
+            self._order.forget(state)
         raise RewindError(offsets)
 
     def _change_table(self, changes: Changes, state: State, partition_count: int, *, clears: bool) -> int:
@@ -378,6 +372,7 @@ class SqlSink(DatabaseConnector, RowSink):
         return {key: replace(row, fields={"__type": row.record_type} | row.fields) for key, row in changes.items()}
 
     def on_caught_up(self) -> None:
-        if self._order.known and self._has_read_all():
-            with self._store.transaction():
-                self._order.forget()
+        # No partition can still have an older row that a deletion has overtaken.
+        if self._store.state.deleted_keys >= DELETED_KEYS_MAX and self._has_read_all():
+            with self._store.transaction() as state:
+                self._order.forget(state, only_deleted=True)

@@ -26,7 +26,7 @@ from headwater.connect._connector import (
     Source,
 )
 from headwater.connect._json import loads
-from headwater.connect._sql.audit import BUCKETS, Audit, bucket, digest
+from headwater.connect._sql.audit import Audit, digest, without_audit
 from headwater.connect._sql.binary import binary_headers
 from headwater.connect._sql.clock import Clock
 from headwater.connect._sql.database import (
@@ -63,7 +63,8 @@ class SqlSource(DatabaseConnector, Source):
         time_unit: the unit of a numeric `increasing` column that holds the time since 1970. None is a counter.
         on_data_loss: "warn" continues after rows have appeared behind the position, which are not read. It also
             starts from the beginning if the topic was copied without the position.
-        audit: False turns off the search for such rows, which reads the table once every 100 s per million rows.
+        audit: False turns off the search for such rows, and for updates that have not set `increasing`. It reads the
+            table once every 100 s per million rows.
     """
 
     table: str
@@ -101,12 +102,14 @@ class SqlSource(DatabaseConnector, Source):
             position = context.position.get("rows", {"of": order})
             if position["of"] != order:
                 raise PipelineError("`increasing` or `key` has changed since the last run", hint=START_AGAIN)
-            audit = Audit(database, self.table, order, context.warn, partial(self._on_loss, context))
+            on_loss = partial(self._on_loss, context)
+            audit = Audit(database, self.table, order, context.position, warn=context.warn, on_loss=on_loss)
             context.table_topic(self.topic, True)
+            if not self.audit and (entries := without_audit(context.position)):
+                yield Batch(position=entries)
             while True:
-                if self.audit and (audited := audit.run(position)) != position:
-                    position = audited
-                    yield Batch(position={"rows": position})
+                if self.audit and (audited := audit.run(position)):
+                    yield Batch(position=audited)
                 if database.first(self.table, order, f"where {quote(self.increasing)} is null"):
                     context.warn(f"rows whose `{self.increasing}` is null are not read")
                 ceiling, ahead = self._ceiling(database, clock, position.get("last", [])[:1])
@@ -117,7 +120,9 @@ class SqlSource(DatabaseConnector, Source):
                     )
                 if ceiling is not None:
                     await_transactions(database.open_transactions)
-                    position = yield from self._read_to(database, order, position, ceiling, context)
+                    position = yield from self._read_to(
+                        database, order, position, ceiling, context=context, audit=audit
+                    )
                 yield Batch(caught_up=True, lag=ahead)
 
     def _on_loss(self, context: Context, problem: str) -> None:
@@ -144,7 +149,14 @@ class SqlSource(DatabaseConnector, Source):
         return (ceiling[0] if ceiling else None), database.execute(sql, *highest, *ceiling).fetchone()[0]
 
     def _read_to(
-        self, database: Database, order: list[str], position: dict[str, Any], ceiling: Any, context: Context
+        self,
+        database: Database,
+        order: list[str],
+        position: dict[str, Any],
+        ceiling: Any,
+        *,
+        context: Context,
+        audit: Audit,
     ) -> Generator[Batch, None, dict[str, Any]]:
         column, left, progress = quote(self.increasing), None, _Progress(position)
         repeats_ties = bool(position.get("ties"))
@@ -156,7 +168,7 @@ class SqlSource(DatabaseConnector, Source):
                 where, parameters = f"{where} and ({quote(*order)}) > ({marks(len(order))})", parameters + last
             rest = f"{where} order by {quote(*order)} limit {BATCH_RECORDS_MAX + len(progress.sent)}"
             with closing(database.select(self.table, order, rest, *parameters)) as rows:
-                new, is_full = progress.take(rows)
+                new, fingerprints, is_full = progress.take(rows)
             if not new:
                 if last and last is progress.last and left is None and ceiling != last[0]:
                     context.warn(
@@ -172,7 +184,7 @@ class SqlSource(DatabaseConnector, Source):
             keys = ({name: row[name] for name in order[1:]} for row in map(loads, new))
             yield Batch(
                 [Message(self.topic, row, key, binary_headers(row)) for row, key in zip(new, keys, strict=True)],
-                {"rows": position},
+                {"rows": position} | (audit.add(fingerprints, sum(map(len, new))) if self.audit else {}),
                 lag=left,
             )
             if not is_full:
@@ -188,30 +200,23 @@ class _Progress:
         self._ties: list[str] | None = [] if position.get("ties") else None
         # The rows that an earlier round has sent, and this one has not passed yet.
         self.sent = {*(position.get("ties") or ()), *position.get("sent", ())}
-        # For the audit: the rows that no later round reads again, by bucket, and the buckets of the other rows.
-        self._counts: list[int] = list(position.get("counts", [0] * BUCKETS))
-        self._uncounted: list[int] = []
 
-    def _count(self) -> None:
-        while self._uncounted:
-            self._counts[self._uncounted.pop()] += 1
-
-    def take(self, rows: Selected) -> tuple[list[str], bool]:
-        """Returns a batch of the rows that were not sent before, and whether it is full."""
+    def take(self, rows: Selected) -> tuple[list[str], list[bytes], bool]:
+        """Returns a batch of the rows that were not sent before, their fingerprints, and whether it is full."""
         new: list[str] = []
+        fingerprints = []
         size, ties_from, is_full = 0, 0, False
-        for text, at in rows:
+        for text, at, fingerprint in rows:
             if at[:1] != self.last[:1]:
                 self._ties, self.sent, ties_from = [], set(), len(new)
-                self._count()
             self.last = at
-            self._uncounted.append(bucket(*at))
             if self.sent and (known := digest(text)) in self.sent:
                 self.sent.remove(known)
                 if self._ties is not None:
                     self._ties.append(known)
                 continue
             new.append(text)
+            fingerprints.append(fingerprint)
             size += len(text)
             if is_full := len(new) >= BATCH_RECORDS_MAX or size >= BATCH_BYTES_MAX:
                 break
@@ -221,9 +226,8 @@ class _Progress:
             self._ties += map(digest, new[ties_from:])
         else:
             self._ties = None
-            self._count()
-        return new, is_full
+        return new, fingerprints, is_full
 
     def position(self) -> dict[str, Any]:
         ties = self._ties and list(self._ties)
-        return {"last": self.last, "ties": ties, "sent": sorted(self.sent), "counts": list(self._counts)}
+        return {"last": self.last, "ties": ties, "sent": sorted(self.sent)}

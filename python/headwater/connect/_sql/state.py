@@ -35,6 +35,8 @@ class State:
         has_plain_rows: whether a record had no schema.
         defaults: the paths of the fields whose defaults the stored rows have.
         time_forms: in SQLite, the form of the first timestamp in each column of text.
+        single_partition_times: the latest `Place.times` of an upsert while the topic had one partition.
+        deleted_keys: how many deletions `headwater_keys` has got since they were last dropped.
     """
 
     table: str
@@ -51,6 +53,8 @@ class State:
     has_plain_rows: bool = False
     defaults: list[list[str]] = field(default_factory=list)
     time_forms: dict[str, str] = field(default_factory=dict)
+    single_partition_times: list[int] = field(default_factory=list)
+    deleted_keys: int = 0
 
 
 def beside(table: str, name: str) -> str:

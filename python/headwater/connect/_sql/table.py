@@ -20,6 +20,7 @@ Key = tuple[str, ...]
 Changes = dict[Key, Row]
 
 _NAME_BYTES_MAX = 63
+_FEATURE_NOT_SUPPORTED = "0A000"
 # Whole numbers are `numeric` too, because JSON does not tell whether the next one has a fraction.
 _INFERRED = {type(None): None, bool: "boolean", str: "text", bytes: "bytea", dict: "jsonb", list: "jsonb"}
 _REASON_CHARS_MAX = 300
@@ -116,6 +117,7 @@ class Table:
     def extend(self, rows: Collection[Row]) -> None:
         """Creates the table or adds columns. A field without a declared type gets its column with its first value."""
         database, added = self._database, []
+        folded = set(map(database.fold, self.types))
         for row in rows:
             if row.fields.keys() <= self.types.keys() or (self._key and row.op == "d"):
                 continue
@@ -123,7 +125,7 @@ class Table:
             for name in [name for name in row.fields if name not in self.types]:
                 if MARK in name or not 0 < len(name.encode()) <= _NAME_BYTES_MAX:
                     raise BadRecordError(f"the field name {name!r} must have 1 to {_NAME_BYTES_MAX} bytes, and no NUL")
-                if database.fold(name) in map(database.fold, self.types):
+                if database.fold(name) in folded:
                     raise BadRecordError(f"the field `{name}` differs from another one only in case")
                 if database.fold(name) in self._generated:
                     self._warn(f"the field `{name}` is not stored, because the table computes that column")
@@ -134,13 +136,23 @@ class Table:
                     self.types[name] = database.column_type(kind, is_key=name in self._key)
                     self.created.append(name)
                     added.append(f"{quote(name)} {self.types[name]}")
+                if name in self.types:
+                    folded.add(database.fold(name))
+        if added:
+            self._add_columns(added)
+
+    def _add_columns(self, added: list[str]) -> None:
+        database = self._database
+        # The database would only notice this after thousands of slow `alter table` statements.
+        if len(self._existing) + len(added) > database.columns_max:
+            raise BadRecordError(f"too many columns: a table can have {database.columns_max:,}")
         if self._existing:
             for column in added:
                 database.execute(f"alter table {self._name} add column {column}")
-        elif added:
+        else:
             key = f", primary key ({quote(*self._key)})" if self._key else ""
             database.execute(f"create table {self._name} ({', '.join(added)}{key})")
-        self._existing |= {database.fold(name): kind for name, kind in self.types.items()} if added else {}
+        self._existing |= {database.fold(name): kind for name, kind in self.types.items()}
 
     def fill(self, name: str, value: object, rows: Iterable[Row]) -> None:
         """Replaces the nulls of a new column. One of the `rows` declares the type of the value."""
@@ -174,11 +186,7 @@ class Table:
                     unfit.add(kind)
             # The columns of SQLite hold numbers of any type.
             if column != self.types[name].lower() and isinstance(self._database, Postgres):
-                self._warn(f"the column `{name}` becomes `{column}`, because `{self.types[name]}` cannot hold a value")
-                # A direct cast would keep only 15 digits of a `float8`.
-                old = f"{quote(name)}::text::{column}"
-                self._database.execute(f"alter table {self._name} alter {quote(name)} type {column} using {old}")
-                self.types[name] = column
+                self._change_type(name, column)
             holds_numbers = self._database.holds_numbers(column)
             for key, kind in kinds.items():
                 if kind not in unfit and not (holds_numbers and self._database.is_too_large(rows[key].fields[name])):
@@ -186,6 +194,21 @@ class Table:
                 value = document(rows[key].fields[name])[:_REASON_CHARS_MAX]
                 misfits.setdefault(key, {})[name] = f"field `{name}`: expected {column}, got {value}"
         return misfits
+
+    def _change_type(self, name: str, kind: str) -> None:
+        # A direct cast would keep only 15 digits of a `float8`.
+        old = f"{quote(name)}::text::{kind}"
+        try:
+            self._database.execute(f"alter table {self._name} alter {quote(name)} type {kind} using {old}")
+        except Exception as error:
+            if getattr(error, "pgcode", None) != _FEATURE_NOT_SUPPORTED:
+                raise
+            raise PipelineError(
+                f"the column `{name}` must become `{kind}` to hold a value: {' '.join(str(error).split())}",
+                hint="drop the view or other object that uses the column, run the pipeline, and create it again",
+            ) from None
+        self._warn(f"the column `{name}` becomes `{kind}`, because `{self.types[name]}` cannot hold a value")
+        self.types[name] = kind
 
     def _report_renaming(self, name: str, row: Row, earlier: list[str]) -> None:
         """Warns if the values of a new column probably belong into one that the row lacks."""
