@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from typing import Any
 
@@ -11,7 +12,7 @@ from headwater import Broker, Producer, streams
 from headwater.errors import MisuseError
 from headwater.streams._runner import changelog
 from support.cluster import until
-from support.stream_jobs import EVENTS, events, read, send
+from support.stream_jobs import EVENTS, create, events, read, read_current, send
 
 
 @pytest.mark.parametrize("ending", ["catch_up", "stop", "none"])
@@ -109,6 +110,51 @@ def test_rows_of_a_table_with_the_same_record_key(
     totals.with_columns(copy=pl.concat_list(1, 2)).explode("copy").to("by-copy", key=["k", "t", "copy"])
     job.catch_up()
     assert sorted(re.findall(r"several rows have the same key in `(.+?)`", caplog.text)) == ["by-part", "exploded"]
+
+
+def by_email(broker: Broker, *changes: tuple[int, str | None]) -> dict[str, int]:
+    """Applies changes of users in four tasks, and returns the user of each address in the output."""
+    with Producer(broker) as producer:
+        for id, email in changes:
+            producer.produce("users", email and json.dumps({"id": id, "email": email}), key=str(id))
+    job = streams.Job("job", broker)
+    job.table("users", "id long, email string", key="id").to("by-email", key="email")
+    job.catch_up()
+    return dict(read_current(broker, "by-email", "email string, id long").rows())
+
+
+def test_a_record_key_passes_to_a_row_of_another_task(broker: Broker) -> None:
+    create(broker, users=4)
+    by_email(broker, *((id, f"a{id}") for id in range(20)))
+    assert by_email(broker, *((id, f"a{id + 1}") for id in range(20))) == {f"a{id + 1}": id for id in range(20)}
+
+
+def test_rows_of_different_tasks_with_the_same_record_key(broker: Broker, caplog: pytest.LogCaptureFixture) -> None:
+    create(broker, users=4)
+    # These ids are in different partitions.
+    by_email(broker, (0, "a"))
+    assert "same key" not in caplog.text
+    assert by_email(broker, (1, "a")) == {"a": 1}
+    assert "several rows have the same key in `by-email`" in caplog.text
+    assert by_email(broker, (1, None)) == {"a": 0}
+    assert by_email(broker, (0, None)) == {}
+
+
+def test_merged_tables_and_windows_with_the_same_record_key(broker: Broker, caplog: pytest.LogCaptureFixture) -> None:
+    create(broker, wide=3, narrow=1)
+    job = streams.Job("job", broker)
+    rows = [job.stream(topic, EVENTS, key="k", time="t") for topic in ("wide", "narrow")]
+    first, second = (each.agg(total=streams.sum("v")) for each in rows)
+    first.merge(second).to("merged")
+    windows = rows[1].key_by("v").window("1s", emit="updates").agg(n=streams.count())
+    windows.to("by-window", key="window_start")
+    for topic, value in [("wide", 1), ("narrow", 2), ("narrow", 3)]:
+        send(broker, topic, events(("a", 1, value)), key="k")
+        job.catch_up()
+    assert set(re.findall(r"several rows have the same key in `(.+?)`", caplog.text)) == {"by-window", "merged"}
+    job.catch_up(close_windows=True)
+    # Only the two totals are left: in their aggregation, in their repartition, and in their output.
+    assert job.progress.state_rows == 6
 
 
 def test_a_changed_transformation_of_a_table(

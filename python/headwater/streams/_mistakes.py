@@ -11,7 +11,7 @@ from headwater.streams._errors import log
 from headwater.streams._operators.groups import Grouping
 from headwater.streams._operators.inputs import TOMBSTONE, Source, TableSource
 from headwater.streams._operators.node import REASON, Node
-from headwater.streams._operators.transforms import Sink
+from headwater.streams._operators.outputs import Sink, lacks_window
 from headwater.streams._operators.windows import BOUNDS
 
 # How long after the first record an optional field has to show a value.
@@ -38,7 +38,7 @@ def warn_of_second_output(job: str, sink: Sink, nodes: Iterable[Node]) -> None:
 
 def warn_of_key_without_window(job: str, sink: Sink, key: Sequence[str]) -> None:
     """Warns if the user's key is the same for all windows of a group."""
-    if sink.is_windowed and key and set(key) <= set(sink.key) - set(BOUNDS):
+    if lacks_window(sink.results, key):
         log.warning(
             "job %s: the key of `%s` lacks the window, so compaction and upserts keep only one window of each key; "
             "omit `key` to keep them all",

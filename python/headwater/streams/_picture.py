@@ -7,7 +7,7 @@ from html import escape
 
 from headwater.streams._operators.inputs import Repartition, Source
 from headwater.streams._operators.node import Node
-from headwater.streams._operators.transforms import Sink
+from headwater.streams._operators.outputs import Sink
 
 _ROW, _HEIGHT, _GAP, _CHARACTER = 52, 28, 24, 8
 

@@ -22,6 +22,7 @@ from headwater.streams._operators.groups import Aggregation, Grouping, Reaggrega
 from headwater.streams._operators.inputs import Repartition, TableSource
 from headwater.streams._operators.joins import Lookup, UnlimitedJoin, WindowJoin, check_join
 from headwater.streams._operators.node import Node, Output
+from headwater.streams._operators.outputs import OutputRepartition, Sink, needs_repartition
 from headwater.streams._operators.rows import HIDDEN, column_names, require_columns, require_sortable
 from headwater.streams._operators.store import Store
 from headwater.streams._operators.summaries import Aggregates, Top
@@ -29,7 +30,6 @@ from headwater.streams._operators.table_joins import Responses, Subscriptions, T
 from headwater.streams._operators.tables import ChangeRepartition, ChangeSource, TableRows
 from headwater.streams._operators.transforms import (
     BatchFunction,
-    Sink,
     Transform,
     describe_function,
     on_numbered,
@@ -387,8 +387,10 @@ class Stream:
             isinstance(node, Sink) and node.topic == topic and node.encoding != encoding for node in self._job._nodes
         ):
             raise MisuseError(f"the job already writes `{topic}` with another format or registry")
-        name = self._job._next_name("output")
-        sink = Sink(name, self._node, topic, key=names, timestamp=timestamp, encoding=encoding)
+        parent = self._node
+        if needs_repartition(parent, names):
+            self._job._add(parent := OutputRepartition(*self._next_repartition(), parent, names))
+        sink = Sink(self._job._next_name("output"), parent, topic, key=names, timestamp=timestamp, encoding=encoding)
         self._job._add(sink)
         warn_of_second_output(self._job.name, sink, self._job._nodes)
         warn_of_key_without_window(self._job.name, sink, names)

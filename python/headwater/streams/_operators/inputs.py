@@ -376,8 +376,8 @@ class Repartition(Node):
             rows = rows.with_columns((f"{self.name}/{step.partition}/" + pl.col(RESULT)).alias(RESULT))
         if rows.is_empty():
             return {}
-        rows = rows.with_columns(unsigned_zero(pl.col(name)) for name in self.key if self.schema[name].is_float())
-        key = pl.col(KEY) if self.is_windowed else record_key(self.schema, self.key)
+        rows = rows.with_columns(unsigned_zero(pl.col(name)) for name in self.key if rows[name].dtype.is_float())
+        key = pl.col(KEY) if self.is_windowed or KEY in self.key else record_key(self.schema, self.key)
         parts = self._split(rows.with_columns(key), count)
         return {partition: list(_encoded(part)) for partition, part in parts.items()}
 

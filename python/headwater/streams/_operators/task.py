@@ -12,10 +12,10 @@ from headwater.errors import MisuseError
 from headwater.streams._errors import RESET_HINT, StateError
 from headwater.streams._operators.inputs import Repartition, Source, TableSource
 from headwater.streams._operators.node import Node, Output, Step
+from headwater.streams._operators.outputs import OutputRepartition, Sink
 from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, END, KEY, START, TIME, describe_columns
 from headwater.streams._operators.store import Store
 from headwater.streams._operators.tables import ChangeSource
-from headwater.streams._operators.transforms import Sink
 
 _FORMAT = "4"
 
@@ -59,6 +59,8 @@ class JobPlan:
             self._require_equal_counts(node)
         windows = [node.lineage() for node in nodes if node.span_ms]
         self.timed = {node for lineage in windows for node in lineage}
+        # An output needs the watermark to forget the results of closed windows.
+        self.timed |= {node for node in nodes if isinstance(node, OutputRepartition) and node.is_windowed}
         self.peers = {
             source: [peer for peer in self.sources if any(source in each and peer in each for each in windows)]
             for source in self.sources

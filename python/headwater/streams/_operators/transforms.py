@@ -1,27 +1,21 @@
-"""Transformations of single rows, and the output to a topic."""
+"""Transformations of single rows."""
 
 from __future__ import annotations
 
 import dis
 import inspect
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import Any
 
 import polars as pl
 
 from headwater.errors import MisuseError
 from headwater.streams._operators.node import REASON, Node, Output, Step
-from headwater.streams._operators.rows import HIDDEN, KEY, ORIGIN, RESULT, partitions_of, record_key
-from headwater.streams._operators.type_header import type_header
-from headwater.streams._operators.updates import destinations, exchange_destinations
+from headwater.streams._operators.rows import HIDDEN
 
 BatchFunction = Callable[[pl.DataFrame], pl.DataFrame]
 ROW = "_row"
 _REASON_CHARACTERS_MAX = 2000
-_PARTITION = "@@to"
-_PLACE = [KEY, _PARTITION]
-_NO_PARTITION = pl.lit(None, pl.Int32).alias(_PARTITION)
 
 
 def _is_row_wise(schema: pl.Schema, expression: pl.Expr | str) -> bool:
@@ -84,12 +78,20 @@ def on_numbered(function: BatchFunction, key: Sequence[str], schema: pl.Schema |
             raise MisuseError(f"the function must keep the column `{ROW}`, which links a row to its time and offset")
         originals, result = rows[result[ROW].cast(pl.Int64)], result.drop(ROW)
         if schema is not None:
-            result = result.select(pl.col(name).cast(dtype) for name, dtype in schema.items())
+            result = pl.DataFrame([_cast(result[name], dtype) for name, dtype in schema.items()])
         if any(name in result and not result[name].equals(originals[name]) for name in key):
             raise MisuseError("the function changed the key", hint="put the new key in a new column and call `key_by`")
         return result.hstack(originals[HIDDEN.names()])
 
     return apply
+
+
+def _cast(column: pl.Series, dtype: pl.DataType) -> pl.Series:
+    """Raises an error where Polars would cut off a fraction."""
+    has_fractions = column.dtype.is_float() or column.dtype.is_decimal()
+    if has_fractions and dtype.is_integer() and (column != column.floor()).any():
+        raise ValueError(f"`{column.name}` has a fraction, but its type in `schema` is {dtype}")
+    return column.cast(dtype)
 
 
 def apply_or_reject(function: BatchFunction, label: str, rows: pl.DataFrame, output: Output) -> list[pl.DataFrame]:
@@ -149,76 +151,3 @@ class Transform(Node):
                 hint="state the types with `map_batches(function, schema=...)`",
             )
         return result
-
-
-class Sink(Node):
-    """Writes rows to a topic.
-
-    Results of windows are partitioned without their window. Otherwise the results of all tasks would mix in each
-    partition, out of order, and be late for a job that reads them.
-
-    If an update can delete a result or change its record key, the sink remembers the keys, and writes tombstones.
-    """
-
-    def __init__(
-        self,
-        name: str,
-        parent: Node,
-        topic: str,
-        *,
-        key: Sequence[str],
-        timestamp: str | None,
-        encoding: Mapping[str, Any],
-    ) -> None:
-        super().__init__(topic, [parent], parent.schema, parent.key)
-        self.topic, self.topics, self.encoding = topic, [topic], encoding
-        self._record_key = record_key(self.schema, key, is_result=bool(self.updaters)) if key else None
-        self._columns = {"timestamp": pl.col(timestamp)} if timestamp else {}
-        # Whether two results may get the same key. A key that lacks the window has its own warning.
-        is_distinct = not key or self.is_windowed or (parent.result_key and set(parent.result_key) <= set(key))
-        self._may_share_keys = bool(self.updaters and not is_distinct)
-        can_change_key = not set(key) <= {*parent.key, *parent.result_key}
-        if self.updaters and (self.has_deletions or can_change_key or self._may_share_keys):
-            self.name, self.definition = name, f"the keys in `{topic}`, for tombstones"
-            self.stores = {name: destinations(self.empty.with_columns(_NO_PARTITION), _PLACE).schema}
-
-    def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
-        (rows,), columns, partition = batches, dict(self._columns), _NO_PARTITION
-        if self._record_key is not None:
-            rows = rows.with_columns(self._record_key)
-        elif self.is_windowed and len(rows):
-            count = step.partition_counts[self]
-            chosen = partitions_of(rows, self.key, count) if self.key else step.partition % count
-            columns["partition"] = partition = pl.lit(chosen, pl.Int32).alias(_PARTITION)
-        if self.stores:
-            placed = rows.with_columns(partition)
-            old = exchange_destinations(step, self, placed, _PLACE)
-            self._write_tombstones(step, placed, old)
-            self._check_keys(step, rows, old)
-        if len(rows):
-            # Only Avro has an `encoding`, and its schema has the types.
-            if not self.encoding and (headers := type_header(rows, self.schema)) is not None:
-                columns["headers"] = headers
-            step.output.write(self.topic, rows, **columns)
-            step.output.counts["written"] += len(rows)
-        return self.empty
-
-    def _check_keys(self, step: Step, rows: pl.DataFrame, old: pl.DataFrame) -> None:
-        """Warns if two current rows of this task have the same record key, because readers would keep only one."""
-        results = rows.drop_nulls(RESULT)
-        is_shared = results[KEY].is_duplicated().any()
-        if self._may_share_keys and not is_shared:
-            # The search reads the whole store, and a result that keeps its key was checked when it got it.
-            new = results.join(old, on=[RESULT, KEY], how="anti")[KEY]
-            is_shared = step.stores[self.name].where(KEY, new)[KEY].is_duplicated().any()
-        if is_shared:
-            step.output.warnings.add(
-                f"several rows have the same key in `{self.topic}`, so compaction and readers of its current state "
-                "keep only one of them; name the columns that tell them apart with `to(..., key=[...])`"
-            )
-
-    def _write_tombstones(self, step: Step, rows: pl.DataFrame, old: pl.DataFrame) -> None:
-        if len(gone := old.join(rows, on=_PLACE, how="anti", nulls_equal=True).unique(_PLACE)):
-            gone = gone.with_columns(pl.lit(None, HIDDEN[name]).alias(name) for name in ORIGIN)
-            step.output.write(self.topic, gone, value=pl.lit(None, pl.Binary), partition=pl.col(_PARTITION))
-            step.output.counts["written"] += len(gone)

@@ -17,14 +17,15 @@ from headwater.streams._operators.node import Node, Step
 from headwater.streams._operators.rows import END, RESULT, TIME, identity
 from headwater.streams._operators.store import BUCKET, ID, UNTIL, id_in
 
+# The result of a window is final when the watermark has passed its time. Other updates have no time.
+FINAL_AT = (pl.col(TIME).fill_null(END) + 1).alias(UNTIL)
+
 
 def destinations(rows: pl.DataFrame, columns: Sequence[str]) -> pl.DataFrame:
     """Returns the state rows that record where each update was sent. `columns` identify that destination."""
     # The suffix of an id must not contain `#`.
     place = identity(rows.schema, columns).str.replace_all("#", r"\u0023", literal=True)
-    # The result of a window is final when the watermark has passed its time. Other updates have no time.
-    until = pl.col(TIME).fill_null(END) + 1
-    hidden = {BUCKET: pl.col(RESULT), ID: id_in(RESULT, place), UNTIL: until}
+    hidden = {BUCKET: pl.col(RESULT), ID: id_in(RESULT, place), UNTIL: FINAL_AT}
     return rows.drop_nulls(RESULT).select(*columns, **hidden).unique(ID)
 
 

@@ -18,8 +18,8 @@ from headwater.errors import AuthorizationError, BrokerError, MisuseError
 from headwater.streams._errors import RESET_HINT, StateError, log
 from headwater.streams._operators.inputs import Source, TableSource
 from headwater.streams._operators.node import Node
+from headwater.streams._operators.outputs import Sink
 from headwater.streams._operators.task import JobPlan
-from headwater.streams._operators.transforms import Sink
 
 RECORD_BYTES_MAX = 8 << 20
 _FETCH_BYTES_MAX = 4 << 20
@@ -163,7 +163,7 @@ def check_changelog(admin: Admin, settings: Settings) -> None:
 
 def _table_outputs(plan: JobPlan) -> list[str]:
     """Returns the topics that only get updates. Windows are left to retention, because their keys never end."""
-    others = {sink.topic for sink in plan.sinks if sink.is_windowed or not _has_only_updates(sink)}
+    others = {sink.topic for sink in plan.sinks if sink.is_windowed or not _has_only_updates(sink.results)}
     return sorted({sink.topic for sink in plan.sinks} - others)
 
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import polars as pl
 
-from headwater._runtime.dead_letters import REJECTED_HINT
+from headwater._runtime.dead_letters import REJECTED_HINT, is_rejected_record
 from headwater._types import GroupMetadata, OffsetAndMetadata
 from headwater.errors import HeadwaterError, MisuseError
 from headwater.streams._errors import StateError
@@ -21,7 +21,6 @@ from headwater.streams._operators.rows import ORIGIN
 from headwater.streams._runner.dead_letters import DeadLetters
 from headwater.streams._runner.topics import RECORD_BYTES_MAX, Settings
 
-_RECORD_ERRORS = ("MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP")
 # The limit for each topic and task in one step. It is low because finding a record takes several transactions.
 _REJECTED_RECORDS_MAX = 100
 
@@ -29,7 +28,7 @@ Positions = Mapping[tuple[str, int], OffsetAndMetadata]
 
 
 def _is_about_a_record(error: HeadwaterError) -> bool:
-    return not error.fatal and (isinstance(error, MisuseError) or error.code in _RECORD_ERRORS)
+    return not error.fatal and (isinstance(error, MisuseError) or is_rejected_record(error))
 
 
 class Writer:
