@@ -272,16 +272,18 @@ def two_sizes(distant: Any) -> list[str]:
     ids=["describe", "first", "search", "newest", "hour"],
 )
 def test_a_small_question_fetches_no_more_from_a_larger_topic(
-    distant: Any, two_sizes: list[str], query: str, expected: list[Any]
+    distant: Any, two_sizes: list[str], monkeypatch: Any, query: str, expected: list[Any]
 ) -> None:
+    monkeypatch.setattr(executor, "SEARCHED_MIN", 10)
     relay, fetched = distant[1], []
     for topic in two_sizes:
         relay.reset()
         found = rows(query.replace(" T", f' "{topic}"'), relay.address, grace="5m")
         assert [value for (value,) in found] == expected
         fetched.append(relay.received_bytes)
-    assert fetched[1] <= 1.1 * fetched[0]
-    assert fetched[1] < 16_000_000
+    # Whole batches are fetched, and their limits depend on timing.
+    assert fetched[1] <= 1.5 * fetched[0]
+    assert fetched[1] < 10_000_000
 
 
 def test_a_look_says_how_to_get_all_fields(distant: Any, two_sizes: list[str], capsys: Any) -> None:

@@ -24,7 +24,7 @@ from headwater._duckdb.planner import Need
 from headwater._duckdb.query import CLOCKS, IDENTITIES, RESULT
 from headwater._duckdb.rows import Rows
 from headwater._duckdb.script import keyword, quoted, tokens
-from headwater._duckdb.views import View, Views
+from headwater._duckdb.views import View, Views, unfiltered
 from headwater._headwater import TableColumns
 from headwater._notebook import note
 from headwater._sources.names import DECODED, renamings
@@ -159,7 +159,7 @@ class Executor:
         rows = Rows(source, columns, self._watch, self._failures)
         self.has_json |= any(map(has_json, rows.schema))
         self._views.register(table, rows)
-        return quoted(table)
+        return unfiltered(table)
 
     def _execute(self) -> bool:
         """Runs the statement, and returns whether it has stored a result."""

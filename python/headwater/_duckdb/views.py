@@ -18,8 +18,10 @@ from headwater._duckdb.query import STATE
 from headwater._duckdb.script import keyword, quoted, words
 from headwater._duckdb.syntax import Parser
 
-# DuckDB 1.5 lets pyarrow evaluate conditions, which treats NaN and JSON differently. No condition passes a sample.
-_BARRIER = "USING SAMPLE 100% (system)" if duckdb.__version__.startswith("1.") else ""
+if duckdb.__version__.startswith("1."):
+    from headwater._duckdb import duckdb1
+else:
+    duckdb1 = None  # type: ignore[assignment]
 
 
 class View(NamedTuple):
@@ -72,14 +74,14 @@ class Views:
             self.current.append(view)
             # DuckDB wants some columns now, and looks them up again each time that it uses the view.
             self.register(view.table, pa.table({"unread": pa.nulls(0)}))
-            self.connection.execute(f"CREATE TEMP VIEW {quoted(view.name)} AS FROM {quoted(view.table)} {_BARRIER}")
+            self.connection.execute(f"CREATE TEMP VIEW {quoted(view.name)} AS FROM {unfiltered(view.table)}")
         self._unregister()
         if keyword(text) not in ("select", "from", "describe", "show", "summarize"):
             self._definitions += f"{text}\n"
 
     def register(self, table: str, rows: Any) -> None:
         self._registered.append(table)
-        self.connection.register(table, rows)
+        self.connection.register(table, duckdb1.Dataset(rows) if duckdb1 else rows)
 
     def reset(self) -> None:
         """Ends an attempt to run a statement: rolls back its transaction, and removes all rows."""
@@ -112,6 +114,11 @@ class Views:
     def _look_up(self, query: str) -> list[Any]:
         """Queries DuckDB's catalog for what earlier statements have created. That is slow even if it is empty."""
         return self.connection.execute(query).fetchall() if self._definitions else []
+
+
+def unfiltered(table: str) -> str:
+    """Returns the SQL for all rows of a registered table."""
+    return f"(FROM {quoted(table)} {duckdb1.BARRIER})" if duckdb1 else quoted(table)
 
 
 def _shows_tables(text: str) -> bool:
