@@ -5,6 +5,10 @@ has no reader for Avro without a download, so there it reads the same rows as JS
 
 Aims on two cores: 1.5 times DuckDB's speed, and 1.2 times for Parquet. At least 1.7 busy cores. Under 15 % of the CPU
 time on one thread outside the pool, which bounds the gain from more cores.
+
+With `--untidy`, no uncompressed shape should be slower than DuckDB, and the median should be 1.5 times as fast.
+Compressed batches may add the time to decompress them once. With `--questions`, a topic that is ten times as large
+should not slow down the first three, and one key should take at most 1.5 times as long as `count(*)`.
 """
 
 from __future__ import annotations
@@ -18,6 +22,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable
+from datetime import UTC, datetime
 from itertools import chain
 from pathlib import Path
 from statistics import median
@@ -27,25 +32,22 @@ import duckdb
 import headwater
 import polars as pl
 from headwater._headwater import forget_inferences
+from json_shapes import SHAPES, UNIFORM, UNTIDY, lines_of, rows_in
 from results import record
 
-DRAW = "CREATE MACRO draw(n, salt, count) AS (hash(n::text || salt) % count)::bigint"
-ORDER = """
-    n AS order_id, 'customer-' || draw(n, 'customer', 100000) AS customer,
-    ['DE', 'FR', 'US', 'JP', 'BR', 'IN'][1 + draw(n, 'country', 6)] AS country,
-    ['created', 'paid', 'shipped', 'returned'][1 + draw(n, 'status', 4)] AS status,
-    draw(n, 'amount', 50000) / 100 AS amount, TIMESTAMP '2026-01-01' + to_seconds(n) AS created_at
-"""
-SHAPES = {
-    "flat JSON": f"""{ORDER}, 1 + draw(n, 'quantity', 9) AS quantity, draw(n, 'gift', 10) = 0 AS is_gift,
-        left(sha256(n::text) || ' leave it at the door', 40 + draw(n, 'note', 46)) AS note""",
-    "nested JSON": f"""{ORDER},
-        {{'city': 'city-' || draw(n, 'city', 500), 'zip': draw(n, 'zip', 90000), 'geo': {{'zone': n % 12}}}} AS address,
-        [{{'sku': 'sku-' || draw(n + i, 'sku', 5000), 'count': i + 1}} FOR i IN range(1 + n % 3)] AS items""",
-    "number-heavy JSON": ORDER + "".join(f", draw(n, 'x{at}', 1e15::bigint) / 7e12 AS x{at}" for at in range(8)),
-}
-SHAPES["Avro"] = SHAPES["flat JSON"]
 GROUP_BY = "SELECT country, status, sum(amount) FROM {} GROUP BY ALL ORDER BY ALL"
+#: The first event of `--questions`. Each hour has the same number of events, however large the topic is.
+START, EVENTS_PER_HOUR = datetime(2026, 1, 1, tzinfo=UTC), 18_000
+QUESTIONS: dict[str, tuple[str, dict[str, Any]]] = {
+    "DESCRIBE": ("DESCRIBE events", {}),
+    "the newest rows": ("FROM events ORDER BY __timestamp DESC LIMIT 10", {}),
+    "the first hour, with grace": (
+        "SELECT count(*), sum(amount) FROM events WHERE __timestamp < '2026-01-01 01:00'",
+        {"grace": "5m"},
+    ),
+    "one key": ("FROM events WHERE __key = 'user-7'", {}),
+    "count(*)": ("SELECT count(*) FROM events", {}),
+}
 
 
 class Task(NamedTuple):
@@ -54,31 +56,40 @@ class Task(NamedTuple):
     theirs: Callable[[], Any]
 
 
-def write_lines(file: Path, shape: str, rows: int) -> None:
-    query = f"SELECT {SHAPES[shape]} FROM range({rows}) AS numbers(n)"
-    duckdb.connect().execute(DRAW).execute(f"COPY ({query}) TO '{file}' (FORMAT json)")
+def write_lines(file: Path, shape: str, rows: int) -> list[bytes]:
+    lines = lines_of(shape, rows)
+    file.write_bytes(b"\n".join([*lines, b""]))
+    return lines
 
 
 def rows_of(file: Path) -> Any:
     return duckdb.connect().read_json(str(file)).to_arrow_table()
 
 
-def fill(broker: headwater.Broker, topic: str, file: Path, *, partitions: int, is_avro: bool) -> None:
+def fill(broker: headwater.Broker, shape: str, lines: list[bytes], file: Path, partitions: int) -> None:
     with headwater.Admin(broker) as admin:
-        admin.create_topic(topic, partitions=partitions)
-    with headwater.Producer(broker, compression_type="none") as producer, file.open("rb") as lines:
-        if is_avro:
-            producer.send_arrow(topic, rows_of(file), value_format="avro")
-        while not is_avro and (some := lines.readlines(8 << 20)):
-            producer.produce_many(topic, [line.rstrip() for line in some])
+        admin.create_topic("orders", partitions=partitions)
+    codec = SHAPES[shape].codec
+    batching: dict[str, Any] = {"batch_size": 1, "linger_ms": 0} if codec else {}
+    with headwater.Producer(broker, compression_type=codec or "none", **batching) as producer:
+        if shape == "Avro":
+            producer.send_arrow("orders", rows_of(file), value_format="avro")
+        else:
+            producer.produce_many("orders", lines)
 
 
-def tasks(topic: str, cluster: Any, file: Path, threads: int | None) -> list[Task]:
-    table, lines, out = headwater.Topic(topic, cluster), f"read_json('{file}')", file.with_name("out")
+def shape_of(table: Any) -> tuple[int, int]:
+    """Returns the number of rows and fields. The columns about bad rows do not count."""
+    return len(table), sum(not name.startswith("__") for name in table.column_names)
+
+
+def tasks(topic: str, cluster: Any, file: Path, threads: int | None, json_options: str = "") -> list[Task]:
+    table, out = headwater.Topic(topic, cluster), file.with_name("out")
+    lines = f"read_json('{file}'{json_options})"
     options = {"columns": ["__fields"], "threads": threads}
 
-    def theirs(query: str) -> Any:
-        return duckdb.connect(config={"threads": threads} if threads else {}).execute(query)
+    def theirs() -> duckdb.DuckDBPyConnection:
+        return duckdb.connect(config={"threads": threads} if threads else {})
 
     def export() -> int:
         return headwater.export(topic, cluster, out / "table", progress=False, **options).records
@@ -87,17 +98,17 @@ def tasks(topic: str, cluster: Any, file: Path, threads: int | None) -> list[Tas
         Task(
             "GROUP BY",
             lambda: headwater.sql(GROUP_BY.format(topic), cluster, threads=threads).fetchall(),
-            lambda: theirs(GROUP_BY.format(lines)).fetchall(),
+            lambda: theirs().execute(GROUP_BY.format(lines)).fetchall(),
         ),
         Task(
             "to Arrow",
-            lambda: [table.to_arrow(**options).shape],
-            lambda: [theirs(f"FROM {lines}").to_arrow_table().shape],
+            lambda: [shape_of(table.to_arrow(**options))],
+            lambda: [shape_of(theirs().sql(f"FROM {lines}").to_arrow_table())],
         ),
         Task(
             "to Parquet",
             lambda: [(export(),)],
-            lambda: theirs(f"COPY (FROM {lines}) TO '{out}/rows.parquet' (COMPRESSION zstd)").fetchall(),
+            lambda: theirs().execute(f"COPY (FROM {lines}) TO '{out}/rows.parquet' (COMPRESSION zstd)").fetchall(),
         ),
     ]
 
@@ -142,7 +153,8 @@ def serial_share(work: Callable[[], Any], folder: Path) -> float:
     return max(each for name, each in spent if name != "headwater-pool") / sum(each for _, each in spent)
 
 
-def compare(label: str, task: Task, folder: Path, rounds: int) -> None:
+def compare(label: str, task: Task, folder: Path, rounds: int) -> float:
+    """Returns how many times as fast as DuckDB the task is."""
     ours, theirs, cores = [], [], []
     for _ in range(rounds):
         (answer, seconds, busy), (expected, other, _) = timed(task.ours, folder), timed(task.theirs, folder)
@@ -157,6 +169,59 @@ def compare(label: str, task: Task, folder: Path, rounds: int) -> None:
         flush=True,
     )
     record(workload, "s", {"Headwater": ours, "DuckDB": theirs, "busy cores": cores, "% on one thread": [share]})
+    return median(theirs) / median(ours)
+
+
+def compare_shape(shape: str, options: argparse.Namespace) -> list[float]:
+    """Runs all tasks on one shape, and returns the results of `compare`."""
+    codec, ratios = SHAPES[shape].codec, []
+    rows = rows_in(shape, options.megabytes) if options.megabytes else options.rows
+    with tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        lines = write_lines(file := folder / "rows.json", shape, rows)
+        print(f"{shape}: {file.stat().st_size // rows} bytes per line")
+        for partitions in options.partitions:
+            with headwater.Broker(folder / "data", config={"headwater.flush": "none"}) as broker:
+                fill(broker, shape, lines, file, partitions)
+                cluster = broker.bootstrap_servers if options.tcp else broker
+                label = f"{shape}, {partitions} partition{'s' * (partitions > 1)}{', over TCP' * options.tcp}"
+                for task in tasks("orders", cluster, file, options.threads, SHAPES[shape].options):
+                    ratios.append(compare(label, task, folder, options.rounds))
+                if codec:
+                    scan = headwater.scan("orders", cluster, columns=["offset"], value_format="bytes")
+                    print(f"{label}, only reading and decompressing: {timed(scan.to_arrow, folder)[1]:.3f} s")
+            shutil.rmtree(folder / "data")
+    return ratios
+
+
+def ask_questions(options: argparse.Namespace) -> None:
+    """Times each question on a topic with keys and 12 partitions, and again when it is ten times as large."""
+    lines = lines_of("flat JSON", rows_in("flat JSON", options.megabytes or 150))
+    keys, step = [f"user-{at % 50_000}" for at in range(len(lines))], 3_600_000 // EVENTS_PER_HOUR
+    seconds: dict[str, dict[str, list[float]]] = {question: {} for question in QUESTIONS}
+    with (
+        tempfile.TemporaryDirectory() as name,
+        headwater.Broker(Path(name, "data"), config={"headwater.flush": "none"}) as broker,
+        headwater.Producer(broker, compression_type="none") as producer,
+    ):
+        with headwater.Admin(broker) as admin:
+            admin.create_topic("events", partitions=12, config={"retention.ms": -1})
+        cluster = broker.bootstrap_servers if options.tcp else broker
+
+        def ask(query: str, arguments: dict[str, Any]) -> float:
+            return timed(lambda: headwater.sql(query, cluster, **arguments).fetchall(), Path(name))[1]
+
+        for copies in range(1, 11):
+            first = int(START.timestamp() * 1000) + (copies - 1) * len(lines) * step
+            producer.produce_many("events", lines, keys, timestamps=range(first, first + len(lines) * step, step))
+            producer.flush()
+            if copies in (1, 10):
+                size = f"{copies * sum(map(len, lines)) / 1e6:,.0f} MB"
+                for question, query in QUESTIONS.items():
+                    seconds[question][size] = [ask(*query) for _ in range(options.rounds)]
+    for question, by_size in seconds.items():
+        print(f"{question}:", ", ".join(f"{median(rounds):.3f} s with {size}" for size, rounds in by_size.items()))
+        record(question, "s", by_size)
 
 
 def compare_sending(file: Path, rounds: int) -> None:
@@ -177,31 +242,31 @@ def compare_sending(file: Path, rounds: int) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", type=int, default=2_000_000)
+    parser.add_argument("--megabytes", type=float, help="the size of each shape as JSON, instead of --rows")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--shapes", nargs="+", choices=SHAPES, default=list(SHAPES))
+    parser.add_argument("--shapes", nargs="+", choices=SHAPES, metavar="SHAPE", help=f"of: {'; '.join(SHAPES)}")
     parser.add_argument("--partitions", nargs="+", type=int, default=[1, 6])
+    parser.add_argument("--untidy", action="store_true", help="the shapes of real logs: 100 MB, 12 partitions, 1 round")
+    parser.add_argument("--questions", action="store_true", help="ask small questions of a topic at two sizes instead")
     parser.add_argument("--threads", type=int, help="of both sides; default: one for each core")
     parser.add_argument("--tcp", action="store_true", help="read over Kafka's protocol, not from the broker's files")
     parser.add_argument("--send", action="store_true", help="compare `send_arrow` with Polars instead")
+    if parser.parse_args().untidy:
+        parser.set_defaults(megabytes=100, partitions=[12], rounds=1)
     options = parser.parse_args()
     if options.send:
         with tempfile.TemporaryDirectory() as name:
             write_lines(file := Path(name, "rows.json"), "flat JSON", options.rows)
             compare_sending(file, options.rounds)
         return
-    for shape in options.shapes:
-        with tempfile.TemporaryDirectory() as name:
-            folder = Path(name)
-            write_lines(file := folder / "rows.json", shape, options.rows)
-            print(f"{shape}: {file.stat().st_size // options.rows} bytes per line")
-            for partitions in options.partitions:
-                with headwater.Broker(folder / "data") as broker:
-                    fill(broker, "orders", file, partitions=partitions, is_avro=shape == "Avro")
-                    cluster = broker.bootstrap_servers if options.tcp else broker
-                    label = f"{shape}, {partitions} partition{'s' * (partitions > 1)}{', over TCP' * options.tcp}"
-                    for task in tasks("orders", cluster, file, options.threads):
-                        compare(label, task, folder, options.rounds)
-                shutil.rmtree(folder / "data")
+    if options.questions:
+        ask_questions(options)
+        return
+    ratios = {
+        shape: compare_shape(shape, options) for shape in options.shapes or (UNTIDY if options.untidy else UNIFORM)
+    }
+    if plain := [ratio for shape in ratios if SHAPES[shape].codec in (None, "none") for ratio in ratios[shape]]:
+        print(f"without compression: at least {min(plain):.2f}x, median {median(plain):.2f}x")
 
 
 if __name__ == "__main__":
