@@ -47,12 +47,13 @@ def read_task(task: Task, layout: Layout, read: ReadOptions, origin: Origin | No
 
 
 def _joined(batches: Iterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
-    """Joins small batches. Each partition has its own, and a batch costs Spark and us as much as thousands of rows."""
+    """Joins small batches. Each partition has its own, and converting and sending one has a fixed cost."""
     waiting: list[pa.RecordBatch] = []
     size = 0
     for batch in batches:
         batch_bytes = batch.get_total_buffer_size()
-        if waiting and (size + batch_bytes > JOINED_BYTES_MAX or not batch.schema.equals(waiting[0].schema, True)):
+        is_full = size + batch_bytes > JOINED_BYTES_MAX
+        if waiting and (is_full or not batch.schema.equals(waiting[0].schema, check_metadata=True)):
             yield from pa.Table.from_batches(waiting).combine_chunks().to_batches()
             waiting, size = [], 0
         if batch_bytes > JOINED_BYTES_MAX:

@@ -13,7 +13,7 @@ from pyspark.sql.streaming.datasource import (
 )
 
 from pyspark_headwater.checkpoints import Checkpoint
-from pyspark_headwater.errors import without_traceback
+from pyspark_headwater.errors import warnings_in_log, without_traceback
 from pyspark_headwater.stream import StreamReader
 
 
@@ -35,7 +35,7 @@ class LimitedStreamReader(StreamReader, SupportsTriggerAvailableNow):
 
     def prepareForTriggerAvailableNow(self) -> None:
         """Stores the offsets at which this run ends."""
-        with without_traceback("fetching the latest offsets"):
+        with without_traceback("fetching the latest offsets"), warnings_in_log():
             cluster = self._look_up()
             # Ignore missing topics here: planning the first batch detects them, since it has the offsets read so far.
             self._target = cluster.end(cluster.subscribed(self.read_options.subscription, gone=None))

@@ -86,6 +86,18 @@ def test_a_task_joins_its_small_batches(distant: Any) -> None:
     assert records_of(query) == sorted(sent, key=lambda record: record[:2])
 
 
+@pytest.mark.filterwarnings("ignore:no type holds all values")
+def test_joined_batches_keep_nested_values(bootstrap: str, topic: str) -> None:
+    with headwater.Producer(bootstrap) as producer:
+        for n, mixed in enumerate(['"a"', "[1]", "null"]):
+            value = f'{{"list": {[{"a": n}] * n}, "mixed": {mixed}, "any": {mixed}}}'.replace("'", '"')
+            producer.produce(topic, value, partition=n, headers=[("h", b"v")] * n)
+    options = {"subscribe": topic, "valueFormat": "json", "valueSchema": "any variant, ...", "includeHeaders": "true"}
+    joined = Query(bootstrap, None, startingOffsets="earliest", **options).run()
+    assert joined == Query(bootstrap, None, startingOffsets="earliest", minPartitions="3", **options).run()
+    assert [(len(row["list"]), row["mixed"]) for row in joined] == [(0, "a"), (1, "[1]"), (2, None)]
+
+
 def test_the_bounds_do_not_wait_for_the_metadata() -> None:
     with distant_broker(0.1) as (broker, relay):
         topics = create(broker, 2)

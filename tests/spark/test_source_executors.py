@@ -34,9 +34,8 @@ def test_the_driver_shows_losses_but_no_secrets(bootstrap: str, topic: str, tmp_
         variables = os.environ | {"PYTHONPATH": os.pathsep.join([str(TESTS), os.environ["PYTHONPATH"]])}
         done = subprocess.run(job, env=variables, capture_output=True, text=True, check=False, timeout=580)
     assert "rows: 18 13" in done.stdout, done.stderr[-5000:]
-    assert [
-        line.partition("may have been lost: ")[2] for line in done.stderr.splitlines() if "WARN headwater" in line
-    ] == [
+    warnings = [line for line in done.stderr.splitlines() if "WARN headwater" in line and "has no effect" not in line]
+    assert [line.partition("may have been lost: ")[2] for line in warnings] == [
         f"{topic}-1: offsets 5 to 6 were deleted, the partition starts at 7",
         f"option startingOffsets: {topic}-1 has no offset 3, it holds 7 to 10",
     ]

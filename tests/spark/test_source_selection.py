@@ -83,7 +83,7 @@ def test_the_bytes_do_not_grow_with_the_topic(distant: Any, histories: dict[int,
         assert len(Frame(relay.address, None, **options, **JSON).rows("text")) == count
         received.append(relay.received_bytes)
     small, large = received
-    assert large < min(1.1 * small, 1_500_000)
+    assert 1000 * count < large < min(1.1 * small, 1_500_000)
 
 
 @pytest.mark.filterwarnings("ignore:no type holds all values")
