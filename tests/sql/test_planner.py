@@ -49,6 +49,8 @@ def summary(need: Need) -> str:
         ("FROM t WHERE a > 1 LIMIT 5", "*; a; first"),
         ("SELECT count(*) FROM (FROM t WHERE a > 1 LIMIT 5)", "a; a"),
         ("SELECT sum(a) FROM t LIMIT 5", "a; all"),
+        ("SELECT current_date, count(*) FROM t LIMIT 1", "current_date; all"),
+        ("SELECT decode(__key), a FROM t LIMIT 5", "__key a; all; first"),
         ("SELECT a + 1 FROM t ORDER BY __timestamp DESC LIMIT ?", "__timestamp a; all; __timestamp"),
         ("SELECT *, a AS __timestamp FROM t ORDER BY __timestamp DESC LIMIT 5", "*; all; a"),
         ("FROM t ORDER BY __timestamp LIMIT 5", "*; all"),

@@ -647,6 +647,7 @@ def test_the_command(broker: Any, topic: str, tmp_path: Path, capfd: Any) -> Non
     assert run(query, "--format", "csv", "--start", "-1") == "n\n2\n"
     assert run(query, "--format=json", "--topic-option", f"{topic}:value-schema=n string") == '{"n":"1"}\n{"n":"2"}\n'
     assert run(f'SELECT count(value) n FROM "{topic}"', "--value-format=bytes", "--format=json") == '{"n":2}\n'
+    assert run(f"{query} WHERE __timestamp <= now()", "--grace=5m", "--format=csv") == "n\n1\n2\n"
     assert run(query, "--to", str(file)) == ""
     with pytest.raises(QueryError):
         run("SELECT error('no')", "--to", str(file))

@@ -106,13 +106,11 @@ def _sort_column(query: Query) -> Path:
 
 
 def _is_listing(query: Query) -> bool:
-    """Returns whether a query shows fields as they are. One plain column proves that it has no aggregates."""
-    computed = [output for output in query.outputs if output.column is None]
-    uses_fields = any(each.name == "*" or any(path[-1] not in DECODED for path in each.uses) for each in computed)
-    # In `WHERE`, a rare field would hide an alias of the same name.
-    aliases = {(output.name,) for output in query.outputs if output.uses and output.uses != {(output.name,)}}
+    """Returns whether a query shows the fields of its rows as they are."""
+    aliases = {(output.name,) for output in query.outputs if output.name not in (output.column or ())}
+    # In `WHERE`, a field that a sample lacks would hide an alias of the same name.
     uses_alias = any(condition.column in aliases for condition in query.conditions)
-    return len(computed) < len(query.outputs) and not (uses_fields or uses_alias)
+    return bool(query.outputs) and not uses_alias and not any(output.computes for output in query.outputs)
 
 
 def _origin(query: Query, path: Path) -> Path:

@@ -49,7 +49,8 @@ class Output(NamedTuple):
     name: str
     # None if the item is computed.
     column: Path | None
-    uses: frozenset[Path] = frozenset()
+    # Whether it may be an aggregate, or compute something from a field.
+    computes: bool = False
     excluded: frozenset[str] = frozenset()
 
 

@@ -12,6 +12,7 @@ from typing import Any
 
 from headwater._duckdb.query import CLOCKS, STATE, Condition, Expression, Input, Limit, Output, Path, Query
 from headwater._duckdb.script import split_query
+from headwater._sources.names import DECODED
 
 # The CTEs that a name can mean. None is one that is defined later.
 _Scope = Mapping[str, Query | None]
@@ -179,9 +180,10 @@ def _output(item: Any) -> Output:
         qualifier = (item["relation_name"].lower(),) if item["relation_name"] else ()
         return Output("*", qualifier, excluded=frozenset(map(str.lower, item["exclude_list"])))
     if _has_unnamed(item):
-        return Output("*", None)
+        return Output("*", None, computes=True)
     path = _path(item)
-    return Output(item["alias"].lower() or "".join(path[-1:]), path or None, frozenset(_paths(item)))
+    shows_record = _functions(item) <= {"decode"} and all(each[-1] in DECODED for each in _paths(item))
+    return Output(item["alias"].lower() or "".join(path[-1:]), path or None, computes=not (path or shows_record))
 
 
 def _conditions(node: Any, clocks: Sequence[str]) -> Iterator[Condition]:
