@@ -2,6 +2,7 @@
 
 use std::ffi::CString;
 use std::path::PathBuf;
+use std::sync::LazyLock;
 
 use headwater_client::{
     AdminConfig, ConfigError, ConfigFile, ConfigKey, ConsumerConfig, ProducerConfig, SecuritySettings,
@@ -51,10 +52,16 @@ impl ClientSettings {
 
     /// Removes the settings that only producers have, so that one `config` serves all calls of a program.
     pub(crate) fn for_reading(mut self) -> Self {
-        let has =
-            |keys: Vec<ConfigKey>, name: &str| keys.iter().any(|key| key.name == name.replace('_', "."));
-        self.given
-            .retain(|(name, _)| has(ConsumerConfig::keys(), name) || !has(ProducerConfig::keys(), name));
+        // A Spark stream gets here three times for each topic of each micro-batch.
+        static OF_PRODUCERS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| {
+            let (mut keys, shared) = (ProducerConfig::keys(), ConsumerConfig::keys());
+            keys.retain(|key| shared.iter().all(|other| other.name != key.name));
+            keys
+        });
+        self.given.retain(|(name, _)| {
+            let name = name.replace('_', ".");
+            OF_PRODUCERS.iter().all(|key| key.name != name)
+        });
         self
     }
 
