@@ -44,7 +44,8 @@ A typed read can have these optional columns. Name them in `includeColumns` or i
 | `__schema_id` | int | the id of the value's schema |
 | `__type` | string | the full name of the value's record type; added by default if inference finds several |
 
-As in `headwater.scan`, inferred types are those of the records that the options select by partition, offset and time.
+As [in scans and SQL](reference/read-options.md#where-types-come-from), inferred types are those of the records that the
+options select by partition, offset and time.
 `load()` reads only these records, so a narrow read of a large topic is cheap. If there are none, a sample of the topic
 gives the fields. For a stream that starts at `latest`, all present records count. To make `load()` quick, set
 `valueSample` or `valueSchema`. A stream that starts near the end may see too few records, so give it a `valueSchema`.
