@@ -1,6 +1,6 @@
 """Shows the progress of long reads as one status line, in a terminal or below a notebook's cell.
 
-The line is shared by the whole process, because other libraries read our scans in threads of their own. It appears
+The line is shared by the whole process, because other libraries read our scans in their own threads. It appears
 after two seconds, and is removed at the end. Jobs, pipelines and exporters show theirs with `_runtime/progress.py`.
 """
 

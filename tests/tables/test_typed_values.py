@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime as dt
 import json
 import re
+import subprocess
 from collections.abc import Callable
 from decimal import Decimal
 from pathlib import Path
@@ -16,6 +17,7 @@ import polars as pl
 import pyarrow as pa
 import pyarrow.dataset as ds
 import pytest
+from support.server import HEADWATER
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -559,3 +561,18 @@ def test_lost_digits_of_a_time_get_a_warning(broker, topic, kind, exact, cut):
         producer.produce(topic, json.dumps({"exact": exact, "cut": cut}))
     with pytest.warns(RuntimeWarning, match="`cut` lose digits"):
         pa.table(headwater.scan(topic, broker, value_format="json", value_schema={"exact": kind, "cut": kind}))
+
+
+@pytest.mark.parametrize(
+    ("flags", "message"),
+    [
+        (["--value-format=bytes", "--envelope=connect"], "`--envelope` has no effect with `--value-format bytes`"),
+        (["--schema-registry=http://127.0.0.1:1"], "a format with schemas, such as `--value-format auto`"),
+    ],
+)
+def test_the_command_line_names_its_own_options(
+    broker: headwater.Broker, topic: str, flags: list[str], message: str
+) -> None:
+    command = [*HEADWATER, "consume", topic, "-b", str(broker.bootstrap_servers), *flags]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, message in done.stderr) == (2, True), done.stderr
