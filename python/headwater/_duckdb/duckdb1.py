@@ -1,6 +1,6 @@
 """Keeps DuckDB 1.5 from passing our rows through pyarrow's scanner. Later versions read an Arrow stream directly.
 
-That scanner compares NaN and JSON differently, reads far ahead in threads of its own, and rejects fields such as
+That scanner compares NaN and JSON differently, reads far ahead in separate threads, and rejects fields such as
 `__filename`. DuckDB only does without it if it is given a dataset, so we pretend to be one.
 """
 

@@ -46,7 +46,7 @@ def _union(one: Need, other: Need) -> Need:
 
 def _needs(relation: Query | str, outer: Need) -> Iterator[tuple[str, Need]]:
     if isinstance(relation, str):
-        # Nobody knows in advance how many records hold enough rows that meet a condition.
+        # With conditions, only the result can show whether a number of records has held enough rows.
         is_unknown = outer.filters != ((),) and not outer.is_result
         yield relation, replace(outer, limit=None) if is_unknown else outer
         return
