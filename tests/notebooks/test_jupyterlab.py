@@ -8,15 +8,21 @@ from __future__ import annotations
 import io
 import json
 import os
+import random
 import re
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
+import headwater
 import nbformat
 import pytest
+from headwater import _html
+from headwater._live.picture import draw
+from headwater._live.survey import Survey
 from playwright.sync_api import Locator, Page, expect
 from support import REPOSITORY
 from support.browser import TIMEOUT_MS, answers, launch, save_tall_screenshot, says_live
@@ -28,6 +34,7 @@ pytestmark = pytest.mark.external
 
 PICTURES = os.environ.get("HEADWATER_TEST_PICTURES")
 [README_VIEW] = [each.code for each in snippets(REPOSITORY / "README.md") if ".watch()" in each.code]
+SHOPS = ["oslo", "rome", "lima", "kyiv", "bonn", "pune"]
 CELLS = {
     "nothing": "pass",
     "readme": f"import headwater, pandas as pd\nbroker = headwater.Broker()\n{README_VIEW}",
@@ -36,7 +43,7 @@ import random, threading, time, headwater, pandas as pd
 broker = headwater.Broker()
 headwater.Admin(broker).create_topic("orders", partitions=3)
 draw, shops = random.Random(1), ["oslo", "rome", "lima", "kyiv", "bonn", "pune"]
-items = ["tea", "bread", "apples", "$5 or $6"]
+items = ["tea", "bread", "apples", "cheese"]
 rows = [(draw.choice(shops), draw.choice(items), draw.randrange(100, 2000) / 100) for _ in range(5000)]
 orders = pd.DataFrame(rows, columns=["shop", "item", "price"])
 
@@ -44,14 +51,15 @@ def join():
     def work():
         settings = {"auto_offset_reset": "earliest", "auto_commit_interval_ms": 300, "heartbeat_interval_ms": 300}
         for _ in headwater.Consumer(broker, "orders", group="billing", **settings):
-            time.sleep(0.3)
+            time.sleep(0.22)
     threading.Thread(target=work, daemon=True).start()
 """,
     "watch": 'headwater.replay(orders, broker, "orders", rate=5, key="shop")\nbroker.topics["orders"].watch()',
     "first": "join()",
     "second": "join()",
     "attack": """markup = "<img src=x onerror='window.attacked = true'>"
-headwater.Producer(broker).send("other", '{"%s": "%s"}' % (markup, markup), key=markup).result()
+value = '{"%s": "%s", "price": "$5 or $6"}' % (markup, markup)
+headwater.Producer(broker).send("other", value, key=markup).result()
 broker.topics["other"].watch()""",
     "chart": """query = "SELECT item, sum(price) AS revenue FROM orders GROUP BY 1 ORDER BY 1"
 headwater.watch_sql(query, broker)
@@ -117,11 +125,29 @@ def wait_for_kernel(page: Page) -> None:
     until(has_run, "the kernel does not answer")
 
 
-def record(page: Page, frames: list[str], view: Locator, seconds: float) -> None:
-    """Keeps the HTML of a view, because screenshots would be too slow for an even pace."""
-    for _ in range(int(2 * seconds) if PICTURES else 0):
-        frames.append(view.inner_html())
-        page.wait_for_timeout(450)
+def frames_of(shops: list[str], joins: tuple[int, ...] = ()) -> list[str]:
+    """Returns the pictures of a topic that gets an order of each of `shops`, and a consumer at each frame of `joins`.
+
+    They are drawn here step by step, because the pace of a browser depends on the load of its machine.
+    """
+    settings = {"group": "billing", "auto_offset_reset": "earliest", "heartbeat_interval_ms": 100}
+    with headwater.Broker() as broker, headwater.Producer(broker) as producer, ExitStack() as stack:
+        headwater.Admin(broker).create_topic("orders", partitions=3)
+        survey, frames, consumers = stack.enter_context(closing(Survey("orders", broker, {}, None, None))), [], []
+        began = time.monotonic()
+        for frame, first in enumerate(range(0, len(shops), 2)):
+            for amount, shop in enumerate(shops[first : first + 2], first):
+                producer.send("orders", json.dumps({"shop": shop, "amount": amount}), key=shop).result()
+            if frame in joins:
+                consumers.append(stack.enter_context(headwater.Consumer(broker, "orders", **settings)))
+            # One consumer falls behind, and two catch up.
+            for consumer in consumers:
+                if consumer.poll(timeout=0.02, max_records=min(len(consumers), 2)):
+                    with suppress(headwater.HeadwaterError):
+                        consumer.commit()
+            frames.append(_html.block(draw(survey.look()).html))
+            time.sleep(max(began + 0.4 * (frame + 1) - time.monotonic(), 0))
+    return frames
 
 
 def save_recording(frames: list[str], screen: Locator, path: Path) -> None:
@@ -137,18 +163,17 @@ def save_recording(frames: list[str], screen: Locator, path: Path) -> None:
     for page, image in zip(pages, images, strict=True):
         page.paste(image)
     first, *others = (page.quantize(128, Image.Quantize.FASTOCTREE, dither=Image.Dither.NONE) for page in pages)
-    first.save(path, save_all=True, append_images=others, duration=500, loop=0, optimize=True)
+    first.save(path, save_all=True, append_images=others, duration=400, loop=0, optimize=True)
 
 
 @pytest.mark.parametrize("theme", ["light", pytest.param("dark", marks=pytest.mark.slow)])
 def test_views(tmp_path: Path, theme: str) -> None:
     with jupyterlab(tmp_path, theme) as address, launch() as browser:
-        page, frames = browser.new_page(viewport={"width": 1100, "height": 800}), list[str]()
+        page = browser.new_page(viewport={"width": 1100, "height": 800})
         page.set_default_timeout(TIMEOUT_MS)
         page.goto(address)
         wait_for_kernel(page)
         view = run(page, "readme").nth(2)
-        record(page, readme_frames := list[str](), view, 10)
         expect(view).to_contain_text(re.compile("P0.*[a-z]{4}.*next.*P1.*[a-z]{4}.*next.*P2.*[a-z]{4}.*next"))
 
         run(page, "setup")
@@ -156,15 +181,15 @@ def test_views(tmp_path: Path, theme: str) -> None:
         # The replay and the topic each have a picture and a status.
         expect(outputs).to_have_count(4)
         run(page, "first")
-        record(page, frames, view := outputs.nth(2), 8)
-        expect(view).to_contain_text("member 1 (P0 P1 P2)")
+        expect(view := outputs.nth(2)).to_contain_text("member 1 (P0 P1 P2)")
         run(page, "second")
         expect(view).to_contain_text("has rebalanced, and has 2 members")
-        record(page, frames, view, 6)
 
-        expect(run(page, "attack").first).to_contain_text("<img src=x onerror=")
+        expect(attacked := run(page, "attack").first).to_contain_text("<img src=x onerror=")
         table, chart = (charts := run(page, "chart")).first, charts.nth(2).locator("img")
-        expect(table).to_contain_text("$5 or $6")
+        expect(table).to_contain_text("cheese")
+        # Jupyter would draw the text between two dollar signs as a formula.
+        expect(attacked).to_contain_text("$5 or $6")
         expect(chart).not_to_have_attribute("src", chart.get_attribute("src") or "")
         expect(run(page, "tables").last).to_contain_text("item")
         assert page.evaluate("window.attacked") is None
@@ -186,5 +211,6 @@ def test_views(tmp_path: Path, theme: str) -> None:
             outputs.last.scroll_into_view_if_needed()
             page.screenshot(path=Path(PICTURES, f"{theme}-reloaded.png"))
         if PICTURES and theme == "light":
-            save_recording(readme_frames, view, Path(PICTURES, "watch.gif"))
-            save_recording(frames, view, Path(PICTURES, "watch-group.gif"))
+            save_recording(frames_of(SHOPS * 8), view, Path(PICTURES, "watch.gif"))
+            shops = random.Random(1).choices(SHOPS, k=64)
+            save_recording(frames_of(shops, joins=(2, 14)), view, Path(PICTURES, "watch-group.gif"))

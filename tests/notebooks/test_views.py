@@ -16,7 +16,7 @@ import polars as pl
 import pyarrow as pa
 import pytest
 from headwater import Topic
-from headwater._live.keys import labels
+from headwater._live.keys import Colors, labels
 from headwater.errors import MisuseError
 from support.apache_kafka import Kafka
 from support.cluster import until
@@ -129,12 +129,18 @@ def test_labels_show_what_tells_keys_apart(keys: list[Any], expected: list[str])
     assert [found[key] for key in raw] == expected
 
 
+def test_a_few_keys_have_different_colors_however_they_are_spread() -> None:
+    colors = Colors([0, 1, 2])
+    partitions = [2, 2, 2, 0, 2, 2, 2, 1]
+    assert len({colors.of(bytes([key]), partition) for key, partition in enumerate(partitions)}) == 8
+
+
 def test_no_label_or_color_is_in_two_partitions(notebook: Notebook) -> None:
     notebook.value("admin.create_topic('e', partitions=3); [send('e', 'x', key=f'customer-{n}') for n in range(12)]")
     picture, _ = notebook.run("broker.topics['e'].watch().stop()")
     rows = picture.html.split('title="partition ')[1:]
     colors = [set(re.findall(r"border:1px solid rgb\((.*?)\)", row)) for row in rows]
-    assert (len(rows), min(map(len, colors))) == (3, 2)
+    assert (len(rows), sum(map(len, colors))) == (3, 8)
     assert sum(map(len, colors)) == len(set().union(*colors))
     assert sorted(map(int, re.findall(r"<b>…(\d+)</b>", picture.html))) == list(range(12))
     assert "keys are shortened: …0 is customer-0" in picture.text

@@ -46,6 +46,7 @@ def save_tall_screenshot(page: Page, path: Path) -> None:
     """Notebooks scroll inside the page, and a window that is always this tall would make a test slow."""
     size = page.viewport_size
     page.set_viewport_size({"width": size["width"], "height": 3000})
+    page.evaluate("document.querySelectorAll('*').forEach(each => each.scrollTop = 0)")
     page.screenshot(path=path)
     page.set_viewport_size(size)
 

@@ -9,34 +9,41 @@ from itertools import takewhile
 from headwater import _html
 
 LABEL_CHARACTERS = 6
-# Okabe and Ito's colors, which stay distinct with the common kinds of color blindness, and a violet.
+# Okabe and Ito's colors, which stay distinct with the common kinds of color blindness, and a violet. The last two
+# resemble the first two.
 COLORS = (
     "230,159,0",
     "86,180,233",
     "0,158,115",
     "240,228,66",
-    "0,114,178",
     "204,121,167",
-    "213,94,0",
     "130,80,223",
+    "213,94,0",
+    "0,114,178",
 )
 COLORED_KEYS_MAX = 1000
 
 
 class Colors:
-    """Divides the colors among the partitions. A key keeps the color that it has got in its first partition."""
+    """Gives each key its own color while there are enough, and then repeats a color only within its partition.
+
+    A key keeps the color that it has got in its first partition.
+    """
 
     def __init__(self, partitions: Sequence[int]) -> None:
         self.partitions = partitions
         # By the hash of a key.
         self._given: dict[int, str] = {}
         self._counts = Counter[int]()
+        self._own = {partition: [COLORS[row % len(COLORS)]] for row, partition in enumerate(partitions)}
+        self._unused = list(COLORS[len(partitions) :])
 
     def of(self, key: bytes, partition: int) -> str:
         if color := self._given.get(hash(key)):
             return color
-        row = self.partitions.index(partition)
-        own = COLORS[row % len(COLORS) :: len(self.partitions)]
+        own = self._own[partition]
+        if self._counts[partition] == len(own) and self._unused:
+            own.append(self._unused.pop(0))
         if len(self._given) >= COLORED_KEYS_MAX:
             return own[hash(key) % len(own)]
         color = self._given[hash(key)] = own[self._counts[partition] % len(own)]

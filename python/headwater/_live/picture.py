@@ -41,6 +41,10 @@ def draw(scene: Scene) -> Picture:
     ]
     left_out += [f"the group {name} does not read this topic so far" for name in scene.absent_groups]
     left_out += _legend(labels)
+    if slots:
+        marker = "; ▲ is a group's committed offset, where it would continue" if scene.groups else ""
+        how = f"a row is a partition, and a box is a record with its offset and its key{marker}"
+        parts.append(f'<div style="font-size:85%">{_html.dim(how)}</div>')
     parts += [f"<div>{_html.dim(text)}</div>" for text in [*left_out, *scene.events]]
     if scene.newest:
         parts.append(_rows.records_table("The newest records", scene.newest, scene.fields))
