@@ -122,7 +122,8 @@ def test_a_limit_ends_the_read(target: Any, ordered: str, read: Counter[str], mo
 
 def test_counting_decodes_no_field(broker: Any, ordered: str, read: Counter[str]) -> None:
     assert rows("SELECT count(*) FROM ordered", broker) == [(3000,)]
-    assert not read.keys() & {"n", "a", "b"}
+    assert rows("SELECT max(__offset) FROM ordered", broker) == [(999,)]
+    assert read.keys() == {"offsets", "__offset"}
 
 
 @pytest.mark.usefixtures("recwarn")

@@ -243,7 +243,7 @@ class TopicSource(Source):
         if {*VALUE_ERRORS} & {*columns}:
             return own
         fields = set(self.record.from_value(self.columns)) - {TOMBSTONE}
-        if fields <= {*columns}:
+        if fields <= {*columns} and (fields or own is None):
             # Unlike a list of all fields, `ALL_FIELDS` notices a field that inference has not seen.
             return own or [*(name for name in columns if name not in fields), ALL_FIELDS]
         # A bad key can be the reason why the scan keeps bad rows.
