@@ -20,7 +20,7 @@ from headwater._live.keys import Colors, labels
 from headwater.errors import MisuseError
 from support.apache_kafka import Kafka
 from support.cluster import until
-from support.distance import distant_broker
+from support.distance import SMALL_BATCHES, distant_broker
 from support.notebook import Notebook, Output, open_notebook
 
 pytestmark = pytest.mark.strict_warnings
@@ -201,7 +201,7 @@ def test_the_cost_of_a_picture_has_a_limit() -> None:
     with distant_broker() as (broker, relay):
         admin = headwater.Admin(broker)
         admin.create_topic("t", partitions=40)
-        with headwater.Producer(broker, batch_size=2000, compression_type="none") as producer:
+        with headwater.Producer(broker, config=SMALL_BATCHES) as producer:
             for partition in range(40):
                 producer.produce_many("t", [b"x" * 500] * 600, partition=partition)
         for group in range(12):

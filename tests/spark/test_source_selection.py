@@ -1,4 +1,4 @@
-"""A narrow batch read has the types of its own records, and fetches little more than these. Without a JVM."""
+"""A narrow batch read has the types of the records that it selects, and fetches little more. Without a JVM."""
 
 from __future__ import annotations
 
