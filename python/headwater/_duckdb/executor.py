@@ -132,7 +132,9 @@ class Executor:
         if need.limit and has_limit and (counts := bounds.counts(need.limit)):
             source = self._limited(source, need, counts, searched, view.topics[0])
 
-        columns = None if need.uses_all else sorted(need.columns)
+        # Without any column, all rows would be counted, although a limit needs only some.
+        named = need.columns | {source.record.offset} if need.limit else need.columns
+        columns = None if need.uses_all else sorted(named)
         source.prepare(columns)
         if source is not whole and _is_misread(source, need):
             source = whole

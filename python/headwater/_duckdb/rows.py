@@ -9,7 +9,7 @@ from typing import Any
 import pyarrow as pa
 
 from headwater._headwater import TableColumns
-from headwater._sources.source import Source, TopicSource
+from headwater._sources.source import Source
 from headwater._variants import converted, with_leaves
 
 
@@ -55,13 +55,12 @@ class Rows:
     def _batches(self) -> Iterator[pa.RecordBatch]:
         try:
             self._watch()
-            if not self._renamed and not isinstance(self._source, TopicSource):
-                # The files of a table know how many rows they have.
+            if not self._renamed:
                 yield pa.record_batch([pa.nulls(self._source.count())], self.schema)
                 return
             for batch in map(pa.record_batch, self._source.batches()):
                 columns = [*map(self._convert, batch.columns, self._renamed, self.schema)]
-                yield pa.record_batch(columns or [pa.nulls(len(batch))], self.schema)
+                yield pa.record_batch(columns, self.schema)
                 # DuckDB may ask for the next batch from another thread.
                 self._watch()
         except (Exception, KeyboardInterrupt) as error:
