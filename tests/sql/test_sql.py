@@ -226,7 +226,14 @@ def test_a_field_that_the_selected_records_lack_is_null(broker: Any, topic: str,
     send(broker, topic, [{"n": 1, "s": {"a": 1}, "late": None}, {"rare": 1, "s": {"b": 1}, "late": 1}])
     for column in ("rare", "s.b", "late + 1"):
         assert rows(f'SELECT n, {column} FROM "{topic}" WHERE __offset = 0', broker) == [(1, None)]
-        assert "inferring the fields from all records, after this: Binder Error" in capsys.readouterr().err
+        assert "all records, because those of some gave this error: Binder Error" in capsys.readouterr().err
+
+
+def test_a_hint_says_how_to_write_a_field_with_a_dot(broker: Any, topic: str) -> None:
+    send(broker, topic, [{"host.name": "a"}])
+    with pytest.raises(headwater.errors.QueryError, match="has a dot in double quotes"):
+        rows(f'SELECT host.name FROM "{topic}"', broker)
+    assert rows(f'SELECT "host.name" FROM "{topic}"', broker) == [("a",)]
 
 
 def test_a_field_is_not_taken_for_an_alias_or_a_clock(broker: Any, topic: str) -> None:

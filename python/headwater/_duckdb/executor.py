@@ -18,6 +18,7 @@ from functools import cache
 from typing import Any
 
 import duckdb
+import pyarrow as pa
 
 from headwater._duckdb.bounds import Bounds
 from headwater._duckdb.planner import Need
@@ -79,7 +80,8 @@ class Executor:
             return self._search(needs)
         except (duckdb.BinderException, duckdb.ConversionException) as error:
             if self._last.lacks_types:
-                note(f"inferring the fields from all records, after this: {str(error).splitlines()[0]}")
+                reason = str(error).splitlines()[0]
+                note(f"trying again with the fields of all records, because those of some gave this error: {reason}")
             elif not needs or isinstance(error, duckdb.ConversionException):
                 raise
         # With all columns, DuckDB can also suggest the one that the user has meant.
@@ -136,8 +138,11 @@ class Executor:
         named = need.columns | {source.record.offset} if need.limit else need.columns
         columns = None if need.uses_all else sorted(named)
         source.prepare(columns)
-        if source is not whole and _is_misread(source, need):
+        if source is not whole and (name := _misread_name(source, need)):
+            self._note_once(f"reading all records of {view.name}, to find out whether `{name}` is a field")
             source = whole
+            if need.is_result:
+                self._last.rows_min = 0
         self._last.lacks_types |= source is not whole and source.plan.inference is not None
         fields = TableColumns(source)
         if renamed := renamings(fields, fields.distinct()):
@@ -185,7 +190,8 @@ class Executor:
                 self._connection.execute(f"PREPARE {quoted(name)} AS {text}")
 
 
-def _is_misread(source: Source, need: Need) -> bool:
-    """Returns whether DuckDB would take a missing field for a value, or the planner has taken a field for a clock."""
-    fields = set(map(str.lower, source.columns))
-    return bool(need.columns.intersection(IDENTITIES) - fields or need.columns.intersection(CLOCKS) & fields)
+def _misread_name(source: Source, need: Need) -> str | None:
+    """Returns a missing field that DuckDB may take for something else, or a field that we have taken for a clock."""
+    fields = {field.name.lower() for field in pa.schema(TableColumns(source).distinct())}
+    missing = (need.expected | need.columns.intersection(IDENTITIES)) - fields if source.plan.inference else set()
+    return min({*missing, *(need.columns.intersection(CLOCKS) & fields)}, default=None)

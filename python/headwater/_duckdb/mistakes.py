@@ -24,6 +24,7 @@ _HINTS = {
         "in a topic that is read as bytes, the columns of the record have no `__`, as in `key` and `timestamp`"
     ),
     r"Referenced column .* not found": "`DESCRIBE name` lists the columns of a topic; write text in single quotes",
+    r"Referenced table .* not found": 'write a field whose name has a dot in double quotes, as in "host.name"',
     r"types '(date_|time_bucket|year|month|day|hour|strftime)[^']*VARCHAR": (
         "a field is text unless all its values are ISO 8601 times; convert it with `try_cast` or `strptime`"
     ),
