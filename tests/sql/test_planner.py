@@ -61,6 +61,9 @@ def summary(need: Need) -> str:
         ("COPY (SELECT a FROM t WHERE __offset < 5) TO 'file'", "__offset a; __offset"),
         ("INSERT INTO x (a) SELECT a FROM t LIMIT 5", "a; all; first"),
         ("FROM t WHERE __offset < random()", "*; all"),
+        ("WITH w AS (FROM t WHERE __offset < 5) FROM w, w v", "*; __offset"),
+        ("WITH w AS (FROM t ORDER BY __timestamp DESC LIMIT 5) FROM w, w v", "*; all; __timestamp"),
+        ("FROM (FROM t WHERE __offset < 9 LIMIT 5), (FROM t LIMIT 5)", "*; __offset or all"),
         # These can read the topic a second time, in a way that the syntax does not show.
         ("SELECT m() FROM t LIMIT 5", None),
         ("FROM t, query('FROM t') WHERE t.__offset < 5", None),
@@ -236,6 +239,38 @@ def test_a_record_with_another_key_is_not_parsed(broker: Any, topic: str, condit
         producer.produce(topic, '{"n": 5}', key="7")
     query = f'SELECT sum(n) FROM "{topic}" WHERE {condition}'
     assert rows(query, broker, value_format="json", bad_rows="fail", **options) == [(5,)]
+
+
+@pytest.mark.parametrize(
+    ("envelope", "key_format", "path"), [("connect", "json", "__key.id"), ("none", "auto", "__key.payload.id")]
+)
+def test_keys_have_their_envelope_without_values(
+    broker: Any, topic: str, envelope: str, key_format: str, path: str
+) -> None:
+    schema = {"type": "struct", "fields": [{"field": "id", "type": "int32"}]}
+    with headwater.Producer(broker) as producer:
+        for n, value in enumerate(['{"n": 5}', "{broken"]):
+            producer.produce(topic, value, key=json.dumps({"schema": schema, "payload": {"id": n}}))
+    options: Any = {"value_format": "json", "key_format": key_format, "envelope": envelope}
+    with_values = rows(f'SELECT __key FROM "{topic}" WHERE n = 5', broker, bad_rows="column", **options)
+    assert with_values[0] in rows(f'SELECT __key FROM "{topic}"', broker, **options)
+    assert rows(f'SELECT n FROM "{topic}" WHERE {path} = 0', broker, bad_rows="fail", **options) == [(5,)]
+
+
+def test_a_field_that_the_selected_records_lack_is_not_that_of_an_outer_query(broker: Any, topic: str) -> None:
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, '{"n": 1}', key="a")
+        producer.produce(topic, '{"id": 7}', key="b")
+    selected = f"\"{topic}\" WHERE __key = 'a'"
+    for rest in [
+        f"WHERE id IN (SELECT id FROM {selected})",
+        f"WHERE EXISTS (FROM (FROM {selected}) WHERE id = users.id)",
+        f"JOIN (SELECT id, count(*) FROM {selected} GROUP BY ALL) e ON users.id = e.id",
+    ]:
+        assert rows(f"SELECT count(*) FROM (VALUES (7)) users(id) {rest}", broker) == [(0,)]
+    # Other names do not widen the read.
+    query = f"SELECT *, list_transform([n], lambda x: x) AS y, current_date FROM {selected}"
+    assert "id" not in headwater.sql(f"FROM ({query}) w WHERE y = [1] AND w IS NOT NULL", broker).columns
 
 
 def test_the_bounds_have_the_clock_of_the_statement(broker: Any, topic: str, monkeypatch: Any) -> None:

@@ -29,6 +29,8 @@ class Need:
     limit: Limit | None = None
     # Whether the rows within the limit are the result of the statement, which then shows if there were too few.
     is_result: bool = False
+    # The names that are meant as its columns. If it lacks one, DuckDB would take that of an enclosing query.
+    expected: frozenset[str] = frozenset()
 
 
 def plan(query: Query) -> dict[str, Need]:
@@ -40,8 +42,14 @@ def plan(query: Query) -> dict[str, Need]:
 
 
 def _union(one: Need, other: Need) -> Need:
-    limit = NO_ROWS if one.limit == other.limit == NO_ROWS else None
-    return Need(one.columns | other.columns, one.uses_all or other.uses_all, one.filters + other.filters, limit)
+    shares_limit = one.limit == other.limit and (one.limit == NO_ROWS or one.filters == other.filters)
+    return Need(
+        one.columns | other.columns,
+        one.uses_all or other.uses_all,
+        one.filters + tuple(each for each in other.filters if each not in one.filters),
+        one.limit if shares_limit else None,
+        expected=one.expected | other.expected,
+    )
 
 
 def _needs(relation: Query | str, outer: Need) -> Iterator[tuple[str, Need]]:
@@ -55,7 +63,8 @@ def _needs(relation: Query | str, outer: Need) -> Iterator[tuple[str, Need]]:
     for source in relation.inputs:
         columns, uses_all = _columns(relation, source, outer)
         limit, is_result = _limit(relation, source, outer)
-        need = Need(columns, uses_all, (_conditions(relation, source, outer),), limit, is_result)
+        filters = (_conditions(relation, source, outer),)
+        need = Need(columns, uses_all, filters, limit, is_result, _expected(relation, source, outer))
         for name, inner in _needs(source.relation, need):
             yield name, replace(inner, limit=NO_ROWS, is_result=False) if relation.is_description else inner
 
@@ -69,6 +78,14 @@ def _columns(query: Query, source: Input, outer: Need) -> tuple[frozenset[str], 
     if any(output.name == "*" for output in query.outputs):
         return outer.columns | names, uses_all or outer.uses_all
     return frozenset(names), uses_all
+
+
+def _expected(query: Query, source: Input, outer: Need) -> frozenset[str]:
+    """Returns the names that are meant as columns of an input. In a join, they may belong to another one."""
+    if len(query.inputs) > 1:
+        return frozenset()
+    passed_on = outer.expected - {output.name for output in query.outputs}
+    return query.free_names | {name for name in passed_on if _origin(query, (name,)) == (source.alias, name)}
 
 
 def _conditions(query: Query, source: Input, outer: Need) -> tuple[Condition, ...]:

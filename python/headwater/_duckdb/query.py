@@ -72,6 +72,8 @@ class Query:
     conditions: tuple[Condition, ...] = ()
     # The names in its expressions.
     columns: frozenset[Path] = frozenset()
+    # The names without a table that its own clauses use and do not define.
+    free_names: frozenset[str] = frozenset()
     # Whether it uses columns without naming them. A star that only passes them on does not.
     uses_all: bool = True
     # The columns of `JOIN … USING`.

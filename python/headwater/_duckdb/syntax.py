@@ -153,6 +153,7 @@ def _select(node: Any, inputs: tuple[Input, ...], subqueries: tuple[Query, ...])
         outputs=tuple(map(_output, items)),
         conditions=tuple(_conditions(node["where_clause"], CLOCKS if len(inputs) == 1 else ())),
         columns=frozenset(_paths([clauses, items, [key for key in keys if _path(key) not in aliases]])),
+        free_names=_free_names(node) - {each.alias for each in inputs},
         uses_all=uses_unnamed or (any(map(_is_star, items)) and not star_only_passes_on),
         merged=frozenset(name.lower() for each in _own(node) for name in each.get("using_columns", ())),
         subqueries=subqueries,
@@ -160,6 +161,12 @@ def _select(node: Any, inputs: tuple[Input, ...], subqueries: tuple[Query, ...])
         order=_descending_column(orders[0]) if orders else None,
         limit=limit,
     )
+
+
+def _free_names(node: Any) -> frozenset[str]:
+    parameters = _paths([each["lhs"] for each in _own(node) if each.get("class") == "LAMBDA"])
+    names = {path[0] for path in {*map(_path, _own(node))} - parameters if len(path) == 1}
+    return frozenset(names.difference(CLOCKS, (item["alias"].lower() for item in node["select_list"])))
 
 
 def _limit(modifier: Any) -> Limit | None:

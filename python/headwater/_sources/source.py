@@ -227,10 +227,10 @@ class TopicSource(Source):
         names = [name for name in DECODED if name != DECODED.value]
         if plan.key_format == "bytes":
             return TopicSource(plan.select([]).select(names))._after(self)
-        of_values = ("value_format", "value_schema", "envelope")
-        options = {name: value for name, value in plan.options.items() if name not in of_values}
+        # Given fields need no inference. The envelope stays, because it also applies to the keys.
+        options = {"value_format": "auto", "value_schema": "unread string", "columns": names}
         # `after` keeps the type of the keys from being printed.
-        keys = plan.with_options(**options | {"columns": names}).after(None, nanoseconds=True)
+        keys = plan.with_options(**plan.options | options).after(None, nanoseconds=True)
         return TopicSource(keys)._after(self)
 
     def prepare(self, columns: Sequence[str] | None = None, *, keeps_all: bool = False) -> None:
