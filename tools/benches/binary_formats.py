@@ -3,7 +3,7 @@
 Headwater's time includes fetching and inference. The others get the values in memory, without their schema ids.
 The records are the flat and the nested orders of tables.py.
 
-Aim: Headwater takes less time, and less CPU time. That of an embedded broker counts too.
+Aim: for flat records, Headwater takes less time and less CPU time. That of an embedded broker counts too.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::avro_values::Defaults;
 use super::connect;
-use super::logical::Logical;
+use super::logical::{Logical, is_timestamp};
 use super::model::{
     ENTRY_CELLS, Identity, Input, Kind, Model, Progress, Read, Record, Type, simple_name, text,
 };
@@ -178,6 +178,13 @@ impl<'a> Decoder<'a, '_> {
             }
         }
         if let Some(logical) = ty.logical {
+            if let (Logical::Timestamp(unit, utc), Kind::Long) = (logical, &ty.kind) {
+                let mut rest = Input(self.input.0);
+                if let Some(count) = Some(rest.zigzag()?).filter(|count| is_timestamp(*count, unit)) {
+                    self.input = rest;
+                    return slot.timestamp(count, unit, utc);
+                }
+            }
             return self.logical(slot, ty, logical, depth);
         }
         match &ty.kind {

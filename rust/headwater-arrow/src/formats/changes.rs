@@ -212,7 +212,7 @@ impl Action {
     }
 
     /// Returns the action of a value that was read with this envelope.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn of(content: &Content<'_>, writer: Option<&Writer>, envelope: Option<Envelope>) -> Action {
         // Without an envelope, the reader has left change events as they are. Only a flat one is still its row.
         let is_unopened = |evidence| !matches!(evidence, Some(Evidence::None | Evidence::Flat));

@@ -22,7 +22,7 @@ use headwater_schema::prost_reflect::MessageDescriptor;
 use headwater_schema::{Schema, protobuf};
 
 use super::model::Input;
-use super::options::Part;
+use super::options::{Format, Part};
 use crate::values::limit::{DecodeLimit, TOO_LARGE};
 
 /// Registries count from 1 or 100,001. A higher id is more likely the start of a record without a frame.
@@ -159,7 +159,7 @@ pub(super) struct Frame<'a> {
 impl<'a> Frame<'a> {
     /// Returns the frame of a key or value. Stream processors copy headers to records that they encode again, so the
     /// headers of Apicurio and Azure only count if the bytes have no frame.
-    #[inline]
+    #[inline(always)]
     pub(super) fn of(bytes: &'a [u8], header: Option<SchemaHeader<'a>>) -> Option<Frame<'a>> {
         match header.and_then(SchemaHeader::confluent) {
             Some(header) => Frame::confluent(header).map(|frame| Frame { is_in_header: true, ..frame }),
@@ -185,7 +185,7 @@ impl<'a> Frame<'a> {
         Some(Frame::new(Name::Confluent(id), bytes, rest))
     }
 
-    #[inline]
+    #[inline(always)]
     fn at_start(bytes: &'a [u8]) -> Option<Frame<'a>> {
         match bytes {
             [0, 0, 0, 0, 0, 0, high, middle, low, rest @ ..] if high | middle | low != 0 => {
@@ -221,6 +221,14 @@ impl<'a> Frame<'a> {
             }
         };
         Some(Frame { name, start, rest: bytes, is_in_header: true, is_compressed: false })
+    }
+
+    /// Returns whether all bytes that begin with this frame and its Protobuf message have the same schema and message.
+    pub(super) fn is_prefix_free(&self, format: Format) -> bool {
+        // Indexes can be left out at the end, and can look like the start of Apicurio's name of a message.
+        let may_continue = format == Format::Protobuf && matches!(self.rest, [] | [1..=0x7f, 0x0A, ..]);
+        let is_zero = self.name == Name::Confluent(SchemaId::Number(0));
+        !(self.is_in_header || self.is_compressed || may_continue || is_zero)
     }
 
     /// Returns why its record cannot be decoded, if no schema is known for it.

@@ -1,5 +1,7 @@
 //! The logical types, which give a number or a record another meaning.
 
+use std::ops::Range;
+
 use arrow_array::types::Date32Type;
 use arrow_cast::parse::string_to_datetime;
 use arrow_schema::TimeUnit;
@@ -252,14 +254,20 @@ impl Logical {
     }
 }
 
-/// Returns a timestamp in the years 1 to 9999. Python cannot show other years.
 #[inline]
 fn timestamp(count: i64, unit: TimeUnit, nanos: u16, utc: bool) -> Option<Datum<'static>> {
-    let day = micros(count, unit)?.div_euclid(DAY_MICROS);
-    let is_valid = DAYS.contains(&day.into()) && count.unsigned_abs() < INFINITE_COUNT_MIN;
-    is_valid.then_some(Datum::Timestamp { count, unit, nanos, utc })
+    is_timestamp(count, unit).then_some(Datum::Timestamp { count, unit, nanos, utc })
 }
 
+/// Returns whether a count lies in the years 1 to 9999. Python cannot show other years.
+#[inline(always)]
+pub(super) fn is_timestamp(count: i64, unit: TimeUnit) -> bool {
+    const MICROS: Range<i64> = *DAYS.start() as i64 * DAY_MICROS..(*DAYS.end() as i64 + 1) * DAY_MICROS;
+    micros(count, unit).is_some_and(|micros| MICROS.contains(&micros))
+        && count.unsigned_abs() < INFINITE_COUNT_MIN
+}
+
+#[inline(always)]
 fn micros(count: i64, unit: TimeUnit) -> Option<i64> {
     match unit {
         TimeUnit::Second => count.checked_mul(1_000_000),

@@ -227,9 +227,10 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    #[inline]
+    #[inline(always)]
     pub(super) fn new(model: &Model, bytes: &[u8], limit: DecodeLimit) -> Progress {
-        let root = model.record(&model.root).map_or(0, |record| record.cells);
+        let root =
+            if let Kind::Record(index) = model.root.required().kind { model.records[index].cells } else { 0 };
         let (cells_left, all) = (root + CELLS_PER_BYTE * (bytes.len() + 8), Progress::within(limit));
         if cells_left < all.cells_left {
             Progress { cells_left, excess: "it has too many values for its size", ..all }
@@ -305,12 +306,12 @@ impl Progress {
 /// The unread bytes of a binary format.
 pub(super) struct Input<'a>(pub(super) &'a [u8]);
 
+const HIGH_BITS: u64 = 0x8080_8080_8080_8080;
 const TRUNCATED: &str = "it ends too early";
 
 impl<'a> Input<'a> {
     #[inline(always)]
     pub(super) fn varint(&mut self) -> Read<u64> {
-        const HIGH_BITS: u64 = 0x8080_8080_8080_8080;
         if let [byte @ ..0x80, rest @ ..] = self.0 {
             self.0 = rest;
             return Ok((*byte).into());
@@ -366,11 +367,27 @@ fn varint_by_bytes(mut bytes: &[u8]) -> Read<(u64, &[u8])> {
 
 #[inline(always)]
 pub(super) fn text(bytes: &[u8]) -> Read<&str> {
-    if bytes.is_ascii() {
+    if is_ascii(bytes) {
         // SAFETY: ASCII is valid UTF-8.
         return Ok(unsafe { str::from_utf8_unchecked(bytes) });
     }
     str::from_utf8(bytes).map_err(|_| "a string is not UTF-8")
+}
+
+/// Like the method of slices, whose loop over the last bytes is often mispredicted. Here, the last word overlaps.
+#[inline(always)]
+fn is_ascii(bytes: &[u8]) -> bool {
+    let bits = if let Some(last) = bytes.last_chunk() {
+        let words = bytes.as_chunks().0.iter();
+        words.fold(u64::from_le_bytes(*last), |bits, word| bits | u64::from_le_bytes(*word))
+    } else if let (Some(first), Some(last)) = (bytes.first_chunk(), bytes.last_chunk()) {
+        (u32::from_le_bytes(*first) | u32::from_le_bytes(*last)).into()
+    } else if let (Some(first), Some(last)) = (bytes.first(), bytes.last()) {
+        (first | bytes[bytes.len() / 2] | last).into()
+    } else {
+        0
+    };
+    bits & HIGH_BITS == 0
 }
 
 #[inline]

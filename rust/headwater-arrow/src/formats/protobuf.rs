@@ -7,10 +7,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use arrow_schema::TimeUnit::Microsecond;
 use headwater_schema::prost_reflect::{FieldDescriptor, Kind as Declared, MessageDescriptor};
 use indexmap::IndexMap;
 
-use super::logical::Logical;
+use super::logical::{Logical, is_timestamp};
 use super::model::{Identity, Input, Kind, Model, Progress, Read, Record, Type, nulls, text};
 use super::slot::{Entries, Fields, Items, Slot, Unused};
 use crate::values::datum::Datum;
@@ -220,6 +221,12 @@ impl<'a> Decoder<'a, '_> {
         self.progress.spend(record.cells, depth)?;
         if ty.logical.is_none() && slot.takes_parts() {
             return self.fields(slot.record(&record.names)?, index, first, depth);
+        }
+        if ty.logical == Some(Logical::Timestamp(Microsecond, true))
+            && first.next == 0
+            && let Some(count) = plain_timestamp(&self.layout.0[index], self.contents(first))
+        {
+            return slot.timestamp(count, Microsecond, true);
         }
         // The usual well-known types have so few fields that they need no allocation.
         let mut few = [const { Datum::Null }; 4];
@@ -472,6 +479,30 @@ impl<'a> Decoder<'a, '_> {
     fn after(&self, piece: Piece) -> Option<Piece> {
         (piece.next != 0).then(|| self.pieces[piece.next as usize])
     }
+}
+
+/// Returns the microseconds of a valid `Timestamp` that is written as serializers do, and has no further digits.
+#[inline]
+fn plain_timestamp(layout: &[Field], bytes: &[u8]) -> Option<i64> {
+    let is_plain =
+        |field: &Field, number| field.number == number && !field.has_presence && !field.is_repeated;
+    let [seconds @ Field { declared: Declared::Int64, .. }, nanos @ Field { declared: Declared::Int32, .. }] =
+        layout
+    else {
+        return None;
+    };
+    (is_plain(seconds, 1) && is_plain(nanos, 2)).then_some(())?;
+    let mut input = Input(bytes);
+    let mut field = |tag: u8| match input.0.strip_prefix(&[tag]) {
+        Some(rest) => {
+            input.0 = rest;
+            input.varint().ok()
+        }
+        None => Some(0),
+    };
+    let (seconds, nanos) = (field(1 << 3)? as i64, i64::from(field(2 << 3)? as i32));
+    let count = seconds.checked_mul(1_000_000)?.checked_add(nanos / 1000)?;
+    (input.0.is_empty() && nanos % 1000 == 0 && is_timestamp(count, Microsecond)).then_some(count)
 }
 
 #[inline(always)]

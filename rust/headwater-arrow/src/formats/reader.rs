@@ -215,6 +215,31 @@ impl Reader {
         start.starts_with(latest) || earlier.iter().any(|frame| start.starts_with(frame))
     }
 
+    /// Returns the writer of a record and its encoded fields, if it begins like one that was read before. If these can
+    /// be decoded, [`Reader::read`] would do that, and change nothing. `checks_all` promises that no field is skipped.
+    #[inline(always)]
+    pub(crate) fn recognize<'a>(
+        &'a self,
+        bytes: &'a [u8],
+        header: Option<SchemaHeader<'_>>,
+        checks_all: bool,
+    ) -> Option<(&'a Arc<Writer>, &'a [u8])> {
+        if header.is_some() || self.is_too_large(bytes) {
+            return None;
+        }
+        if self.given.is_some() && !self.had_frame? {
+            let has_no_frame =
+                Frame::of(bytes, None).is_none_or(|frame| checks_all && !frame.name.is_usual());
+            return Some((self.given().filter(|_| has_no_frame)?, bytes));
+        }
+        self.writers.all.iter().take(FEW_WRITERS).find_map(|(frame, writer)| {
+            let writer = writer.as_ref().ok().filter(|writer| writer.has_certain_frame)?;
+            let (start, rest) = bytes.split_at_checked(frame.len())?;
+            // The ids of a topic differ in their last bytes, and frames are too short for a call.
+            start.iter().zip(frame).rev().all(|(own, known)| own == known).then_some((writer, rest))
+        })
+    }
+
     pub(crate) fn given(&self) -> Option<&Arc<Writer>> {
         self.given.as_ref()?.as_ref().ok()
     }
@@ -470,6 +495,9 @@ impl Reader {
                 Writer::of_schema(schema, chosen.or_else(|| message.find(schema)), label, output)?;
             writer.warning.take_if(|_| !matches!(message, Message::Indexes(_)));
             writer.is_registered = given.is_none();
+            // With a given schema, other frames could also be the first fields.
+            let is_known = given.is_none() || matches!(name, Name::Fingerprint(_));
+            writer.has_certain_frame = is_known && frame.is_prefix_free(format);
             writer.memory_bytes = schema.memory_bytes();
             Ok(writer)
         });

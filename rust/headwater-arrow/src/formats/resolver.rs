@@ -259,7 +259,8 @@ impl Resolver {
             + route.as_ref().map_or(0, RecordRoute::size);
         self.resolved_bytes += writer.memory_bytes + FIELD_BYTES * field_count;
         self.declare(fields.clone());
-        let skipped = self.skipped_fields(writer, &conversion, &misfits).unwrap_or_default();
+        let skipped = self.skipped_fields(writer, &conversion, &misfits);
+        let skipped = skipped.filter(|skipped| skipped.contains(&true)).unwrap_or_default();
         self.resolved.push(Arc::new(Resolved {
             writer: writer.clone(),
             fields,

@@ -7,6 +7,8 @@
 //! - [`Unused`], which only lets the decoder check a value
 //! - the end of a column, in `tables/fields/slots.rs`
 
+use arrow_schema::TimeUnit;
+
 use super::logical::decimal_text;
 use super::model::{Read, nulls};
 use crate::values::datum::{Datum, Names};
@@ -38,6 +40,11 @@ pub(crate) trait Slot<'a>: Sized {
     #[inline(always)]
     fn text(self, text: &'a str) -> Read<()> {
         self.put(Datum::Text(text.into()))
+    }
+
+    #[inline(always)]
+    fn timestamp(self, count: i64, unit: TimeUnit, utc: bool) -> Read<()> {
+        self.put(Datum::Timestamp { count, unit, nanos: 0, utc })
     }
 
     fn decimal(self, unscaled: i128, scale: u8) -> Read<()> {

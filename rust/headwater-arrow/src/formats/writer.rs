@@ -132,6 +132,8 @@ pub(crate) struct Writer {
     pub(super) evidence: Evidence,
     /// Whether the schema comes from the registry.
     pub(super) is_registered: bool,
+    /// Whether its frame is the start of its records, and of no others.
+    pub(super) has_certain_frame: bool,
     /// An estimate of its memory, for the caches that hold it.
     pub(super) memory_bytes: usize,
     pub(super) output: Output,
@@ -241,6 +243,7 @@ impl Writer {
             row,
             evidence,
             is_registered: false,
+            has_certain_frame: false,
             memory_bytes: 0,
             output,
             names,

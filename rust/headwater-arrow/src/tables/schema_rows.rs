@@ -45,11 +45,29 @@ impl SchemaRows {
         }
     }
 
-    /// Adds a record of a writer that inference knows. `length` includes its frame.
+    /// Adds a record like those before it, if it goes straight into the columns. Returns whether inference must see it.
+    #[inline(always)]
+    pub(super) fn add_usual(
+        &mut self,
+        writer: &Arc<Writer>,
+        (bytes, length): (&[u8], usize),
+        row: &mut Row,
+        state: &mut RowState,
+    ) -> Option<bool> {
+        let resolved = self.resolver.get(self.resolver.find(writer)?);
+        let action = Action::of(&Content::Consumed { has_invalid: false }, Some(writer), self.envelope);
+        let route =
+            resolved.route.as_ref().filter(|_| action == Action::Upsert && !writer.has_open_decimals)?;
+        let skipped = if writer.is_skimmed() { &resolved.skipped[..] } else { &[] };
+        state.begin(length, writer.limit());
+        let has_invalid = row.decode(Encoded { writer, bytes, route, skipped }, &mut self.scratch, state)?;
+        Some(has_invalid && !writer.is_skimmed())
+    }
+
+    /// Adds any record of a writer that inference knows. `length` includes its frame.
     ///
     /// Returns `None` if it needs the decoder of the scan, which alone reports problems and actions. `row` is then
     /// unusable.
-    #[inline]
     pub(super) fn add(
         &mut self,
         writer: &Arc<Writer>,
@@ -58,22 +76,18 @@ impl SchemaRows {
         state: &mut RowState,
     ) -> Option<Content<'static>> {
         let (index, _) = self.resolver.resolve(writer).ok()?;
-        let resolved = self.resolver.get(index);
+        if let Some(has_invalid) = self.add_usual(writer, (bytes, length), row, state) {
+            return Some(Content::Consumed { has_invalid });
+        }
         // Inference must see the digits of open decimals.
-        if writer.has_open_decimals || !resolved.misfits.is_empty() {
+        if writer.has_open_decimals || !self.resolver.get(index).misfits.is_empty() {
             return None;
         }
-        let is_upsert =
-            |content: &Content<'_>| Action::of(content, Some(writer), self.envelope) == Action::Upsert;
-        let skipped = if writer.is_skimmed() { &resolved.skipped[..] } else { &[] };
         state.begin(length, writer.limit());
-        if let Some(route) = &resolved.route
-            && let Some(content) =
-                row.decode(Encoded { writer, bytes, route, skipped }, &mut self.scratch, state)
-        {
-            return Some(content).filter(is_upsert);
+        let content = writer.decode(bytes).ok()?;
+        if Action::of(&content, Some(writer), self.envelope) != Action::Upsert {
+            return None;
         }
-        let content = writer.decode_only(bytes, skipped).ok().filter(is_upsert)?;
         let Content::Datum { mut datum, has_invalid } = content else { return None };
         self.resolver.conversion(index).ok()?.apply(&mut datum, length, writer.limit()).ok()?;
         let Datum::Record(names, fields) = &datum else { return None };

@@ -306,8 +306,27 @@ impl Sieve {
             Some((bytes, header)) if self.json.row.is_none() && self.reader.has_skimmed(bytes, header) => {
                 Verdict::Usual
             }
-            Some((bytes, header)) => self.read_other(bytes, header, has_untyped),
+            Some((bytes, header)) => match self.read_recognized(bytes, header, has_untyped) {
+                Some(verdict) => verdict,
+                None => self.read_other(bytes, header, has_untyped),
+            },
         }
+    }
+
+    /// Decodes a record that has the schema of one before it, if it goes straight into the columns.
+    #[inline(always)]
+    fn read_recognized(
+        &mut self,
+        bytes: &[u8],
+        header: Option<SchemaHeader<'_>>,
+        has_untyped: bool,
+    ) -> Option<Verdict> {
+        let (rows, row) = (self.schema_rows.as_mut()?, self.json.row.as_mut()?);
+        let (writer, encoded) = self.reader.recognize(bytes, header, true)?;
+        let is_unusual = rows.add_usual(writer, (encoded, bytes.len()), row, &mut self.json.state)?
+            || !has_untyped && writer.is_untyped();
+        self.json.count_row();
+        Some(if is_unusual { Verdict::Unusual } else { Verdict::Usual })
     }
 
     fn read_other(&mut self, bytes: &[u8], header: Option<SchemaHeader<'_>>, has_untyped: bool) -> Verdict {

@@ -194,6 +194,33 @@ impl ValueDecoder {
         })
     }
 
+    /// Adds a value that has the schema of one before it, if it goes straight into the columns. Returns its action.
+    #[inline(always)]
+    fn read_recognized(
+        &mut self,
+        columns: &mut Row,
+        value: &[u8],
+        header: Option<SchemaHeader<'_>>,
+        state: &mut RowState,
+    ) -> Option<Action> {
+        let (writer, bytes) = self.reader.recognize(value, header, false).filter(|_| !self.extras.schemas)?;
+        if let [Some(name)] = &writer.record_types[..]
+            && (self.typed.only_type.as_ref().is_some_and(|only| only != name)
+                || is_unchecked_type(&self.typed, self.part, &self.record_types, name))
+        {
+            return None;
+        }
+        let resolved = self.resolver.get(self.resolver.find(writer)?);
+        let encoded = Encoded { writer, bytes, route: resolved.route.as_ref()?, skipped: &resolved.skipped };
+        let has_invalid = columns.decode(encoded, &mut self.scratch, state)?;
+        Some(Action::of(&Content::Consumed { has_invalid }, Some(writer), self.envelope_of_actions()))
+    }
+
+    #[inline]
+    fn envelope_of_actions(&self) -> Option<Envelope> {
+        if self.extras.actions { self.typed.decoding.envelope } else { Some(Envelope::Absent) }
+    }
+
     /// Adds a row for `value`, and the problems of its fields to `state`. Returns its action.
     fn read(
         &mut self,
@@ -209,7 +236,7 @@ impl ValueDecoder {
         {
             return Err(Undecodable::Row(reason));
         }
-        let mut failure = None;
+        let (mut failure, envelope) = (None, self.envelope_of_actions());
         let found = self.reader.read_with(value, header, &mut |writer, bytes| {
             let index = match writer.skippable_fields() {
                 Some(_) => Some(
@@ -224,7 +251,10 @@ impl ValueDecoder {
             let route = resolved.route.as_ref().filter(|_| types.is_none() || writer.record_types.len() == 1);
             let encoded = route.map(|route| Encoded { writer, bytes, route, skipped: &resolved.skipped });
             let added = encoded.and_then(|encoded| columns.decode(encoded, &mut self.scratch, state));
-            added.map_or_else(|| writer.decode_only(bytes, &resolved.skipped), Ok)
+            match added {
+                Some(has_invalid) => Ok(Content::Consumed { has_invalid }),
+                None => writer.decode_only(bytes, &resolved.skipped),
+            }
         });
         let found =
             found.map_err(|reason| failure.map_or(Undecodable::Row(reason), Undecodable::Registry))?;
@@ -239,17 +269,12 @@ impl ValueDecoder {
                 "the columns were inferred from records of the type `{only}`, but others have the type `{name}`; \
                  select the column `__type` to tell them apart"
             ));
-        } else if self.typed.lineages.is_none()
-            && self.part == Part::Value
-            && self.record_types.len() < 2
-            && let Some([Some(name)]) = found.1.map(|writer| &writer.record_types[..])
-            && !self.record_types.contains(name)
+        } else if let Some([Some(name)]) = found.1.map(|writer| &writer.record_types[..])
+            && is_unchecked_type(&self.typed, self.part, &self.record_types, name)
         {
             self.record_types.push(name.clone());
             self.typed.decoding.warnings.check_record_type(&self.resolver.topic, name);
         }
-        let envelope =
-            if self.extras.actions { self.typed.decoding.envelope } else { Some(Envelope::Absent) };
         let action = Action::of(&found.0, found.1.map(Arc::as_ref), envelope);
         if let Content::Json(text) = &found.0 {
             // Its strings do not count, so this must if the record was compressed.
@@ -298,6 +323,12 @@ impl ValueDecoder {
         }
         Ok(action)
     }
+}
+
+/// Returns whether a chosen schema has yet to be checked against a record type. Two `checked` ones are enough.
+#[inline]
+fn is_unchecked_type(typed: &TypedValues, part: Part, checked: &[String], name: &String) -> bool {
+    typed.lineages.is_none() && part == Part::Value && checked.len() < 2 && !checked.contains(name)
 }
 
 /// The typed columns of a batch under construction.
@@ -350,6 +381,10 @@ impl RowsInProgress<'_> {
         state.begin(value.len(), decoder.typed.decoding.limit);
         let is_plain =
             decoder.reader.is_plain(value, header) && !(decoder.looks_for_events && may_be_envelope(value));
+        if !is_plain && let Some(action) = decoder.read_recognized(columns, value, header, state) {
+            self.actions.push(action);
+            return Ok(self.width + state.bytes);
+        }
         if !(is_plain && decoder.fast_path.read(value, columns, state)) {
             return self.add_other(value, header, is_plain);
         }

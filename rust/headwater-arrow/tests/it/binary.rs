@@ -75,6 +75,16 @@ cases! { check_damaged;
 }
 
 #[test]
+fn each_byte_of_a_string_is_checked() {
+    let with = |length: usize, at: usize| {
+        let text = (0..length).map(|index| if index == at { 0xff } else { b'a' });
+        Vec::from_iter([2 * length as u8].into_iter().chain(text))
+    };
+    let values = Vec::from_iter((1..20).flat_map(|length| (0..=length).map(move |at| with(length, at))));
+    assert_eq!(check_routes(&given(r#""string""#).unwrap(), "", &values), 19);
+}
+
+#[test]
 fn the_deepest_values_fit_the_stack() {
     let avro = record("R", json!([{"name": "a", "type": {"type": "array", "items": "R"}}])).to_string();
     let avro_value = |depth| [vec![2; depth], vec![0; depth + 1]].concat();

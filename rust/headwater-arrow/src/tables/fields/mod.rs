@@ -10,14 +10,15 @@ mod primitives;
 pub(crate) mod row;
 pub(crate) mod row_state;
 pub(crate) mod slots;
+mod validity;
 mod values;
 
 use arrow_array::ArrayRef;
-use arrow_buffer::NullBufferBuilder;
 use arrow_schema::{ArrowError, DataType, Field};
 use nested::{Lists, Maps, Structs};
 use primitives::{Leaf, leaf};
 use row_state::RowState;
+use validity::Validity;
 use values::Values;
 
 use crate::values::datum::Datum;
@@ -26,7 +27,7 @@ use crate::values::json::Json;
 /// A column that collects values and is then converted to an array.
 pub(crate) struct Column {
     content: Content,
-    nulls: NullBufferBuilder,
+    nulls: Validity,
 }
 
 /// The values of a column. The types that the fast path fills have their own variants.
@@ -66,7 +67,7 @@ impl Column {
             DataType::Map(entries, _) => Content::Maps(Box::new(Maps::new(entries)?)),
             _ => Content::Leaf(leaf(field)?),
         };
-        Ok(Column { content, nulls: NullBufferBuilder::new(0) })
+        Ok(Column { content, nulls: Validity::default() })
     }
 
     /// Appends the next value, which is not null. Invalid fields inside it become null and are added to `state`.

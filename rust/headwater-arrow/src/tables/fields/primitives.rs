@@ -225,12 +225,6 @@ fn native<P: ArrowPrimitiveType>(
 
 /// Converts a count, which has further `nanos`, to another unit.
 fn in_unit(count: i64, nanos: u16, from: TimeUnit, to: TimeUnit, state: &mut RowState) -> Option<i64> {
-    // The usual cases need no division.
-    match (nanos, from, to) {
-        (0, ..) if from == to => return Some(count),
-        (0, TimeUnit::Millisecond, TimeUnit::Microsecond) => return count.checked_mul(1000),
-        _ => {}
-    }
     let (from, to, nanos) = (encoding::nanos_of(from), encoding::nanos_of(to), i64::from(nanos));
     if from >= to {
         state.is_rounded |= nanos % to != 0;
@@ -431,7 +425,7 @@ impl Strings {
         self.offsets.add(self.text.len())
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push_str(&mut self, text: &str) -> Result<(), String> {
         self.text.push_str(text);
         self.offsets.add(self.text.len())

@@ -79,13 +79,18 @@ impl RowState {
     }
 
     /// Accounts for memory before it is allocated.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn add_bytes(&mut self, bytes: usize) -> Result<(), String> {
         if bytes > self.bytes_max - self.bytes {
-            let too_wide = "the row would be far larger than the record; select fewer fields";
-            return Err(if self.is_limited { TOO_LARGE } else { too_wide }.to_owned());
+            return Err(self.excess());
         }
         self.bytes += bytes;
         Ok(())
+    }
+
+    #[cold]
+    fn excess(&self) -> String {
+        let too_wide = "the row would be far larger than the record; select fewer fields";
+        if self.is_limited { TOO_LARGE } else { too_wide }.to_owned()
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 
-use arrow_schema::DataType;
+use arrow_schema::{DataType, TimeUnit};
 
 use super::nested::{Lists, Maps};
 use super::primitives::Leaf;
@@ -18,7 +18,7 @@ use crate::formats::model::Read;
 use crate::formats::protobuf::Scratch;
 use crate::formats::route::{Filler, RecordRoute, Route};
 use crate::formats::slot::{Entries, Fields, Items, Slot, Unused};
-use crate::formats::writer::{Content as Decoded, Writer};
+use crate::formats::writer::Writer;
 use crate::values::datum::{Datum, Names};
 
 /// Stops the decoder. No user sees this.
@@ -36,14 +36,14 @@ pub(crate) struct Encoded<'a> {
 }
 
 impl Row {
-    /// Adds a record. Returns `None`, and adds nothing, if it is unusual.
-    #[inline]
+    /// Adds a record, and returns what [`Writer::fill`] does. Returns `None`, and adds nothing, if it is unusual.
+    #[inline(always)]
     pub(crate) fn decode(
         &mut self,
         Encoded { writer, bytes, route, skipped }: Encoded<'_>,
         scratch: &mut Scratch,
         state: &mut RowState,
-    ) -> Option<Decoded<'static>> {
+    ) -> Option<bool> {
         let (rows, size) = (self.rows, state.bytes);
         state.added_bytes = 0;
         let decoded = if writer.is_rearranged() {
@@ -57,7 +57,7 @@ impl Row {
         if let (Ok(has_invalid), true) = (decoded, is_usual) {
             // A record with a schema has all its fields, so each null is its own.
             state.originals.has_nulls = true;
-            return Some(Decoded::Consumed { has_invalid });
+            return Some(has_invalid);
         }
         self.truncate(rows);
         state.problems.clear();
@@ -176,6 +176,22 @@ impl<'a> Slot<'a> for ColumnSlot<'_> {
             }
             _ => self.put(Datum::Text(text.into())),
         }
+    }
+
+    #[inline(always)]
+    fn timestamp(self, count: i64, unit: TimeUnit, utc: bool) -> Read<()> {
+        if let Content::Leaf(Leaf::Longs(longs)) = &mut self.column.content
+            && let DataType::Timestamp(own_unit, zone) = &longs.data_type
+            && utc == zone.is_some()
+            && let Some(count) = match (unit, *own_unit) {
+                (TimeUnit::Millisecond, TimeUnit::Microsecond) => count.checked_mul(1000),
+                (from, to) => (from == to).then_some(count),
+            }
+        {
+            longs.values.push(count);
+            return self.appended();
+        }
+        self.put(Datum::Timestamp { count, unit, nanos: 0, utc })
     }
 
     fn decimal(self, unscaled: i128, scale: u8) -> Read<()> {

@@ -53,9 +53,13 @@ impl<O: OffsetSizeTrait> Offsets<O> {
     }
 
     /// Adds a row whose last element is before `end`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn add(&mut self, end: usize) -> Result<(), String> {
-        self.ends.push(O::from_usize(end).ok_or("too much data for one column of a batch")?);
+        #[cold]
+        fn overflow() -> String {
+            "too much data for one column of a batch".to_owned()
+        }
+        self.ends.push(O::from_usize(end).ok_or_else(overflow)?);
         Ok(())
     }
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use crate::values::decimal::Decimal;
 use crate::values::json::{Json, after_space, ascii_text, escape};
-use crate::values::search::{eight_bytes, plain_ascii, plain_end};
+use crate::values::search::{eight_bytes, plain_ascii, plain_end, utf8};
 
 /// The general code, which is not recursive, reads the values below this level.
 const DEPTH_MAX: usize = 32;
@@ -41,7 +41,7 @@ pub(super) fn read_string(text: &[u8], at: usize, mut out: Option<&mut String>) 
                 continue;
             }
             ..b' ' => return None,
-            0x80.. => str::from_utf8(&text[at..plain_end(text, at)]).ok()?,
+            0x80.. => utf8(&text[at..plain_end(text, at)])?,
             _ => plain_ascii(text, at),
         };
         out.iter_mut().for_each(|out| out.push_str(plain));
@@ -80,7 +80,7 @@ impl Copier<'_> {
     #[inline]
     fn flush(&mut self) -> Option<()> {
         if let Some(out) = &mut self.out {
-            out.push_str(str::from_utf8(&self.text[self.copied..self.at]).ok()?);
+            out.push_str(utf8(&self.text[self.copied..self.at])?);
         }
         Some(())
     }
