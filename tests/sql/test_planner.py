@@ -265,12 +265,22 @@ def test_a_field_that_the_selected_records_lack_is_not_that_of_an_outer_query(br
     for rest in [
         f"WHERE id IN (SELECT id FROM {selected})",
         f"WHERE EXISTS (FROM (FROM {selected}) WHERE id = users.id)",
+        f"WHERE id IN (SELECT id FROM range(1), {selected})",
+        f"WHERE id IN (SELECT id FROM (FROM range(1), {selected}))",
         f"JOIN (SELECT id, count(*) FROM {selected} GROUP BY ALL) e ON users.id = e.id",
     ]:
         assert rows(f"SELECT count(*) FROM (VALUES (7)) users(id) {rest}", broker) == [(0,)]
     # Other names do not widen the read.
     query = f"SELECT *, list_transform([n], lambda x: x) AS y, current_date FROM {selected}"
     assert "id" not in headwater.sql(f"FROM ({query}) w WHERE y = [1] AND w IS NOT NULL", broker).columns
+
+
+def test_selected_keys_keep_the_type_with_which_they_were_selected(broker: Any, topic: str) -> None:
+    with headwater.Producer(broker) as producer:
+        for n, key in enumerate(["2024-01-01", "abc"]):
+            producer.produce(topic, json.dumps({"n": n}), key=json.dumps(key))
+    query = f"SELECT n FROM \"{topic}\" WHERE __key < '2024-01-01 12:00'"
+    assert rows(query, broker, key_format="json") == [(0,)]
 
 
 def test_the_bounds_have_the_clock_of_the_statement(broker: Any, topic: str, monkeypatch: Any) -> None:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import duckdb
+import pyarrow as pa
 
 from headwater._duckdb.query import Condition, Expression, Limit
 from headwater._duckdb.script import quoted
@@ -28,10 +29,15 @@ _VALUE_MAX = 2**62
 
 
 class Bounds:
-    """Evaluates expressions with the parameters of one statement. `show` makes a source a table, and names that."""
+    """Evaluates expressions with the parameters of one statement. `show` makes a source a table, and names that.
+
+    Attributes:
+        key_types: the types that the keys had when conditions were tested on them.
+    """
 
     def __init__(self, connection: Any, params: Any, show: Callable[[Source], str]) -> None:
         self._connection, self._show = connection, show
+        self.key_types: set[pa.DataType] = set()
         given = params.items() if isinstance(params, Mapping) else enumerate(params or (), 1)
         self._params = {str(name).lower(): value for name, value in given}
 
@@ -91,7 +97,10 @@ class Bounds:
         if source.plan.value_format == "bytes" or "__key_bytes" not in records.optional_columns:
             return None
         table = self._show(records.narrow([source.record.key, "__key_bytes"]))
-        return self._matching(table, "__key_bytes", conditions)
+        keys = self._matching(table, "__key_bytes", conditions)
+        if keys:
+            self.key_types.add(key_type(records))
+        return keys
 
     def _matching(self, table: str, column: str, conditions: list[Condition]) -> list[Any] | None:
         """Returns the values of a column in the rows that meet the conditions, or in which one fails with an error."""
@@ -118,6 +127,10 @@ class Bounds:
         except duckdb.Error as error:
             # The message quotes this query, which the user has never seen.
             raise type(error)(str(error).partition("\n\nLINE ")[0]) from None
+
+
+def key_type(source: Source) -> pa.DataType:
+    return pa.schema(source).field(source.record.key).type
 
 
 def _union(sets: list[Any]) -> set[Any] | None:

@@ -20,7 +20,7 @@ from typing import Any
 import duckdb
 import pyarrow as pa
 
-from headwater._duckdb.bounds import Bounds
+from headwater._duckdb.bounds import Bounds, key_type
 from headwater._duckdb.planner import Need
 from headwater._duckdb.query import CLOCKS, IDENTITIES, RESULT
 from headwater._duckdb.rows import Rows
@@ -138,6 +138,9 @@ class Executor:
         named = need.columns | {source.record.offset} if need.limit else need.columns
         columns = None if need.uses_all else sorted(named)
         source.prepare(columns)
+        if any(tested != key_type(source) for tested in bounds.key_types):
+            # The selected keys alone have another type, with which the conditions would mean something else.
+            source = whole.restrict(where._replace(keys=None))
         if source is not whole and (name := _misread_name(source, need)):
             self._note_once(f"reading all records of {view.name}, to find out whether `{name}` is a field")
             source = whole

@@ -31,6 +31,8 @@ class Need:
     is_result: bool = False
     # The names that are meant as its columns. If it lacks one, DuckDB would take that of an enclosing query.
     expected: frozenset[str] = frozenset()
+    # Whether it is used in a query that may see the columns of an enclosing one.
+    is_nested: bool = False
 
 
 def plan(query: Query) -> dict[str, Need]:
@@ -59,12 +61,14 @@ def _needs(relation: Query | str, outer: Need) -> Iterator[tuple[str, Need]]:
         yield relation, replace(outer, limit=None) if is_unknown else outer
         return
     for subquery in relation.subqueries:
-        yield from _needs(subquery, Need())
+        yield from _needs(subquery, Need(is_nested=True))
     for source in relation.inputs:
         columns, uses_all = _columns(relation, source, outer)
         limit, is_result = _limit(relation, source, outer)
         filters = (_conditions(relation, source, outer),)
-        need = Need(columns, uses_all, filters, limit, is_result, _expected(relation, source, outer))
+        # A subquery in a join sees the tables before it.
+        is_nested = outer.is_nested or source is not relation.inputs[0]
+        need = Need(columns, uses_all, filters, limit, is_result, _expected(relation, source, outer), is_nested)
         for name, inner in _needs(source.relation, need):
             yield name, replace(inner, limit=NO_ROWS, is_result=False) if relation.is_description else inner
 
@@ -81,10 +85,11 @@ def _columns(query: Query, source: Input, outer: Need) -> tuple[frozenset[str], 
 
 
 def _expected(query: Query, source: Input, outer: Need) -> frozenset[str]:
-    """Returns the names that are meant as columns of an input. In a join, they may belong to another one."""
-    if len(query.inputs) > 1:
-        return frozenset()
+    """Returns the names that may be meant as columns of an input."""
     passed_on = outer.expected - {output.name for output in query.outputs}
+    if len(query.inputs) > 1:
+        # Any input can be meant. Without an enclosing query, a name that all of them lack is an error.
+        return query.free_names | passed_on if outer.is_nested else frozenset()
     return query.free_names | {name for name in passed_on if _origin(query, (name,)) == (source.alias, name)}
 
 
