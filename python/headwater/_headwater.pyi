@@ -104,10 +104,12 @@ __all__ = [
     "start_restore",
     "sync_path",
     "topic_names",
+    "has_registry_url",
     "unchanged_fields",
     "unlock_topics",
     "variants_from_json",
     "variants_to_json",
+    "volume_kind",
     "wider_sql_type",
     "write_client_file",
 ]
@@ -1561,6 +1563,9 @@ def pinned(cluster: ClusterOrFiles, storage_options: Mapping[str, Any] | None = 
 
 def topic_names(cluster: Any, config: Mapping[str, Any] | None, isolation_level: str | None = None) -> list[str]:
     """Returns the names of the topics of a cluster or a stopped broker, without the internal ones. Internal."""
+
+def has_registry_url(cluster: Any, config: Mapping[str, Any] | None) -> bool:
+    """Returns whether the client settings, or a file that they name, have `schema.registry.url`. Internal."""
 
 def first_rows(data: _ArrowData, count: int) -> list[tuple[str, list[bytes | str | None]]]:
     """Returns the first rows by column: bytes as they are, and other values as JSON text. Internal, for notebooks."""

@@ -19,6 +19,8 @@ from headwater._headwater import (
     SchemaCache,
     TableColumns,
     TableRows,
+    has_registry_url,
+    is_backup,
     pinned,
 )
 from headwater._runtime.checkpoints import accept, check_on_data_loss, describe_expired_keys, warn_of_loss
@@ -87,6 +89,9 @@ class Feed:
         self._starts_anywhere = False
         self._has_reported_bytes = False
         given = options.for_plan()
+        if not is_backup(cluster) and has_registry_url(cluster, options.config):
+            # The table must remember that it needs a registry, also if the client settings name it.
+            given.setdefault("schema_registry", None)
         # A table stores the formats that were resolved, so that later records cannot change them.
         self._named_formats = options.named_formats()
         self._given = {name: value for name, value in given.items() if name not in (*FORMAT_OPTIONS, *OF_A_RUN)}

@@ -97,7 +97,9 @@ mod _headwater {
     #[pymodule_export]
     use super::tables::inference::{Inference, Recognition, sql_type_of_text, wider_sql_type};
     #[pymodule_export]
-    use super::tables::inspect::{partition_bounds, read_records, replica_end_offset, topic_names};
+    use super::tables::inspect::{
+        has_registry_url, partition_bounds, read_records, replica_end_offset, topic_names,
+    };
     #[pymodule_export]
     use super::tables::loss::{Loss, accept_losses};
     #[pymodule_export]

@@ -67,6 +67,15 @@ pub(crate) fn topic_names(
     Ok(topics.into_iter().map(|topic| topic.name).collect())
 }
 
+/// Returns whether the client settings, or a file that they name, have `schema.registry.url`.
+#[pyfunction]
+pub(crate) fn has_registry_url(
+    cluster: &Bound<'_, PyAny>,
+    config: Option<&Bound<'_, PyAny>>,
+) -> PyResult<bool> {
+    Ok(Origin::read(cluster, config, None)?.has_registry_url())
+}
+
 /// Returns the offset after the last record in the folder of a replica; `None` if it has no log.
 #[pyfunction]
 pub(crate) fn replica_end_offset(py: Python<'_>, folder: PathBuf) -> Option<i64> {

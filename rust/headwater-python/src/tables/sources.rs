@@ -57,6 +57,10 @@ impl Origin {
         Ok(Origin { cluster: cluster.unbind(), given: given.unbind(), config })
     }
 
+    pub(crate) fn has_registry_url(&self) -> bool {
+        self.config.client.security.registry_settings().get("url").is_some()
+    }
+
     pub(crate) fn limit(&self) -> DecodeLimit {
         DecodeLimit::of(&self.config.client)
     }
