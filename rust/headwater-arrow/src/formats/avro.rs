@@ -168,7 +168,8 @@ struct Decoder<'a, 'p> {
 }
 
 impl<'a> Decoder<'a, '_> {
-    #[inline(always)]
+    // Without optimizations, each inlined copy would enlarge the frames of the recursion.
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn value(&mut self, slot: impl Slot<'a>, mut ty: &'a Type, depth: usize) -> Read<()> {
         if let Kind::Optional(null, inner) = &ty.kind {
             match self.branch(*null)? {
@@ -316,7 +317,7 @@ impl<'a> Decoder<'a, '_> {
     }
 
     /// Passes over a value, and only checks what is needed to find its end.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn skip(&mut self, mut ty: &'a Type, depth: usize) -> Read<()> {
         while let Kind::Optional(null, only) = &ty.kind {
             match self.branch(*null)? {

@@ -342,7 +342,8 @@ impl<'a> Decoder<'a, '_> {
         self.field(Unused, &self.model.records[index].types[at], &self.layout.0[index][at], piece, depth)
     }
 
-    #[inline(always)]
+    // Without optimizations, each inlined copy would enlarge the frames of the recursion.
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn field(
         &mut self,
         slot: impl Slot<'a>,
@@ -359,7 +360,7 @@ impl<'a> Decoder<'a, '_> {
     }
 
     /// Decodes one value. An absent one gets the default of its type, which is encoded as zeros.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn single(
         &mut self,
         slot: impl Slot<'a>,
@@ -379,7 +380,7 @@ impl<'a> Decoder<'a, '_> {
         }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn number(
         &mut self,
         slot: impl Slot<'a>,

@@ -96,7 +96,11 @@ fn the_deepest_values_fit_the_stack() {
         ("message M { repeated M a = 1; }", [100, 100, 101].map(protobuf_value)),
     ];
     for (schema, values) in cases {
-        assert_eq!(check_routes(&given(schema).unwrap(), "", &values), 2, "{schema}");
+        let check = || check_routes(&given(schema).unwrap(), "", &values);
+        // Threads usually have twice as much.
+        let small = std::thread::Builder::new().stack_size(1 << 20);
+        let valid = std::thread::scope(|scope| small.spawn_scoped(scope, check).unwrap().join().unwrap());
+        assert_eq!(valid, 2, "{schema}");
     }
 }
 
