@@ -27,7 +27,7 @@ class Shape(NamedTuple):
     text: str = "line"
     #: With a codec, each record is its own batch, as a slow producer writes them.
     codec: str | None = None
-    #: The options that DuckDB's `read_json` needs to find all fields.
+    #: The options that DuckDB's `read_json` needs for this shape.
     options: str = ""
 
 
@@ -59,7 +59,8 @@ _FRAME = """'	at com.example.shop.Orders.place(Orders.java:' || draw(n, i, 900) 
 UNTIDY = {
     "varying order": Shape(FLAT, f"'{{' || array_to_string([pair[2] FOR pair IN {_SHUFFLED}], ',') || '}}'"),
     "labels of 3,000 keys": Shape(ORDER, labels("'label-' || (600 * i + draw(n, i, 600))")),
-    "ids as keys": Shape(ORDER, labels("'user-' || (5 * draw(n, i, 1000000) + i)")),
+    # DuckDB needs minutes to infer a map from its default sample of these.
+    "ids as keys": Shape(ORDER, labels("'user-' || (5 * draw(n, i, 1000000) + i)"), options=", sample_size = 300"),
     "optional fields": Shape(
         ORDER, appended(f"""['"option_' || i || '":' || {_VALUE} FOR i IN range(24) IF draw(n, -i, 3) = 0]""")
     ),

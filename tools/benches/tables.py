@@ -155,13 +155,14 @@ def serial_share(work: Callable[[], Any], folder: Path) -> float:
 
 def compare(label: str, task: Task, folder: Path, rounds: int) -> float:
     """Returns how many times as fast as DuckDB the task is."""
+    # This run comes first, so that it also imports what the task needs.
+    share = 100 * serial_share(task.ours, folder) if Path("/proc/self/schedstat").exists() else math.nan
     ours, theirs, cores = [], [], []
     for _ in range(rounds):
         (answer, seconds, busy), (expected, other, _) = timed(task.ours, folder), timed(task.theirs, folder)
         cells = zip(chain(*answer), chain(*expected), strict=True)
         assert all(one == two or math.isclose(one, two) for one, two in cells), (answer, expected)
         ours, theirs, cores = [*ours, seconds], [*theirs, other], [*cores, busy]
-    share = 100 * serial_share(task.ours, folder) if Path("/proc/self/schedstat").exists() else math.nan
     workload = f"{label}, {task.name}"
     print(
         f"{workload}: {median(ours):.3f} s, DuckDB {median(theirs):.3f} s: {median(theirs) / median(ours):.2f}x, "
@@ -205,7 +206,7 @@ def ask_questions(options: argparse.Namespace) -> None:
         headwater.Producer(broker, compression_type="none") as producer,
     ):
         with headwater.Admin(broker) as admin:
-            admin.create_topic("events", partitions=12, config={"retention.ms": -1})
+            admin.create_topic("events", partitions=12, topic_config={"retention.ms": -1})
         cluster = broker.bootstrap_servers if options.tcp else broker
 
         def ask(query: str, arguments: dict[str, Any]) -> float:

@@ -377,7 +377,11 @@ impl<'a> Json<'a> {
 /// Returns the contents of the string at `at`, if it is ASCII without escapes.
 #[inline(always)]
 pub(crate) fn ascii_text(text: &[u8], at: usize) -> Option<&str> {
-    let contents = (text.get(at) == Some(&b'"')).then(|| search::plain_ascii(text, at + 1))?;
+    // Not `then` with a closure, which the compiler does not inline.
+    if text.get(at) != Some(&b'"') {
+        return None;
+    }
+    let contents = search::plain_ascii(text, at + 1);
     (text.get(at + 1 + contents.len()) == Some(&b'"')).then_some(contents)
 }
 
@@ -456,25 +460,24 @@ fn checked(bytes: &[u8]) -> Result<&str, &'static str> {
 }
 
 /// Returns the character for the escape after a backslash, and the length of the escape.
-#[inline]
+#[inline(always)]
 pub(crate) fn escape(text: &[u8]) -> Result<(char, usize), &'static str> {
-    let char = match text.first().ok_or(INVALID_ESCAPE)? {
-        b'"' => '"',
-        b'\\' => '\\',
-        b'/' => '/',
-        b'b' => '\u{8}',
-        b'f' => '\u{c}',
-        b'n' => '\n',
-        b'r' => '\r',
-        b't' => '\t',
-        b'u' => return unicode_escape(text),
-        _ => return Err(INVALID_ESCAPE),
+    const CHARS: [u8; 256] = {
+        let (mut chars, letters, mut at) = ([0; 256], br#""\/bfnrt"#, 0);
+        while at < letters.len() {
+            chars[letters[at] as usize] = b"\"\\/\x08\x0c\n\r\t"[at];
+            at += 1;
+        }
+        chars
     };
-    Ok((char, 1))
+    match text.first().map(|letter| CHARS[usize::from(*letter)]) {
+        Some(char @ 1..) => Ok((char.into(), 1)),
+        _ => unicode_escape(text),
+    }
 }
 
 /// Decodes `uXXXX` or a surrogate pair. Writers produce unpaired surrogates when they cut text within a character.
-#[inline]
+#[inline(always)]
 fn unicode_escape(text: &[u8]) -> Result<(char, usize), &'static str> {
     let unit = code_unit(text).ok_or(INVALID_ESCAPE)?;
     if (0xd800..0xdc00).contains(&unit)
@@ -487,7 +490,7 @@ fn unicode_escape(text: &[u8]) -> Result<(char, usize), &'static str> {
 }
 
 /// Returns the number in `uXXXX`.
-#[inline]
+#[inline(always)]
 fn code_unit(text: &[u8]) -> Option<u32> {
     // A table, because a branch between digits and letters would be hard to predict.
     const VALUES: [i8; 256] = {

@@ -77,6 +77,52 @@ pub(crate) fn plain_end(text: &[u8], mut at: usize) -> usize {
     }
 }
 
+/// Like [`str::from_utf8`], but without a branch for each character, which mixed scripts make hard to predict.
+#[inline]
+pub(crate) fn utf8(bytes: &[u8]) -> Option<&str> {
+    // Each state is a multiple of six: the position of its successor in the entry of the next byte. Zero is the error.
+    const START: u64 = 6;
+    const STEPS: [u64; 256] = {
+        let [one_more, two_more, three_more, after_e0, after_ed, after_f0, after_f4] =
+            [12, 18, 24, 30, 36, 42, 48];
+        // The well-formed sequences of the Unicode standard, as state, range of bytes and next state.
+        let rules = [
+            (START, 0x00, 0x7f, START),
+            (START, 0xc2, 0xdf, one_more),
+            (START, 0xe0, 0xe0, after_e0),
+            (START, 0xe1, 0xec, two_more),
+            (START, 0xed, 0xed, after_ed),
+            (START, 0xee, 0xef, two_more),
+            (START, 0xf0, 0xf0, after_f0),
+            (START, 0xf1, 0xf3, three_more),
+            (START, 0xf4, 0xf4, after_f4),
+            (one_more, 0x80, 0xbf, START),
+            (two_more, 0x80, 0xbf, one_more),
+            (three_more, 0x80, 0xbf, two_more),
+            (after_e0, 0xa0, 0xbf, one_more),
+            (after_ed, 0x80, 0x9f, one_more),
+            (after_f0, 0x90, 0xbf, two_more),
+            (after_f4, 0x80, 0x8f, two_more),
+        ];
+        let (mut steps, mut rule) = ([0; 256], 0);
+        while rule < rules.len() {
+            let (state, mut byte, last, next) = rules[rule];
+            while byte <= last {
+                steps[byte] |= next << state;
+                byte += 1;
+            }
+            rule += 1;
+        }
+        steps
+    };
+    let step = |state: u64, byte: &u8| STEPS[usize::from(*byte)] >> (state & 63);
+    let state = bytes.chunks(32).fold(START, |state, chunk| {
+        if state & 63 == START && chunk.is_ascii() { state } else { chunk.iter().fold(state, step) }
+    });
+    // SAFETY: only a series of well-formed sequences leads back to the start.
+    (state & 63 == START).then(|| unsafe { str::from_utf8_unchecked(bytes) })
+}
+
 /// Returns the position of the first of these bytes from `at` on. None of them may be zero.
 #[inline(always)]
 pub(crate) fn find<const N: usize>(text: &[u8], mut at: usize, wanted: [u8; N]) -> Option<usize> {
@@ -123,6 +169,21 @@ mod tests {
     fn texts() -> impl Strategy<Value = Vec<u8>> {
         let special = proptest::sample::select(b"\"\\ !#/:[]\x00\x1f\x7f\x80\xb0\xff".to_vec());
         vec(prop_oneof![12 => b'0'..=b'9', 1 => special, 1 => any::<u8>()], 0..40)
+    }
+
+    #[test]
+    fn utf8_agrees_with_the_standard_library() {
+        let edges = [0x00, 0x7f, 0x80, 0x8f, 0x90, 0x9f, 0xa0, 0xbf, 0xc0, 0xc2];
+        for (first, rest) in (0..=u8::MAX).flat_map(|first| (0..1000).map(move |rest| (first, rest))) {
+            let bytes = [first, edges[rest % 10], edges[rest / 10 % 10], edges[rest / 100]];
+            assert_eq!(utf8(&bytes), str::from_utf8(&bytes).ok());
+        }
+        for (before, after) in (28..34).flat_map(|before| [(before, 0), (before, 40)]) {
+            for middle in [&b"\xf0\x9f\x98\x80"[..], b"\xf0\x9f\x98", b"\xc2", b"\x80"] {
+                let bytes = [&vec![b'x'; before][..], middle, &vec![b'x'; after]].concat();
+                assert_eq!(utf8(&bytes), str::from_utf8(&bytes).ok());
+            }
+        }
     }
 
     proptest! {
