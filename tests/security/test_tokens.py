@@ -244,7 +244,7 @@ def test_an_export_keeps_the_schemas_of_the_registry_in_a_file(
             exporter.catch_up()
     assert sum("/schemas/ids/" in request.target for request in registry.requests) == 1
     # The cluster's own registry can have other schemas with the same ids.
-    with pytest.raises(HeadwaterError, match="exported with a .schema_registry."):
+    with pytest.raises(HeadwaterError, match="exported with a `schema_registry`"):
         headwater.export(topic, broker, tmp_path / "table")
     assert headwater.export(topic, broker, tmp_path / "table", config={"config_file": file}).records == 0
 
