@@ -150,7 +150,7 @@ class Job(Runnable[Instance, Progress]):
         key = column_names(key)
         read = ReadOptions.of(options)
         envelope = read.envelope
-        if envelope == "auto":
+        if envelope == "auto" and read.value_format != "bytes":
             # A job has fixed columns before it reads a record. `EnvelopeCheck` notices change events later.
             envelope = "debezium" if changes else "connect"
         _check_changes(topic, changes, envelope)
