@@ -142,8 +142,13 @@ def test_offsets_out_of_range(spark: SparkSession, bootstrap: str, topic: str, a
 
 
 def test_records_deleted_while_a_task_reads(
-    bootstrap: str, topic: str, admin: headwater.Admin, capsys: pytest.CaptureFixture[str]
+    bootstrap: str,
+    topic: str,
+    admin: headwater.Admin,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    monkeypatch.setattr("pyspark_headwater.batches.JOINED_BYTES_MAX", 0)
     with headwater.Producer(bootstrap) as producer:
         for partition in range(3):
             producer.produce_many(topic, ["v"] * 10, partition=partition)

@@ -32,7 +32,10 @@ def produce(bootstrap: str, topic: str, count: int) -> None:
 
 
 @pytest.mark.parametrize("deleted", ["records", "topic"])
-def test_records_deleted_during_a_task(bootstrap: str, topic: str, admin: headwater.Admin, deleted: str) -> None:
+def test_records_deleted_during_a_task(
+    bootstrap: str, topic: str, admin: headwater.Admin, deleted: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pyspark_headwater.batches.JOINED_BYTES_MAX", 0)
     produce(bootstrap, topic, COUNT)
     read = options(bootstrap, topic, Use.BATCH, failOnDataLoss="false", **{"kafka.fetch.max.bytes": "1"})
     # With such small fetches, the records of the last partition are not in memory yet.
