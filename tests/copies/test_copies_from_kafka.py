@@ -127,7 +127,9 @@ def test_lost_records_tombstones_and_topics_stop_the_copy(kafka: str, target: st
         with pytest.raises(headwater.errors.OffsetError, match=message):
             headwater.copies.Mirror(topic, target, source=kafka).catch_up()
     with headwater.copies.Mirror("lost-*", target, source=kafka, on_data_loss="warn") as mirror:
-        assert len(mirror.catch_up().warnings) == 2
+        # The expired tombstone has also removed the last copied record, which looks like a rollback.
+        rollback, *gaps = sorted(mirror.catch_up().warnings, key=lambda warning: "rolled back" not in warning)
+        assert "a tombstone that has expired" in rollback and len(gaps) == 2
         assert read(target, "lost-records") == read(kafka, "lost-records")
         admin.delete_topics("lost-topic")
         write(kafka, "lost-topic", 9)

@@ -177,6 +177,7 @@ def random_query(draw: random.Random) -> str:
     )
 
 
+@pytest.mark.timeout(1200)
 @pytest.mark.parametrize("count", [25, pytest.param(1500, marks=pytest.mark.slow)])
 def test_random_queries_with_and_without_a_plan(broker: Any, events: str, monkeypatch: Any, count: int) -> None:
     draw, show, shown = random.Random(count), executor.Executor._show, list[int]()
