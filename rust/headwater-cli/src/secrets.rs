@@ -116,7 +116,9 @@ impl Secrets {
     /// # Errors
     /// If it cannot be written.
     pub fn write_client_file(&self, servers: &str, password: &str) -> io::Result<()> {
-        let (user, certificate) = (Self::ADMIN, self.certificate.trim_end().replace('\n', "\\n\\\n  "));
+        let user = Self::ADMIN;
+        // On Windows, the lines of a certificate end with a carriage return, which would end the setting.
+        let certificate = Vec::from_iter(self.certificate.trim_end().lines()).join("\\n\\\n  ");
         let text = format!(
             "bootstrap.servers={servers}\n\
              security.protocol=SASL_SSL\n\
