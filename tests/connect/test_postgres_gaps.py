@@ -166,9 +166,13 @@ def test_a_snapshot_continues_after_a_key_of_a_composite_type(pipeline, pg, sour
     assert pipeline.run(interrupted(source, 1)).records == 3
 
 
+SWAP_NAMES = "table t rename n to m; alter table t rename state to n; alter table t rename m to state"
+
+
 @pytest.mark.parametrize(
     ("change", "undo", "warning"),
     [
+        (SWAP_NAMES, SWAP_NAMES, "columns in another order"),
         ("table t rename n to m", "table t rename m to n", "a column `m` that is gone"),
         ("type state rename value 'new' to 'open'", "type state rename value 'open' to 'new'", "`new` was altered"),
         (

@@ -129,7 +129,8 @@ def test_lost_records_tombstones_and_topics_stop_the_copy(kafka: str, target: st
     with headwater.copies.Mirror("lost-*", target, source=kafka, on_data_loss="warn") as mirror:
         # The expired tombstone has also removed the last copied record, which looks like a rollback.
         rollback, *gaps = sorted(mirror.catch_up().warnings, key=lambda warning: "rolled back" not in warning)
-        assert "a tombstone that has expired" in rollback and len(gaps) == 2
+        assert "a tombstone that has expired" in rollback
+        assert len(gaps) == 2
         assert read(target, "lost-records") == read(kafka, "lost-records")
         admin.delete_topics("lost-topic")
         write(kafka, "lost-topic", 9)

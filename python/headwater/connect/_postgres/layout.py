@@ -98,9 +98,17 @@ def undone_changes(relation: Relation, layouts: Sequence[Layout]) -> Iterator[st
     names = {name for layout in layouts for name, *_ in layout["columns"].values()}
     for name in sorted({column.name for column in relation.columns} - names):
         yield f"some events have a column `{name}` that is gone; if it was renamed, copies have its values there"
+    if not any(_has_order_of(relation, layout) for layout in layouts):
+        yield "some events have their columns in another order; if columns swapped names, copies have them mixed up"
     keys = [{layout["columns"][str(number)][0] for number in layout["key"] or ()} for layout in layouts]
     if relation.identity and set(relation.identity) not in keys:
         yield f"some events have the key `{'`, `'.join(relation.identity)}`, which is gone, so copies may be wrong"
+
+
+def _has_order_of(relation: Relation, layout: Layout) -> bool:
+    numbers = {name: int(number) for number, (name, *_) in layout["columns"].items()}
+    order = [numbers[column.name] for column in relation.columns if column.name in numbers]
+    return order == sorted(order)
 
 
 def _rewritten(old: Layout, new: Layout) -> set[str]:
