@@ -98,7 +98,7 @@ const TYPES: [&str; 15] = [
 ];
 const KEYS: [&str; 6] = ["a", "b", "c", r"\u0061", "d", "a key that is longer than sixteen bytes"];
 
-/// The choices of a key, a kind, a value, and of what is left out.
+/// Four numbers that select the key of a member, the kind of its value, the value, and which part to omit.
 type Member = (usize, usize, usize, usize);
 
 /// Returns a schema, and objects that mostly have the same keys and kinds of values.
