@@ -252,6 +252,10 @@ impl Log {
                 .map_err(|error| context.write_failed(&path, "write", error))?;
         }
         self.0.extend_range(work.active_base)?;
+        if !work.sealed.is_empty() && !self.0.damage.lock().is_empty() {
+            // Without the new range, recovery would take the damage for the end of the log, and drop later segments.
+            context.try_sync_dir(&self.0.folder)?;
+        }
         Ok(self.finish_work(&work))
     }
 

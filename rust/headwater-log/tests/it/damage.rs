@@ -286,28 +286,29 @@ fn a_replaced_segment_is_restored_before_the_journal_acknowledges_more_records()
 
 #[test]
 fn an_active_segment_that_is_overwritten_with_an_older_copy_is_reported_and_later_records_survive() {
-    sim::run(1, |env| async move {
-        let (directory, _) = start(&env, "/data").await;
-        let log = directory.create_log(identity(), small()).unwrap();
-        append(&log).unwrap();
-        let (copy, copied_end) = (read_all(&log, 0), log.log_end());
-        append(&log).unwrap();
-        let lost_end = log.flush().unwrap();
-        let file = env.disk().open(Path::new(FIRST_SEGMENT), OpenMode::Truncate).unwrap();
-        file.write_all_at(&copy, 0).unwrap();
-        file.sync().unwrap();
+    for seed in 1..=20 {
+        sim::run(seed, |env| async move {
+            let (directory, _) = start(&env, "/data").await;
+            let log = directory.create_log(identity(), small()).unwrap();
+            append(&log).unwrap();
+            let (copy, copied_end) = (read_all(&log, 0), log.log_end());
+            append(&log).unwrap();
+            let lost_end = log.flush().unwrap();
+            let file = env.disk().open(Path::new(FIRST_SEGMENT), OpenMode::Truncate).unwrap();
+            file.write_all_at(&copy, 0).unwrap();
+            file.sync().unwrap();
 
-        append(&log).unwrap();
-        log.flush().unwrap();
-        assert_eq!(directory.damaged(), [partition()]);
-        let later = read_all(&log, lost_end);
+            append(&log).unwrap();
+            log.flush().unwrap();
+            assert_eq!(directory.damaged(), [partition()]);
+            let later = read_all(&log, lost_end);
 
-        directory.checkpoint().unwrap();
-        let env = env.power_cut().await;
-        let (directory, _) = start(&env, "/data").await;
-        assert_eq!(directory.inspect(&partition()).unwrap()[0].missing(), Some(copied_end..lost_end));
-        assert_eq!(count_files_with(&env, &later), 1);
-    });
+            let env = env.power_cut().await;
+            let (directory, _) = start(&env, "/data").await;
+            assert_eq!(directory.inspect(&partition()).unwrap()[0].missing(), Some(copied_end..lost_end));
+            assert_eq!(count_files_with(&env, &later), 1);
+        });
+    }
 }
 
 #[test]
