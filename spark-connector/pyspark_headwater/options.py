@@ -1,7 +1,7 @@
 """The options of the source and the sink, and their parsing.
 
-docs/spark-options.md is generated from the table `OPTIONS`. Options that are not in the table are errors, with the
-nearest name as a hint. (spark-sql-kafka silently ignores misspelt options.)
+docs/reference/spark-options.md is generated from the table `OPTIONS`. Options that are not in the table are errors,
+with the nearest name as a hint. (spark-sql-kafka silently ignores misspelt options.)
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ OPTIONS = (
         "backup",
         Use.BATCH,
         "none",
-        "[Reads a backup](guides/read-backups.md#spark) instead of a cluster: the URL of a bucket, or a directory "
+        "[Reads a backup](../guides/read-backups.md#spark) instead of a cluster: the URL of a bucket, or a directory "
         "on all machines. `kafka.isolation.level` then defaults to `read_committed`.",
         Relation.ADDED,
     ),
@@ -97,7 +97,7 @@ OPTIONS = (
         "storage.*",
         Use.BATCH,
         "the variables and the login of the cloud on each machine",
-        "The [settings of the store](reference/stores.md) of `backup`, such as `storage.account_name`. Write a key as "
+        "The [settings of the store](stores.md) of `backup`, such as `storage.account_name`. Write a key as "
         "`storage.secret.account_key`, so that Spark hides it.",
         Relation.ADDED,
     ),
@@ -304,7 +304,7 @@ OPTIONS = (
         "kafka.*",
         Use.READ | Use.WRITE,
         "Kafka's",
-        "Settings of Kafka's consumer and producer, including those for [TLS and SASL](guides/secured-clusters.md).",
+        "Settings of Kafka's consumer and producer, including those for [TLS and SASL](../guides/secured-clusters.md).",
         Relation.DIFFERENT,
         "Settings that only tune the Java client are ignored. Unknown settings and Kerberos are rejected.",
     ),
@@ -403,7 +403,7 @@ OPTIONS = (
         "schemaRegistry.bearer.auth.*, schemaRegistry.https.ca.location",
         Use.READ | Use.WRITE,
         "none",
-        "A token for that registry, or [a source of tokens](reference/security.md#schema-registries), instead of a "
+        "A token for that registry, or [a source of tokens](security.md#schema-registries), instead of a "
         "password.",
         Relation.ADDED,
     ),
@@ -418,7 +418,7 @@ OPTIONS = (
         "schemaRegistry.ssl.*",
         Use.READ | Use.WRITE,
         "the system's CAs",
-        "[TLS settings](reference/security.md) for that registry, such as `schemaRegistry.ssl.ca.location` for its own "
+        "[TLS settings](security.md) for that registry, such as `schemaRegistry.ssl.ca.location` for its own "
         "CA. Files must exist on the driver and on every executor.",
         Relation.ADDED,
     ),
@@ -637,7 +637,9 @@ def _check_known(options: Mapping[str, str], use: Use) -> None:
         if option is None:
             similar = difflib.get_close_matches(lower, _KNOWN, n=1)
             hint = (
-                f"did you mean {_KNOWN[similar[0]].name}?" if similar else "see docs/spark-options.md for all options"
+                f"did you mean {_KNOWN[similar[0]].name}?"
+                if similar
+                else "see docs/reference/spark-options.md for all options"
             )
             raise OptionError(f"option {name} is unknown", hint=hint)
         if use == Use.STREAM and use not in option.use and option.use & Use.BATCH:

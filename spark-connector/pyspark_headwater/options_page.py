@@ -1,6 +1,6 @@
-"""Generates docs/spark-options.md from the table of options.
+"""Generates docs/reference/spark-options.md from the table of options.
 
-`python -m pyspark_headwater.options_page > docs/spark-options.md`
+`python -m pyspark_headwater.options_page > docs/reference/spark-options.md`
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ Reads return the columns of spark-sql-kafka, in the same order and with the same
 `topic` string, `partition` int, `offset` bigint, `timestamp` timestamp, `timestampType` int, and with `includeHeaders`
 also `headers` array<struct<key: string, value: binary>>.
 
-With `valueFormat`, the fields of the value replace the column `value` and [keep their names](reference/columns.md). The
+With `valueFormat`, the fields of the value replace the column `value` and [keep their names](columns.md). The
 record's columns follow them, with `__` as in `__key` and `__timestampType`. With `.schema("delay long, __offset long")`
 a DataFrame has only the given columns. Inferred fields that differ only in case get numbers and a warning: `userId_1`
 and `userID_2`. The schema of a DataFrame can be given to another query: its metadata stores the original names. A
@@ -44,7 +44,7 @@ A typed read can have these optional columns. Name them in `includeColumns` or i
 | `__schema_id` | int | the id of the value's schema |
 | `__type` | string | the full name of the value's record type; added by default if inference finds several |
 
-As [in scans and SQL](reference/read-options.md#where-types-come-from), inferred types are those of the records that the
+As [in scans and SQL](read-options.md#where-types-come-from), inferred types are those of the records that the
 options select by partition, offset and time.
 `load()` reads only these records, so a narrow read of a large topic is cheap. If there are none, a sample of the topic
 gives the fields. For a stream that starts at `latest`, all present records count. To make `load()` quick, set
@@ -123,7 +123,7 @@ from its checkpoint. Use a group that no consumer uses: a commit fails while the
 replaces its offsets. A failed commit is a warning, and is tried again.
 
 The offsets in progress reports and checkpoints have the form of spark-sql-kafka, so its listeners can read them, and a
-query can [switch between the two sources](guides/move-spark-job.md). The checks for lost data add a note for each
+query can [switch between the two sources](../guides/move-spark-job.md). The checks for lost data add a note for each
 topic, which looks like a topic without partitions: `{"flights": {"0": 17}, "(flights id=… last=…)": {}}`.
 
 ## Connections
@@ -168,7 +168,7 @@ or `kafka.config.file`.
   difference between `latestOffset` and `endOffset`.
 - A recreated topic is always data loss for a stream, and `failOnDataLoss=false` reads the new topic from its start.
   spark-sql-kafka only notices it while the new topic is shorter than what the query has read.
-- In a clone, a mirror or a restored topic, a stream [continues at its checkpoint](copies.md#stored-positions).
+- In a clone, a mirror or a restored topic, a stream [continues at its checkpoint](../explanations/copies.md#stored-positions).
 - If the cluster is unreachable, planning a batch read or a new stream fails after 15 s, and a task after a minute.
   `kafka.default.api.timeout.ms` sets both. A stream that has run before waits for three minutes
   (`fetchOffset.numRetries`).
@@ -201,7 +201,7 @@ start Jupyter directly rather than through the command `pyspark`. The setting `s
 `pyspark_headwater.check_workers()` checks that interpreter and reports missing packages. While a local session runs,
 `import pyspark_headwater` and its function `load` warn of them.
 
-On a cluster, [every executor needs the package](guides/move-spark-job.md#install-the-packages) too. Without it,
+On a cluster, [every executor needs the package](../guides/move-spark-job.md#install-the-packages) too. Without it,
 tasks fail with a message that names the host, the interpreter and the missing package.
 """
 

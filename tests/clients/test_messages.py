@@ -306,7 +306,7 @@ CASES: dict[str, tuple[Case, list[str]]] = {
     ),
     "broker setting like no other": (
         lambda _: headwater.Broker(config={"color": 3}),
-        ["unknown setting color", "docs/configuration.md"],
+        ["unknown setting color", "docs/reference/configuration.md"],
     ),
     "misspelled topic setting": (
         lambda b: headwater.Admin(b).create_topic("never", topic_config={"retention_ms": 1}),

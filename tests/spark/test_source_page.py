@@ -1,4 +1,4 @@
-"""docs/spark-options.md is up to date and consistent with the table of options."""
+"""docs/reference/spark-options.md is up to date and consistent with the table of options."""
 
 from __future__ import annotations
 
@@ -8,11 +8,12 @@ from pyspark_headwater.kafka_settings import CONSUMER, PRODUCER, REJECTED_IN_REA
 from pyspark_headwater.options import OPTIONS, Relation
 from pyspark_headwater.options_page import page
 
-PAGE = Path(__file__).parents[2] / "docs" / "spark-options.md"
+PAGE = Path(__file__).parents[2] / "docs/reference/spark-options.md"
 
 
 def test_the_page_is_up_to_date() -> None:
-    assert PAGE.read_text() == page(), "run `python -m pyspark_headwater.options_page > docs/spark-options.md`"
+    command = "python -m pyspark_headwater.options_page > docs/reference/spark-options.md"
+    assert PAGE.read_text() == page(), f"run `{command}`"
 
 
 def test_differences_are_described() -> None:

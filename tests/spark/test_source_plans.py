@@ -31,7 +31,7 @@ READ = {"kafka.bootstrap.servers": "localhost:9092", "subscribe": "t"}
         ({"assign": '{"t": [0]}'}, "exactly one of .* is expected, got subscribe and assign"),
         ({"subscribe": " , "}, 'option subscribe expects topics separated by commas, got ","'),
         ({"startingoffset": "earliest"}, "option startingoffset is unknown\nhint: did you mean startingOffsets"),
-        ({"rowsPerSecond": "5"}, "option rowsPerSecond is unknown\nhint: see docs/spark-options.md"),
+        ({"rowsPerSecond": "5"}, "option rowsPerSecond is unknown\nhint: see docs/reference/spark-options.md"),
         ({"path": "flights"}, "set the topic with the option subscribe"),
         ({"startingOffsets": "begin"}, 'option startingOffsets expects .*, got "begin"'),
         ({"startingOffsets": '{"t": {"0": "5"}}'}, 'option startingOffsets .* got "0": "5" for topic t'),

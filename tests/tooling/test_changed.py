@@ -44,7 +44,7 @@ def repository():
         ("tests/tooling/test_layers.py", "python", "external"),
         ("tests/lake/test_lake_tables.py", "python external", "spark"),
         ("docs/guides/security.md", "docs tests/security/test_access_in_operation.py", "rust tests/sql/test_sql.py"),
-        ("docs/configuration.md", "docs headwater-broker", "lint-rust headwater-cli"),
+        ("docs/reference/configuration.md", "docs headwater-broker", "lint-rust headwater-cli"),
         ("deploy/monitoring/alerts.yml", "tests/metrics/test_alerts.py", "rust tests/sql/test_sql.py"),
         (".github/workflows/test.yml", "lint-quick", "docs python rust"),
         ("Cargo.lock", "lint-rust lint-python headwater-env spark tests/sql/test_sql.py", ""),

@@ -67,7 +67,8 @@ class Workload(NamedTuple):
         return [f"--{name.replace('_', '-')}={value}" for name, value in (self._asdict() | limits).items()]
 
 
-#: Small requests come first, because they warm up the JVM fastest. docs/performance.md describes the workloads.
+#: Small requests come first, because they warm up the JVM fastest.
+#: docs/explanations/performance.md describes the workloads.
 WORKLOADS = {
     "small requests": Workload(connections=8, in_flight=5, partitions=PARTITIONS, batch_records=1, record_bytes=100),
     "one at a time": Workload(connections=1, in_flight=1, partitions=1, batch_records=1, record_bytes=1000),

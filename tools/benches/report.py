@@ -1,4 +1,4 @@
-"""Runs the benchmarks of docs/performance.md on one release build, and writes its tables and plots.
+"""Runs the benchmarks of docs/explanations/performance.md on one release build, and writes its tables and plots.
 
     make bench-report                                 everything; needs an idle machine for 90 minutes and 30 GB of disk
     make bench-report BENCH_ARGS="--only mirror"      repeats some parts, for example after a failure
@@ -26,7 +26,7 @@ from compare_apache_kafka import COLD, COLD_NOTE, REPOSITORY, machine
 from results import VARIABLE
 
 RESULTS = REPOSITORY / "tools/benches/data"
-PAGE = REPOSITORY / "docs/performance.md"
+PAGE = REPOSITORY / "docs/explanations/performance.md"
 PLOTS = REPOSITORY / "docs/assets/performance"
 
 
@@ -185,7 +185,7 @@ def render() -> dict[Path, str]:
         blocks = [table(rows), f"<small>{' '.join([source, *notes(rows)])}</small>"]
         if part.plotted:
             files[PLOTS / f"{name}.svg"] = plot([row for row in rows if re.search(part.plotted, row.title)], [source])
-            blocks.insert(0, f"![The rates of the following table as bars](assets/performance/{name}.svg)")
+            blocks.insert(0, f"![The rates of the following table as bars](../assets/performance/{name}.svg)")
         begin, end = f"<!-- begin: {name} -->", f"<!-- end: {name} -->"
         page = "\n\n".join([page[: page.index(begin)] + begin, *blocks, page[page.index(end) :]])
     return {**files, PAGE: page}

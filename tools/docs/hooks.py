@@ -39,7 +39,7 @@ SOURCES = {page: source for source, page in PAGES.items()}
 # Pages without sidebars.
 WIDE = {"index.md": ["navigation", "toc"]}
 # Pages whose tables have a column for each property of a setting, too many to fit beside each other.
-FOLDED = ["configuration.md", "spark-options.md"]
+FOLDED = ["reference/configuration.md", "reference/spark-options.md"]
 COLUMNS_MAX = 3
 
 _LINK = re.compile(r"(?P<image>!?)\[(?P<text>[^\]]*)\]\((?P<target>[^)\s#]+)(?P<anchor>#[^)\s]*)?\)")

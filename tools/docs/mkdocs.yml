@@ -202,12 +202,12 @@ nav:
       - From changes to rows: reference/changes.md
       - SQL and lazy frames: reference/sql.md
       - Stream processing: reference/streams.md
-      - Configuration: configuration.md
+      - Configuration: reference/configuration.md
       - Security settings: reference/security.md
       - Authorization: reference/authorization.md
       - Certificates of nodes: reference/certificates.md
       - Connectors: reference/connectors.md
-      - Spark options: spark-options.md
+      - Spark options: reference/spark-options.md
       - Protocol versions: reference/protocol.md
       - Metrics: reference/metrics.md
       - The consumer protocol: reference/consumer-protocol.md
@@ -225,17 +225,17 @@ nav:
       - Design decisions: explanations/design-decisions.md
       - Durability: explanations/durability.md
       - Replication and failover: explanations/replication.md
-      - How copies work: copies.md
+      - How copies work: explanations/copies.md
       - Share groups: explanations/share-groups.md
       - Recovery points: explanations/recovery-points.md
       - Threat model: threat-model.md
-      - Simulation: simulation.md
+      - Simulation: explanations/simulation.md
       - Compared with Kafka and Redpanda: explanations/comparison.md
       - What does not work yet: explanations/limits.md
-      - Performance: performance.md
+      - Performance: explanations/performance.md
   - Project:
       - The course: course.md
       - Contributing: contributing.md
       - Architecture: architecture.md
-      - Performance notes: performance-notes.md
+      - Performance notes: explanations/performance-notes.md
       - Changelog: changelog.md

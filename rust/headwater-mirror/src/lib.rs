@@ -1,5 +1,5 @@
 //! The state of a mirror, which is a topic that receives the batches of another topic. Clients, brokers and the
-//! controller share these types. `docs/copies.md` explains the design.
+//! controller share these types. `docs/explanations/copies.md` explains the design.
 //!
 //! ```text
 //!   no topic ──Start──▶ Mirroring ──Promote──▶ Promoting ──all barriers──▶ Promoted    ordinary topic

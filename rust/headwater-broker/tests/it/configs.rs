@@ -291,15 +291,15 @@ async fn alter_configs_resets_keys_that_it_does_not_list() {
     assert_eq!(value(&mut client, TOPIC, "t", "segment.ms").await.config_source, 5);
 }
 
-/// `docs/configuration.md` is generated from the table of config keys. `HEADWATER_WRITE_DOCS=1` updates it.
+/// `docs/reference/configuration.md` is generated from the table of config keys. `HEADWATER_WRITE_DOCS=1` updates it.
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the page is in the source tree")]
 fn the_reference_page_is_current() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
     let page = headwater_broker::config::reference_page();
     if std::env::var_os("HEADWATER_WRITE_DOCS").is_some() {
         std::fs::write(path, &page).unwrap();
     }
     let written = std::fs::read_to_string(path).unwrap_or_default();
-    assert!(written == page, "docs/configuration.md is stale: run `make fix`");
+    assert!(written == page, "docs/reference/configuration.md is stale: run `make fix`");
 }

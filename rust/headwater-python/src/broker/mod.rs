@@ -127,9 +127,10 @@ impl Prepared {
         if let Some(key) = unknown.first() {
             let (kind, suggestion) = match nearest_key(broker_keys(), key) {
                 Some(suggestion) => ("misspelled_setting", format!("did you mean {suggestion}?")),
-                None => {
-                    ("unknown_setting", "docs/configuration.md lists the settings of a broker".to_owned())
-                }
+                None => (
+                    "unknown_setting",
+                    "docs/reference/configuration.md lists the settings of a broker".to_owned(),
+                ),
             };
             let message = format!("unknown setting {key}").with_hint(&suggestion);
             return Err(with_kind(

@@ -1,4 +1,4 @@
-//! Headwater's own APIs for mirrors, and the check that keeps other writers out. See `docs/copies.md`.
+//! Headwater's own APIs for mirrors, and the check that keeps other writers out. See `docs/explanations/copies.md`.
 
 pub(super) mod alter_mirror;
 pub(super) mod append_to_mirrors;
