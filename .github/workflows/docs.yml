@@ -1,5 +1,4 @@
-# Publishes the documentation with GitHub Pages. In the repository's settings, choose "GitHub Actions" as the source of
-# Pages first.
+# Builds the documentation, and publishes it once "GitHub Actions" is the source of Pages in the repository's settings.
 name: Documentation
 
 on:
@@ -21,17 +20,14 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
-        with:
-          python-version: "3.11"
-          cache: pip
-          cache-dependency-path: pyproject.toml
+      - uses: ./.github/actions/toolchains
       - run: make docs
       - uses: actions/upload-pages-artifact@fc324d3547104276b827a68afc52ff2a11cc49c9 # v5.0.0
         with:
           path: site
 
   publish:
+    if: github.event.repository.has_pages || github.event_name == 'workflow_dispatch'
     needs: build
     runs-on: ubuntu-24.04
     timeout-minutes: 10

@@ -10,27 +10,27 @@ permissions:
   contents: read
 
 jobs:
+  # As root, which the tests of containers and file systems need. make then installs wine, MinGW and the other programs.
   slow:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 360
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - run: make test-slow
-      - name: The image and the chart, whose tests need root
-        if: ${{ !cancelled() }}
-        run: sudo --preserve-env env "PATH=$PATH" make test-containers
+      - name: Open the checkout to servers that run as another user or in a user namespace
+        run: chmod o+x "$HOME"
+      - run: sudo --preserve-env env "PATH=$PATH" make test-slow
 
   random:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 360
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - uses: ./.github/actions/setup
+      - uses: ./.github/actions/toolchains
       - name: Property tests with seed ${{ github.run_id }}
         run: make test-rust
         env:
@@ -45,13 +45,7 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
-        with:
-          python-version: "3.11"
-      - name: Install Rust
-        run: |
-          rustup toolchain install 1.95 --profile minimal
-          rustup default 1.95
+      - uses: ./.github/actions/toolchains
       - name: Continue with the inputs of earlier nights
         uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
         with:
@@ -72,11 +66,5 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
-        with:
-          python-version: "3.11"
-      - name: Install Rust
-        run: |
-          rustup toolchain install 1.95 --profile minimal
-          rustup default 1.95
+      - uses: ./.github/actions/toolchains
       - run: make advisories

@@ -39,13 +39,7 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
-        with:
-          python-version: "3.11"
-      - name: Install Rust
-        run: |
-          rustup toolchain install 1.95 --profile minimal
-          rustup default 1.95
+      - uses: ./.github/actions/toolchains
       - run: make advisories
 
   # A release uses no cache.
@@ -60,18 +54,12 @@ jobs:
           - { platform: macos-amd64, runner: macos-15-intel }
           - { platform: macos-arm64, runner: macos-15 }
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 120
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
-        with:
-          python-version: "3.11"
-      - name: Install Rust
-        run: |
-          rustup toolchain install 1.95 --profile minimal
-          rustup default 1.95
+      - uses: ./.github/actions/toolchains
       - run: tools/scripts/prepare-release "$GITHUB_REPOSITORY" "$TAG" > /dev/null
       - run: make release-check
       - name: Keep only one copy of the files that fit all platforms
@@ -83,10 +71,39 @@ jobs:
           path: dist
           if-no-files-found: error
 
+  # With MinGW on Linux, like the wheel that the tests use.
   wheel-windows:
     needs: [test, advisories]
-    runs-on: windows-2025
+    runs-on: ubuntu-24.04
     timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/toolchains
+      - run: sudo tools/scripts/need-packages x86_64-w64-mingw32-gcc
+      - run: tools/scripts/prepare-release "$GITHUB_REPOSITORY" "$TAG" > /dev/null
+      - run: make wheel-windows
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: dist-windows-amd64
+          path: dist
+          if-no-files-found: error
+
+  # Runs the README's examples with the files that will be published, on a machine that did not build them.
+  try-wheel:
+    needs: [wheel, wheel-windows]
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { platform: linux-amd64, runner: ubuntu-24.04 }
+          - { platform: linux-arm64, runner: ubuntu-24.04-arm }
+          - { platform: macos-amd64, runner: macos-15-intel }
+          - { platform: macos-arm64, runner: macos-15 }
+          - { platform: windows-amd64, runner: windows-2025 }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 30
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -94,20 +111,15 @@ jobs:
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
           python-version: "3.11"
-      - name: Install Rust
-        run: |
-          rustup toolchain install 1.95 --profile minimal
-          rustup default 1.95
-      - run: python -X utf8 tools/scripts/prepare-release "$GITHUB_REPOSITORY" "$TAG" > /dev/null
-      - run: python -X utf8 tools/scripts/third_party_licenses.py > LICENSE-THIRD-PARTY
-      - run: python -m pip install --upgrade pip && python -m pip install --no-deps --group demo
-      - run: maturin build --profile dist --locked --out dist
-      - run: python -m pip install --no-index dist/*.whl && python examples/produce_and_consume.py
-      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
-          name: dist-windows-amd64
+          name: dist-${{ matrix.platform }}
           path: dist
-          if-no-files-found: error
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: dist-linux-amd64
+          path: spark
+      - run: python tools/scripts/try-wheel dist/headwater-*.whl --spark spark/headwater_spark-*.whl
 
   image:
     needs: wheel
@@ -130,9 +142,7 @@ jobs:
           path: dist
       - name: Build the image from the wheel
         run: |
-          mkdir "$RUNNER_TEMP/wheel"
-          cp dist/headwater-*.whl "$RUNNER_TEMP/wheel"
-          docker build --file deploy/docker/Dockerfile --build-context "wheel=$RUNNER_TEMP/wheel" --tag "headwater:$ARCH" \
+          docker build --file deploy/docker/Dockerfile --build-context wheel=dist --tag "headwater:$ARCH" \
             --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" .
           docker save --output "$ARCH.tar" "headwater:$ARCH"
       - name: Write and query a record
@@ -156,12 +166,9 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - name: Package the chart for the image of this release
-        run: |
-          tag=${TAG:-v0.0.0}
-          IMAGE="ghcr.io/${GITHUB_REPOSITORY,,}" yq --inplace '.image.repository = strenv(IMAGE)' deploy/charts/headwater/values.yaml
-          helm lint --strict deploy/charts/headwater
-          helm package deploy/charts/headwater --version "${tag#v}" --app-version "${tag#v}" --destination dist
+      - run: tools/scripts/prepare-release "$GITHUB_REPOSITORY" "$TAG" > /dev/null
+      - run: helm lint --strict deploy/charts/headwater
+      - run: helm package deploy/charts/headwater --destination dist
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: dist-chart
@@ -171,7 +178,7 @@ jobs:
   # All jobs that publish depend on this one.
   attest:
     if: github.event_name == 'push'
-    needs: [wheel, wheel-windows, image, chart]
+    needs: [try-wheel, image, chart]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:
@@ -202,7 +209,7 @@ jobs:
           pattern: dist-*
           merge-multiple: true
           path: dist
-      - run: pipx run twine==7.0.0 upload --non-interactive dist/headwater-*.whl dist/headwater-*.tar.gz
+      - run: pipx run twine==7.0.0 upload --non-interactive --skip-existing dist/headwater-*.whl dist/headwater-*.tar.gz
 
   pypi-spark:
     needs: pypi
@@ -217,7 +224,7 @@ jobs:
           pattern: dist-*
           merge-multiple: true
           path: dist
-      - run: pipx run twine==7.0.0 upload --non-interactive dist/headwater_spark-*
+      - run: pipx run twine==7.0.0 upload --non-interactive --skip-existing dist/headwater_spark-*
 
   registry:
     needs: pypi

@@ -49,7 +49,7 @@ class Snippet(NamedTuple):
 
 def snippets(page: Path) -> list[Snippet]:
     """The blocks of a page that can run."""
-    text = page.read_text()
+    text = page.read_text("utf-8")
     blocks = list(_BLOCK.finditer(text))
     found = []
     for block, following in zip_longest(blocks, blocks[1:]):

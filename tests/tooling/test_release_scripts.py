@@ -78,7 +78,8 @@ def test_the_symbol_file_makes_a_backtrace_readable(wheel, tmp_path):
 
 
 def test_a_release_needs_the_right_tag_and_gets_absolute_links(tmp_path: Path) -> None:
-    shutil.copytree(REPOSITORY / "spark-connector", tmp_path / "spark-connector")
+    for name in ("spark-connector", "deploy/charts"):
+        shutil.copytree(REPOSITORY / name, tmp_path / name)
     for name in ("Cargo.toml", "pyproject.toml", "README.md", "CHANGELOG.md"):
         shutil.copy(REPOSITORY / name, tmp_path)
     command, tag = [sys.executable, REPOSITORY / "tools/scripts/prepare-release", "a/b"], f"v{headwater.__version__}"
@@ -90,3 +91,8 @@ def test_a_release_needs_the_right_tag_and_gets_absolute_links(tmp_path: Path) -
         readme = (folder / "README.md").read_text()
         assert f"](https://github.com/a/b/blob/{tag}/docs/" in readme
         assert re.findall(r"\]\((?!https:|#).*|pip install '?\.", readme) == []
+    chart = tmp_path / "deploy/charts/headwater"
+    assert "repository: ghcr.io/a/b\n" in (chart / "values.yaml").read_text()
+    (chart / "Chart.yaml").write_text(f'version: {headwater.__version__}\nappVersion: "0.0.1"\n')
+    stale = subprocess.run([*command, tag], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert "Chart.yaml has the version 0.0.1" in stale.stderr
