@@ -1,0 +1,34 @@
+# The files of a release.
+
+.PHONY: wheel-windows windows-compiler
+# Build the release wheel for Windows into dist/, on Linux.
+wheel-windows: .venv/demo-tools.stamp windows-compiler
+	@CARGO_BUILD_TARGET=$(WINDOWS) $(MAKE) licenses
+	@$(STEP) "wheel (Windows)" tools/scripts/quietly maturin build --release --locked --target $(WINDOWS) --out dist
+windows-compiler:
+	@tools/scripts/need rustup
+	@tools/scripts/need-packages x86_64-w64-mingw32-gcc
+	@tools/scripts/quietly rustup target add $(WINDOWS)
+
+# Build time grows with the machine code.
+# Before you raise a limit, read "Builds" in docs/explanations/performance-notes.md.
+CODE_MB_MAX := 44
+WHEEL_MB_MAX := 25
+
+# zig links against an old glibc, so the wheel runs on every Linux distribution with glibc since 2014. Building from the sdist
+# proves that it is complete.
+.PHONY: release-check
+# Build the sdist, a portable wheel, its symbols and the Spark package into dist/, check them, and use the wheel.
+release-check: .venv/release-tools.stamp licenses
+	@rm -rf dist/headwater* dist/symbols
+	@$(STEP) "sdist and wheel" tools/scripts/quietly maturin build --profile dist --locked --sdist $(if $(filter Linux,$(shell uname)),--zig --compatibility manylinux2014) --out dist
+	@$(STEP) "symbols" tools/scripts/split-symbols dist/headwater-*.whl dist/symbols
+	@tools/scripts/wheel-size dist/headwater-*.whl --code-mb-max $(CODE_MB_MAX) --wheel-mb-max $(WHEEL_MB_MAX)
+	@$(STEP) "spark package" tools/scripts/quietly $(PY) -m build --outdir dist spark-connector
+	@$(STEP) "twine" twine check --strict dist/headwater*
+	@$(STEP) "wheel in an empty environment" tools/scripts/try-wheel dist/headwater-*.whl
+
+.PHONY: freeze-formats
+# Save a sample of this version's stored formats in tests/formats/data.
+freeze-formats: .venv/dev.stamp .venv/spark.stamp spark-jars
+	@PYTHONPATH=tests $(PY) -m support.frozen
