@@ -69,7 +69,7 @@ fn title(module: &Module) -> String {
 }
 
 /// Returns whether `text` contains `word` between word boundaries.
-pub(crate) fn contains_word(text: &str, word: &str) -> bool {
+fn contains_word(text: &str, word: &str) -> bool {
     let in_word = |c: char| c.is_alphanumeric() || c == '_';
     text.match_indices(word)
         .any(|(at, _)| !text[..at].ends_with(in_word) && !text[at + word.len()..].starts_with(in_word))

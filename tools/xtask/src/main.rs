@@ -7,7 +7,7 @@ const USAGE: &str = "\
 usage: cargo xtask <command>
 
   codegen [--check]   generate the protocol messages from rust/headwater-protocol/schema
-  tidy                check the text of the sources: prose, white space, file length, tests that do not run
+  tidy                check the text of the sources: white space, file length, tests that do not run
   layers              check that crates import only from lower layers, and that their modules form no new cycle
   features            check that the wheel and the tests share one build of every dependency";
 

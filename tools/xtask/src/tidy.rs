@@ -4,36 +4,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::codegen::MARK;
-use crate::emit::contains_word;
 use crate::unrun_tests;
 
 /// The maximum number of lines of a hand-written Rust file.
 const LINES_MAX: usize = 800;
 
-/// This file, which is exempt from the prose check because it lists the phrases.
+/// This file, which is exempt from the check of messages because it has examples of them.
 const THIS_FILE: &str = "tools/xtask/src/tidy.rs";
-
-/// Phrases to avoid in prose, in lower case, and what to write instead.
-const PROSE: [(&[&str], &str); 15] = [
-    (&["whoever", "whomever"], "name the actor: the client, the caller"),
-    (&["nobody"], "name the actor, or write `no client`, `unused`"),
-    (&["anew"], "write `again`"),
-    (&["mend", "mends", "mended"], "write `fix` or `repair`"),
-    (&["for ever"], "write `forever`"),
-    (&["midst"], "write `in the middle of` or `during`"),
-    (&["goes on", "went on"], "write `continues`"),
-    (&["told"], "write `receives` or `is notified`"),
-    (&["of its own", "of their own"], "write `its own` or `separate`"),
-    (&["gives back", "gave back"], "write `returns`"),
-    (&["hands out", "handed out"], "write `returns` or `assigns`"),
-    (&["thereby"], "start a new sentence"),
-    (
-        &["settle", "settles", "settled", "unsettled"],
-        "name the action: `complete`, `resume`, `become stable`",
-    ),
-    (&["refusal", "refusals"], "write `rejection`; only TCP connections are refused"),
-    (&["excused"], "name the condition"),
-];
 
 /// Calls whose first string is the message of an error for a user.
 const MESSAGE_CALLS: [&str; 11] = [
@@ -121,18 +98,9 @@ fn check(path: &Path, text: &str, findings: &mut Vec<String>) {
         return;
     }
     let generated = text.starts_with(MARK);
-    let checks_prose = !generated && path != Path::new(THIS_FILE);
     for (index, line) in text.lines().enumerate() {
         if line.ends_with([' ', '\t', '\r']) {
             find(index + 1, "white space at the end of the line; remove it");
-        }
-        if checks_prose {
-            let line = line.to_lowercase().replace('_', " ");
-            for (phrases, instead) in PROSE {
-                for phrase in phrases.iter().filter(|phrase| contains_word(&line, phrase)) {
-                    find(index + 1, &format!("`{phrase}`; {instead}"));
-                }
-            }
         }
         for (word, instead) in banned() {
             if has_extension(path, &["rs", "py", "pyi"]) && line.contains(&word) {
@@ -146,7 +114,8 @@ fn check(path: &Path, text: &str, findings: &mut Vec<String>) {
     if !has_extension(path, &["rs"]) {
         return;
     }
-    for call in MESSAGE_CALLS.iter().filter(|_| checks_prose) {
+    let checks_messages = !generated && path != Path::new(THIS_FILE);
+    for call in MESSAGE_CALLS.iter().filter(|_| checks_messages) {
         for (start, _) in text.match_indices(call) {
             let (before, arguments) = text.split_at(start + call.len());
             if has_hint_in_message(arguments) {
@@ -195,22 +164,6 @@ mod tests {
             assert_eq!(found.len(), 1, "{found:?}");
             assert!(found[0].starts_with(&format!("{path}:{line}:")), "{found:?}");
         }
-    }
-
-    #[test]
-    fn finds_prose_to_avoid() {
-        for (phrases, instead) in PROSE {
-            for phrase in phrases {
-                let sentence = format!("First line.\n{}{}.\n", phrase[..1].to_uppercase(), &phrase[1..]);
-                for path in ["a.md", "a.py", "a.ipynb", "a.schema"] {
-                    assert_eq!(findings(path, &sentence), [format!("{path}:2: `{phrase}`; {instead}")]);
-                }
-                assert!(findings("a.rs", &format!("{MARK}; do not edit.\n\n//! {phrase}\n")).is_empty());
-                assert!(findings(THIS_FILE, &format!("//! {phrase}\n")).is_empty());
-            }
-        }
-        assert!(findings("a.md", "Amendments renewed: we recommend it.\n").is_empty());
-        assert_eq!(findings("script", "#!/bin/sh\nthe_client_is_told\n").len(), 1);
     }
 
     #[test]
