@@ -1,6 +1,6 @@
 """Saves a small sample of every stored format, which all later versions must continue: `make freeze-formats`.
 
-The archive of a minor version is `tests/formats/data/MAJOR.MINOR.tar.gz`. Never replace one that was released.
+The archive of a minor version is `tests/stored_formats/data/MAJOR.MINOR.tar.gz`. Never replace one that was released.
 
     data/              a data directory with `orders`, its mirror, two groups, a schema, a user, and a job's state
     backup/            a backup of `orders`, with its groups and its schema
@@ -24,7 +24,7 @@ from headwater import streams
 
 from support import REPOSITORY, TESTS
 
-FOLDER = TESTS / "formats/data"
+FOLDER = TESTS / "stored_formats/data"
 ARCHIVES = sorted(FOLDER.glob("*.tar.gz"))
 CURRENT = FOLDER / "{}.{}.tar.gz".format(*headwater.__version__.split("."))
 TABLES = ["parquet", "delta"]

@@ -35,7 +35,7 @@ def repository():
         ("python/headwater/_topic.py", "lint-python stubs notebooks spark tests/sql/test_sql.py", "lint-rust rust"),
         (
             "python/headwater/streams/_job.py",
-            "tests/streams/test_jobs.py tests/docs/test_docs.py tests/formats/test_frozen_formats.py",
+            "tests/streams/test_jobs.py tests/docs/test_docs.py tests/stored_formats/test_frozen_formats.py",
             "rust network tests/cluster/test_failover.py",
         ),
         ("spark-connector/pyspark_headwater/options.py", "lint-python spark notebooks", "rust tests/sql/test_sql.py"),
@@ -46,7 +46,7 @@ def repository():
         ("docs/guides/security.md", "docs tests/security/test_access_in_operation.py", "rust tests/sql/test_sql.py"),
         ("docs/reference/configuration.md", "docs headwater-broker", "lint-rust headwater-cli"),
         ("deploy/monitoring/alerts.yml", "tests/metrics/test_alerts.py", "rust tests/sql/test_sql.py"),
-        (".github/workflows/test.yml", "lint-quick", "docs python rust"),
+        (".github/workflows/test.yml", "lint-quick tests/tooling/test_install_commands.py", "docs rust"),
         ("Cargo.lock", "lint-rust lint-python headwater-env spark tests/sql/test_sql.py", ""),
         ("tests/conftest.py", "network tests/sql/test_sql.py", ""),
     ],

@@ -1,10 +1,17 @@
 # The files of a release.
 
-.PHONY: wheel-windows windows-compiler
+.PHONY: wheel-windows windows-tests windows-compiler
 # Build the release wheel for Windows into dist/, on Linux.
 wheel-windows: .venv/demo-tools.stamp windows-compiler
 	@CARGO_BUILD_TARGET=$(WINDOWS) $(MAKE) licenses
 	@$(STEP) "wheel (Windows)" tools/scripts/quietly maturin build --release --locked --target $(WINDOWS) --out dist
+# Build the development wheel and the tests of headwater-env into dist/windows-tests/, to run them on Windows.
+# cargo does not run the test program here, but copies it.
+windows-tests: .venv/demo-tools.stamp windows-compiler
+	@rm -rf dist/$@
+	@$(STEP) "wheel (Windows)" tools/scripts/quietly maturin build --locked --target $(WINDOWS) --out dist/$@
+	@CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER="cp -t $(CURDIR)/dist/$@" cargo test --quiet --locked --package headwater-env --target $(WINDOWS) --test it
+	@mv dist/$@/it-*.exe dist/$@/headwater-env-tests.exe
 windows-compiler:
 	@tools/scripts/need rustup
 	@tools/scripts/need-packages x86_64-w64-mingw32-gcc
@@ -15,10 +22,10 @@ windows-compiler:
 CODE_MB_MAX := 44
 WHEEL_MB_MAX := 25
 
-# zig links against an old glibc, so the wheel runs on every Linux distribution with glibc since 2014. Building from the sdist
-# proves that it is complete.
 .PHONY: release-check
 # Build the sdist, a portable wheel, its symbols and the Spark package into dist/, check them, and use the wheel.
+# zig links against an old glibc, so the wheel runs on every Linux distribution with glibc since 2014. Building from the
+# sdist proves that it is complete.
 release-check: .venv/release-tools.stamp licenses
 	@rm -rf dist/headwater* dist/symbols
 	@$(STEP) "sdist and wheel" tools/scripts/quietly maturin build --profile dist --locked --sdist $(if $(filter Linux,$(shell uname)),--zig --compatibility manylinux2014) --out dist
@@ -29,6 +36,6 @@ release-check: .venv/release-tools.stamp licenses
 	@$(STEP) "wheel in an empty environment" tools/scripts/try-wheel dist/headwater-*.whl
 
 .PHONY: freeze-formats
-# Save a sample of this version's stored formats in tests/formats/data.
+# Save a sample of this version's stored formats in tests/stored_formats/data.
 freeze-formats: .venv/dev.stamp .venv/spark.stamp spark-jars
 	@PYTHONPATH=tests $(PY) -m support.frozen

@@ -132,7 +132,7 @@ $(addprefix tests/tables/test_,arrow.py current_state.py send_arrow.py) \
 $(addprefix tests/tables/test_round_trips.py::test_,every_reader_returns_what_was_sent a_frame_that_was_read_can_be_sent) \
 $(addprefix tests/lake/test_,parquet.py lake_current_state.py lake_scan.py lake_tables.py) \
 tests/connect/test_files_and_mqtt.py tests/connect/test_postgres_source.py::test_values_are_exact_or_reported
-STREAM_TESTS := tests/formats $(addprefix tests/streams/test_,groups.py keys.py operators.py records.py table_joins.py)
+STREAM_TESTS := tests/stored_formats $(addprefix tests/streams/test_,groups.py keys.py operators.py records.py table_joins.py)
 KERNEL_TESTS := $(addprefix tests/notebooks/test_views.py::test_,a_view_follows_its_topic_until_its_cell_runs_again \
 a_replay_feeds_a_query_and_a_chart)
 OLD_SPARK_TESTS := tests/spark/test_round_trips.py \
@@ -167,7 +167,7 @@ FAILED_AT := { echo "failed at commit $$(git describe --always --dirty)" >&2; ex
 # Test whole clusters under simulated faults, with SEEDS=n seeds.
 sim:
 	@$(SIM) -p headwater-broker --test chaos -- --nocapture || $(FAILED_AT)
-# The same for the log, the controller, mirrors and a single node.
+# Simulate faults of the log, the controller, mirrors and a single node.
 sim-parts:
 	@$(SIM) -p headwater-log -p headwater-controller -p headwater-broker -p headwater-copier --test it -- invariants:: crash:: any_faults simulated:: mirrors:: an_exact_copy || $(FAILED_AT)
 
