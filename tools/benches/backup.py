@@ -1,6 +1,6 @@
 """Compares a backup and a restore of one node with `cp` followed by `sync`, and scans of the backup and the node.
 
-    make bench-backup
+    make bench NAME=backup
 
 All three write the same batches to the same disk, in each round. They read from the page cache. The times include the
 start of each command, and for the restore the creation and the promotion of the topic.

@@ -158,7 +158,7 @@ def main() -> None:
     parser.add_argument("--records", nargs="+", choices=["flat", "nested"], default=["flat", "nested"])
     parser.add_argument("--formats", nargs="+", choices=FORMATS, default=list(FORMATS))
     parser.add_argument("--tcp", action="store_true", help="read over Kafka's protocol, not from the broker's files")
-    # `make bench-tables` gives the same options to tables.py, which has more.
+    # `make bench NAME=tables` gives the same options to tables.py, which has more.
     options, _ = parser.parse_known_args()
     for shape in options.records:
         for name in options.formats:

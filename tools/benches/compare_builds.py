@@ -1,9 +1,9 @@
 """Compares two wheels of Headwater, to find out what a change or a compiler setting costs.
 
-    make bench-builds BASELINE=earlier.whl                               against the current sources
-    make bench-builds BASELINE=earlier.whl BENCH_ARGS="--only parquet"
+    make bench NAME=builds BASELINE=earlier.whl                               against the current sources
+    make bench NAME=builds BASELINE=earlier.whl BENCH_ARGS="--only parquet"
 
-The workloads are those of `make bench-load`, those of `make bench` for the client and for Arrow, and records over REST
+The workloads are those of the benchmark `load`, those of `clients` for the client and for Arrow, and records over REST
 and the command line. Each wheel has its own client process and server, and the two take turns in short runs. With
 TMPDIR=/dev/shm, the disk adds no noise.
 """

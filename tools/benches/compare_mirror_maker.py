@@ -1,7 +1,7 @@
 """Compares `headwater mirror` with MirrorMaker 2: rate, CPU time, memory and delay.
 
-    make bench-mirror                          about six minutes
-    make bench-mirror BENCH_ARGS="--quick"     shorter, noisier
+    make bench NAME=mirror                          about six minutes
+    make bench NAME=mirror BENCH_ARGS="--quick"     shorter, noisier
 
 Both copy the same topic from one Apache Kafka to one Headwater server. They are paused while a backlog is written, and
 then copy it one after the other, so their start is not measured. Rounds count once MirrorMaker is warm (warm_up.py).

@@ -1,8 +1,8 @@
 """Compares Headwater's Python client with others, on the same server and in the same run.
 
-    make bench                                  everything
-    make bench BENCH_ARGS="--records 200000"    quicker, noisier
-    make bench BENCH_ARGS="--only produce"      one part
+    make bench NAME=clients                                  everything
+    make bench NAME=clients BENCH_ARGS="--records 200000"    quicker, noisier
+    make bench NAME=clients BENCH_ARGS="--only produce"      one part
 
 Produce uses one call per record, idempotent, acks=all, with the same linger, batch size and codec for all clients, and
 confirms every delivery. Consume reads key, value, offset and timestamp of every record in Python. Arrow reduces every

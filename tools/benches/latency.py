@@ -1,8 +1,8 @@
 """Measures the latency of small records while the servers do other work, for Headwater and Apache Kafka.
 
-    make bench-latency                                          all cases, with one and three nodes
-    make bench-latency BENCH_ARGS="--quick --nodes 1"           shorter and noisier
-    make bench-latency BENCH_ARGS="--only deletion retention"   some cases
+    make bench NAME=latency                                          all cases, with one and three nodes
+    make bench NAME=latency BENCH_ARGS="--quick --nodes 1"           shorter and noisier
+    make bench NAME=latency BENCH_ARGS="--only deletion retention"   some cases
     python tools/benches/latency.py --server before=OLD after=NEW   compares two `headwater` executables
 
 See latency_probe.py for what is timed. Headwater acknowledges a record after an fsync, and Kafka without one. Only one

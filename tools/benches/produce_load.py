@@ -1,6 +1,6 @@
 """Compares one Headwater server with Apache Kafka and with the disk itself, using a load generator.
 
-    make bench-load                                   about six minutes
+    make bench NAME=load                                   about six minutes
 
 Kafka's ProducerPerformance needs more CPU time than the servers, so on a small machine it hides their differences. The
 generator (rust/headwater-bench) sends ready-made requests instead, and checks every response.

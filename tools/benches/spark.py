@@ -1,7 +1,7 @@
 """Compares Spark sources: `headwater`, spark-sql-kafka, exported Parquet and prepared Arrow batches, in one run.
 
-    make bench-spark                                         10 million records of 100 B, then a million of 1 KB
-    make bench-spark BENCH_ARGS="--records 200000"           quicker, noisier
+    make bench NAME=spark                                         10 million records of 100 B, then a million of 1 KB
+    make bench NAME=spark BENCH_ARGS="--records 200000"           quicker, noisier
     tools/benches/spark.py --servers headwater --only count sum    one server, some workloads
 
 Reads all columns of every record with `local[2]`, takes the best of `--repeat` runs, and checks the results:
