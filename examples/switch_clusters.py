@@ -1,4 +1,4 @@
-"""Mirrors a topic and promotes the copy, where a group continues at its offset.
+"""Mirror a topic and promote the copy, where a group continues at its offset.
 
 Prints:
 
