@@ -403,8 +403,7 @@ OPTIONS = (
         "schemaRegistry.bearer.auth.*, schemaRegistry.https.ca.location",
         Use.READ | Use.WRITE,
         "none",
-        "A token for that registry, or [a source of tokens](security.md#schema-registries), instead of a "
-        "password.",
+        "A token for that registry, or [a source of tokens](security.md#schema-registries), instead of a password.",
         Relation.ADDED,
     ),
     Option(

@@ -168,7 +168,8 @@ or `kafka.config.file`.
   difference between `latestOffset` and `endOffset`.
 - A recreated topic is always data loss for a stream, and `failOnDataLoss=false` reads the new topic from its start.
   spark-sql-kafka only notices it while the new topic is shorter than what the query has read.
-- In a clone, a mirror or a restored topic, a stream [continues at its checkpoint](../explanations/copies.md#stored-positions).
+- In a clone, a mirror or a restored topic, a stream
+  [continues at its checkpoint](../explanations/copies.md#stored-positions).
 - If the cluster is unreachable, planning a batch read or a new stream fails after 15 s, and a task after a minute.
   `kafka.default.api.timeout.ms` sets both. A stream that has run before waits for three minutes
   (`fetchOffset.numRetries`).
