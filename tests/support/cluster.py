@@ -26,7 +26,9 @@ def until(holds: Callable[[], object], what: str | Callable[[], object] = "") ->
 
 def all_at_once(calls: Iterable[Callable[[], object]]) -> None:
     """Runs the calls in parallel and raises the first exception."""
-    with ThreadPoolExecutor() as pool:
+    calls = list(calls)
+    # One thread each, because the nodes of a cluster wait for each other when they start.
+    with ThreadPoolExecutor(max(len(calls), 1)) as pool:
         for done in [pool.submit(call) for call in calls]:
             done.result()
 

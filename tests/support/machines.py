@@ -18,6 +18,7 @@ from support.programs import PROGRAMS
 
 # The name of the network interface on every machine.
 INTERFACE = "eth0"
+NETWORK = "10.9.0.0/24"
 # No machine has this hardware address, so frames to it are lost.
 UNUSED_ADDRESS = "02:00:00:00:00:00"
 
@@ -80,6 +81,19 @@ def delayed(machines: Sequence[Machine], milliseconds: float) -> Iterator[None]:
             undo.callback(line.kill)
             assert line.stdout is not None
             assert line.stdout.readline() == "ready\n"
+        yield
+
+
+@contextmanager
+def rate_limited(machines: Sequence[Machine], bits_per_second: int) -> Iterator[None]:
+    """Limits the link of each machine during the block, separately in each direction."""
+    with ExitStack() as undo:
+        for machine in machines:
+            port = f"port-{machine.address.rpartition('.')[2]}"
+            # A queue only limits what leaves an interface, so each end of the link needs one.
+            for interface, on in [(INTERFACE, machine.run_with), (port, ())]:
+                run(f"tc qdisc add dev {interface} root tbf rate {bits_per_second}bit burst 16kb latency 100ms", on=on)
+                undo.callback(run, f"tc qdisc del dev {interface} root", on=on)
         yield
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import itertools
 import os
+import re
 import shutil
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -16,6 +17,8 @@ import latency_probe
 import produce_load
 import pytest
 import report
+import results
+import storage
 from compare_apache_kafka import Contestant, Kafka, Sample, compare, warm_up_note
 from support.server import Server
 from warm_up import Run, warm_up
@@ -122,11 +125,52 @@ def test_only_a_complete_run_replaces_results(tmp_path: Path, monkeypatch: pytes
     monkeypatch.setenv("PYTHONPATH", str(report.REPOSITORY / "tools/benches"))
     monkeypatch.setattr(report, "RESULTS", shutil.copytree(report.RESULTS, tmp_path / "data"))
     monkeypatch.setitem(report.PARTS, "load", report.Part(str(script)))
+    monkeypatch.setattr(report, "SUMMARY", [])
     assert report.measure("load", "Commit abc.") != fails
     files = report.render()
     for path in (report.PAGE, report.PLOTS / "overview.svg"):
         for text in ("1,230†", "Commit abc."):
             assert (text in files[path]) != fails
+
+
+def test_the_summary_compares_the_largest_size_with_the_smallest(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(report, "RESULTS", shutil.copytree(report.RESULTS, tmp_path / "data"))
+    stored = report.RESULTS / "nodes.jsonl"
+    stored.unlink(missing_ok=True)
+    assert "(#more-nodes), MB/s" not in report.render()[report.PAGE]
+
+    stored.write_text('{"source": "Commit abc."}\n')
+    monkeypatch.setenv(results.VARIABLE, str(stored))
+    measured = results.Results()
+    for nodes in (3, 6, 24):
+        measured.add(f"{nodes} nodes", {"writes: MB/s": nodes / 3})
+    measured.publish()
+    page = report.render()[report.PAGE]
+    assert "(#more-nodes), MB/s | 8 with 24 nodes | 1 with 3 nodes |" in page
+    assert "|  | 3 nodes | 6 nodes | 24 nodes |" in page
+
+
+@pytest.mark.linux("/proc and posix_fadvise")
+def test_the_storage_benchmark_measures_each_size(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(storage, "SPARE_BYTES", 0)
+    # It would wait for the files of all other tests.
+    monkeypatch.setattr(os, "sync", lambda: None)
+    arguments = storage.parse_arguments(["--quick", "--gigabytes", "0.002", "0.012", "--reads", "10"])
+    rows = storage.measure(tmp_path, arguments).rows
+    assert all(list(values) == ["0.002 GB", "0.012 GB"] for values in rows.values())
+    assert rows["after filling: segments"]["0.012 GB"][0] >= 12
+    for headline in report.SUMMARY:
+        if headline.part == "storage":
+            assert len([title for title in rows if re.search(headline.pattern, title)]) == 1
+
+
+@pytest.mark.linux("os.sysconf")
+def test_the_storage_benchmark_checks_the_free_space_first(tmp_path: Path) -> None:
+    with pytest.raises(SystemExit, match=r"needs \d+ GB in .*, but only \d+ GB are free"):
+        storage.measure(tmp_path, storage.parse_arguments(["--gigabytes", "1", "1e9"]))
+    assert not list(tmp_path.iterdir())
 
 
 def test_a_stall_of_the_probe_skips_no_record(monkeypatch: pytest.MonkeyPatch) -> None:

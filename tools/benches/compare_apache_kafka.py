@@ -1,10 +1,10 @@
 """Compares Headwater with Apache Kafka, using Kafka's own performance tools.
 
-    make bench-kafka                                  everything
-    make bench-kafka BENCH_ARGS="--quick"             shorter, noisier
-    make bench-kafka BENCH_ARGS="--only produce"      one part
-    make bench-kafka BENCH_ARGS="--only share"        only share groups
-    make bench-kafka BENCH_ARGS="--tls"               produce and consume over TLS
+    make bench NAME=kafka                                  everything
+    make bench NAME=kafka BENCH_ARGS="--quick"             shorter, noisier
+    make bench NAME=kafka BENCH_ARGS="--only produce"      one part
+    make bench NAME=kafka BENCH_ARGS="--only share"        only share groups
+    make bench NAME=kafka BENCH_ARGS="--tls"               produce and consume over TLS
 
 Apache Kafka first runs each workload until its rate has stopped rising (see warm_up.py). If the time of
 `--warm-up-seconds` runs out first, the report marks Kafka's figures for this workload, and gives no ratios.
@@ -88,8 +88,7 @@ class Server(ABC):
 
     def resident_mb(self) -> float:
         """Returns the resident memory of a node."""
-        statuses = [Path(f"/proc/{pid}/status").read_text() for pid in self.pids]
-        return statistics.mean(int(re.findall(r"VmRSS:\s+(\d+)", status)[0]) for status in statuses) / 1024
+        return statistics.mean(map(resident_mb, self.pids))
 
     def switches(self) -> Counter[Path]:
         """Returns how often each thread of the nodes has been woken up."""
@@ -114,6 +113,11 @@ def stat(pid: int | str) -> list[str]:
 def cpu_seconds(pid: int | str) -> float:
     """Returns the CPU time of a process, or of the thread `PID/task/TID`."""
     return sum(map(int, stat(pid)[11:13])) / os.sysconf("SC_CLK_TCK")
+
+
+def resident_mb(pid: int) -> float:
+    status = Path(f"/proc/{pid}/status").read_text()
+    return int(re.findall(r"VmRSS:\s+(\d+)", status)[0]) / 1024
 
 
 class Kafka(Server):
@@ -234,6 +238,7 @@ class Contestant(NamedTuple):
 @contextmanager
 def data_folder() -> Iterator[Path]:
     """Creates a temporary directory in the repository, because /tmp may be in memory, where an fsync costs nothing."""
+    (REPOSITORY / ".cache").mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="bench-", dir=REPOSITORY / ".cache") as name:
         yield Path(name)
 

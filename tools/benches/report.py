@@ -1,8 +1,8 @@
 """Runs the benchmarks of docs/explanations/performance.md on one release build, and writes its tables and plots.
 
-    make bench-report                                 everything; needs an idle machine for 90 minutes and 30 GB of disk
-    make bench-report BENCH_ARGS="--only mirror"      repeats some parts, for example after a failure
-    python tools/benches/report.py --render           only draws the stored results again
+    make bench NAME=report                                 everything; needs 100 idle minutes and 40 GB of disk
+    make bench NAME=report BENCH_ARGS="--only mirror"      repeats some parts, for example after a failure
+    python tools/benches/report.py --render                only draws the stored results again
 
 Each part stores its results in tools/benches/data/, with the commit and the machine. A part that fails keeps its
 earlier results, and the others continue. Every table and plot says where its figures come from.
@@ -23,7 +23,7 @@ from statistics import median
 from typing import NamedTuple
 
 from compare_apache_kafka import COLD, COLD_NOTE, REPOSITORY, machine
-from results import VARIABLE
+from results import VARIABLE, number
 
 RESULTS = REPOSITORY / "tools/benches/data"
 PAGE = REPOSITORY / "docs/explanations/performance.md"
@@ -38,11 +38,26 @@ class Part(NamedTuple):
     plotted: str | None = None
 
 
+class Headline(NamedTuple):
+    """A line of the summary: a pattern for the title of one row of a part, and what Headwater is compared with.
+
+    Without `other`, the columns of the row are sizes, and the largest is compared with the smallest.
+    """
+
+    text: str
+    part: str
+    pattern: str
+    other: str | None = None
+
+
+KAFKA = "Apache Kafka"
 KAFKA_TOOLS = "compare_apache_kafka.py --rounds 3 --warm-up-seconds 480"
 PARTS = {
     "load": Part("produce_load.py --warm-up-seconds 120", plotted="records/s"),
     "one-node": Part(f"{KAFKA_TOOLS} --size 0.4", "^(?!round).*(records/s$|s/GB)|^round.*(average|99)|start|at rest"),
     "three-nodes": Part(f"{KAFKA_TOOLS} --size 0.2 --nodes 3 --only produce", "records/s|start|memory"),
+    "nodes": Part("nodes.py"),
+    "storage": Part("storage.py"),
     "failover": Part("compare_apache_kafka.py --rounds 2 --nodes 3 --only failures", "acknowledgements"),
     "clients": Part("compare_python_clients.py --records 2000000", "100 B:|100 B, flush fsync, 16 ", "consume|produce"),
     "decoding": Part("decoding.py --confluent-records 100000"),
@@ -56,6 +71,20 @@ PARTS = {
     "mirror": Part("compare_mirror_maker.py"),
     "backup": Part("backup.py"),
 }
+SUMMARY = [
+    Headline("[Start](#one-node), s", "one-node", "^start", KAFKA),
+    Headline("[Memory](#one-node), MB", "one-node", "resident memory", KAFKA),
+    Headline("[Small writes](#write-throughput-and-latency), records/s", "load", "^small.*records/s", KAFKA),
+    Headline("[Large writes](#write-throughput-and-latency), records/s", "load", "^large.*records/s", KAFKA),
+    Headline("[Latency of one write](#write-throughput-and-latency), ms", "load", "^one at a time.*median", KAFKA),
+    Headline("[Pause when a leader is killed](#failover), s", "failover", "of a leader, Java", KAFKA),
+    Headline("[Writes over slow links](#more-nodes), MB/s", "nodes", "^writes: MB/s"),
+    Headline("[Appends](#more-data), MB/s", "storage", "^append"),
+    Headline("[Start after a crash](#more-data), s", "storage", "^start"),
+    Headline("[Python producer](#python-clients), records/s", "clients", "100 B, flush fsync, 16 ", "confluent-kafka"),
+    Headline("[Python consumer](#python-clients), records/s", "clients", "^consume 100 B:", "confluent-kafka"),
+    Headline("[SQL on JSON](#tables), s", "tables", "^flat JSON, 1 partition, GROUP BY", "DuckDB"),
+]
 #: The rows of the README's chart, by part.
 OVERVIEW = {
     "one-node": "start|memory",
@@ -64,7 +93,7 @@ OVERVIEW = {
 }
 OVERVIEW_CAPTIONS = {"one-node": "start, memory", "load": "writes", "tables": "tables"}
 #: The contestants that need a warm-up.
-JVMS = ("Apache Kafka", "MirrorMaker 2")
+JVMS = (KAFKA, "MirrorMaker 2")
 COLORS = {"Headwater": "#00796b", "Headwater, no fsync": "#80cbc4"}
 PANEL_WIDTH, LABEL_WIDTH, BAR_WIDTH, LINE_HEIGHT = 440, 140, 210, 20
 
@@ -93,11 +122,6 @@ class Row(NamedTuple):
         return self.figure(name) + (f" <small>({low} to {high})</small>" if low != high else "")
 
 
-def number(value: float) -> str:
-    """Rounds to three digits."""
-    return f"{float(f'{value:.3g}'):,.12g}"
-
-
 def measure(name: str, source: str) -> bool:
     """Runs a part, and stores its results if it succeeds."""
     command = PARTS[name].command
@@ -111,6 +135,10 @@ def measure(name: str, source: str) -> bool:
     return True
 
 
+def is_measured(name: str) -> bool:
+    return (RESULTS / f"{name}.jsonl").exists()
+
+
 def load(name: str, pattern: str) -> tuple[str, list[Row]]:
     """Returns where the results of a part come from, and the rows whose title matches."""
     header, *lines = map(json.loads, (RESULTS / f"{name}.jsonl").read_text().splitlines())
@@ -118,9 +146,13 @@ def load(name: str, pattern: str) -> tuple[str, list[Row]]:
 
 
 def contestants(rows: list[Row]) -> list[str]:
-    return sorted(
-        {name for row in rows for name in row.values}, key=lambda name: (name not in COLORS, name[0] == "%", name)
-    )
+    """Returns the names of the columns: Headwater first, shares last, and sizes such as `12 nodes` by their number."""
+
+    def order(name: str) -> tuple[bool, bool, float, str]:
+        size = float(name.split(maxsplit=1)[0]) if name[0].isdigit() else 0
+        return name not in COLORS, name[0] == "%", size, name
+
+    return sorted({name for row in rows for name in row.values}, key=order)
 
 
 def notes(rows: list[Row]) -> list[str]:
@@ -175,19 +207,48 @@ def overview() -> str:
     return plot(rows, captions)
 
 
+def summary() -> list[str]:
+    """Returns the paragraphs of the summary. It leaves out the parts that have no results."""
+    lines, rows = ["|  | Headwater | Compared with |", "| --- | --- | --- |"], []
+    for headline in SUMMARY:
+        if not is_measured(headline.part):
+            continue
+        _, found = load(headline.part, headline.pattern)
+        if len(found) != 1:
+            raise ValueError(f"`{headline.pattern}` matches {len(found)} rows of `{headline.part}` instead of one")
+        row = found[0]
+        if headline.other:
+            ours = row.figure("Headwater")
+            theirs = f"{row.figure(headline.other)} for {headline.other}"
+        else:
+            smallest, *_, largest = contestants([row])
+            ours = f"{row.figure(largest)} with {largest}"
+            theirs = f"{row.figure(smallest)} with {smallest}"
+        lines.append(f"| {headline.text} | {ours} | {theirs} |")
+        rows.append(row)
+    return ["\n".join(lines), *(f"<small>{note}</small>" for note in notes(rows))]
+
+
+def with_block(page: str, name: str, paragraphs: list[str]) -> str:
+    """Replaces the text between the two markers of a block."""
+    begin, end = f"<!-- begin: {name} -->", f"<!-- end: {name} -->"
+    return "\n\n".join([page[: page.index(begin)] + begin, *paragraphs, page[page.index(end) :]])
+
+
 def render() -> dict[Path, str]:
     """Returns the content of the page and of each plot."""
     page, files = PAGE.read_text(), {PLOTS / "overview.svg": overview()}
+    page = with_block(page, "summary", summary())
     for name, part in PARTS.items():
-        if not (RESULTS / f"{name}.jsonl").exists():
+        if not is_measured(name):
+            page = with_block(page, name, ["*No results have been recorded yet.*"])
             continue
         source, rows = load(name, part.shown)
         blocks = [table(rows), f"<small>{' '.join([source, *notes(rows)])}</small>"]
         if part.plotted:
             files[PLOTS / f"{name}.svg"] = plot([row for row in rows if re.search(part.plotted, row.title)], [source])
             blocks.insert(0, f"![The rates of the following table as bars](../assets/performance/{name}.svg)")
-        begin, end = f"<!-- begin: {name} -->", f"<!-- end: {name} -->"
-        page = "\n\n".join([page[: page.index(begin)] + begin, *blocks, page[page.index(end) :]])
+        page = with_block(page, name, blocks)
     return {**files, PAGE: page}
 
 

@@ -45,6 +45,12 @@ ifeq ($(findstring --tls,$(BENCH_ARGS)),)
 	@$(MAKE) benchmark-backup BENCH_ARGS=
 endif
 
+benchmark-nodes: .venv/release.stamp ## measure writes to clusters of 3 to 24 nodes whose links are the limit
+	@$(PY) tools/benches/nodes.py $(BENCH_ARGS)
+
+benchmark-storage: .venv/release.stamp ## measure a node with 1 GB and with more data than the machine has memory
+	@$(PY) tools/benches/storage.py $(BENCH_ARGS)
+
 benchmark-backup: .venv/release.stamp ## compare a backup and a restore with cp and sync; part of `kafka`
 	@$(STEP) "headwater (release)" cargo build --release --locked -p headwater-cli
 	@$(PY) tools/benches/backup.py $(BENCH_ARGS)
