@@ -17,6 +17,7 @@ import headwater
 import pyarrow as pa
 import pyarrow.dataset as ds
 import pytest
+from support.apache_kafka import Kafka
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -236,3 +237,29 @@ def test_the_command_has_the_same_rules(broker: headwater.Broker, topic: str, tm
         ],
     )
     assert export("--start", "1:1", "--on-data-loss", "warn", "--quiet").stderr.startswith(f"warning: {topic}-1: ")
+
+
+@pytest.mark.parametrize("server", ["headwater", pytest.param("kafka", marks=[pytest.mark.slow, pytest.mark.external])])
+def test_a_deleted_record_with_a_wrong_time_hides_no_others(
+    server: str, request: pytest.FixtureRequest, fresh: Callable[[str], str], tmp_path: Path
+) -> None:
+    if server == "kafka":
+        kafka = Kafka(tmp_path / "kafka", 1)
+        request.addfinalizer(lambda: kafka.run("stop"))
+        address = kafka.start()
+    else:
+        address = request.getfixturevalue("bootstrap")
+    topic = fresh("wrong-time")
+    with headwater.Admin(address) as admin, headwater.Producer(address, compression_type="none") as producer:
+        admin.create_topic(topic, partitions=1, topic_config={"retention.ms": -1, "segment.bytes": 1 << 20})
+        # Each segment takes two records. Kafka only searches the first one, which has had a later time than all others.
+        for time_ms in (9000, 1000, 2000, 3000, 4000, 5000):
+            producer.send(topic, b"x" * 400_000, timestamp=time_ms).result(60)
+        admin.delete_records({(topic, 0): 1})
+
+    def scan(**bounds: str) -> headwater.Scan:
+        return headwater.scan(topic, address, value_format="bytes", **bounds)
+
+    assert positions(pa.table(scan(start="@3000"))) == [(0, 3), (0, 4), (0, 5)]
+    assert scan(end="@5000").end_offsets == {0: 5}
+    assert scan(end="@6000").end_offsets == {0: 6}

@@ -8,7 +8,6 @@ mod lookup;
 mod queue;
 mod snapshot;
 
-use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +18,8 @@ use headwater_client::{
     TopicMetadata,
 };
 use headwater_env::Env;
-use headwater_record::TopicPartition;
+use headwater_record::{BatchView, DECOMPRESSED_BYTES_MAX, DecompressBuffer, TopicPartition, batches};
+use lookup::FirstAtTime;
 pub use snapshot::{ClusterSnapshot, TopicSnapshot};
 use tokio::runtime::Handle;
 
@@ -94,6 +94,10 @@ impl ClusterSources {
         Some(Box::new(ClusterSource { cluster: self.clone(), topic, snapshot: None, fetcher: None }))
     }
 
+    fn admin(&self) -> Admin {
+        Admin::with_client(self.client().clone(), AdminConfig::default()).within(self.api_timeout())
+    }
+
     fn api_timeout(&self) -> Duration {
         Duration::from_millis(self.consumer.config().default_api_timeout_ms)
     }
@@ -129,6 +133,52 @@ impl ClusterSource {
         let Some(first) = partitions.first() else { return Ok(Vec::new()) };
         wait(&self.cluster.runtime, interrupt, answer).map_err(|error| (*first, error))
     }
+
+    /// Reads `offsets` up to the first record with a timestamp of at least `time_ms`, and returns its offset.
+    fn search_time(
+        &self,
+        partition: i32,
+        mut offsets: Range<i64>,
+        time_ms: i64,
+        interrupt: &dyn Interrupt,
+    ) -> Result<Option<i64>, SourceError> {
+        // Another source leaves the ranges that this one has announced alone.
+        let (cluster, topic) = (self.cluster.clone(), self.topic.clone());
+        let mut source = ClusterSource { cluster, topic, snapshot: None, fetcher: None };
+        while !offsets.is_empty() {
+            let raw = source.read(partition, offsets.clone(), usize::MAX, interrupt)?.load()?;
+            for batch in batches(&raw.bytes).map_while(Result::ok) {
+                if let Some(first) = first_at_time(&batch, offsets.start, time_ms) {
+                    return Ok(Some(first));
+                }
+            }
+            // The fetcher knows where each of its results ends.
+            offsets.start = raw.end_offset.unwrap_or(offsets.end);
+        }
+        Ok(None)
+    }
+}
+
+/// Returns the first offset from `start` on whose record has a timestamp of at least `time_ms`.
+///
+/// A batch that cannot be read counts as a match, so that the scan reports it instead of skipping it.
+fn first_at_time(batch: &BatchView<'_>, start: i64, time_ms: i64) -> Option<i64> {
+    let unreadable = Some(batch.header().base_offset.max(start));
+    if batch.verify_crc().is_err() {
+        return unreadable;
+    }
+    if batch.header().max_timestamp < time_ms {
+        return None;
+    }
+    let mut buffer = DecompressBuffer::new();
+    let Ok(records) = batch.records(&mut buffer, DECOMPRESSED_BYTES_MAX) else { return unreadable };
+    for record in records {
+        let Ok(record) = record else { return unreadable };
+        if record.offset >= start && record.timestamp >= time_ms {
+            return Some(record.offset);
+        }
+    }
+    None
 }
 
 impl TopicSource for ClusterSource {
@@ -154,13 +204,18 @@ impl TopicSource for ClusterSource {
         time_ms: i64,
         interrupt: &dyn Interrupt,
     ) -> Result<Vec<Option<i64>>, PartitionError> {
-        let names =
-            partitions.iter().map(|partition| TopicPartition::new(self.topic.name.clone(), *partition));
-        self.ask(partitions, interrupt, async {
-            let times: HashMap<_, _> = names.clone().map(|name| (name, time_ms)).collect();
-            let mut found = self.cluster.consumer.offsets_for_times(&times).await?;
-            Ok(names.map(|name| found.remove(&name).flatten().map(|found| found.offset)).collect())
-        })
+        let name = |partition: &i32| TopicPartition::new(self.topic.name.clone(), *partition);
+        let names = Vec::from_iter(partitions.iter().map(name));
+        let admin = self.cluster.admin();
+        let lookup = lookup::firsts_at_time(&self.cluster.consumer, &admin, &names, time_ms);
+        let answers = self.ask(partitions, interrupt, lookup)?;
+        let first = |(&partition, answer)| match answer {
+            FirstAtTime::Known(offset) => Ok(offset),
+            FirstAtTime::Within(offsets) => {
+                self.search_time(partition, offsets, time_ms, interrupt).map_err(|error| (partition, error))
+            }
+        };
+        partitions.iter().zip(answers).map(first).collect()
     }
 
     fn announce(&mut self, reading: &Reading) {
@@ -196,10 +251,6 @@ impl TopicSource for ClusterSource {
     }
 
     fn cluster(&self) -> Option<Cluster> {
-        let admin = Admin::with_client(self.cluster.client().clone(), AdminConfig::default());
-        Some(Cluster {
-            admin: admin.within(self.cluster.api_timeout()),
-            runtime: self.cluster.runtime.clone(),
-        })
+        Some(Cluster { admin: self.cluster.admin(), runtime: self.cluster.runtime.clone() })
     }
 }
