@@ -51,6 +51,19 @@ def test_a_configured_retention_applies_while_it_is_set(tmp_path: Path, setting:
         assert retention(broker) == "-1"
 
 
+def test_committed_offsets_stay_as_long_as_the_records(tmp_path: Path) -> None:
+    def minutes(cluster: Any) -> str | None:
+        with headwater.Admin(cluster) as admin:
+            return admin.describe_broker_config(1)["offsets.retention.minutes"].value
+
+    with headwater.Broker(tmp_path / "notebook", config={"offsets.retention.minutes": 60}) as broker:
+        assert minutes(broker) == "60"
+    for directory, expected in [("notebook", 2**31 - 1), ("server", 7 * 24 * 60)]:
+        (tmp_path / directory).mkdir(exist_ok=True)
+        with Server(tmp_path / directory) as server:
+            assert minutes(server.bootstrap) == str(expected)
+
+
 def test_a_cluster_keeps_its_records() -> None:
     with headwater.Cluster(1) as cluster:
         assert retention(cluster.bootstrap_servers) == "-1"

@@ -188,9 +188,12 @@ impl BrokerConfig {
         Ok(())
     }
 
-    /// Removes the default retention by time. Every other setting for it takes precedence over this one.
+    /// Removes the default retention by time, of records and of committed offsets. Every other setting for it takes
+    /// precedence over this one.
     pub(crate) fn remove_default_retention(&mut self) {
         self.values.entry("log.retention.hours".to_owned()).or_insert_with(|| "-1".to_owned());
+        // Otherwise a group that returns after a week would skip or repeat records. The setting has no value -1.
+        self.values.entry("offsets.retention.minutes".to_owned()).or_insert_with(|| i32::MAX.to_string());
     }
 
     /// Replaces the listeners. Without any, only clients in the same process can connect.
