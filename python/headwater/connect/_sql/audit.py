@@ -21,31 +21,19 @@ from typing import Any
 
 from headwater._runtime.waits import waiting
 from headwater.connect._json import loads
+from headwater.connect._sql import fingerprint
 from headwater.connect._sql.clock import TIME_TEXT
-from headwater.connect._sql.database import (
-    FINGERPRINT_BYTES,
-    KEY_HASH_BYTES,
-    MARK,
-    Database,
-    Postgres,
-    marks,
-    quote,
-    quote_table,
-)
+from headwater.connect._sql.database import MARK, Database, Postgres, marks, quote, quote_table
 
 ENTRY = "audit"
 # An audit reads the whole table, so a table of a million rows gets one every 100 s. A large row counts as several.
 ROWS_PER_SECOND, _ROW_BYTES = 10_000, 500
-# Of a larger table, only some buckets have fingerprints.
+# Of a larger table, only some buckets of keys have fingerprints.
 ROWS_MAX = 5_000_000
-# Keys are compared one bucket at a time, which limits the memory. The first byte of a fingerprint is its bucket.
-_BUCKETS = 256
 _ROWS_AT_START_MAX = 100_000
 _REPLACED_ROWS_MIN = 3
 # An entry fits into the smallest `record_bytes_max`. The last one is written again with each batch while it is small.
-_ENTRY_BYTES_MIN, _ENTRY_BYTES_MAX = 250 * FINGERPRINT_BYTES, 2000 * FINGERPRINT_BYTES
-# The part of a fingerprint for the key and the increasing value.
-_PLACE_BYTES = KEY_HASH_BYTES + 4
+_ENTRY_BYTES_MIN, _ENTRY_BYTES_MAX = 250 * fingerprint.BYTES, 2000 * fingerprint.BYTES
 
 
 def digest(row: str) -> str:
@@ -66,11 +54,6 @@ def _format(value: Any) -> str | None:
     return f"text of {len(value)} digits" if value.isdigit() else "text"
 
 
-def _split(data: bytes | bytearray) -> Iterator[bytes]:
-    data = bytes(data)
-    return (data[at : at + FINGERPRINT_BYTES] for at in range(0, len(data), FINGERPRINT_BYTES))
-
-
 def without_audit(stored: Mapping[str, Any]) -> dict[str, None]:
     """Returns the entries that remove the fingerprints, which get outdated while the audit is turned off."""
     return {name: None for name, value in stored.items() if name.startswith(ENTRY) and value}
@@ -83,7 +66,7 @@ class _Summary:
     # A hash of the columns at the last audit.
     columns: str
     entries: int = 0
-    buckets: int = _BUCKETS
+    buckets: int = fingerprint.BUCKETS
     # The rows that the last audit has found, and those that were sent since then.
     rows: int = 0
     sent_rows: int = 0
@@ -104,16 +87,17 @@ class _Findings:
     has_equal_keys: bool = False
 
     def compare(self, sent: dict[bytes, bytes], behind: bytearray, others: bytearray) -> None:
-        rows = [*((each, True) for each in _split(behind)), *((each, False) for each in _split(others))]
-        counts = Counter(each[:KEY_HASH_BYTES] for each, _ in rows)
+        rows = [(each, True) for each in fingerprint.split(behind)]
+        rows += [(each, False) for each in fingerprint.split(others)]
+        counts = Counter(fingerprint.key(each) for each, _ in rows)
         for each, is_behind in rows:
-            known = sent.get(key := each[:KEY_HASH_BYTES], b"")
+            known = sent.get(key := fingerprint.key(each), b"")
             if counts[key] > 1:
                 self.has_equal_keys = True
                 self.same += each if each == known else b""
             elif each == known:
                 self.same += each
-            elif each[:_PLACE_BYTES] == known[:_PLACE_BYTES]:
+            elif fingerprint.version(each) == fingerprint.version(known):
                 self.changed += each
                 self.has_missed_changes |= is_behind
             elif is_behind:
@@ -182,7 +166,7 @@ class Audit:
         accepted = found.changed + found.missed
         if sum(map(len, self._entries)) > 2 * len(found.same) + _ENTRY_BYTES_MIN:
             return self._write(0, bytes(found.same + accepted))
-        return self._append(_split(accepted)) if accepted or asdict(summary) != before else {}
+        return self._append(fingerprint.split(accepted)) if accepted or asdict(summary) != before else {}
 
     def _columns(self) -> str:
         return _hash(self._database.columns(self._table))
@@ -203,10 +187,11 @@ class Audit:
         behind, others = ([bytearray() for _ in range(self._summary.buckets)] for _ in range(2))
         found = self._database.fingerprints(self._table, self._order, is_behind, where, *parameters, last[0])
         with closing(found):
-            for fingerprint, passes in found:
+            for each, passes in found:
                 count += 1
-                if fingerprint[0] < len(behind):
-                    (behind if passes or not self._has_baseline else others)[fingerprint[0]].extend(fingerprint)
+                buckets = behind if passes or not self._has_baseline else others
+                if (number := fingerprint.bucket(each)) < len(buckets):
+                    buckets[number].extend(each)
         findings, self._summary.rows = _Findings(), count
         for bucket in zip(self._last_versions(), behind, others, strict=True):
             findings.compare(*bucket)
@@ -214,7 +199,7 @@ class Audit:
 
     def _report(self, found: _Findings, last: object, *, has_same_columns: bool) -> None:
         table, column = self._table, self._order[0]
-        if missed := len(found.missed) // FINGERPRINT_BYTES:
+        if missed := len(found.missed) // fingerprint.BYTES:
             self._on_loss(
                 f"missed at least {missed:,} {'row' if missed == 1 else 'rows'} of `{table}` that appeared behind the "
                 f"position (`{column}` = {last}), as after a late commit, a clock or sequence that went back, or a "
@@ -224,7 +209,7 @@ class Audit:
             problem = f"missed changes of rows in `{table}` that have kept their `{column}`"
             if not has_same_columns:
                 self._warn(f"{problem}: the columns of the table have changed, but earlier rows are not sent again")
-            elif not found.same and len(found.changed) >= _REPLACED_ROWS_MIN * FINGERPRINT_BYTES:
+            elif not found.same and len(found.changed) >= _REPLACED_ROWS_MIN * fingerprint.BYTES:
                 self._on_loss(
                     f"{problem}: either the table was recreated, or an update of all compared rows did not set that"
                     " column (to read updates, `increasing` must be a column that each of them sets)"
@@ -236,26 +221,26 @@ class Audit:
                 f"several rows of `{table}` have the same key, so the source can miss them, and compaction keeps only "
                 "one; set `key` to the columns that identify a row"
             )
-        if (buckets := self._summary.buckets) < _BUCKETS:
+        if (one_in := fingerprint.BUCKETS // self._summary.buckets) > 1:
             self._warn(
-                f"`{table}` is so large that only 1 row in {_BUCKETS // buckets} is checked, so missed rows can stay "
+                f"`{table}` is so large that only 1 row in {one_in} is checked, so missed rows can stay "
                 "unnoticed; a `postgres-source` misses none, and `audit = false` ends the checks and this warning"
             )
 
     def _last_versions(self) -> Iterator[dict[bytes, bytes]]:
-        """Yields the last fingerprint of each key, one bucket at a time."""
+        """Yields the last fingerprint of each key, one bucket at a time, which limits the memory."""
         buckets = [bytearray() for _ in range(self._summary.buckets)]
         for entry in self._entries:
-            for each in _split(entry):
-                buckets[each[0]].extend(each)
-        return ({each[:KEY_HASH_BYTES]: each for each in _split(bucket)} for bucket in buckets)
+            for each in fingerprint.split(entry):
+                buckets[fingerprint.bucket(each)].extend(each)
+        return ({fingerprint.key(each): each for each in fingerprint.split(bucket)} for bucket in buckets)
 
     def _append(self, fingerprints: Iterable[bytes]) -> dict[str, Any]:
         summary, entries = self._summary, self._entries
         first = len(entries) - bool(entries and len(entries[-1]) < _ENTRY_BYTES_MIN)
-        added = (each for each in fingerprints if each[0] < summary.buckets)
+        added = (each for each in fingerprints if fingerprint.bucket(each) < summary.buckets)
         changed = self._write(first, b"".join([*entries[first:], *added]))
-        limit = ROWS_MAX * FINGERPRINT_BYTES
+        limit = ROWS_MAX * fingerprint.BYTES
         if sum(map(len, entries)) <= 1.5 * limit or summary.buckets == 1:
             return changed
         buckets = [b"".join(versions.values()) for versions in self._last_versions()]

@@ -13,18 +13,15 @@ import os
 import re
 import socket
 import sqlite3
-import struct
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from decimal import Decimal
-from hashlib import blake2b
 from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, unquote
-from zlib import crc32
 
 from headwater._extras import require
 from headwater._runtime.redaction import rewritten
@@ -32,6 +29,7 @@ from headwater._runtime.waits import sleep, wait_while, waiting
 from headwater.connect import _rows
 from headwater.connect._connector import BATCH_BYTES_MAX, Connector
 from headwater.connect._json import document, dumps
+from headwater.connect._sql import fingerprint
 from headwater.connect._sql.binary import mark_binary
 from headwater.errors import ConfigError
 
@@ -41,9 +39,6 @@ Selected = Generator[tuple[str, list[Any], bytes], None, None]
 # Stands for a parameter in SQL. Unlike `?` and `%s`, it cannot occur in a name.
 MARK = "\0"
 POSITIONS = "headwater_positions"
-# The fingerprint of a row has a hash of its key, 4 bytes for its increasing value, and 4 for all its values. Nulls at
-# the end do not count, so that an added column changes nothing.
-KEY_HASH_BYTES, FINGERPRINT_BYTES = 8, 16
 _SQLITE = "sqlite:///"
 _LOCK_SECONDS_MAX = 10
 # SQLite cannot be interrupted while it waits for a lock, so it waits in short steps.
@@ -331,14 +326,14 @@ class Sqlite(Database):
                 for name in flags:
                     if row.get(name) in (0, 1):
                         row[name] = bool(row[name])
-                yield mark_binary(dumps(row), binary), at, _fingerprint(at, values)
+                yield mark_binary(dumps(row), binary), at, fingerprint.of_row(at, values)
 
     def fingerprints(
         self, table: str, order: Sequence[str], test: str, rest: str, *parameters: Any
     ) -> Generator[tuple[bytes, bool], None, None]:
         sql, count = f"select {quote(*order)}, *, {test} from {quote_table(table)} {rest}", len(order)
         with closing(self.execute(sql, *parameters)) as cursor:
-            yield from ((_fingerprint(row[:count], row[count:-1]), bool(row[-1])) for row in cursor)
+            yield from ((fingerprint.of_row(row[:count], row[count:-1]), bool(row[-1])) for row in cursor)
 
     def for_rows(self, before: str, types: Mapping[str, str], rows: Sequence[_rows.Row], after: str) -> int:
         # `where` keeps the parser from reading `on conflict` as part of a join.
@@ -374,14 +369,6 @@ class Sqlite(Database):
     def column_type(self, kind: str, *, is_key: bool) -> str:
         # A `numeric` column would round two long keys to the same number.
         return "text" if kind == "decimal" and is_key else _SQLITE_TYPES.get(kind, "text")
-
-
-def _fingerprint(at: Sequence[Any], values: tuple[Any, ...]) -> bytes:
-    end = len(values)
-    while end and values[end - 1] is None:
-        end -= 1
-    key = blake2b(repr(tuple(at[1:])).encode(), digest_size=KEY_HASH_BYTES).digest()
-    return key + struct.pack(">II", crc32(repr(at[0]).encode()), crc32(repr(values[:end]).encode()))
 
 
 def _for_sqlite(value: Any, is_text: bool) -> Any:
@@ -510,7 +497,7 @@ class Postgres(Database):
         self, table: str, order: Sequence[str], test: str, rest: str, *parameters: Any
     ) -> Generator[tuple[bytes, bool], None, None]:
         with closing(self._selected(f"{_fingerprint_sql(order)}, ({test})::text", table, rest, *parameters)) as rows:
-            yield from ((bytes.fromhex(fingerprint), passes == "true") for fingerprint, passes in rows)
+            yield from ((bytes.fromhex(text), passes == "true") for text, passes in rows)
 
     def _selected(self, texts: str, table: str, rest: str, *parameters: Any) -> Generator[list[Any], None, None]:
         """Yields these expressions for each row, which they can call `t`."""
@@ -567,10 +554,7 @@ class Postgres(Database):
 
 
 def _fingerprint_sql(order: Sequence[str]) -> str:
-    key, increasing = (f"row({quote(*names)})::text" for names in (order[1:], order[:1]))
-    parts = [(key, KEY_HASH_BYTES), (increasing, 4), ("rtrim(row(t.*)::text, ',)')", 4)]
-    hashes = (f"substr(sha256(convert_to({text}, 'UTF8')), 1, {length})" for text, length in parts)
-    return f"encode({' || '.join(hashes)}, 'hex')"
+    return fingerprint.in_postgres(quote(order[0]), quote(*order[1:]))
 
 
 def _for_postgres(types: Mapping[str, str], rows: Sequence[_rows.Row]) -> list[Row]:
