@@ -221,7 +221,7 @@ class Subtraction(Grouping):
         if rows.is_empty() and replaced.is_empty():
             return None
         totals, added = (step.stores[name] for name in self.stores)
-        old = added.find(replaced).filter(pl.col(BUCKET).is_in(replaced.implode()))
+        old = added.get(replaced)
         new = self._stored(self._assign(rows, step.output))
         # A merged stream can also have events, which nothing takes back.
         added.replace(old, new.drop_nulls(BUCKET))

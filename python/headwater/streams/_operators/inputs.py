@@ -316,7 +316,7 @@ class TableSource(Source):
         truncated = rows.join(after_truncations(rows, new, order), on=ID, how="anti")
 
         def stored(ids: pl.Series) -> pl.DataFrame:
-            return store.find(ids).filter(pl.col(ID).is_in(ids.implode())).join(truncated, on=ID, how="anti")
+            return store.get(ids).join(truncated, on=ID, how="anti")
 
         if has_partitions:
             changes = removals.in_order(changes, stored(changes[ID]))
@@ -377,9 +377,11 @@ class Repartition(Node):
         if rows.is_empty():
             return {}
         rows = rows.with_columns(unsigned_zero(pl.col(name)) for name in self.key if rows[name].dtype.is_float())
-        key = pl.col(KEY) if self.is_windowed or KEY in self.key else record_key(self.schema, self.key)
-        parts = self._split(rows.with_columns(key), count)
+        parts = self._split(rows.with_columns(self._new_record_key()), count)
         return {partition: list(_encoded(part)) for partition, part in parts.items()}
+
+    def _new_record_key(self) -> pl.Expr:
+        return pl.col(KEY) if self.is_windowed or KEY in self.key else record_key(self.schema, self.key)
 
     def _split(self, rows: pl.DataFrame, count: int) -> dict[int, pl.DataFrame]:
         rows = rows.with_columns(partitions_of(rows, self.key, count).alias("@@to"))

@@ -12,11 +12,11 @@ from collections.abc import Iterable
 
 import polars as pl
 
-from headwater._sources.order import MOVES_CHECKED_MAX, Move, Order, Place, Truncation
+from headwater._sources.order import MOVES_CHECKED_MAX, ChangeTime, Move, Order, Truncation
 from headwater.streams._operators.rows import END, KEY, START
 from headwater.streams._operators.store import ID, UNTIL, Store
 
-# The columns with the fields of a `Place`. The first two are not hidden, because they pass through a repartition.
+# The columns with the fields of a `ChangeTime`. The first two are not hidden, because they pass through a repartition.
 CHANGED, WRITTEN, PARTITION = "__time on table", "__timestamp on table", "@@partition"
 PLACE = pl.Schema({CHANGED: pl.Int64(), WRITTEN: pl.Int64(), PARTITION: pl.Int32()})
 REMOVALS = pl.Schema({**PLACE, ID: pl.String(), UNTIL: pl.Int64()})
@@ -84,7 +84,7 @@ class Removals:
         deletions = latest.filter(pl.col(UNTIL).is_null()).with_columns((pl.col(WRITTEN) + 1).alias(UNTIL))
         notes = pl.concat([_as_notes("truncation", truncations), _as_notes(PROGRESS, markers)])
         ids = pl.concat([latest[ID], notes[ID]])
-        old = self._store.find(ids).filter(pl.col(ID).is_in(ids.implode()))
+        old = self._store.get(ids)
         self._store.replace(old, pl.concat([deletions[REMOVALS.names()], notes]))
         if len(markers):
             times = self._notes(PROGRESS)[WRITTEN].to_list()
@@ -92,7 +92,7 @@ class Removals:
 
     def _notes(self, kind: str) -> pl.DataFrame:
         ids = pl.Series([f"{kind} {partition}" for partition in range(self._order.partition_count)])
-        return self._store.find(ids).filter(pl.col(ID).is_in(ids.implode()))
+        return self._store.get(ids)
 
     def _check_moves(self, moved: pl.DataFrame, changes: pl.DataFrame) -> None:
         """Takes the last change in each partition, sorted by key and place."""
@@ -104,7 +104,7 @@ class Removals:
         keys = pairs[KEY if self._has_record_keys else ID]
         earlier, later = pairs[[f"{name} before" for name in PLACE]].rows(), pairs[PLACE.names()].rows()
         moves = zip(keys, earlier, later, strict=True)
-        self._order.check_moves(Move(key, Place(*old), Place(*new)) for key, old, new in moves)
+        self._order.check_moves(Move(key, ChangeTime(*old), ChangeTime(*new)) for key, old, new in moves)
 
 
 def _as_notes(kind: str, rows: pl.DataFrame) -> pl.DataFrame:

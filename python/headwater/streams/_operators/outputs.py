@@ -122,10 +122,10 @@ class Sink(Node):
     def _exchange_rows(self, step: Step, rows: pl.DataFrame) -> tuple[pl.DataFrame, pl.DataFrame]:
         """Stores new rows. Returns those that they replace, and all that must be written."""
         store, replaced = step.stores[self.name], step.replaced_in(self.parents[0])[RESULT]
-        old, new = store.find(replaced).filter(pl.col(BUCKET).is_in(replaced.implode())), _stored(rows)
+        old, new = store.get(replaced), _stored(rows)
         store.replace(old, new)
         vacated = old.join(rows, on=_PLACE, how="anti", nulls_equal=True)
-        # The search reads the whole store, and a result that keeps its key was checked when it got it.
+        # A result that keeps its key was checked when it got it.
         taken = new.join(old, on=[BUCKET, KEY], how="anti")
         holders = store.where(KEY, pl.concat([vacated[KEY], taken[KEY]]))
         store.expire(step.watermark)

@@ -1,7 +1,8 @@
 """The state of one operator in one partition: rows that are found, replaced and expired a batch at a time.
 
 Joining each batch with one large DataFrame would take time in proportion to the state. Instead the rows are in a few
-runs of decreasing size, as in an LSM tree. Each is sorted by a hash and searched by bisection. Hashes are never stored.
+runs of decreasing size, as in an LSM tree. Each is sorted by a hash and searched by bisection. A search by another
+column gives each run a second index of that kind. Hashes are never stored.
 """
 
 from __future__ import annotations
@@ -19,6 +20,8 @@ _RUN_GROWTH = 4
 _RUN_ROWS_MIN = 1024
 # Polars' estimate counts only the characters of a string.
 _STRING_VIEW_BYTES = 16
+# A hash and a position.
+_INDEX_ENTRY_BYTES = 12
 
 
 def id_in(bucket: str, suffix: str | pl.Expr) -> pl.Expr:
@@ -32,21 +35,42 @@ def with_new_ids(rows: pl.DataFrame) -> pl.DataFrame:
     return rows.with_columns(id_in(BUCKET, suffix).alias(ID))
 
 
+def _sorted_hashes(values: pl.Series) -> tuple[pl.Series, pl.Series]:
+    """Returns the hashes in ascending order, and the position of the value of each."""
+    hashes = values.hash()
+    order = hashes.arg_sort()
+    return hashes.gather(order).rechunk().set_sorted(), order
+
+
+def _search(known: pl.Series, hashes: pl.Series) -> pl.Series:
+    """Returns all positions of these hashes in the sorted `known`."""
+    first, end = known.search_sorted(hashes, "left"), known.search_sorted(hashes, "right")
+    return pl.int_ranges(first, end, dtype=pl.UInt32, eager=True).explode(empty_as_null=False)
+
+
 class _Run:
     def __init__(self, rows: pl.DataFrame, index: str) -> None:
-        hashes = rows[index].hash()
-        order = hashes.arg_sort()
+        self.hashes, order = _sorted_hashes(rows[index])
         self.rows = rows[order].rechunk()
-        self.hashes = hashes.gather(order).rechunk().set_sorted()
         self.live = pl.repeat(True, len(rows), eager=True)
         self.count = len(rows)
         self.until_min = cast(int, rows[UNTIL].min())
         strings = sum(dtype in (pl.String, pl.Binary) for dtype in rows.dtypes)
-        self.row_bytes = (rows.estimated_size() + hashes.estimated_size()) / len(rows) + strings * _STRING_VIEW_BYTES
+        size_bytes = rows.estimated_size() + self.hashes.estimated_size()
+        self.row_bytes = size_bytes / len(rows) + strings * _STRING_VIEW_BYTES
+        # The sorted hashes of other columns, and the position of each.
+        self._indexes: dict[str, tuple[pl.Series, pl.Series]] = {}
 
     def positions(self, hashes: pl.Series) -> pl.Series:
-        first, end = self.hashes.search_sorted(hashes, "left"), self.hashes.search_sorted(hashes, "right")
-        found = pl.int_ranges(first, end, dtype=pl.UInt32, eager=True).explode(empty_as_null=False)
+        found = _search(self.hashes, hashes)
+        return found.filter(self.live.gather(found))
+
+    def positions_by(self, column: str, hashes: pl.Series) -> pl.Series:
+        if column not in self._indexes:
+            self._indexes[column] = _sorted_hashes(self.rows[column])
+            self.row_bytes += _INDEX_ENTRY_BYTES
+        known, positions = self._indexes[column]
+        found = positions.gather(_search(known, hashes)).sort()
         return found.filter(self.live.gather(found))
 
     def remove(self, positions: pl.Series) -> pl.DataFrame:
@@ -83,11 +107,17 @@ class Store:
         hashes = values.hash().unique().sort()
         return pl.concat([self._empty, *(run.rows[run.positions(hashes)] for run in self._runs)])
 
+    def get(self, values: pl.Series) -> pl.DataFrame:
+        """Returns exactly the rows with these ids or buckets."""
+        return self.find(values).filter(pl.col(self._index).is_in(values.implode()))
+
     def where(self, column: str, values: pl.Series) -> pl.DataFrame:
-        """Returns the rows with one of these values. Unlike `find`, this reads the column of all rows."""
-        runs = self._runs if len(values) else []
-        found = (run.rows.filter(run.live & run.rows[column].is_in(values.implode())) for run in runs)
-        return pl.concat([self._empty, *found])
+        """Returns the rows with one of these values in another column. A null matches nothing."""
+        if (values := values.drop_nulls()).is_empty():
+            return self._empty
+        hashes = values.hash().unique().sort()
+        found = pl.concat([self._empty, *(run.rows[run.positions_by(column, hashes)] for run in self._runs)])
+        return found.filter(pl.col(column).is_in(values.implode()))
 
     def take(self, rows: pl.DataFrame) -> pl.DataFrame:
         """Removes and returns the stored versions of `rows`. `changes` omits this, so callers must `add` new ones."""

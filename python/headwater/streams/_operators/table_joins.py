@@ -38,11 +38,6 @@ def _left_store(join: str) -> str:
     return f"{join}-left"
 
 
-def _replaced_lefts(step: Step, store: Store, left: Node) -> pl.DataFrame:
-    results = step.replaced_in(left)[RESULT]
-    return store.find(results).filter(pl.col(BUCKET).is_in(results.implode()))
-
-
 class TableJoin(StatefulJoin):
     """Keeps the current rows of both sides. The results of one left row and one foreign key are replaced together.
 
@@ -86,7 +81,8 @@ class TableJoin(StatefulJoin):
             return self.empty
         left_store, right_store = (step.stores[name] for name in self.stores)
         changed_links = self._update_rights(step, right_store, batches[1])
-        old, new = _replaced_lefts(step, left_store, self.parents[0]), self._lefts(batches[0])
+        old = left_store.get(step.replaced_in(self.parents[0])[RESULT])
+        new = self._lefts(batches[0])
         left_store.replace(old, new[:0])
         affected = left_store.where(_LINK, changed_links)
         left_store.add(new)
@@ -157,7 +153,7 @@ class Subscriptions(Node):
 
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
         left, store = self.parents[0], step.stores[self.name]
-        old = _replaced_lefts(step, step.stores[_left_store(self._join)], left)
+        old = step.stores[_left_store(self._join)].get(step.replaced_in(left)[RESULT])
         if old.is_empty() and batches[0].is_empty():
             return self.empty
         new = batches[0].select(*self._keys, _link(left.schema, self._on).alias(ID)).drop_nulls(ID)
@@ -183,6 +179,8 @@ class Responses(Repartition):
         super().__init__(name, topic, parent, (*parent.key, TASK))
         self.label = "responses"
 
+    def _new_record_key(self) -> pl.Expr:
+        return pl.lit(None, pl.Binary).alias(KEY)
+
     def _split(self, rows: pl.DataFrame, count: int) -> dict[int, pl.DataFrame]:
-        rows = rows.with_columns(pl.lit(None, pl.Binary).alias(KEY))
         return {at: part for (at,), part in rows.partition_by(TASK, as_dict=True).items()}
