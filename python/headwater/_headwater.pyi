@@ -84,6 +84,7 @@ __all__ = [
     "is_held_code",
     "is_linux",
     "key_columns",
+    "key_frames",
     "local_time_zone",
     "manifest_file",
     "manifest_text",
@@ -1689,6 +1690,9 @@ def canonical_keys(keys: object, *, has_schemas: bool) -> TableRows:
 
 def key_columns(keys: object, names: list[str], *, is_exact: bool, is_text: bool) -> TableRows:
     """Returns these fields of the keys in a table with one column, as text. An invalid one is null. Internal."""
+
+def key_frames(keys: object, *, has_schemas: bool) -> TableRows:
+    """Returns the bytes with which each result of `canonical_keys` still names its schema, or null. Internal."""
 
 def unchanged_fields(rows: object) -> TableRows | None:
     """Marks the values that change events have left out, in the columns that have any. Internal."""

@@ -1,8 +1,8 @@
 """Reduces records to the last change of each key, for the current state and for its export. Needs pyarrow.
 
-Rust says which row a record names and what it does (`formats/changes.rs` in `headwater-arrow`), and `order.py` which of
-two partitions has the later change. The records may arrive in any order. So a deletion stays until the end, and so does
-the last value of each field that a later event leaves out.
+Rust determines which row a record identifies and what it does to it (`formats/changes.rs` in `headwater-arrow`), and
+`order.py` which of two partitions has the later change. The records may arrive in any order. So a deletion stays until
+the end, and so does the last value of each field that a later event leaves out.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headwater._headwater import Plan, canonical_keys, unchanged_fields
+from headwater._headwater import Plan, canonical_keys, key_frames, unchanged_fields
 from headwater._runtime.checkpoints import warn_of_loss
 from headwater._sources.names import (
     ACTION,
@@ -29,7 +29,7 @@ from headwater._sources.names import (
     VALUE_ERRORS,
     record_columns_of,
 )
-from headwater._sources.order import MOVES_CHECKED_MAX, Move, Order, Place, Truncation
+from headwater._sources.order import MOVES_CHECKED_MAX, ChangeTime, Move, Order, Truncation
 from headwater.errors import CorruptRecordError
 
 # New rows are collected until they are as large as the state, but at least this large.
@@ -41,11 +41,7 @@ KEEP_BAD_ROWS = '`bad_rows="column"` keeps such records as rows of nulls, with t
 _ERROR, _RAW = VALUE_ERRORS
 # The value in a key that is a JSON string, or an object with one field.
 _WRAPPED_KEY = r'^(?:\{"[^"]*":"?([^",]*)"?\}|"([^"]*)")$'
-# The first bytes and the length of the frames that `canonical_keys` keeps: AWS Glue's, and Avro's single object.
-_KEPT_FRAMES = {b"\3\0": 18, b"\3\5": 18, b"\xc3\1": 10}
-# The same for Apicurio's ids of 8 bytes. With schemas, `canonical_keys` lets other keys begin like this.
-_APICURIO_FRAME = {bytes(6): 9}
-# A smaller share of such keys is more likely chance, as among hashes.
+# A smaller share of keys that seem to name a schema is more likely chance, as among hashes.
 _FRAMED_SHARE_MIN = 0.01
 
 
@@ -59,7 +55,8 @@ def mark_bad_records(rows: pa.RecordBatch, plan: Plan, hint: str | None) -> pa.R
     With a `hint`, it raises an error instead, unless inference has already warned of the record. If no value has
     fields, a warning is not enough, because no row of the table would be right.
     """
-    record, names = record_columns_of(plan), rows.schema.names
+    record = record_columns_of(plan)
+    names = rows.schema.names
     lacks_key = _are_missing(rows[record.key])
     if KEY_ERRORS[0] in names:
         lacks_key = pc.or_(lacks_key, rows[KEY_ERRORS[0]].is_valid())
@@ -81,24 +78,24 @@ def mark_bad_records(rows: pa.RecordBatch, plan: Plan, hint: str | None) -> pa.R
 
     columns = dict(zip(names, rows.columns, strict=True))
     for name in set(record.from_value(names)) - {record.value, *OPTIONAL_COLUMNS, *VALUE_ERRORS}:
-        columns[name] = _without(rows[name], is_bad)
-    columns[record.key] = _without(rows[record.key], lacks_key)
+        columns[name] = _with_nulls(rows[name], is_bad)
+    columns[record.key] = _with_nulls(rows[record.key], lacks_key)
     columns[ACTION] = pc.if_else(is_bad, UPSERT, rows[ACTION])
     columns[_ERROR] = pc.if_else(is_bad, reasons, columns.get(_ERROR, pa.scalar(None, pa.string())))
     if _RAW in names and record.value in names:
-        columns[_RAW] = pc.coalesce(rows[_RAW], _without(rows[record.value], pc.invert(is_bad)))
+        columns[_RAW] = pc.coalesce(rows[_RAW], _with_nulls(rows[record.value], pc.invert(is_bad)))
     fields = [rows.schema.field(name) if name in names else pa.field(name, pa.string()) for name in columns]
     return pa.record_batch(list(columns.values()), schema=pa.schema(fields))
 
 
 def _are_missing(keys: pa.Array) -> pa.Array:
-    """Also finds the null in Kafka Connect's envelope."""
+    """Marks the missing keys. A null inside Kafka Connect's envelope counts too."""
     if pa.types.is_binary(keys.type) and pc.any(pc.match_substring(keys, "null")).as_py():
         return pa.record_batch(canonical_keys(pa.table({KEY: keys}), has_schemas=False))[0].is_null()
     return keys.is_null()
 
 
-def _without(column: Any, is_removed: Any) -> Any:
+def _with_nulls(column: Any, is_removed: Any) -> Any:
     """Returns a column of any type with nulls in the marked rows."""
     return column.take(pc.if_else(is_removed, None, row_numbers(len(column))))
 
@@ -107,8 +104,8 @@ class Changes:
     """The last change of each key, among the rows that were added.
 
     Attributes:
-        truncations: the last one of each partition.
-        has_key_schemas: whether a first zero of a key begins a schema id; None until a key has one.
+        truncations: the last truncation of each partition.
+        has_key_schemas: whether a leading zero byte in a key begins a schema id; None until a key has such a byte.
     """
 
     def __init__(
@@ -118,7 +115,9 @@ class Changes:
         truncations: Iterable[Truncation] = (),
         has_key_schemas: bool | None = None,
     ) -> None:
-        self._plan, self._order, self._topic = plan, order, plan.topic
+        self._plan = plan
+        self._order = order
+        self._topic = plan.topic
         self._record = record_columns_of(plan)
         self.has_key_schemas = has_key_schemas
         self.truncations = {each.partition: each for each in truncations}
@@ -136,13 +135,14 @@ class Changes:
         return sum(rows.nbytes for rows in (*self._reduced, *self._unkeyed))
 
     def add(self, rows: pa.Table, actions: pa.Array) -> None:
-        """Takes rows that have passed `mark_bad_records`."""
+        """Adds rows that have passed `mark_bad_records`."""
         record = self._record
         rows = rows.append_column(IS_DELETED, pc.not_equal(actions, UPSERT))
         if (is_truncation := pc.equal(actions, TRUNCATE)).true_count:
             events = rows.filter(is_truncation)
-            for offset, place in zip(events[record.offset].to_pylist(), self.places(events).to_pylist(), strict=True):
-                found = Truncation(offset=offset, **place)
+            offsets = events[record.offset].to_pylist()
+            for offset, change_time in zip(offsets, self.change_times(events).to_pylist(), strict=True):
+                found = Truncation(offset=offset, **change_time)
                 known = self.truncations.get(found.partition, found)
                 self.truncations[found.partition] = max(found, known, key=lambda each: each.offset)
             rows = rows.filter(pc.invert(is_truncation))
@@ -162,7 +162,9 @@ class Changes:
         If compaction has passed the end before the read, no key of that partition occurs twice. If it runs during the
         read, fewer records are left afterwards.
         """
-        plan, read, partition = self._plan, self._record_counts, self._record.partition
+        plan = self._plan
+        read = self._record_counts
+        partition = self._record.partition
         has_gaps = any(read[at] < end - first for at, (first, end) in plan.ranges.items())
         if not has_gaps or not (overtaken := plan.overtaken_partitions()):
             return
@@ -183,11 +185,11 @@ class Changes:
             self.has_key_schemas = self._plan.has_key_schemas()
         return pa.record_batch(canonical_keys(keys, has_schemas=bool(self.has_key_schemas)))[0]
 
-    def places(self, rows: pa.Table) -> pa.Table:
-        """Returns the fields of the `Place` of each row."""
+    def change_times(self, rows: pa.Table) -> pa.Table:
+        """Returns the fields of the `ChangeTime` of each row."""
         timestamp = _milliseconds(rows, self._record.timestamp).fill_null(-1)
         time = pc.coalesce(_milliseconds(rows, SOURCE_TIME), timestamp)
-        return pa.table([time, timestamp, rows[self._record.partition]], names=list(Place._fields))
+        return pa.table([time, timestamp, rows[self._record.partition]], names=list(ChangeTime._fields))
 
     def finish(self) -> pa.Table:
         """Returns the changes after the truncations. They have `KEY` and `IS_DELETED`. Needs an `add` before it.
@@ -196,12 +198,12 @@ class Changes:
         """
         self._reduce()
         rows = self._reduced.pop()
-        changes = self._without_moves(self.completed(rows.filter(self.survive_truncations(rows))))
+        changes = self._without_moves(self.fill_placeholders(rows.filter(self.survive_truncations(rows))))
         if pa.types.is_binary(changes[self._record.key].type):
             self.check_spellings(changes[KEY])
         return pa.concat_tables([changes, *self._unkeyed])
 
-    def completed(self, rows: pa.Table, rank: pa.Array | None = None) -> pa.Table:
+    def fill_placeholders(self, rows: pa.Table, rank: pa.Array | None = None) -> pa.Table:
         """Returns the last change of each key, with earlier values for those that it leaves out. See `_last`."""
         rank, last = self._last(rows, rank)
         if not last.keys() - {KEY}:
@@ -210,16 +212,16 @@ class Changes:
         partial = {name: ranks.filter(is_partial) for name, ranks in last.items()}
         filled = rows.take(pc.index_in(partial[KEY], rank))
         for name in partial.keys() - {KEY}:
-            donors = pc.index_in(pc.coalesce(partial[name], partial[KEY]), rank)
+            source_rows = pc.index_in(pc.coalesce(partial[name], partial[KEY]), rank)
             # The values from before a deletion belong to another row.
-            donors = pc.if_else(rows[IS_DELETED].take(donors), pc.index_in(partial[KEY], rank), donors)
-            filled = filled.set_column(rows.column_names.index(name), rows.field(name), rows[name].take(donors))
+            source_rows = pc.if_else(rows[IS_DELETED].take(source_rows), pc.index_in(partial[KEY], rank), source_rows)
+            filled = filled.set_column(rows.column_names.index(name), rows.field(name), rows[name].take(source_rows))
         return pa.concat_tables([_with_ranks(rows, rank, last[KEY].filter(pc.invert(is_partial))), filled])
 
     def without_placeholders(self, rows: pa.Table) -> pa.Table:
         """Replaces the values that no change had with null, and warns of them."""
         for name, is_unknown in self.unchanged(rows).items():
-            rows = rows.set_column(rows.column_names.index(name), rows.field(name), _without(rows[name], is_unknown))
+            rows = rows.set_column(rows.column_names.index(name), rows.field(name), _with_nulls(rows[name], is_unknown))
             warn(
                 f"`{name}` of `{self._topic}` is null where an update left out a large value, and no earlier record "
                 "has it; `REPLICA IDENTITY FULL` makes PostgreSQL send it"
@@ -253,30 +255,33 @@ class Changes:
         truncations = set(self.truncations.values()).difference(stored_before or ())
         if not (truncations and len(rows)):
             return survives
-        time, timestamp, partition = (column.combine_chunks() for column in self.places(rows).columns)
-        offset, ties = rows[self._record.offset].combine_chunks(), {}
+        time, timestamp, partition = (column.combine_chunks() for column in self.change_times(rows).columns)
+        offset = rows[self._record.offset].combine_chunks()
+        ties_by_truncation = {}
         for each in truncations:
-            is_own = pc.equal(partition, each.partition)
+            is_same_partition = pc.equal(partition, each.partition)
             has_same_time = pc.equal(time, each.time)
             is_later = pc.if_else(
                 has_same_time, pc.greater_equal(timestamp, each.timestamp), pc.greater(time, each.time)
             )
             # A stored row is older than every change of its partition, also if its topic was replaced.
             follows = pc.greater(offset, each.offset) if stored_before is None else False
-            survives = pc.and_(survives, pc.if_else(is_own, follows, is_later))
-            ties[each] = pc.and_not(pc.and_(has_same_time, pc.equal(timestamp, each.timestamp)), is_own)
+            survives = pc.and_(survives, pc.if_else(is_same_partition, follows, is_later))
+            is_simultaneous = pc.and_(has_same_time, pc.equal(timestamp, each.timestamp))
+            ties_by_truncation[each] = pc.and_not(is_simultaneous, is_same_partition)
         is_live = pc.and_not(survives, rows[IS_DELETED]) if IS_DELETED in rows.column_names else survives
-        for each, is_tie in ties.items():
+        for each, is_tie in ties_by_truncation.items():
             if pc.any(pc.and_(is_tie, is_live)).as_py():
                 self._order.report_tie(each)
         return survives
 
     def check_moves(self, keys: pa.ChunkedArray, earlier: pa.Table, later: pa.Table) -> None:
-        """Takes the records' keys, and the `places` of their last changes in two partitions."""
+        """Checks keys that have moved. `earlier` and `later` are the times of their last changes in two partitions."""
         is_tie = pc.and_(*(pc.equal(earlier[name], later[name]) for name in ("time", "timestamp")))
         checked = pc.array_sort_indices(is_tie.combine_chunks(), order="descending")[:MOVES_CHECKED_MAX]
         columns = (each.take(checked).to_pylist() for each in (keys, earlier, later))
-        self._order.check_moves(Move(key, Place(**old), Place(**new)) for key, old, new in zip(*columns, strict=True))
+        moves = (Move(key, ChangeTime(**old), ChangeTime(**new)) for key, old, new in zip(*columns, strict=True))
+        self._order.check_moves(moves)
 
     def check_spellings(self, keys: pa.ChunkedArray) -> None:
         """Warns if canonical keys such as `7`, `"7"` and `{"id":7}` are likely meant to be one key."""
@@ -296,11 +301,9 @@ class Changes:
 
     def _check_frames(self, keys: pa.ChunkedArray) -> None:
         """Warns if keys name several schemas. Without these, bytes cannot show which keys are equal."""
-        kept = _KEPT_FRAMES if self.has_key_schemas else _KEPT_FRAMES | _APICURIO_FRAME
-        framed = ((keys.filter(pc.starts_with(keys, start)), length) for start, length in kept.items())
-        frames = [pc.binary_slice(each.filter(pc.greater(pc.binary_length(each), n)), 0, n) for each, n in framed]
-        is_common = sum(map(len, frames)) >= _FRAMED_SHARE_MIN * len(keys)
-        if is_common and sum(len(pc.unique(each)) for each in frames) > 1:
+        found = key_frames(pa.table({KEY: keys}), has_schemas=bool(self.has_key_schemas))
+        frames = pa.record_batch(found)[0].drop_null()
+        if len(frames) >= _FRAMED_SHARE_MIN * len(keys) and len(pc.unique(frames)) > 1:
             warn(
                 f"the keys of `{self._topic}` name several schemas or compressions, and are compared as bytes, so a "
                 'key can have several rows; `key_format="auto"` compares their fields'
@@ -316,24 +319,28 @@ class Changes:
             return changes
         is_moved = pc.is_in(changes[KEY], moved_keys)
         moved = changes.filter(is_moved)
-        places = self.places(moved)
-        by_time = places.append_column(KEY, moved[KEY])
-        numbers = pc.sort_indices(by_time, [(name, "ascending") for name in (KEY, *Place._fields)])
+        change_times = self.change_times(moved)
+        by_time = change_times.append_column(KEY, moved[KEY])
+        numbers = pc.sort_indices(by_time, [(name, "ascending") for name in (KEY, *ChangeTime._fields)])
 
         # The last two changes of each key decide.
         keys = moved[KEY].take(numbers).combine_chunks()
         is_last = pa.concat_arrays([pc.not_equal(keys[1:-1], keys[2:]), pa.array([True])])
-        earlier, later = numbers[:-1].filter(is_last), numbers[1:].filter(is_last)
-        matters = pc.invert(pc.and_(moved[IS_DELETED].take(earlier), moved[IS_DELETED].take(later))).combine_chunks()
-        earlier, later = earlier.filter(matters), later.filter(matters)
-        self.check_moves(moved[self._record.key].take(later), places.take(earlier), places.take(later))
+        earlier = numbers[:-1].filter(is_last)
+        later = numbers[1:].filter(is_last)
+        are_both_deleted = pc.and_(moved[IS_DELETED].take(earlier), moved[IS_DELETED].take(later))
+        has_live_row = pc.invert(are_both_deleted).combine_chunks()
+        earlier = earlier.filter(has_live_row)
+        later = later.filter(has_live_row)
+        self.check_moves(moved[self._record.key].take(later), change_times.take(earlier), change_times.take(later))
 
-        latest = self.completed(moved, rank=pc.sort_indices(numbers))
+        latest = self.fill_placeholders(moved, rank=pc.sort_indices(numbers))
         return pa.concat_tables([changes.filter(pc.invert(is_moved)), latest])
 
     def _reduce(self) -> None:
         rows = pa.concat_tables([*self._reduced, *self._pending])
-        self._pending, self._pending_bytes = [], 0
+        self._pending = []
+        self._pending_bytes = 0
         rank, last = self._last(rows)
         self._reduced = [_with_ranks(rows, rank, pa.concat_arrays(list(last.values())))]
 

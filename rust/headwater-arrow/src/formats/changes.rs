@@ -17,6 +17,7 @@ use arrow_schema::{ArrowError, DataType};
 
 use super::cell::Cell;
 use super::debezium::Evidence;
+use super::framing::{Frame, Name};
 use super::model::Progress;
 use super::options::Envelope;
 use super::writer::{Content, Writer};
@@ -105,6 +106,25 @@ pub fn canonical_keys(keys: &ArrayRef, has_schemas: bool) -> Result<ArrayRef, Ar
         })
     }));
     Ok(Arc::new(canonical.finish()))
+}
+
+/// Returns the bytes with which each canonical key still names its schema, or null. Equal keys can differ in these.
+///
+/// # Errors
+/// The keys are neither bytes nor text.
+pub fn key_frames(canonical: &ArrayRef, has_schemas: bool) -> Result<ArrayRef, ArrowError> {
+    let is_kept = |frame: &Frame<'_>| match frame.name {
+        Name::Glue(_) | Name::Fingerprint(_) => true,
+        // With schemas, `canonical_keys` lets other keys begin with zeros too.
+        Name::Apicurio(_) => !has_schemas,
+        Name::Confluent(_) | Name::Azure(_) | Name::Container => false,
+    };
+    let keys = bytes_of(canonical)?;
+    let frames = keys.iter().map(|key| {
+        let frame = Frame::of(key?, None)?;
+        (is_kept(&frame) && !frame.rest.is_empty()).then_some(frame.start)
+    });
+    Ok(Arc::new(frames.collect::<LargeBinaryArray>()))
 }
 
 /// Appends each value of a decoded key with its length. A null adds nothing, so a new field changes no earlier key.

@@ -39,6 +39,17 @@ pub(crate) fn canonical_keys(keys: &Bound<'_, PyAny>, has_schemas: bool) -> PyRe
 }
 
 #[pyfunction]
+#[pyo3(signature = (keys, *, has_schemas))]
+pub(crate) fn key_frames(keys: &Bound<'_, PyAny>, has_schemas: bool) -> PyResult<Option<TableRows>> {
+    compute(keys, |keys| {
+        keys.columns()
+            .iter()
+            .map(|keys| Ok(("frame".to_owned(), changes::key_frames(keys, has_schemas)?)))
+            .collect()
+    })
+}
+
+#[pyfunction]
 #[pyo3(signature = (keys, names, *, is_exact, is_text))]
 pub(crate) fn key_columns(
     keys: &Bound<'_, PyAny>,
