@@ -249,9 +249,18 @@ def test_an_export_keeps_the_schemas_of_the_registry_in_a_file(
     assert headwater.export(topic, broker, tmp_path / "table", config={"config_file": file}).records == 0
 
 
-def test_a_live_query_keeps_its_schemas(broker: Any, topic: str, issuer: Issuer, registry: Web) -> None:
-    login = {"url": registry.url, "bearer.auth.token": issuer.token()}
-    view = headwater.watch_sql(f'SELECT sum(id) FROM "{topic}"', broker, schema_registry=login)
+@pytest.mark.parametrize("option", ["schema_registry", "config"])
+def test_a_live_query_keeps_its_schemas(
+    broker: Any, topic: str, issuer: Issuer, registry: Web, tmp_path: Path, *, option: str
+) -> None:
+    (file := tmp_path / "client.properties").write_text(
+        f"schema.registry.url={registry.url}\nbearer.auth.token={issuer.token()}\n"
+    )
+    logins: dict[str, Any] = {
+        "schema_registry": {"url": registry.url, "bearer.auth.token": issuer.token()},
+        "config": {"config_file": file},
+    }
+    view = headwater.watch_sql(f'SELECT sum(id) FROM "{topic}"', broker, **{option: logins[option]})
     with headwater.Producer(broker) as producer:
         producer.send_arrow(topic, ROWS, value_format="avro")
     view.refresh()

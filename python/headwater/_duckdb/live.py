@@ -12,7 +12,7 @@ from headwater import _html, _notebook, _rows
 from headwater._duckdb.script import words
 from headwater._duckdb.session import sql
 from headwater._durations import Duration, seconds
-from headwater._headwater import Plan, SchemaCache, pinned, topic_names
+from headwater._headwater import Plan, SchemaCache, has_registry_url, is_backup, pinned, topic_names
 from headwater._live.charts import draw_chart
 from headwater._live.view import TIMEOUT_MS, LiveView, Picture
 from headwater._runtime.clients import Clients
@@ -67,7 +67,10 @@ def watch_sql(
     if not isinstance(query, str):
         raise MisuseError(f"`query` expects SQL, got {query!r}", hint="the query comes first, then the cluster")
     arguments = {"tables": tables, "params": params, "lake": lake, "sample": sample, "grace": grace, **options}
-    if (registry := options.get("schema_registry")) is not None:
+    registry = options.get("schema_registry")
+    # A topic in `tables` can belong to another cluster, which does not share the registry of the client settings.
+    is_in_settings = not tables and not is_backup(cluster) and has_registry_url(cluster, options.get("config"))
+    if registry is not None or is_in_settings:
         # Otherwise each run would connect to the registry, and fetch the same schemas again.
         arguments["schema_registry"] = SchemaCache(registry)
     rest = seconds("interval", interval, 0.1)
