@@ -20,6 +20,7 @@ import pyarrow.dataset as ds
 import pyarrow.parquet as pq
 import pytest
 from headwater._headwater import sync_path
+from headwater.lake._store import storage_errors
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -114,6 +115,12 @@ def test_a_failed_sync_is_a_storage_error(
     with pytest.raises(headwater.errors.StorageError, match=r"cannot access `.*missing`") as raised:
         headwater.export(filled, broker, tmp_path / "table")
     assert isinstance(raised.value.__cause__, FileNotFoundError)
+
+
+def test_a_lost_connection_is_not_blamed_on_a_file() -> None:
+    with pytest.raises(headwater.errors.StorageError, match="a server of the export") as raised, storage_errors():
+        raise ConnectionResetError(errno.ECONNRESET, "Connection reset by peer")
+    assert raised.value.retriable
 
 
 def test_a_full_disk_is_a_storage_error(broker: headwater.Broker, filled: str, tmp_path: Path) -> None:

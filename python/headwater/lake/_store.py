@@ -160,16 +160,20 @@ def store_at(location: str, storage_options: StorageOptions = None) -> Store:
 
 @contextmanager
 def storage_errors() -> Iterator[None]:
-    """Converts an error of the file system to a `StorageError`."""
+    """Converts an error of the file system or the network to a `StorageError`."""
     try:
         yield
     except OSError as error:
         if error.strerror is None:
             raise
-        # An error of an open file, such as a write to a full disk, has no name.
-        subject = f"`{error.filename}`" if error.filename else "a file of the export"
+        if isinstance(error, ConnectionError) and not error.filename:
+            subject = "a server of the export"
+            hint = "check that its storage and its catalog can be reached"
+        else:
+            # An error of an open file, such as a write to a full disk, has no name.
+            subject = f"`{error.filename}`" if error.filename else "a file of the export"
+            hint = "check that the path is valid, that you may write there, and that the disk has space"
         message = f"cannot access {subject}: {error.strerror}"
-        hint = "check that the path is valid, that you may write there, and that the disk has space"
         raise StorageError(message, retriable=is_temporary(error), hint=hint) from error
 
 
@@ -325,7 +329,8 @@ class LocalStore(Store):
     """`is_private` says that no other writer knows the directory."""
 
     def __init__(self, root: Path, *, is_private: bool = False) -> None:
-        self.root, self._is_private = root, is_private
+        self.root = root
+        self._is_private = is_private
         self.location = root.as_posix()
         self.scratch = root / OWN_FOLDER
         self._holds_lock = False
@@ -492,7 +497,9 @@ class _RangedFile(io.IOBase):
     """Downloads the parts of a file that are read. `download` is like that of `BucketClient`."""
 
     def __init__(self, path: str, download: Callable[[str, int, int | None], tuple[bytes, int, str]]) -> None:
-        self._path, self._download, self._position = path, download, 0
+        self._path = path
+        self._download = download
+        self._position = 0
         self._block, self._size, self._tag = download(path, -READ_BYTES_MIN, None)
         self._block_start = self._size - len(self._block)
 
@@ -513,7 +520,8 @@ class _RangedFile(io.IOBase):
             block, _, tag = self._download(self._path, start, max(end, start + READ_BYTES_MIN))
             if tag != self._tag:
                 raise FileNotFoundError(errno.ENOENT, "the object was replaced while it was read", self._path)
-            self._block_start, self._block = start, block
+            self._block_start = start
+            self._block = block
         return self._block[start - self._block_start : end - self._block_start]
 
 

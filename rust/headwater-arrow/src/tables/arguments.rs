@@ -80,7 +80,9 @@ impl TableArguments {
             }
             (_, fixed, None) => fixed,
             (_, _, Some(_)) => {
-                let problem = "`sample` has no effect with `value_schema`".explain();
+                let problem = "`sample` has no effect with `value_schema`".with_hint(
+                    "leave it out, or end the schema with `, ...` to infer the other fields from the sample",
+                );
                 return Err(problem.mentions("value_schema", None).mentions("sample", None));
             }
         };

@@ -85,7 +85,9 @@ impl Directory {
                     "a backup needs a file system that can rename files; for a mounted bucket, pass its URL",
                 ))
             } else {
-                Error::Failed(text.with_hint("check that the location is a directory that you may use"))
+                Error::Failed(text.with_hint(
+                    "check that the location is a directory that you may use, and that its disk works",
+                ))
             }
         })
     }
