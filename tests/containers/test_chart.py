@@ -264,6 +264,7 @@ def test_lists_and_large_numbers_keep_their_meaning(users: object) -> None:
 @pytest.mark.parametrize(
     ("settings", "error"),
     [
+        ("replicas=2", "only one voter"),
         ("security.nodeSubject=CN=a", "needs `security.tlsSecret`"),
         ("security.tlsSecret=a,metrics.loginSecret=b", "need `security.usersSecret`"),
         ("security.usersSecret=a,metrics.enabled=true", "need `metrics.loginSecret`"),

@@ -18,7 +18,7 @@ image:
   # Names of Secrets, as text or as `{name: …}`.
   pullSecrets: []
 
-# The number of nodes. Three survive the loss of one. Drain nodes before you lower it.
+# The number of nodes: 1, or at least 3. Three survive the loss of one. Drain nodes before you lower it.
 replicas: 3
 
 # Broker settings by their Kafka names, such as `log.retention.hours: 24`. A change restarts the nodes one by one.

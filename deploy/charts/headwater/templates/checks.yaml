@@ -9,6 +9,9 @@
 {{- if and (hasKey . "enabled") (not .enabled) }}
   {{- fail "`enabled: false` only works as the `condition` of a dependency in a parent chart" }}
 {{- end }}
+{{- if eq (int .replicas) 2 }}
+  {{- fail "two nodes have only one voter, so stopping the first pod would stop all writes: set `replicas` to 1, or to 3 or more" }}
+{{- end }}
 {{- if and (not .security.tlsSecret) (ne .security.nodeSubject "CN=headwater-node") }}
   {{- fail "`security.nodeSubject` needs `security.tlsSecret`" }}
 {{- end }}
