@@ -41,7 +41,8 @@ RUN --mount=type=bind,from=wheel,target=/wheel \
 
 COPY --chmod=755 deploy/docker/entrypoint.sh deploy/docker/ready.py deploy/docker/kafka_tools.py /usr/local/bin/
 COPY --chmod=755 deploy/docker/run.sh /etc/kafka/docker/run
-RUN mkdir -p /opt/kafka/bin && for tool in topics console-producer console-consumer broker-api-versions cluster; do \
+RUN mkdir -p /opt/kafka/bin \
+    && for tool in topics console-producer console-consumer consumer-groups configs broker-api-versions cluster; do \
         ln -s /usr/local/bin/kafka_tools.py "/opt/kafka/bin/kafka-$tool.sh"; \
         ln -s /usr/local/bin/kafka_tools.py "/opt/kafka/bin/kafka-$tool"; \
     done

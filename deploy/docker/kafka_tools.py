@@ -29,6 +29,9 @@ FIELDS = {
     "value": "%v",
 }
 
+# The entity types of `kafka-configs.sh`, each with the option that names one entity.
+ENTITY_TYPES = {"topics": "topic", "brokers": "broker", "groups": "group", "users": "user", "clients": "client"}
+
 
 def setting(text: str) -> tuple[str, str]:
     key, value = text.split("=", 1)
@@ -37,6 +40,21 @@ def setting(text: str) -> tuple[str, str]:
 
 def add_settings(*names: str) -> None:
     parser.add_argument(*names, action="append", default=[], type=setting, metavar="KEY=VALUE")
+
+
+def add_choice(destination: str, *names: str, required: bool = True) -> None:
+    """Adds a flag for each name. The flags exclude each other, and store their name in `destination`."""
+    flags = parser.add_mutually_exclusive_group(required=required)
+    for name in names:
+        flags.add_argument(f"--{name}", dest=destination, action="store_const", const=name)
+
+
+def check_options(given: argparse.Namespace, own_options: dict[str, set[str]]) -> None:
+    """Rejects the options that only belong to other actions."""
+    for name in sorted(set().union(*own_options.values()) - own_options[given.action]):
+        if value := getattr(given, name):
+            flag = value if name in ("view", "mode") else name.replace("_", "-")
+            parser.error(f"`--{flag}` cannot be used with `--{given.action}`")
 
 
 def parse(role: str = "") -> argparse.Namespace:
@@ -69,7 +87,7 @@ def connect(given: argparse.Namespace) -> headwater.Admin:
 
 
 def command(given: argparse.Namespace, *words: str, on: list[str]) -> list[str]:
-    """Returns a command for the topics `on`."""
+    """Returns a command for the topics or groups `on`."""
     connection = options(bootstrap=given.bootstrap_server, client_config_file=given.command_config)
     settings = [f"--client-config={key}={value}" for key, value in given.command_property]
     return ["headwater", *words, *connection, *settings, "--", *on]
@@ -87,9 +105,7 @@ def topics() -> None:
         "describe": {"if_exists", "exclude_internal"},
         "list": {"exclude_internal"},
     }
-    actions = parser.add_mutually_exclusive_group(required=True)
-    for action in own_options:
-        actions.add_argument(f"--{action}", dest="action", action="store_const", const=action)
+    add_choice("action", *own_options)
     parser.add_argument("--topic", help="a name for --create, and otherwise a regular expression")
     parser.add_argument("--partitions")
     parser.add_argument("--replication-factor")
@@ -97,9 +113,7 @@ def topics() -> None:
     for flag in ("--if-exists", "--if-not-exists", "--exclude-internal"):
         parser.add_argument(flag, action="store_true")
     given = parse()
-    for name in sorted(set().union(*own_options.values()) - own_options[given.action]):
-        if getattr(given, name):
-            parser.error(f"`--{name.replace('_', '-')}` cannot be used with `--{given.action}`")
+    check_options(given, own_options)
     if not given.topic and given.action not in ("list", "describe"):
         parser.error(f"`--{given.action}` needs `--topic`")
 
@@ -204,6 +218,196 @@ def run_until_silent(words: list[str], seconds: float) -> NoReturn:
     sys.exit(0 if is_silent and process.returncode in (130, -signal.SIGTERM) else process.returncode)
 
 
+def consumer_groups() -> None:
+    positions = {"to_earliest", "to_latest", "to_offset", "to_datetime", "shift_by"}
+    own_options = {
+        "list": set(),
+        "describe": {"group", "all_groups", "view"},
+        "delete": {"group", "all_groups"},
+        "reset-offsets": {"group", "all_groups", "topic", "all_topics", "mode", *positions},
+    }
+    add_choice("action", *own_options)
+    # `headwater group describe` always shows all three.
+    add_choice("view", "offsets", "members", "state", required=False)
+    add_choice("mode", "dry-run", "execute", required=False)
+    for one, every in (("--group", "--all-groups"), ("--topic", "--all-topics")):
+        scope = parser.add_mutually_exclusive_group()
+        scope.add_argument(one, action="append")
+        scope.add_argument(every, action="store_true")
+    position = parser.add_mutually_exclusive_group()
+    for name in ("earliest", "latest"):
+        position.add_argument(f"--to-{name}", action="store_const", const=name)
+    for option in ("--to-offset", "--to-datetime", "--shift-by"):
+        position.add_argument(option)
+    given = parse()
+    check_options(given, own_options)
+    if given.action != "list" and not given.group and not given.all_groups:
+        parser.error(f"`--{given.action}` needs `--group` or `--all-groups`")
+    if given.action == "reset-offsets" and not given.topic and not given.all_topics:
+        parser.error("`--reset-offsets` needs `--topic` or `--all-topics`")
+    if given.action == "reset-offsets" and not any(getattr(given, name) for name in positions):
+        parser.error("`--reset-offsets` needs a position, such as `--to-earliest`")
+
+    admin = connect(given)
+    listed = [one.group for one in admin.list_groups() if one.protocol_type in ("consumer", "")]
+    for group in given.group or sorted(listed):
+        if given.action == "list":
+            print(group)
+        elif given.action == "reset-offsets":
+            reset_offsets(given, admin, group)
+        else:
+            subprocess.run(command(given, "group", given.action, on=[group]), check=True)
+
+
+def reset_offsets(given: argparse.Namespace, admin: headwater.Admin, group: str) -> None:
+    committed = {key: value.offset for key, value in admin.list_group_offsets(group).items() if value}
+    if given.all_topics and not committed:
+        print(f"warning: group `{group}` has no offsets", file=sys.stderr)
+    if not given.mode:
+        print("warning: this is a dry run; add `--execute` to commit the offsets", file=sys.stderr)
+    for selection in given.topic or sorted({topic for topic, _ in committed}):
+        topic, _, partitions = selection.partition(":")
+        if given.shift_by:
+            shift = int(given.shift_by)
+            offsets = {index: offset + shift for (name, index), offset in committed.items() if name == topic}
+            if not offsets:
+                sys.exit(f"error: group `{group}` has no offsets in `{topic}` to shift")
+            position = within_log(admin, topic, offsets)
+        elif given.to_offset:
+            indexes = range(len(admin.describe_topic(topic).partitions))
+            position = within_log(admin, topic, dict.fromkeys(indexes, int(given.to_offset)))
+        else:
+            position = given.to_earliest or given.to_latest or given.to_datetime
+        words = options(topic=topic, partitions=partitions or None, to=position)
+        words.append("--yes" if given.mode == "execute" else "--dry-run")
+        subprocess.run(command(given, "group", "reset", *words, on=[group]), check=True)
+
+
+def within_log(admin: headwater.Admin, topic: str, offsets: dict[int, int]) -> str:
+    """Returns offsets by partition as a value of `--to`. Like Kafka's script, it moves each into its log."""
+    partitions = [headwater.TopicPartition(topic, index) for index in offsets]
+    starts = admin.list_offsets(partitions, at="earliest")
+    ends = admin.list_offsets(partitions, at="latest")
+    moved = {one.partition: min(max(offsets[one.partition], starts[one]), ends[one]) for one in partitions}
+    return ",".join(f"{index}:{offset}" for index, offset in moved.items())
+
+
+def config_list(text: str) -> dict[str, str]:
+    """Parses `a=1,b=[x,y]`, in which brackets protect the commas of a value."""
+    pairs = map(setting, re.split(r",(?![^\[]*\])", text))
+    return {key.strip(): value.strip().removeprefix("[").removesuffix("]") for key, value in pairs}
+
+
+def configs() -> None:
+    own_options = {"describe": {"all"}, "alter": {"add_config", "delete_config"}}
+    add_choice("action", *own_options)
+    parser.add_argument("--entity-type", choices=ENTITY_TYPES, action="append", default=[])
+    entity = parser.add_mutually_exclusive_group()
+    for name in ("entity-name", *ENTITY_TYPES.values()):
+        entity.add_argument(f"--{name}")
+    entity.add_argument("--entity-default", action="store_true")
+    parser.add_argument("--all", action="store_true")
+    parser.add_argument("--add-config", type=config_list, default={})
+    parser.add_argument("--delete-config", default="")
+    given = parse()
+    check_options(given, own_options)
+    named = {kind: getattr(given, kind) for kind in ENTITY_TYPES.values() if getattr(given, kind)}
+    kinds = [*named, *(ENTITY_TYPES[plural] for plural in given.entity_type)]
+    if len(kinds) != 1:
+        parser.error("give exactly one entity type, with `--entity-type` or an option such as `--topic`")
+    [kind] = kinds
+    name = named.get(kind, given.entity_name)
+    if given.entity_default and kind in ("topic", "group"):
+        parser.error(f"`--entity-default` cannot be used with a {kind}")
+    changes = given.add_config | {key.strip(): None for key in given.delete_config.split(",") if key}
+    if given.action == "alter" and not name and not given.entity_default:
+        parser.error("`--alter` needs `--entity-name` or `--entity-default`")
+    if given.action == "alter" and not changes:
+        parser.error("`--alter` needs `--add-config` or `--delete-config`")
+
+    admin = connect(given)
+    if given.action == "alter":
+        alter_configs(admin, kind, name, changes)
+        print(f"Completed updating config for {kind} {name or '<default>'}.")
+    elif kind in ("user", "client"):
+        describe_logins_and_quotas(given, admin, kind, name)
+    else:
+        describe_configs(given, admin, kind, name)
+
+
+def quota_entity(kind: str, name: str | None) -> dict[str, str | None]:
+    return {"client-id" if kind == "client" else kind: name}
+
+
+def alter_configs(admin: headwater.Admin, kind: str, name: str | None, changes: dict[str, str | None]) -> None:
+    """Changes the settings of an entity. Without a name, these are the defaults of its kind."""
+    if kind == "broker":
+        admin.alter_broker_config(changes, node=int(name) if name else None)
+    elif kind == "topic" and name:
+        admin.alter_topic_config(name, changes)
+    elif kind == "group" and name:
+        admin.alter_group_config(name, changes)
+    elif kind == "user" and name and all(key.startswith("SCRAM-") for key in changes):
+        for mechanism, value in changes.items():
+            alter_credentials(admin, name, mechanism, value)
+    elif any(key.startswith("SCRAM-") for key in changes):
+        parser.error("SCRAM credentials need the name of a user, and a call without quotas")
+    else:
+        quotas = {key: None if value is None else float(value) for key, value in changes.items()}
+        admin.alter_client_quotas(quota_entity(kind, name), quotas)
+
+
+def alter_credentials(admin: headwater.Admin, user: str, mechanism: str, value: str | None) -> None:
+    if value is None:
+        admin.delete_scram_credentials(user, mechanisms=mechanism)
+    elif found := re.fullmatch(r"(?:iterations=(\d+),)?password=(.*)", value):
+        admin.set_scram_credentials(user, found[2], mechanisms=mechanism, iterations=int(found[1] or 4096))
+    else:
+        parser.error(f"`{mechanism}` needs the form `[iterations=8192,password=secret]`; `iterations` is optional")
+
+
+def describe_configs(given: argparse.Namespace, admin: headwater.Admin, kind: str, name: str | None) -> None:
+    """Prints the settings of a topic, a group or a broker. Without a name, prints those of each."""
+    if given.entity_default:
+        print("Default configs for brokers in the cluster are:")
+        print_configs(given, admin.describe_broker_config(), "DYNAMIC_DEFAULT_BROKER_CONFIG")
+        return
+    if name:
+        names = [name]
+    elif kind == "topic":
+        names = admin.list_topics()
+    elif kind == "group":
+        names = sorted(one.group for one in admin.list_groups())
+    else:
+        names = [str(node.id) for node in admin.describe_cluster().nodes]
+    for one in names:
+        settings = getattr(admin, f"describe_{kind}_config")(int(one) if kind == "broker" else one)
+        print(f"{'All' if given.all else 'Dynamic'} configs for {kind} {one} are:")
+        print_configs(given, settings, f"DYNAMIC_{kind.upper()}_CONFIG")
+
+
+def print_configs(given: argparse.Namespace, settings: dict[str, headwater.types.ConfigValue], source: str) -> None:
+    """Prints the values that are defined in `source`, or with `--all` those that apply."""
+    for key, config in sorted(settings.items()):
+        defined = [config] if given.all else [one for one in (config, *config.synonyms) if one.source == source]
+        if defined:
+            value = "null" if defined[0].value is None else defined[0].value
+            print(f"  {key}={value} sensitive={str(config.sensitive).lower()}")
+
+
+def describe_logins_and_quotas(given: argparse.Namespace, admin: headwater.Admin, kind: str, name: str | None) -> None:
+    [key] = entity = quota_entity(kind, name)
+    for one in admin.describe_client_quotas(entity if name or given.entity_default else None):
+        if one.entity.keys() == {key}:
+            quotas = ", ".join(f"{quota}={limit}" for quota, limit in sorted(one.quotas.items()))
+            print(f"Quota configs for {kind} {one.entity[key] or '<default>'} are {quotas}")
+    if kind == "user" and not given.entity_default:
+        for user, mechanisms in sorted(admin.describe_scram_credentials().items()):
+            if name in (None, user):
+                listed = ", ".join(f"{mechanism}=iterations={count}" for mechanism, count in sorted(mechanisms.items()))
+                print(f"SCRAM credential configs for user {user} are {listed}")
+
+
 def cluster() -> None:
     parser.add_argument("action", choices=["cluster-id"])
     print("Cluster ID:", connect(parse()).describe_cluster().cluster_id)
@@ -217,10 +421,10 @@ def broker_api_versions() -> None:
 
 
 if __name__ == "__main__":
-    tools = (topics, console_producer, console_consumer, cluster, broker_api_versions)
+    tools = (topics, console_producer, console_consumer, consumer_groups, configs, cluster, broker_api_versions)
     try:
         {f"kafka-{tool.__name__.replace('_', '-')}": tool for tool in tools}[Path(sys.argv[0]).stem]()
-    except (headwater.errors.HeadwaterError, OSError, re.error) as error:
+    except (headwater.errors.HeadwaterError, OSError, ValueError, re.error) as error:
         sys.exit(f"error: {error}")
     except subprocess.CalledProcessError as failed:
         sys.exit(failed.returncode)

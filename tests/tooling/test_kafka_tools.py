@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from headwater import Admin
+from headwater import Admin, Producer
 from support.server import Server
 
 TOOLS = Path(__file__).parents[2] / "deploy/docker/kafka_tools.py"
@@ -91,6 +91,10 @@ def test_topics_alters_and_deletes_what_matches(start: Start, server: Server) ->
         ("topics --alter --topic a --replication-factor 3", "cannot be used with `--alter`"),
         ("console-producer --topic a --property parse.headers=true", "unsupported property `parse.headers`"),
         ("console-consumer --topic a --formatter Other", "--formatter"),
+        ("consumer-groups --delete --group a --execute", "`--execute` cannot be used with `--delete`"),
+        ("consumer-groups --reset-offsets --group a --to-offset 0", "needs `--topic` or `--all-topics`"),
+        ("configs --alter --entity-type brokers --add-config a=1", "needs `--entity-name`"),
+        ("configs --describe --entity-type users --entity-type clients", "exactly one entity type"),
     ],
 )
 def test_no_option_is_ignored(start: Start, line: str, expected: str) -> None:
@@ -117,3 +121,55 @@ def test_the_console_clients(start: Start, server: Server, tmp_path: Path) -> No
         (tmp_path / "settings").write_text("group.id = readers\nauto.offset.reset=earliest\n")
         member = f"console-consumer --topic a --consumer.config {tmp_path}/settings --max-messages 1"
         assert [output(start(f"{member} --timeout-ms 600000")) for _ in range(2)] == ["one\n", "t:wo\n"]
+
+
+def test_consumer_groups_are_described_reset_and_deleted(start: Start, server: Server) -> None:
+    with server, Admin(server.bootstrap) as admin:
+        admin.create_topic("a", partitions=2)
+        with Producer(server.bootstrap) as producer:
+            for number in range(10):
+                producer.produce("a", "value", partition=number % 2)
+        admin.alter_group_offsets("readers", {("a", 0): 4, ("a", 1): 1})
+
+        def reset(options: str) -> list[int]:
+            output(start(f"consumer-groups --reset-offsets --group readers {options}"))
+            return [committed.offset for _, committed in sorted(admin.list_group_offsets("readers").items())]
+
+        assert output(start("consumer-groups --list")) == "readers\n"
+        assert "LAG" in output(start("consumer-groups --describe --all-groups"))
+        assert reset("--topic a --to-earliest") == [4, 1]
+        assert reset("--all-topics --shift-by -2 --execute") == [2, 0]
+        assert reset("--topic a:1 --shift-by 100 --execute") == [2, 5]
+        assert reset("--topic a --to-offset 3 --execute") == [3, 3]
+        assert reset("--topic a --to-datetime 2020-01-01T00:00:00.000 --execute") == [0, 0]
+        output(start("consumer-groups --delete --group readers"))
+        assert admin.list_groups() == []
+
+
+def test_configs_are_changed_and_described(start: Start, server: Server) -> None:
+    def alter(entity: str, changes: str) -> list[str]:
+        output(start(f"configs --alter {entity} {changes}"))
+        return output(start(f"configs --describe {entity}")).splitlines()
+
+    with server, Admin(server.bootstrap) as admin:
+        admin.create_topic("a", topic_config={"segment.ms": 60_000})
+        changes = "--add-config retention.ms=1000,cleanup.policy=[compact,delete] --delete-config segment.ms"
+        assert alter("--entity-type topics --entity-name a", changes) == [
+            "Dynamic configs for topic a are:",
+            "  cleanup.policy=compact,delete sensitive=false",
+            "  retention.ms=1000 sensitive=false",
+        ]
+        assert "  segment.ms=" in output(start("configs --describe --entity-type topics --all"))
+        node = admin.describe_cluster().controller_id
+        for entity, setting in [
+            (f"--broker {node}", "max.connections.per.ip=900"),
+            ("--entity-type brokers --entity-default", "max.connections.per.ip=800"),
+            ("--group workers", "share.delivery.count.limit=3"),
+        ]:
+            assert alter(entity, f"--add-config {setting}")[1:] == [f"  {setting} sensitive=false"]
+        assert alter("--user ann", "--add-config SCRAM-SHA-256=[iterations=8192,password=secret]") == [
+            "SCRAM credential configs for user ann are SCRAM-SHA-256=iterations=8192"
+        ]
+        assert alter("--client etl", "--add-config producer_byte_rate=1024") == [
+            "Quota configs for client etl are producer_byte_rate=1024.0"
+        ]
