@@ -3,6 +3,8 @@
 #
 # Runs `headwater start` with the defaults and conventions of the apache/kafka image.
 set -eu
+# The first process of a container only gets the signals that it handles or blocks.
+trap 'exit 0' INT TERM
 
 while [[ ${1:-} =~ ^[A-Z_][A-Z0-9_]*= ]]; do export "${1?}" && shift; done
 
@@ -60,4 +62,6 @@ fi
 
 # Testcontainers and scripts wait for these words in Kafka's log. Headwater prints its address once it serves clients.
 ready='ready, or in the words of Kafka: Transitioning from RECOVERY to RUNNING, Kafka Server started'
-exec headwater start "${options[@]}" > >(sed --unbuffered "/^headwater is serving at /a $ready")
+# The signals stay blocked until the server has installed its handlers.
+exec env --block-signal=INT,TERM headwater start "${options[@]}" \
+  > >(sed --unbuffered "/^headwater is serving at /a $ready")

@@ -48,7 +48,7 @@ pub use secrets::Secrets;
 pub use crate::address_file::{address_of, write_address};
 
 /// Runs the command with `arguments` (without the program's name) and returns its exit code: 0 success, 1 failure,
-/// 2 invalid usage, 130 interrupted by Ctrl-C or SIGTERM. `start` returns 0 after a signal and a clean shutdown, and
+/// 2 invalid usage, 130 interrupted by Ctrl-C or SIGTERM. `start` returns 0 after one signal, even before it is ready, and
 /// `cluster status` 3 or 4 for a cluster that is not healthy.
 ///
 /// Creates a tokio runtime and shuts it down before returning, so it must not be called from inside another runtime.

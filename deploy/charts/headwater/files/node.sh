@@ -1,4 +1,8 @@
 # Starts a node, with the settings that depend on its pod and on the content of the Secrets.
+
+# The first process of a container only gets the signals that it handles or blocks.
+trap 'exit 0' INT TERM
+
 . /etc/headwater/config/client.sh
 
 export KAFKA_ADVERTISED_LISTENERS="CLIENTS://$POD_HOST:9092,NODES://$POD_HOST:9192"
@@ -48,4 +52,5 @@ if [ ! -e /var/lib/kafka/data/headwater/meta.properties ]; then
   until getent hosts "$POD_HOST." >/dev/null || ((SECONDS >= 35)); do sleep 1; done
 fi
 
-exec headwater start --config-file /etc/headwater/config/server.properties --from-env "$@"
+# The signals stay blocked until the server has installed its handlers.
+exec env --block-signal=INT,TERM headwater start --config-file /etc/headwater/config/server.properties --from-env "$@"

@@ -223,10 +223,12 @@ impl Server {
             None => None,
         };
         let memory_bytes = self.config.memory_in(&session.env).0;
-        let started = Broker::start(session.env.clone(), self.config, None);
-        let broker = session
-            .unless_interrupted(async { started.await.map_err(|error| start_failure(&error, &data)) })
-            .await?;
+        let starting = Broker::start(session.env.clone(), self.config, None);
+        let Some(started) = session.interrupt.run_until_cancelled(starting).await else {
+            tracing::info!(signal = session.signal.get().copied(), "stopped during the start");
+            return Ok(());
+        };
+        let broker = started.map_err(|error| start_failure(&error, &data))?;
         tracing::info!(node_id = broker.node_id(), data = %data.display(), cluster_id = %broker.cluster_id(), memory_bytes, "started");
         let http = http.map(|http| http.attach(&broker));
         crate::address_file::write_address(

@@ -20,11 +20,21 @@ pub struct StopSignals {
 
 impl StopSignals {
     /// Keeps these requests from ending the process. Must be called within a tokio runtime with I/O.
+    ///
+    /// Also unblocks them in this thread. The first process of a container loses the signals for which it has no handler
+    /// yet, so the image starts it with both blocked, which keeps them pending.
     pub fn listen() -> io::Result<Self> {
-        Ok(Self {
-            interrupts: signal(SignalKind::interrupt())?,
-            terminations: signal(SignalKind::terminate())?,
-        })
+        let interrupts = signal(SignalKind::interrupt())?;
+        let terminations = signal(SignalKind::terminate())?;
+        // SAFETY: all zeros are a valid `sigset_t`, and it outlives the calls.
+        unsafe {
+            let mut signals: libc::sigset_t = std::mem::zeroed();
+            libc::sigemptyset(&raw mut signals);
+            libc::sigaddset(&raw mut signals, libc::SIGINT);
+            libc::sigaddset(&raw mut signals, libc::SIGTERM);
+            libc::pthread_sigmask(libc::SIG_UNBLOCK, &raw const signals, ptr::null_mut());
+        }
+        Ok(Self { interrupts, terminations })
     }
 
     /// Waits for the next request, and returns its name.
