@@ -9,7 +9,7 @@ import copy
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from headwater import _progress
+from headwater import _notebook
 from headwater._durations import milliseconds
 from headwater._headwater import (
     ClusterSnapshot,
@@ -80,7 +80,7 @@ class ReadPlan:
 
     def __init__(self, topic: str, cluster: ClusterOrFiles, *, check_compaction: bool = False, **options: Any) -> None:
         needs = "history" if check_compaction else None
-        with _progress.hidden():
+        with _notebook.quiet(only_progress=True):
             self._plan = Plan(topic, cluster, needs=needs, is_schema_exact=True, **options)
 
     @property

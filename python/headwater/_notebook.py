@@ -11,12 +11,20 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from enum import IntEnum
 from typing import Any
 
 # A note, such as a schema with thousands of fields, is cut after this many characters.
 NOTE_CHARACTERS_MAX = 1000
 
-_is_quiet = ContextVar("is_quiet", default=False)
+
+class _Hidden(IntEnum):
+    NOTHING = 0
+    PROGRESS = 1
+    PROGRESS_AND_NOTES = 2
+
+
+_hidden = ContextVar("hidden", default=_Hidden.NOTHING)
 
 
 def shell() -> Any:
@@ -80,28 +88,33 @@ _notes = _notes_logger()
 
 def note(text: str) -> None:
     """Tells the user what was guessed or is going on. A problem needs a warning instead."""
-    if _is_quiet.get():
+    if is_quiet():
         return
     if (more := len(text) - NOTE_CHARACTERS_MAX) > 0:
         text = f"{text[:NOTE_CHARACTERS_MAX]}… ({more:,} more characters)"
     _notes.info(text)
 
 
-def shows_notes() -> bool:
+def shows_progress() -> bool:
     """Returns false in a `quiet` block, and if the program has switched notes off."""
     is_enabled = _notes.isEnabledFor(logging.INFO) and logging.getLogger("headwater").level <= logging.INFO
-    return is_enabled and not _is_quiet.get()
+    return is_enabled and _hidden.get() is _Hidden.NOTHING
 
 
 @contextmanager
-def quiet() -> Iterator[None]:
-    """Drops the notes of this block, for reads that the user has not started."""
-    token = _is_quiet.set(True)
+def quiet(*, only_progress: bool = False) -> Iterator[None]:
+    """Hides the notes, warnings and progress of the reads in this block, because the user has not started them.
+
+    `only_progress` is for callers that show the progress of their reads in another way.
+    """
+    level = _Hidden.PROGRESS if only_progress else _Hidden.PROGRESS_AND_NOTES
+    token = _hidden.set(max(level, _hidden.get()))
     try:
         yield
     finally:
-        _is_quiet.reset(token)
+        _hidden.reset(token)
 
 
 def is_quiet() -> bool:
-    return _is_quiet.get()
+    """Returns whether a `quiet` block hides notes and warnings."""
+    return _hidden.get() is _Hidden.PROGRESS_AND_NOTES

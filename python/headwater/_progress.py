@@ -14,7 +14,6 @@ import time
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from contextvars import ContextVar
 from typing import Any
 
 from headwater import _notebook
@@ -24,27 +23,15 @@ SILENT_SECONDS = 2.0
 LONG_SECONDS = 90.0
 _REDRAW_SECONDS = 0.25
 
-_LABELS = {"searching": "searching `{}`", "inferring": "inferring the types of `{}`", "reading": "reading `{}`"}
+_LABELS = {"searching": "reading parts of `{}`", "inferring": "inferring the types of `{}`", "reading": "reading `{}`"}
 _HOW_TO_NARROW = (
     "to read less, pass `start`, `end` or `partitions`, or in SQL add a condition on `__timestamp`, `__offset` or "
     "`__partition`; with `grace`, the read stops soon after its end time"
 )
 
-_is_hidden = ContextVar("hides_progress", default=False)
-
-
-@contextmanager
-def hidden() -> Iterator[None]:
-    """Hides the progress of the reads that this block creates, for callers that report their work in another way."""
-    token = _is_hidden.set(True)
-    try:
-        yield
-    finally:
-        _is_hidden.reset(token)
-
 
 def is_hidden() -> bool:
-    return _is_hidden.get() or not _notebook.shows_notes()
+    return not _notebook.shows_progress()
 
 
 def overwrite_line(text: str) -> None:
@@ -176,7 +163,10 @@ class Meter:
                 _line.remove()
 
     def describe(self) -> str:
-        parts = [f"{int(100 * self._share)}%"] if self._activity != "searching" else []
+        if self._activity == "searching":
+            # A search has many short passes, so only the time of the whole task says anything.
+            return f"{self._label}: {_duration(time.monotonic() - min([self._began, *_line.tasks]))}"
+        parts = [f"{int(100 * self._share)}%"]
         elapsed = _duration(time.monotonic() - self._began)
         parts.append(f"{self._bytes / 1e6:,.0f} MB in {elapsed}" if self._bytes else elapsed)
         if (left := self._seconds_left()) is not None:

@@ -11,10 +11,12 @@ from typing import Any
 import duckdb
 import headwater
 import pytest
-from headwater._duckdb import executor, session, syntax
+from headwater._duckdb import executor, reader, session, syntax
 from headwater._duckdb.planner import Need, plan
+from headwater._duckdb.query import Purpose
 from headwater._duckdb.session import Session
 from headwater._sources.options import ReadOptions
+from headwater.errors import QueryError
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -27,11 +29,18 @@ def rows(query: str, target: Any, **options: Any) -> list[tuple[Any, ...]]:
     return headwater.sql(query, target, **options).fetchall()
 
 
+@pytest.fixture(scope="module")
+def parser() -> syntax.Parser:
+    views = {"v": "CREATE VIEW v AS SELECT * FROM t WHERE __offset > 3;"}
+    return syntax.Parser(duckdb.connect(), views, {"m"}, finds_scalars=True)
+
+
 def summary(need: Need) -> str:
     """Returns the columns, the columns with conditions, and the kind of limit."""
     columns = "*" if need.uses_all else " ".join(sorted(need.columns))
-    filters = " or ".join(" ".join(each.column[0] for each in part if each.column) or "all" for part in need.filters)
-    limit = "" if need.limit is None else "".join(need.limit.largest) or ("first" if need.limit.counts else "none")
+    filters = " or ".join(" ".join(each.name for each in part if each.name) or "all" for part in need.filters)
+    limit = "" if need.limit is None else "".join(need.limit.largest or "first")
+    limit += "" if need.purpose is Purpose.READ else need.purpose.name.lower()
     return f"{columns}; {filters}; {limit}".strip("; ")
 
 
@@ -54,9 +63,25 @@ def summary(need: Need) -> str:
         ("SELECT a + 1 FROM t ORDER BY __timestamp DESC LIMIT ?", "__timestamp a; all; __timestamp"),
         ("SELECT *, a AS __timestamp FROM t ORDER BY __timestamp DESC LIMIT 5", "*; all; a"),
         ("FROM t ORDER BY __timestamp LIMIT 5", "*; all"),
-        ("DESCRIBE t", "*; all; none"),
-        ("SHOW t", "*; all; none"),
-        ("CREATE VIEW w AS FROM t", "*; all; none"),
+        ("SELECT a, __timestamp FROM t ORDER BY 2 DESC LIMIT 5", "__timestamp a; all; __timestamp"),
+        ("SELECT *, __timestamp FROM t ORDER BY 2 DESC LIMIT 5", "*; all"),
+        ("SELECT __timestamp AS a FROM t ORDER BY a DESC LIMIT 5", "__timestamp; all; __timestamp"),
+        ("SELECT a + 1, nullif(lower(b), '') FROM t LIMIT 5", "a b; all; first"),
+        ("SELECT * REPLACE (a + 1 AS a) FROM t LIMIT 5", "*; all; first"),
+        ("SELECT 1 + geomean(a) FROM t LIMIT 5", "a; all"),
+        ("SELECT json_group_array(a) FROM t LIMIT 5", "a; all"),
+        ("SELECT unknown(a) FROM t LIMIT 5", "a; all"),
+        ("FROM u UNION ALL FROM t LIMIT 5", "*; all; first"),
+        ("FROM (FROM u UNION ALL BY NAME FROM t) LIMIT 5", "*; all; first"),
+        ("FROM (FROM u UNION ALL FROM t) WHERE a LIMIT 5", "*; all"),
+        ("FROM u UNION ALL FROM t WHERE a LIMIT 5", "*; a"),
+        ("FROM u UNION ALL FROM t ORDER BY a LIMIT 5", "*; all"),
+        ("FROM (FROM u UNION ALL FROM t) ORDER BY __timestamp DESC LIMIT 5", "*; all"),
+        ("FROM u UNION FROM t LIMIT 5", "*; all"),
+        ("FROM u EXCEPT ALL FROM t LIMIT 5", "*; all"),
+        ("DESCRIBE t", "*; all; describe"),
+        ("SHOW t", "*; all; describe"),
+        ("CREATE VIEW w AS FROM t", "*; all; define"),
         ("CREATE TABLE view AS FROM t", "*; all"),
         ("COPY (SELECT a FROM t WHERE __offset < 5) TO 'file'", "__offset a; __offset"),
         ("INSERT INTO x (a) SELECT a FROM t LIMIT 5", "a; all; first"),
@@ -72,8 +97,7 @@ def summary(need: Need) -> str:
         ("FROM t WHERE __offset < 5 USING SAMPLE 10", None),
     ],
 )
-def test_what_a_statement_needs(statement: str, expected: str | None) -> None:
-    parser = syntax.Parser(duckdb.connect(), {"v": "CREATE VIEW v AS SELECT * FROM t WHERE __offset > 3;"}, {"m"})
+def test_what_a_statement_needs(parser: syntax.Parser, statement: str, expected: str | None) -> None:
     query = parser.parse(statement)
     assert (query and summary(plan(query)["t"])) == expected
 
@@ -165,6 +189,10 @@ def random_query(draw: random.Random) -> str:
             *[f"SELECT {columns} FROM {one} {where} {NEWEST}, x {limit}"] * 2,
             f"SELECT x, unnest(list[2:]) FROM {one} {where} {NEWEST}, x {limit}",
             f"SELECT {columns} FROM events {where} {limit}",
+            f"SELECT x + 1, lower(decode(__key)) FROM events {where} {limit}",
+            f"SELECT __timestamp, x FROM {one} {where} ORDER BY 1 DESC, 2 {limit}",
+            f"SELECT {columns} FROM {one} {where} ORDER BY __offset DESC, x {limit}",
+            f"SELECT count(*) FROM (SELECT x FROM events {where} UNION ALL SELECT n FROM {other} {limit})",
             f"SELECT sum(x) FROM {one} {where} {limit}",
             f"SELECT a.x, b.x FROM {one} a {join} JOIN {other} b ON a.x = b.x + 1 WHERE {both}",
             f"SELECT a.x, b.x FROM {one} a ASOF JOIN {other} b ON a.x > b.x WHERE {both}",
@@ -183,8 +211,8 @@ def test_random_queries_with_and_without_a_plan(broker: Any, events: str, monkey
     draw, show, shown = random.Random(count), executor.Executor._show, list[int]()
     monkeypatch.setattr(executor.Executor, "_show", lambda *each: shown.append(each[2].count()) or show(*each))
     # A search with conditions must sometimes find too few rows.
-    monkeypatch.setattr(executor, "SEARCHED_MIN", 5)
-    monkeypatch.setattr(executor, "SEARCHED_FACTOR", 4)
+    monkeypatch.setattr(reader, "SEARCHED_MIN", 5)
+    monkeypatch.setattr(reader, "SEARCHED_FACTOR", 4)
     connection = Session(broker, {}, [], ReadOptions())
 
     def answer(script: str, planner: Any) -> Counter[str]:
@@ -313,16 +341,19 @@ def two_sizes(distant: Any) -> list[str]:
     [
         ("SELECT column_type FROM (DESCRIBE T) WHERE column_name = 'n'", ["BIGINT"]),
         ("SELECT n FROM (FROM T) LIMIT 3", [0, 2, 4]),
+        ("SELECT n + 1 FROM T LIMIT 3", [1, 3, 5]),
+        ("SELECT n FROM T UNION ALL SELECT n FROM T LIMIT 2", [0, 2]),
         ("SELECT n FROM T WHERE n = 4 LIMIT 1", [4]),
+        ("SELECT n FROM T ORDER BY __offset DESC, __partition LIMIT 3", [8, 9, 6]),
         ("SELECT n FROM T ORDER BY __timestamp DESC LIMIT 3", [9, 8, 7]),
         ("SELECT sum(n) FROM T WHERE __timestamp >= '2024-01-01 05:00' AND __timestamp < '2024-01-01 06:00'", [270]),
     ],
-    ids=["describe", "first", "search", "newest", "hour"],
+    ids=["describe", "first", "computed", "union", "search", "last", "newest", "hour"],
 )
 def test_a_small_question_fetches_no_more_from_a_larger_topic(
     distant: Any, two_sizes: list[str], monkeypatch: Any, query: str, expected: list[Any]
 ) -> None:
-    monkeypatch.setattr(executor, "SEARCHED_MIN", 10)
+    monkeypatch.setattr(reader, "SEARCHED_MIN", 10)
     relay, fetched = distant[1], []
     for topic in two_sizes:
         relay.reset()
@@ -334,12 +365,65 @@ def test_a_small_question_fetches_no_more_from_a_larger_topic(
     assert fetched[1] < 10_000_000
 
 
+@pytest.mark.parametrize(
+    ("query", "message"),
+    [
+        ("SELECT txt FROM T LIMIT 2", r'(?s)Candidate bindings: "text".*`SUMMARIZE "\w+"` lists them'),
+        ("SELECT n FROM T WHERE n = 'none' LIMIT 2", "(?s)Conversion Error.*`value_schema` can name one"),
+        ("SELECT txt FROM T ORDER BY __timestamp DESC LIMIT 2", "`value_schema` can name one"),
+        ("SELECT max(txt) FROM T WHERE __offset < 5", "`value_schema` can name one"),
+        ("SELECT user FROM T LIMIT 2", "cannot tell whether `user` is a field"),
+        ("SELECT lowr(text) FROM T LIMIT 2", "lowr does not exist"),
+        ("SELECT n, count(*) FROM T", "must appear in the GROUP BY"),
+        ("SELECT __partition, count(*) FROM T", "must appear in the GROUP BY"),
+        ("SELECT max(n) FROM T JOIN missing USING (n)", "missing does not exist"),
+        ("SELECT lowr(text) FROM current_state('NAME')", "lowr does not exist"),
+    ],
+    ids=range(10),
+)
+def test_a_mistake_does_not_read_the_topic(
+    distant: Any, two_sizes: list[str], monkeypatch: Any, query: str, message: str
+) -> None:
+    monkeypatch.setattr(reader, "SEARCHED_MIN", 10)
+    relay, topic = distant[1], two_sizes[1]
+    relay.reset()
+    with pytest.raises(QueryError, match=message):
+        rows(query.replace("FROM T", f'FROM "{topic}"').replace("NAME", topic), relay.address)
+    # The topic has 200 MB.
+    assert relay.received_bytes < 40_000_000
+
+
 def test_a_look_says_how_to_get_all_fields(distant: Any, two_sizes: list[str], capsys: Any) -> None:
     broker, table = distant[0], f'"{two_sizes[0]}"'
     for query in (f"FROM {table} LIMIT 3", f"FROM (FROM {table}) LIMIT 3"):
         assert "rare" not in headwater.sql(query, broker).columns
         assert f"`SUMMARIZE {table}`" in capsys.readouterr().err
     assert "rare" in [name for name, *_ in rows(f"SUMMARIZE {table}", broker)]
-    assert rows(f"SELECT n FROM {table} WHERE rare = 1 LIMIT 1", broker) == [(0,)]
+    assert rows(f"SELECT n FROM {table} WHERE rare = 1 LIMIT 1", broker, value_schema="rare long, ...") == [(0,)]
     # The first records have only one of these rows.
     assert rows(f"SELECT n FROM {table} WHERE __offset % 1000 = 999 LIMIT 2", broker) == [(8,), (9,)]
+
+
+def test_a_computation_finds_a_field_that_the_sample_lacks(
+    distant: Any, two_sizes: list[str], capsys: Any, monkeypatch: Any
+) -> None:
+    monkeypatch.setattr(reader, "CHECKED_OFFSETS_MIN", 0)
+    broker, table = distant[0], f'"{two_sizes[0]}"'
+    rows(f"CREATE VIEW v AS FROM {table}", broker)
+    assert "sample" not in capsys.readouterr().err
+    assert rows(f"CREATE VIEW v AS FROM {table}; SELECT sum(rare) FROM v WHERE n = ?", broker, params=[0]) == [(1,)]
+    assert 'a sample gives: Binder Error: Referenced column "rare"' in capsys.readouterr().err
+
+
+def test_a_sample_adds_the_fields_that_selected_records_lack(broker: Any, topic: str) -> None:
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, '{"first": 1}', partition=0)
+        producer.produce_many(topic, [json.dumps({"text": "x" * 10_000})] * 3000, partition=0)
+        producer.produce(topic, '{"middle": 2}', partition=0)
+        producer.produce_many(topic, [json.dumps({"text": "x" * 10_000})] * 1000, partition=0)
+    assert rows(f'SELECT first, middle FROM "{topic}" WHERE __offset = 3001', broker) == [(None, 2)]
+
+
+def test_a_constant_that_gives_no_bound_is_still_compared(broker: Any, events: str) -> None:
+    query = "SELECT count(n) FROM events WHERE __offset = '5'::text AND __timestamp < now()"
+    assert rows(query, broker) == [(3,)]

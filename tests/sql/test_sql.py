@@ -226,8 +226,7 @@ def test_a_field_that_the_selected_records_lack_is_null(broker: Any, topic: str,
     send(broker, topic, [{"n": 1, "s": {"a": 1}, "late": None}, {"rare": 1, "s": {"b": 1}, "late": 1}])
     for column in ("rare", "s.b", "late + 1"):
         assert rows(f'SELECT n, {column} FROM "{topic}" WHERE __offset = 0', broker) == [(1, None)]
-        reason = "whether `rare` is a field" if column == "rare" else "those of some gave this error: Binder Error"
-        assert reason in capsys.readouterr().err
+        assert "so others add their fields" in capsys.readouterr().err
 
 
 def test_a_hint_says_how_to_write_a_field_with_a_dot(broker: Any, topic: str) -> None:

@@ -1,11 +1,12 @@
 """`headwater.sql` and the command `headwater sql`: DuckDB in this process, with topics as tables.
 
-    statement ─► syntax ─► planner ─► executor ─► DuckDB
-                    Query      Need      rows
+    statement ─► syntax ─► planner ─► reader ─► executor ─► DuckDB
+                    Query      Need      Part        rows
 
     syntax     translates DuckDB's syntax tree into a `Query`; no other module knows that tree
     planner    a pure function that says which columns and records a query needs of each topic
-    executor   reads these, and runs the statement; `bounds` turns its conditions into offsets, times and keys
+    reader     selects these records; `bounds` turns its conditions into offsets, times and keys
+    executor   runs the statement, and repeats it if it turns out to need more
     views      makes topics known to DuckDB, and `rows` hands it their Arrow batches
 
 DuckDB always runs the statement as it was written. A plan only leaves out what cannot matter, so a statement that we

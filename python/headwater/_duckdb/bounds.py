@@ -12,6 +12,7 @@ from typing import Any
 import duckdb
 import pyarrow as pa
 
+from headwater._duckdb.mistakes import without_position
 from headwater._duckdb.query import Condition, Expression, Limit
 from headwater._duckdb.script import quoted
 from headwater._duckdb.syntax import to_sql
@@ -49,7 +50,7 @@ class Bounds:
         parts = [self._where(source, conditions, searches_keys=searches_keys) for conditions in filters]
         partitions, keys = _union([part.partitions for part in parts]), _union([part.keys for part in parts])
         return Where(
-            None if partitions is None else [number for number in source.pin() if number in partitions],
+            None if partitions is None else tuple(number for number in source.pin() if number in partitions),
             _span([part.offsets for part in parts]),
             _span([part.times for part in parts]),
             keys,
@@ -57,13 +58,15 @@ class Bounds:
 
     def counts(self, limit: Limit) -> list[int] | None:
         """Returns the `LIMIT` and the `OFFSET`; None if they limit nothing."""
-        counts = self._values(limit.counts, _NUMBER) if limit.counts else [0]
-        return [*map(round, counts)] if counts and all(count >= 0 and count % 1 == 0 for count in counts) else None
+        counts = self._values(limit.counts, _NUMBER)
+        if counts is None or any(count < 0 or count % 1 != 0 for count in counts):
+            return None
+        return [round(count) for count in counts]
 
     def _where(self, source: Source, conditions: Sequence[Condition], *, searches_keys: bool) -> Where:
         def on(column: str) -> list[Condition]:
             is_present = source.selection is None or column in source.selection
-            return [each for each in conditions if is_present and each.column[:1] == (column,)]
+            return [each for each in conditions if is_present and each.name == column]
 
         record = source.record
         partitions = f"(SELECT unnest({source.pin()}::INTEGER[]) AS {quoted(record.partition)})"
@@ -78,8 +81,7 @@ class Bounds:
         return where._replace(keys=keys)
 
     def _interval(self, condition: Condition, kind: tuple[str, str]) -> Interval:
-        values = self._values(condition.values, kind) if condition.operator else None
-        if not values:
+        if not condition.operator or not (values := self._values(condition.values, kind)):
             return None, None
         low, high = (min(max(value, -1), _VALUE_MAX) for value in (min(values), max(values)))
         first = {"=": math.ceil(low), ">=": math.ceil(low), ">": math.floor(low) + 1}.get(condition.operator, 0)
@@ -112,29 +114,31 @@ class Bounds:
         tests = " AND ".join(f"try(({text}) IS TRUE) IS NOT FALSE" for text in texts)
         query = f"SELECT DISTINCT {quoted(column)} FROM {table} WHERE {tests} LIMIT {KEYS_MAX + 1}"
         found = self._fetch(query, set().union(*names))
-        return found if len(found) <= KEYS_MAX else None
+        return None if found is None or len(found) > KEYS_MAX else found
 
     def _values(self, constants: Sequence[Expression], kind: tuple[str, str]) -> list[Any] | None:
         """Evaluates constants. A list converts its items to a common type, as a comparison does."""
         text, names = to_sql(self._connection, constants)
         found = self._fetch(f"SELECT {kind[1]} FROM unnest([NULL::{kind[0]}, {text}][2:]) AS constants(v)", names)
-        return None if None in found else found
+        return None if found is None or None in found else found
 
-    def _fetch(self, query: str, names: set[str]) -> list[Any]:
+    def _fetch(self, query: str, names: set[str]) -> list[Any] | None:
+        """Returns the only column of a query; None if its types do not fit, which the statement may tolerate."""
         params = {name: value for name, value in self._params.items() if name in names}
         try:
             return [value for (value,) in self._connection.execute(query, params or None).fetchall()]
+        except duckdb.BinderException:
+            return None
         except duckdb.Error as error:
-            # The message quotes this query, which the user has never seen.
-            raise type(error)(str(error).partition("\n\nLINE ")[0]) from None
+            raise without_position(error) from None
 
 
 def key_type(source: Source) -> pa.DataType:
     return pa.schema(source).field(source.record.key).type
 
 
-def _union(sets: list[Any]) -> set[Any] | None:
-    return None if None in sets else set().union(*sets)
+def _union(sets: list[Any]) -> frozenset[Any] | None:
+    return None if None in sets else frozenset().union(*sets)
 
 
 def _span(intervals: list[Interval]) -> Interval:

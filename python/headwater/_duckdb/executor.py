@@ -1,54 +1,36 @@
-"""Reads what a plan needs, and runs its statement.
+"""Runs a statement with the parts of its topics that the plan needs.
 
-One rule says where types come from. A table has the exact types of the records that the conditions select by
-partition, offset, time or key. If only its first rows are needed, or none, a sample gives the types.
-
-An attempt can show that the statement needs more. It then runs again:
+Before a long read, DuckDB checks the statement against a sample. Then the statement runs, and is repeated if
 
     DuckDB misses a topic that has no plan        with all of that topic
+    it fails with the given columns and types     once, with all columns, and with the types of a sample too
     too few rows meet the conditions of a limit   with more records
-    it fails with the selected fields and types   without a plan
+
+So a mistake costs at most a sample more than the correct statement.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
-from functools import cache
+from contextlib import suppress
 from typing import Any
 
 import duckdb
-import pyarrow as pa
 
-from headwater._duckdb.bounds import Bounds, key_type
+from headwater._duckdb import mistakes
+from headwater._duckdb.bounds import Bounds
 from headwater._duckdb.planner import Need
-from headwater._duckdb.query import CLOCKS, IDENTITIES, RESULT
+from headwater._duckdb.query import RESULT
+from headwater._duckdb.reader import Effort, Part, Reader
 from headwater._duckdb.rows import Rows
-from headwater._duckdb.script import keyword, quoted, tokens
+from headwater._duckdb.script import keyword, quoted, split_query, tokens
 from headwater._duckdb.views import View, Views, unfiltered
-from headwater._headwater import TableColumns
 from headwater._notebook import note
-from headwater._sources.names import DECODED, renamings
-from headwater._sources.pushdown import ALL, Where
 from headwater._sources.source import Source
 from headwater._variants import has_json
-
-# The rows of a `LIMIT` with conditions are first sought in few records, then in more, and finally in all.
-SEARCHED_MIN, SEARCHED_MAX, SEARCHED_FACTOR = 1000, 1_000_000, 30
-_RECORD_COLUMNS = {*DECODED} - {DECODED.value}
+from headwater.errors import CorruptRecordError
 
 Result = duckdb.DuckDBPyRelation | None
-
-
-@dataclass
-class _Attempt:
-    """What an attempt has left out, although the statement may turn out to need it."""
-
-    # Whether a table lacks the fields and types of some records.
-    lacks_types: bool = False
-    # A table has only `searched` records, which is enough if the result has `rows_min` rows.
-    searched: int = 0
-    rows_min: int = 0
 
 
 class Executor:
@@ -67,103 +49,82 @@ class Executor:
     ) -> None:
         self._connection, self._views = views.connection, views
         self._text, self._params = text, params
-        self._open, self._watch = open_view, watch
-        self._note_once = cache(note)
+        self._open_view, self._watch = open_view, watch
+        # The exceptions of reads, of which DuckDB only passes on the text.
         self._failures: list[Any] = []
-        self._last = _Attempt()
         self.has_json = False
 
     def run(self, plan: Mapping[str, Need]) -> Result:
         """Returns the complete result, if the statement has one."""
         needs = {view: plan[view.name.lower()] for view in self._views.current if view.name.lower() in plan}
+        reader = Reader(self._open_view, lambda: Bounds(self._connection, self._params, self._show_keys))
         try:
-            return self._search(needs)
-        except (duckdb.BinderException, duckdb.ConversionException) as error:
-            if self._last.lacks_types:
-                reason = str(error).splitlines()[0]
-                note(f"trying again with the fields of all records, because those of some gave this error: {reason}")
-            elif not needs or isinstance(error, duckdb.ConversionException):
-                raise
-        # With all columns, DuckDB can also suggest the one that the user has meant.
-        return self._attempt({})
-
-    def _search(self, needs: Mapping[View, Need]) -> Result:
-        result = self._attempt(needs)
-        while result is not None and self._last.rows_min and len(result) < self._last.rows_min:
-            searched = max(self._last.searched * SEARCHED_FACTOR, SEARCHED_MIN)
-            if searched > SEARCHED_MAX:
-                needs = {view: replace(need, limit=None) for view, need in needs.items()}
-            result = self._attempt(needs, searched)
-        return result
-
-    def _attempt(self, needs: Mapping[View, Need], searched: int = 0) -> Result:
-        self._views.reset()
-        self._last = _Attempt()
-        self._connection.execute(f"DROP TABLE IF EXISTS {RESULT}")
-        try:
-            # Within a transaction, `now()` is the same for the bounds and for the statement.
-            if any(any(need.filters) for need in needs.values()):
-                self._connection.begin()
-            for view, need in needs.items():
-                self._read(view, need, searched)
-            has_result = self._execute()
-            self._connection.commit()
-            return self._connection.table(RESULT) if has_result else None
-        except duckdb.Error as error:
+            self._check(reader, needs)
+            return self._run_attempts(reader, needs)
+        except duckdb.Error:
             if self._failures:
                 raise self._failures[0] from None
-            missing = [view for view in self._views.current if view not in needs and view.table in str(error)]
-            if not missing:
-                raise
+            raise
         finally:
             # A traceback refers to the connection, which the garbage collector cannot look into.
             self._failures.clear()
-        return self._attempt({**needs, missing[0]: Need()}, searched)
 
-    def _read(self, view: View, need: Need, searched: int) -> None:
-        """Gives a view the rows and columns that the statement needs."""
-        whole = self._open(view)
-        uses_fields = need.uses_all or not need.columns <= _RECORD_COLUMNS
-        if not uses_fields:
-            whole = whole.without_values() or whole
-        bounds = Bounds(self._connection, self._params, lambda keys: self._show("keys of a topic", keys, None))
-        # Only the time index can find the largest values of a column.
-        has_limit = need.limit is not None and need.limit.largest in ((), (whole.record.timestamp,))
-        where = bounds.where(whole, need.filters, searches_keys=uses_fields and not has_limit)
-        source = whole if where == ALL else whole.restrict(where)
-        if need.limit and has_limit and (counts := bounds.counts(need.limit)):
-            source = self._limited(source, need, counts, searched, view.topics[0])
+    def _check(self, reader: Reader, needs: Mapping[View, Need]) -> None:
+        """Reports the errors of the statement before a long read, instead of after it."""
+        samples = {}
+        for view, need in needs.items():
+            # The statement may not select the bad record.
+            with suppress(CorruptRecordError):
+                samples[view] = reader.sample(view, need)
+        if not any(samples.values()) or len(samples) < len(needs):
+            return
+        for view, need in needs.items():
+            source = samples[view] or reader.read(view, need, Effort()).source
+            self._views.register(view.table, Rows(source, None, self._watch, self._failures))
+        _, query = split_query(self._text)
+        try:
+            self._connection.execute(f"DESCRIBE {query}", self._params)
+        except duckdb.Error as error:
+            if self._unplanned_view(needs, error):
+                return
+            if mistakes.is_independent_of_records(error):
+                raise mistakes.without_position(error) from None
+            if mistakes.may_depend_on_records(error):
+                reason = str(error).splitlines()[0]
+                note(f"reading on, because other records may have more fields or types; a sample gives: {reason}")
 
-        # Without any column, all rows would be counted, although a limit needs only some.
-        named = need.columns | {source.record.offset} if need.limit else need.columns
-        columns = None if need.uses_all else sorted(named)
-        source.prepare(columns)
-        if any(tested != key_type(source) for tested in bounds.key_types):
-            # The selected keys alone have another type, with which the conditions would mean something else.
-            source = whole.restrict(where._replace(keys=None))
-        if source is not whole and (name := _misread_name(source, need)):
-            self._note_once(f"reading all records of {view.name}, to find out whether `{name}` is a field")
-            source = whole
-            if need.is_result:
-                self._last.rows_min = 0
-        self._last.lacks_types |= source is not whole and source.plan.inference is not None
-        fields = TableColumns(source)
-        if renamed := renamings(fields, fields.distinct()):
-            self._note_once(f"SQL ignores case, so in {view.name}, {', '.join(renamed)}")
-        self._show(view.table, source, columns)
+    def _run_attempts(self, reader: Reader, needs: dict[View, Need]) -> Result:
+        effort = Effort()
+        while True:
+            parts = self._read(reader, needs, effort)
+            try:
+                result = self._execute()
+            except duckdb.Error as error:
+                if self._failures:
+                    raise
+                if view := self._unplanned_view(needs, error):
+                    needs = {**needs, view: Need()}
+                elif not effort.is_widened and _widening_may_help(parts, error):
+                    effort = effort._replace(is_widened=True)
+                else:
+                    _raise_if_types_are_missing(parts, error)
+                    raise
+                continue
+            if _has_enough_rows(parts, result):
+                return result
+            effort = effort._replace(searches=effort.searches + 1)
 
-    def _limited(self, source: Source, need: Need, counts: list[int], searched: int, name: str) -> Source:
-        """Returns the first or the newest rows of a source, for a `LIMIT` and an `OFFSET` of `counts`."""
-        conditions = need.filters[0] if need.is_result else ()
-        are_bounds = all(each.operator and each.column and each.column[0] in source.record for each in conditions)
-        rows = max(sum(counts), searched, 0 if are_bounds else SEARCHED_MIN)
-        if need.limit and need.limit.largest and rows:
-            part = source.restrict(Where(newest=rows))
-        else:
-            part = source.look(rows, hint=f"`SUMMARIZE {quoted(name)}` reads all records and lists all fields")
-        if conditions and part is not source:
-            self._last.searched, self._last.rows_min = rows, counts[0]
-        return part
+    def _read(self, reader: Reader, needs: Mapping[View, Need], effort: Effort) -> list[Part]:
+        """Begins an attempt, and gives each view its rows."""
+        self._views.reset()
+        self._connection.execute(f"DROP TABLE IF EXISTS {RESULT}")
+        # Within a transaction, `now()` is the same for the bounds and for the statement.
+        if any(need.has_conditions for need in needs.values()):
+            self._connection.begin()
+        parts = {view: reader.read(view, need, effort) for view, need in needs.items()}
+        for view, part in parts.items():
+            self._show(view.table, part.source, part.columns)
+        return list(parts.values())
 
     def _show(self, table: str, source: Source, columns: list[str] | None) -> str:
         rows = Rows(source, columns, self._watch, self._failures)
@@ -171,19 +132,29 @@ class Executor:
         self._views.register(table, rows)
         return unfiltered(table)
 
-    def _execute(self) -> bool:
-        """Runs the statement, and returns whether it has stored a result."""
+    def _show_keys(self, keys: Source) -> str:
+        return self._show("keys of a topic", keys, None)
+
+    def _unplanned_view(self, needs: Mapping[View, Need], error: duckdb.Error) -> View | None:
+        """Returns the view whose rows the error reports as missing."""
+        return next((view for view in self._views.current if view not in needs and view.table in str(error)), None)
+
+    def _execute(self) -> Result:
+        """Runs the statement, and ends the attempt."""
         if keyword(self._text) == "execute":
             self._prepare_again()
         result = self._connection.sql(self._text, params=self._params)
-        if result is None:
+        has_rows = result is not None and not self._is_status(result)
+        if has_rows:
+            result.create(RESULT)
+        self._connection.commit()
+        return self._connection.table(RESULT) if has_rows else None
+
+    def _is_status(self, result: duckdb.DuckDBPyRelation) -> bool:
+        """Returns whether this is DuckDB's answer to a statement such as `CREATE` or `SET`."""
+        if result.columns not in (["Count"], ["Success"]):
             return False
-        # This is what DuckDB answers to a statement such as `CREATE` or `SET`.
-        is_status = result.columns in (["Count"], ["Success"])
-        if is_status and self._connection.extract_statements(self._text)[0].type.name not in ("SELECT", "EXECUTE"):
-            return False
-        result.create(RESULT)
-        return True
+        return self._connection.extract_statements(self._text)[0].type.name not in ("SELECT", "EXECUTE")
 
     def _prepare_again(self) -> None:
         """Replaces the plan of a prepared statement, which still has the rows of an earlier statement."""
@@ -193,8 +164,20 @@ class Executor:
                 self._connection.execute(f"PREPARE {quoted(name)} AS {text}")
 
 
-def _misread_name(source: Source, need: Need) -> str | None:
-    """Returns a missing field that DuckDB may take for something else, or a field that we have taken for a clock."""
-    fields = {field.name.lower() for field in pa.schema(TableColumns(source).distinct())}
-    missing = (need.expected | need.columns.intersection(IDENTITIES)) - fields if source.plan.inference else set()
-    return min({*missing, *(need.columns.intersection(CLOCKS) & fields)}, default=None)
+def _has_enough_rows(parts: list[Part], result: Result) -> bool:
+    rows_min = max((part.result_rows_min for part in parts), default=0)
+    return result is None or rows_min == 0 or len(result) >= rows_min
+
+
+def _widening_may_help(parts: list[Part], error: duckdb.Error) -> bool:
+    if not mistakes.may_depend_on_records(error):
+        return False
+    # With all columns, DuckDB can suggest the one that the user has meant.
+    lacks_columns = isinstance(error, duckdb.BinderException) and any(part.columns is not None for part in parts)
+    return lacks_columns or any(part.lacks_types for part in parts)
+
+
+def _raise_if_types_are_missing(parts: list[Part], error: duckdb.Error) -> None:
+    topics = [part.source.plan.topic for part in parts if part.lacks_types]
+    if topics and mistakes.may_depend_on_records(error):
+        raise mistakes.explained_for_sample(str(error), topics[0]) from error.with_traceback(None)

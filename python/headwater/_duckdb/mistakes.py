@@ -1,4 +1,4 @@
-"""Adds to DuckDB's errors what it cannot know about topics."""
+"""Classifies DuckDB's errors, and adds what it cannot know about topics."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import re
 from difflib import get_close_matches
 from itertools import pairwise
 
-from headwater._duckdb.script import keyword, tokens, words
+from headwater._duckdb.query import STATE
+from headwater._duckdb.script import keyword, quoted, tokens, words
 from headwater.errors import QueryError
 
 # By a pattern in DuckDB's message.
@@ -29,14 +30,42 @@ _HINTS = {
         "a field is text unless all its values are ISO 8601 times; convert it with `try_cast` or `strptime`"
     ),
 }
+_INDEPENDENT_OF_RECORDS = re.compile(r"^Catalog Error|must appear in the GROUP BY clause")
+_ARGUMENTS = {"value_format": "bytes", "key_format": "json", "value_schema": None}
+
+
+def is_independent_of_records(error: Exception) -> bool:
+    """Returns whether a statement would fail with any fields and types, such as one with an unknown function."""
+    return _INDEPENDENT_OF_RECORDS.search(str(error)) is not None
+
+
+def may_depend_on_records(error: Exception) -> bool:
+    """Returns whether a further field or another type may prevent an error."""
+    return str(error).startswith(("Binder Error", "Conversion Error")) and not is_independent_of_records(error)
+
+
+def without_position(error: Exception) -> Exception:
+    """Returns the error of one of our own queries without its text, which the user has never seen."""
+    return type(error)(str(error).partition("\n\nLINE ")[0])
 
 
 def explained(message: str, text: str, topics: list[str]) -> QueryError:
     """Returns the error for DuckDB's `message` about the statement `text`."""
+    message = message.replace(STATE, "")
     # DuckDB does not know all topics, so it suggests its system tables.
     message = re.sub(r'\nDid you mean "(pg_|pragma_|duckdb_|sqlite_|information_schema).*', "", message)
     hint = _syntax_hint(message, text, topics) or _hint(message, text, topics)
-    return QueryError(message.strip(), hint=hint, arguments={"value_format": "bytes", "key_format": "json"})
+    return QueryError(message.strip(), hint=hint, arguments=_ARGUMENTS)
+
+
+def explained_for_sample(message: str, topic: str) -> QueryError:
+    """Returns the error for a statement that has only seen the fields and types of some records."""
+    error = explained(message, "", [])
+    hint = (
+        f"other records of `{topic}` may have more fields or wider types: `SUMMARIZE {quoted(topic)}` lists them, and "
+        '`value_schema` can name one, as in "city string, ..."'
+    )
+    return error.reworded(hint=f"{error.hint}; {hint}" if error.hint else hint)
 
 
 def _syntax_hint(message: str, text: str, topics: list[str]) -> str | None:

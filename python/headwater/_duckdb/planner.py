@@ -9,11 +9,23 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-from headwater._duckdb.query import Condition, Input, Limit, Path, Query
+from headwater._duckdb.query import (
+    IDENTITIES,
+    Condition,
+    Input,
+    Limit,
+    Output,
+    Path,
+    Purpose,
+    Query,
+    SetOperation,
+    Star,
+)
 from headwater._sources.names import DECODED
 
-# The limit of a table whose rows are not read.
-NO_ROWS = Limit(())
+# Conditions that must all be true.
+Filter = tuple[Condition, ...]
+ALL_ROWS: Filter = ()
 
 
 @dataclass(frozen=True)
@@ -23,129 +35,163 @@ class Need:
     # The names that may be its columns, and whether all others are needed too.
     columns: frozenset[str] = frozenset()
     uses_all: bool = True
-    # A row is needed if it meets all conditions of one of these. Each use of the table adds one.
-    filters: tuple[tuple[Condition, ...], ...] = ((),)
+    # A row is needed if it passes one of these. Each use of the table adds one.
+    filters: tuple[Filter, ...] = (ALL_ROWS,)
     # How many of these rows are needed.
     limit: Limit | None = None
     # Whether the rows within the limit are the result of the statement, which then shows if there were too few.
     is_result: bool = False
-    # The names that are meant as its columns. If it lacks one, DuckDB would take that of an enclosing query.
-    expected: frozenset[str] = frozenset()
-    # Whether it is used in a query that may see the columns of an enclosing one.
-    is_nested: bool = False
+    # The names that mean something else if the table lacks them: a column of an enclosing query, or a constant.
+    ambiguous_names: frozenset[str] = frozenset()
+    purpose: Purpose = Purpose.READ
+
+    @property
+    def has_conditions(self) -> bool:
+        return any(self.filters)
+
+
+# A table by its name, and what one of its uses needs.
+_Uses = Iterator[tuple[str, Need]]
 
 
 def plan(query: Query) -> dict[str, Need]:
     """Returns the need of each table by its name."""
     needs: dict[str, Need] = {}
-    for name, need in _needs(query, Need(is_result=True)):
+    for name, need in _uses(query, Need(is_result=True), is_nested=False):
         needs[name] = _union(needs[name], need) if name in needs else need
     return needs
 
 
 def _union(one: Need, other: Need) -> Need:
-    shares_limit = one.limit == other.limit and (one.limit == NO_ROWS or one.filters == other.filters)
+    has_same_rows = one.limit == other.limit and one.filters == other.filters
     return Need(
-        one.columns | other.columns,
-        one.uses_all or other.uses_all,
-        one.filters + tuple(each for each in other.filters if each not in one.filters),
-        one.limit if shares_limit else None,
-        expected=one.expected | other.expected,
+        columns=one.columns | other.columns,
+        uses_all=one.uses_all or other.uses_all,
+        filters=one.filters + tuple(each for each in other.filters if each not in one.filters),
+        limit=one.limit if has_same_rows else None,
+        ambiguous_names=one.ambiguous_names | other.ambiguous_names,
+        purpose=one.purpose if one.purpose is other.purpose else Purpose.READ,
     )
 
 
-def _needs(relation: Query | str, outer: Need) -> Iterator[tuple[str, Need]]:
-    if isinstance(relation, str):
-        # With conditions, only the result can show whether a number of records has held enough rows.
-        is_unknown = outer.filters != ((),) and not outer.is_result
-        yield relation, replace(outer, limit=None) if is_unknown else outer
-        return
-    for subquery in relation.subqueries:
-        yield from _needs(subquery, Need(is_nested=True))
-    for source in relation.inputs:
-        columns, uses_all = _columns(relation, source, outer)
-        limit, is_result = _limit(relation, source, outer)
-        filters = (_conditions(relation, source, outer),)
+def _uses(relation: Query | SetOperation | str, outer: Need, *, is_nested: bool) -> _Uses:
+    """Yields the tables of a relation. One that `is_nested` can see the columns of an enclosing query."""
+    if isinstance(relation, Query):
+        yield from _query_uses(relation, outer, is_nested=is_nested)
+    elif isinstance(relation, SetOperation):
+        need = Need(limit=_limit_of_parts(relation, outer), ambiguous_names=outer.ambiguous_names)
+        for part in relation.parts:
+            yield from _uses(part, need, is_nested=is_nested)
+    elif outer.has_conditions and not outer.is_result:
+        # Nothing would show whether the first records have held enough rows that meet the conditions.
+        yield relation, replace(outer, limit=None)
+    else:
+        yield relation, outer
+
+
+def _query_uses(query: Query, outer: Need, *, is_nested: bool) -> _Uses:
+    for subquery in query.subqueries:
+        yield from _uses(subquery, Need(), is_nested=True)
+    for position, source in enumerate(query.inputs):
+        need = Need(
+            columns=_columns(query, source, outer),
+            uses_all=_uses_all(query, source, outer),
+            filters=(_filter(query, source, outer),),
+            ambiguous_names=_ambiguous_names(query, source, outer, is_nested=is_nested),
+        )
+        need = _with_limit(need, query, source, outer)
         # A subquery in a join sees the tables before it.
-        is_nested = outer.is_nested or source is not relation.inputs[0]
-        need = Need(columns, uses_all, filters, limit, is_result, _expected(relation, source, outer), is_nested)
-        for name, inner in _needs(source.relation, need):
-            yield name, replace(inner, limit=NO_ROWS, is_result=False) if relation.is_description else inner
+        for name, inner in _uses(source.relation, need, is_nested=is_nested or position > 0):
+            if query.purpose is Purpose.READ:
+                yield name, inner
+            else:
+                yield name, replace(inner, limit=None, purpose=query.purpose)
 
 
-def _columns(query: Query, source: Input, outer: Need) -> tuple[frozenset[str], bool]:
-    """Returns the names that a query may need of an input, and whether it needs all columns."""
-    names = {_within(source, path)[0] for path in query.columns}
-    # In `t.a`, `t` may also be a struct. And `t` alone is the whole row.
+def _columns(query: Query, source: Input, outer: Need) -> frozenset[str]:
+    """Returns the names that a query may need of an input."""
+    names = frozenset(_within(source, path)[0] for path in query.columns)
+    # In `t.a`, `t` may also be a struct.
     names |= {path[0] for path in query.columns if path[-1] not in DECODED}
-    uses_all = query.uses_all or (source.alias,) in query.columns
-    if any(output.name == "*" for output in query.outputs):
-        return outer.columns | names, uses_all or outer.uses_all
-    return frozenset(names), uses_all
+    return names | outer.columns if _has_star(query) else names
 
 
-def _expected(query: Query, source: Input, outer: Need) -> frozenset[str]:
-    """Returns the names that may be meant as columns of an input."""
-    passed_on = outer.expected - {output.name for output in query.outputs}
+def _uses_all(query: Query, source: Input, outer: Need) -> bool:
+    uses_whole_row = (source.alias,) in query.columns
+    return query.uses_all or uses_whole_row or (_has_star(query) and outer.uses_all)
+
+
+def _ambiguous_names(query: Query, source: Input, outer: Need, *, is_nested: bool) -> frozenset[str]:
+    own = query.free_names if is_nested else query.free_names.intersection(IDENTITIES)
+    defined = {output.name for output in query.outputs if isinstance(output, Output)}
+    passed_on = outer.ambiguous_names - defined
     if len(query.inputs) > 1:
-        # Any input can be meant. Without an enclosing query, a name that all of them lack is an error.
-        return query.free_names | passed_on if outer.is_nested else frozenset()
-    return query.free_names | {name for name in passed_on if _origin(query, (name,)) == (source.alias, name)}
+        # Any input can be meant.
+        return own | passed_on
+    return own | {name for name in passed_on if _origin(query, (name,)) == (source.alias, name)}
 
 
-def _conditions(query: Query, source: Input, outer: Need) -> tuple[Condition, ...]:
+def _filter(query: Query, source: Input, outer: Need) -> Filter:
     """Returns the conditions that the rows of an input must meet."""
-    conditions = list(query.conditions) if source.can_filter else []
-    if source.can_filter and query.keeps_rows and query.limit is None:
-        conditions += [each._replace(column=_origin(query, each.column)) for each in outer.filters[0]]
+    if not source.can_filter:
+        return ALL_ROWS
+    conditions = list(query.conditions)
+    if query.keeps_rows and query.limit is None:
+        [outer_filter] = outer.filters
+        conditions += [each._replace(column=each.column and _origin(query, each.column)) for each in outer_filter]
     if len(query.inputs) > 1:
         foreign = query.merged | {other.alias for other in query.inputs if other is not source}
         # An outer join adds nulls for the rows that we leave out. Only a comparison is sure to reject these.
-        conditions = [each for each in conditions if each.operator and foreign.isdisjoint(each.column[:1])]
-    return tuple(each._replace(column=_within(source, each.column)) for each in conditions)
+        conditions = [each for each in conditions if each.operator and each.name not in foreign]
+    return tuple(each._replace(column=each.column and _within(source, each.column)) for each in conditions)
 
 
-def _limit(query: Query, source: Input, outer: Need) -> tuple[Limit | None, bool]:
-    """Returns how many rows a query needs of its input, and whether the result has at most as many as it gets."""
+def _with_limit(need: Need, query: Query, source: Input, outer: Need) -> Need:
+    """Adds the limit to the need of an input, if each of its rows gives at most one row of the query."""
     if not query.keeps_rows or len(query.inputs) > 1:
-        return None, False
+        return need
     limit = query.limit or outer.limit
     if limit and limit.largest:
         largest = _origin(query, limit.largest)
-    elif limit and query.order is not None:
-        largest = _sort_column(query)
+    elif limit and query.is_sorted:
+        largest = query.descending
+    elif query.may_aggregate:
+        return need
     else:
-        return (limit, outer.is_result) if _is_listing(query) else (None, False)
-    return (limit._replace(largest=_within(source, largest)), outer.is_result) if largest else (None, False)
+        return replace(need, limit=limit, is_result=outer.is_result)
+    if largest is None:
+        return need
+    return replace(need, limit=Limit(limit.counts, _within(source, largest)), is_result=outer.is_result)
 
 
-def _sort_column(query: Query) -> Path:
-    """Returns the column of the inputs whose largest values come first. In `ORDER BY`, an output hides a column."""
-    if any(output.name == "*" and output.column is None for output in query.outputs):
-        return ()
-    named = [output.column or () for output in query.outputs if (output.name,) == query.order]
-    return () if len(named) > 1 else named[0] if named else query.order or ()
+def _limit_of_parts(operation: SetOperation, outer: Need) -> Limit | None:
+    """The first rows of `UNION ALL` are among the first rows of its parts."""
+    takes_first_rows = outer.limit is not None and outer.limit.largest is None and not outer.has_conditions
+    return outer.limit if operation.is_union_all and takes_first_rows else None
 
 
-def _is_listing(query: Query) -> bool:
-    """Returns whether a query shows the fields of its rows as they are."""
-    aliases = {(output.name,) for output in query.outputs if output.name not in (output.column or ())}
-    # In `WHERE`, a field that a sample lacks would hide an alias of the same name.
-    uses_alias = any(condition.column in aliases for condition in query.conditions)
-    return bool(query.outputs) and not uses_alias and not any(output.computes for output in query.outputs)
+def _origin(query: Query, path: Path) -> Path | None:
+    """Returns the column of the inputs that a query returns under this name, if that is certain."""
+    for output in query.outputs:
+        if isinstance(output, Star):
+            if path[0] not in output.excluded:
+                return _origin_in_star(query, output, path)
+        elif output.name == path[0]:
+            return (*output.column, *path[1:]) if output.column else None
+    return None
 
 
-def _origin(query: Query, path: Path) -> Path:
-    """Returns the column of the inputs that a query returns under this name, or an empty path."""
-    for output in query.outputs if path else ():
-        if output.name == "*" and path[0] not in output.excluded:
-            # In a join, several tables can have a column of this name.
-            if output.column is None or (not output.column and len(query.inputs) > 1):
-                return ()
-            return (*(output.column or [query.inputs[0].alias]), *path)
-        if output.name == path[0]:
-            return (*output.column, *path[1:]) if output.column else ()
-    return ()
+def _origin_in_star(query: Query, star: Star, path: Path) -> Path | None:
+    if star.has_changes:
+        return None
+    if star.table:
+        return (star.table, *path)
+    # In a join, several tables can have a column of this name.
+    return (query.inputs[0].alias, *path) if len(query.inputs) == 1 else None
+
+
+def _has_star(query: Query) -> bool:
+    return any(isinstance(output, Star) for output in query.outputs)
 
 
 def _within(source: Input, path: Path) -> Path:

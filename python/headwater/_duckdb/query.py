@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from enum import Enum, auto
 from typing import Any, NamedTuple
 
 # Begins the name of the table behind `current_state(NAME)`. No topic has a space in its name.
@@ -13,51 +14,78 @@ RESULT = "headwater_result.rows"
 CLOCKS = ("current_date", "current_timestamp")
 IDENTITIES = ("user", "current_user", "session_user", "current_role", "current_catalog", "current_schema")
 
-# The parts of a name such as `t.a.b`. It is empty if an expression is no column.
+# The parts of a name such as `t.a.b`. It is never empty.
 Path = tuple[str, ...]
+
+
+class Purpose(Enum):
+    """What a statement does with its query."""
+
+    READ = auto()
+    # `DESCRIBE` shows the types, and needs no rows.
+    DESCRIBE = auto()
+    # `CREATE VIEW` only checks the query. Each use of the view finds its types again.
+    DEFINE = auto()
 
 
 class Expression(NamedTuple):
     """A piece of SQL that only `syntax` can read, and the name of its column, if it uses one."""
 
     tree: Any
-    column: Path = ()
+    column: Path | None = None
 
 
 class Condition(NamedTuple):
     """A part of `WHERE`. It has a `column` if it depends on nothing else, and an `operator` if it compares that."""
 
-    column: Path
+    column: Path | None
     expression: Expression
-    operator: str = ""
+    operator: str | None = None
     # Constants, of which one must match.
     values: tuple[Expression, ...] = ()
     # Whether it compares `decode(column)`.
     is_decoded: bool = False
 
+    @property
+    def name(self) -> str | None:
+        """The first part of `column`."""
+        return self.column[0] if self.column else None
+
 
 class Limit(NamedTuple):
     # The `LIMIT`, followed by the `OFFSET` if there is one.
     counts: tuple[Expression, ...]
-    # The column whose largest values it takes. It is empty if any rows will do.
-    largest: Path = ()
+    # The column whose largest values it takes. Without one, it takes the first rows.
+    largest: Path | None = None
 
 
 class Output(NamedTuple):
-    """An item of `SELECT`. A star has the name `*`, and its qualifier as the `column`."""
+    """An item of `SELECT`. It has a `column` if it returns one unchanged."""
 
     name: str
-    # None if the item is computed.
     column: Path | None
-    # Whether it may be an aggregate, or compute something from a field.
-    computes: bool = False
+
+
+class Star(NamedTuple):
+    """An item of `SELECT` that stands for several columns, such as `*` or `table.*`."""
+
+    table: str | None = None
     excluded: frozenset[str] = frozenset()
+    # Whether it may change their names or values, as `COLUMNS` and `REPLACE` do.
+    has_changes: bool = False
+
+
+class SetOperation(NamedTuple):
+    """`UNION`, `EXCEPT` or `INTERSECT`. Its `ORDER BY` and `LIMIT` belong to a `Query` around it."""
+
+    parts: tuple[Query, ...]
+    is_union_all: bool
 
 
 class Input(NamedTuple):
     """A subquery in `FROM`, or the name of a table."""
 
-    relation: Query | str
+    relation: Query | SetOperation | str
     alias: str = ""
     # Whether `WHERE` can be applied before the join.
     can_filter: bool = True
@@ -68,7 +96,7 @@ class Query:
     """A `SELECT`. With the defaults, it may do anything with all rows and columns of its inputs."""
 
     inputs: tuple[Input, ...]
-    outputs: tuple[Output, ...] = ()
+    outputs: tuple[Output | Star, ...] = ()
     conditions: tuple[Condition, ...] = ()
     # The names in its expressions.
     columns: frozenset[Path] = frozenset()
@@ -80,10 +108,12 @@ class Query:
     merged: frozenset[str] = frozenset()
     # The queries in its expressions.
     subqueries: tuple[Query, ...] = ()
-    # Whether it has no grouping, `DISTINCT`, window or `unnest`. Aggregates look like other functions.
+    # Whether it has no grouping, `DISTINCT`, window or `unnest`.
     keeps_rows: bool = False
-    # None if it does not sort. Otherwise its first key, if that is a column in descending order.
-    order: Path | None = None
+    # Whether it calls a function that is not known to be scalar.
+    may_aggregate: bool = True
+    is_sorted: bool = False
+    # The column of its inputs that is the first sort key, if the order is descending.
+    descending: Path | None = None
     limit: Limit | None = None
-    # Whether it uses only the types of its inputs.
-    is_description: bool = False
+    purpose: Purpose = Purpose.READ

@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any, Unpack
 from headwater._duckdb.interruption import Interruption
 from headwater._duckdb.mistakes import explained
 from headwater._duckdb.planner import plan
-from headwater._duckdb.query import STATE
 from headwater._duckdb.script import keyword, statements, words
 from headwater._durations import Duration
 from headwater._extras import require
@@ -165,7 +164,7 @@ class Session:
         try:
             return interruption.run(lambda: self._run(text, params, topics, interruption), self.connection)
         except self.engine.Error as error:
-            raise explained(str(error).replace(STATE, ""), text, topics) from error.with_traceback(None)
+            raise explained(str(error), text, topics) from error.with_traceback(None)
         finally:
             # Not a part of `_run`: if this were interrupted, a view would stay and hide its topic.
             self._views.drop()
@@ -182,7 +181,7 @@ class Session:
             records = open_topic(view.topics)
             return current_state(records, self._options) if view.is_state else records
 
-        query = self._views.parser().parse(text)
+        query = self._views.parser(text).parse(text)
         self._views.create(text, params, topics, self._scans)
         executor = Executor(self._views, text, params, open_view, stop.watch)
         result = executor.run(plan(query) if query else {})
@@ -219,6 +218,9 @@ def _connect(engine: Any, threads: object) -> duckdb.DuckDBPyConnection:
     connection: duckdb.DuckDBPyConnection = engine.connect(config=config)
     weakref.finalize(connection, shutil.rmtree, spill, ignore_errors=True)
     connection.execute("SET TimeZone = 'UTC'; ATTACH ':memory:' AS headwater_result")
+    # A failed search for bounds must not end the transaction of its statement. DuckDB 1.5 needs no setting for that.
+    with suppress(engine.CatalogException):
+        connection.execute("SET default_transaction_invalidation_policy = 'SYNTACTIC_ERRORS_DO_NOT_INVALIDATE'")
     # The first scan rejects any other value.
     if isinstance(threads, int) and 1 <= threads <= THREADS_MAX:
         connection.execute(f"SET threads = {threads:d}")

@@ -6,13 +6,27 @@ CTEs and views become subqueries. Names are in lower case. Whatever is not liste
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import cached_property
 from typing import Any
 
-from headwater._duckdb.query import CLOCKS, STATE, Condition, Expression, Input, Limit, Output, Path, Query
+from headwater._duckdb.query import (
+    CLOCKS,
+    STATE,
+    Condition,
+    Expression,
+    Input,
+    Limit,
+    Output,
+    Path,
+    Purpose,
+    Query,
+    SetOperation,
+    Star,
+)
 from headwater._duckdb.script import split_query
-from headwater._sources.names import DECODED
 
 # The CTEs that a name can mean. None is one that is defined later.
 _Scope = Mapping[str, Query | None]
@@ -31,6 +45,8 @@ _MIRRORED = str.maketrans("<>", "><")
 _GENERATORS = {"range", "generate_series", "unnest", "json_each", "json_tree", "glob"}
 # Functions that turn one row into any number of rows.
 _UNNESTING = {"unnest", "unlist", "generate_subscripts", "regexp_split_to_table"}
+# The name of a function in the definition of a macro.
+_CALL = re.compile(r'(\w+)"?\(')
 # Functions whose value may differ if we evaluate them before the statement does.
 VOLATILE = {
     *("random", "setseed", "uuid", "uuidv4", "uuidv7", "gen_random_uuid", "nextval", "currval", "setval", "error"),
@@ -40,10 +56,14 @@ VOLATILE = {
 
 
 class Parser:
-    """Parses the statements of a connection, which has these `views` (by their `CREATE` statements) and `macros`."""
+    """Parses the statements of a connection, which has these `views` (by their `CREATE` statements) and `macros`.
 
-    def __init__(self, connection: Any, views: Mapping[str, str], macros: set[str]) -> None:
+    Unless it `finds_scalars` in DuckDB's catalog, it takes each function for a possible aggregate.
+    """
+
+    def __init__(self, connection: Any, views: Mapping[str, str], macros: set[str], *, finds_scalars: bool) -> None:
         self._connection, self._views, self._macros = connection, views, macros
+        self._finds_scalars = finds_scalars
 
     def parse(self, statement: str) -> Query | None:
         """Returns the query that a statement runs; None if it has none, or if any part is not understood."""
@@ -53,7 +73,8 @@ class Parser:
         except (LookupError, RecursionError, TypeError, ValueError):
             return None
         is_view = before[:1] == ["create"] and "view" in before and "table" not in before
-        return Query((Input(query),), is_description=is_view) if before else query
+        purpose = Purpose.DEFINE if is_view else Purpose.READ
+        return Query((Input(query),), purpose=purpose) if before else query
 
     def _parse(self, text: str) -> Query:
         [statement] = _serialize(self._connection, text)["statements"]
@@ -69,12 +90,40 @@ class Parser:
             query = self._query(cte.get("query_node") or cte["query"]["node"], visible)
             scope[name] = Query((Input(query),)) if cte["aliases"] else query
         if node["type"] == "SET_OPERATION_NODE":
-            _require(not _subqueries(node["modifiers"]))
-            parts = node.get("children") or [node["left"], node["right"]]
-            return Query(tuple(Input(self._query(part, scope)) for part in parts))
+            return self._set_operation(node, scope)
         _require(node["type"] == "SELECT_NODE" and {name for name in node if node[name]} <= _CLAUSES | _GROUPING)
         subqueries = tuple(self._subquery(each, scope) for each in _subqueries(node))
-        return _select(node, self._inputs(node["from_table"], scope), subqueries)
+        query = _select(node, self._inputs(node["from_table"], scope), subqueries)
+        if query.keeps_rows and self._are_scalar(_functions([node["select_list"], _orders(node)])):
+            return replace(query, may_aggregate=False)
+        return query
+
+    def _set_operation(self, node: Any, scope: _Scope) -> Query:
+        _require(not _subqueries(node["modifiers"]))
+        parts = tuple(self._query(part, scope) for part in node.get("children") or [node["left"], node["right"]])
+        is_union_all = node["setop_all"] and node["setop_type"] in ("UNION", "UNION_BY_NAME")
+        return Query(
+            (Input(SetOperation(parts, is_union_all)),),
+            outputs=(Star(),),
+            keeps_rows=not _other_modifiers(node),
+            may_aggregate=False,
+            is_sorted=bool(_orders(node)),
+            limit=_limit_of(node),
+        )
+
+    def _are_scalar(self, functions: set[str]) -> bool:
+        return not functions or (self._finds_scalars and functions <= self._scalar_functions)
+
+    @cached_property
+    def _scalar_functions(self) -> set[str]:
+        """The scalar functions, and the macros that call nothing else."""
+        catalog = "SELECT DISTINCT lower(function_name), function_type, macro_definition FROM duckdb_functions()"
+        functions = self._connection.execute(catalog).fetchall()
+        others = _UNNESTING | {name for name, kind, _ in functions if kind in ("aggregate", "macro")}
+        scalars = {name for name, kind, _ in functions if kind == "scalar"}
+        macros = [(name, definition.lower()) for name, kind, definition in functions if kind == "macro"]
+        unsafe = {name for name, definition in macros if others.intersection(_CALL.findall(definition))}
+        return scalars | {name for name, _ in macros} - unsafe
 
     def _subquery(self, node: Any, scope: _Scope) -> Query:
         query = self._query(node["subquery"]["node"], scope)
@@ -105,9 +154,10 @@ class Parser:
             case {"type": "BASE_TABLE", "schema_name": "", "catalog_name": ""}:
                 return self._named(node["table_name"].lower(), scope)
             case {"type": "SHOW_REF", "show_type": "SHOW"}:
-                return Query((Input(self._named(node["table_name"].lower(), scope)),), is_description=True)
+                return Query((Input(self._named(node["table_name"].lower(), scope)),), purpose=Purpose.DESCRIBE)
             case {"type": "SHOW_REF", "show_type": "DESCRIBE" | "SUMMARY" as kind, "query": dict(query)}:
-                return Query((Input(self._query(query, scope)),), is_description=kind == "DESCRIBE")
+                purpose = Purpose.DESCRIBE if kind == "DESCRIBE" else Purpose.READ
+                return Query((Input(self._query(query, scope)),), purpose=purpose)
         return _table_function(node["function"])
 
     def _named(self, name: str, scope: _Scope) -> Query | str:
@@ -127,17 +177,15 @@ def _table_function(call: Any) -> Query | str:
     name = call["function_name"].lower()
     if name == "current_state":
         [topic] = _arguments(call)
-        return STATE + str(topic["literal"]["text"] if "literal" in topic else topic["value"]["value"]).lower()
+        return STATE + str(_constant(topic)).lower()
     _require(name in _GENERATORS or name.startswith("read_"))
     return Query(())
 
 
 def _select(node: Any, inputs: tuple[Input, ...], subqueries: tuple[Query, ...]) -> Query:
-    items, modifiers = node["select_list"], node["modifiers"]
-    orders = [order for each in modifiers if each["type"] == "ORDER_MODIFIER" for order in each["orders"]]
+    items, orders, other_modifiers = node["select_list"], _orders(node), _other_modifiers(node)
     keys = [order["expression"] for order in orders]
-    limit = next(filter(None, map(_limit, modifiers)), None)
-    other_modifiers = [each for each in modifiers if each["type"] != "ORDER_MODIFIER" and not _limit(each)]
+    outputs = tuple(map(_output, items))
     clauses = node | {"select_list": [], "modifiers": other_modifiers}
 
     groups = any(node[clause] for clause in _GROUPING) or node["aggregate_handling"] != "STANDARD_HANDLING"
@@ -150,7 +198,7 @@ def _select(node: Any, inputs: tuple[Input, ...], subqueries: tuple[Query, ...])
     aliases = {(item["alias"].lower(),) for item in items}
     return Query(
         inputs,
-        outputs=tuple(map(_output, items)),
+        outputs=outputs,
         conditions=tuple(_conditions(node["where_clause"], CLOCKS if len(inputs) == 1 else ())),
         columns=frozenset(_paths([clauses, items, [key for key in keys if _path(key) not in aliases]])),
         free_names=_free_names(node) - {each.alias for each in inputs},
@@ -158,15 +206,31 @@ def _select(node: Any, inputs: tuple[Input, ...], subqueries: tuple[Query, ...])
         merged=frozenset(name.lower() for each in _own(node) for name in each.get("using_columns", ())),
         subqueries=subqueries,
         keeps_rows=keeps_rows,
-        order=_descending_column(orders[0]) if orders else None,
-        limit=limit,
+        is_sorted=bool(orders),
+        descending=_descending_column(orders[0], outputs) if orders else None,
+        limit=_limit_of(node),
     )
 
 
 def _free_names(node: Any) -> frozenset[str]:
     parameters = _paths([each["lhs"] for each in _own(node) if each.get("class") == "LAMBDA"])
-    names = {path[0] for path in {*map(_path, _own(node))} - parameters if len(path) == 1}
-    return frozenset(names.difference(CLOCKS, (item["alias"].lower() for item in node["select_list"])))
+    names = {path[0] for path in {*map(_path, _own(node))} - parameters if path and len(path) == 1}
+    # In `a + 1 AS a`, the name does not mean the alias.
+    aliases = {item["alias"].lower() for item in node["select_list"] if (item["alias"].lower(),) not in _paths(item)}
+    return frozenset(names.difference(CLOCKS, aliases))
+
+
+def _orders(node: Any) -> list[Any]:
+    return [order for each in node["modifiers"] if each["type"] == "ORDER_MODIFIER" for order in each["orders"]]
+
+
+def _other_modifiers(node: Any) -> list[Any]:
+    """Returns the modifiers besides `ORDER BY` and a constant `LIMIT`, such as `DISTINCT`."""
+    return [each for each in node["modifiers"] if each["type"] != "ORDER_MODIFIER" and not _limit(each)]
+
+
+def _limit_of(node: Any) -> Limit | None:
+    return next(filter(None, map(_limit, node["modifiers"])), None)
 
 
 def _limit(modifier: Any) -> Limit | None:
@@ -178,19 +242,39 @@ def _limit(modifier: Any) -> Limit | None:
     return Limit(tuple(Expression(count) for count in (modifier["limit"], modifier["offset"]) if count))
 
 
-def _descending_column(order: Any) -> Path:
-    return _path(order["expression"]) if order["type"] == "DESCENDING" and order["null_order"] != "NULLS FIRST" else ()
+def _descending_column(order: Any, outputs: Sequence[Output | Star]) -> Path | None:
+    """Returns the column of the inputs whose largest values a sort key puts first."""
+    if order["type"] != "DESCENDING" or order["null_order"] == "NULLS FIRST":
+        return None
+    if any(isinstance(output, Star) and output.has_changes for output in outputs):
+        return None
+    key = order["expression"]
+    if key["class"] == "CONSTANT":
+        return _column_at(_constant(key), outputs)
+    # In `ORDER BY`, an output hides the column of the same name.
+    named = [output.column for output in outputs if isinstance(output, Output) and (output.name,) == _path(key)]
+    if not named:
+        return _path(key)
+    return named[0] if len(named) == 1 else None
 
 
-def _output(item: Any) -> Output:
+def _column_at(position: object, outputs: Sequence[Output | Star]) -> Path | None:
+    """Returns the column that `ORDER BY 1` means. After a star, the positions are unknown."""
+    for number, output in enumerate(outputs, 1):
+        if isinstance(output, Star):
+            return None
+        if number == position:
+            return output.column
+    return None
+
+
+def _output(item: Any) -> Output | Star:
     if _is_star(item):
-        qualifier = (item["relation_name"].lower(),) if item["relation_name"] else ()
-        return Output("*", qualifier, excluded=frozenset(map(str.lower, item["exclude_list"])))
+        return Star(item["relation_name"].lower() or None, frozenset(map(str.lower, item["exclude_list"])))
     if _has_unnamed(item):
-        return Output("*", None, computes=True)
+        return Star(has_changes=True)
     path = _path(item)
-    shows_record = _functions(item) <= {"decode"} and all(each[-1] in DECODED for each in _paths(item))
-    return Output(item["alias"].lower() or "".join(path[-1:]), path or None, computes=not (path or shows_record))
+    return Output(item["alias"].lower() or (path[-1] if path else ""), path)
 
 
 def _conditions(node: Any, clocks: Sequence[str]) -> Iterator[Condition]:
@@ -203,7 +287,7 @@ def _conditions(node: Any, clocks: Sequence[str]) -> Iterator[Condition]:
         return
     columns = {path for path in _paths(node) if path[0] not in clocks}
     if len(columns) != 1 or not _is_repeatable(node):
-        yield Condition((), Expression(node))
+        yield Condition(None, Expression(node))
         return
     [column] = columns
     condition = Condition(column, Expression(node, column))
@@ -227,7 +311,7 @@ def _comparisons(node: Any) -> list[tuple[Any, str, list[Any]]]:
     return [(node["children"][0], "=", node["children"][1:])] if node["type"] == "COMPARE_IN" else []
 
 
-def to_sql(connection: Any, expressions: Sequence[Expression], column: Path = ()) -> tuple[str, set[str]]:
+def to_sql(connection: Any, expressions: Sequence[Expression], column: Path | None = None) -> tuple[str, set[str]]:
     """Returns the expressions with commas between them, and the names of their parameters. Renames their column."""
     tree = _serialize(connection, "SELECT 1")
     items = json.loads(json.dumps([each.tree for each in expressions]))
@@ -275,9 +359,9 @@ def _subqueries(tree: Any) -> list[Any]:
     return [node for node in _own(tree) if node.get("class") == "SUBQUERY"]
 
 
-def _path(node: Any) -> Path:
-    """Returns the parts of a name such as `t.a.b`, and none for other expressions."""
-    return tuple(map(str.lower, node["column_names"])) if node.get("class") == "COLUMN_REF" else ()
+def _path(node: Any) -> Path | None:
+    """Returns the parts of a name such as `t.a.b`; None for other expressions."""
+    return tuple(map(str.lower, node["column_names"])) if node.get("class") == "COLUMN_REF" else None
 
 
 def _paths(tree: Any) -> set[Path]:
@@ -287,7 +371,7 @@ def _paths(tree: Any) -> set[Path]:
         receiver = [node.get("catalog"), node.get("schema")] if node.get("schema") not in (None, "", "main") else []
         names = [*receiver, node.get("relation_name"), *node.get("using_columns", ()), *node.get("exclude_list", ())]
         found |= {_path(node), *((name.lower(),) for name in names if name)}
-    return found - {()}
+    return {path for path in found if path}
 
 
 def _functions(tree: Any) -> set[str]:
@@ -298,10 +382,18 @@ def _arguments(call: Any) -> list[Any]:
     return [each["expression"] for each in call["arguments"]] if "arguments" in call else list(call["children"])
 
 
-def _decoded(node: Any) -> Path:
+def _constant(node: Any) -> object:
+    """Returns the value of an integer or a string."""
+    if "literal" not in node:
+        return node["value"].get("value")
+    text = node["literal"]["text"]
+    return int(text) if node["literal"]["kind"] == "INTEGER" else text
+
+
+def _decoded(node: Any) -> Path | None:
     """Returns the column in `decode(column)`."""
     arguments = _arguments(node) if node.get("function_name") == "decode" else []
-    return _path(arguments[0]) if len(arguments) == 1 else ()
+    return _path(arguments[0]) if len(arguments) == 1 else None
 
 
 def _is_star(node: Any) -> bool:

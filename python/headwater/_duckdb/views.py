@@ -53,8 +53,8 @@ class Views:
             f"""CREATE TEMP MACRO current_state(topic) AS TABLE FROM query_table('"{STATE}' || topic || '"')"""
         )
 
-    def parser(self) -> Parser:
-        """Returns a parser that knows the views and macros of the user."""
+    def parser(self, statement: str) -> Parser:
+        """Returns a parser for a statement, which knows the views and macros of the user."""
         views: dict[str, str] = {}
         for name, text in self._look_up("SELECT lower(view_name), sql FROM duckdb_views() WHERE NOT internal"):
             # The parser cannot tell which of two schemas a name means.
@@ -63,7 +63,9 @@ class Views:
         if {"macro", "function", "attach"}.intersection(words(self._definitions.lower())):
             macros = self._look_up("SELECT lower(function_name) FROM duckdb_functions() WHERE NOT internal")
         own = {name: text for name, text in views.items() if name not in self._frames}
-        return Parser(self.connection, own, {name for (name,) in macros} - {"current_state"})
+        # Only a limit needs to know the scalar functions, and listing them is slow.
+        has_limit = "limit" in (self._definitions + statement).lower()
+        return Parser(self.connection, own, {name for (name,) in macros} - {"current_state"}, finds_scalars=has_limit)
 
     def create(self, text: str, params: Any, topics: list[str], scans: Iterable[str]) -> None:
         """Creates views for the user's `scans`, and for the `topics` that a statement may mean."""

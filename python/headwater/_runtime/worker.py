@@ -13,7 +13,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from headwater import _progress
+from headwater import _notebook
 from headwater._runtime.waits import Stopped, Waits
 from headwater.errors import HeadwaterError
 
@@ -113,7 +113,7 @@ class Worker(ABC):
         self.waits.attach()
         for step in (self._retry, self.close):
             try:
-                with _progress.hidden():
+                with _notebook.quiet(only_progress=True):
                     step()
             except Stopped:
                 pass

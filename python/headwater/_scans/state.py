@@ -47,7 +47,8 @@ def current_state(records: Source, options: ReadOptions) -> Source:
 
 class CurrentState(ProjectedSource):
     def __init__(self, records: Source, columns: Sequence[str] | None, options: ReadOptions) -> None:
-        self._records, self._columns = records, columns
+        self._records = records
+        self._columns = columns
         self._batch_size = options.batch_size or BATCH_ROWS_MAX
         self._on_unknown_order = options.on_unknown_order
         # The number of rows and the sum of their offsets in the first read. Narrowed copies share the list.
@@ -73,9 +74,10 @@ class CurrentState(ProjectedSource):
 
     @cached_property
     def projection(self) -> Projection:
-        inference, schema = self.plan.inference, self.plan.value_schema
+        inference = self.plan.inference
+        schema = self.plan.value_schema
         if inference and inference.bad_records and schema is not None and not schema.names:
-            # Raises the reason why no value has fields, before a query fails because it names one.
+            # Reading raises the error that says why no value has fields. A query would only report an unknown column.
             self._rows([])
         optional = [name for name in self._columns or () if name in self._history.optional_columns]
         # No row of the state is a tombstone.
@@ -92,8 +94,16 @@ class CurrentState(ProjectedSource):
         # Even the first row depends on all records.
         if rows or (history := self._history.look(0, hint)) is self._history:
             return self
+        return self._of(history)
+
+    def sample(self) -> CurrentState | None:
+        history = self._history.sample()
+        return None if history is None else self._of(history)
+
+    def _of(self, history: Source) -> CurrentState:
         part = copy.copy(self)
-        part._history, part._first_read = history, []
+        part._history = history
+        part._first_read = []
         return part
 
     def split(self) -> list[Source]:
@@ -119,7 +129,8 @@ class CurrentState(ProjectedSource):
         return self.plan.topic
 
     def _rows(self, columns: list[str]) -> pa.Table:
-        plan, record = self.plan, self.record
+        plan = self.plan
+        record = self.record
         keeps_bad = plan.keeps_bad_rows
         may_have_unopened = plan.value_format != "bytes" and plan.envelope == "auto"
         hint = f"{KEEP_BAD_ROWS}; {_UNOPENED_EVENTS}" if may_have_unopened else KEEP_BAD_ROWS
@@ -148,7 +159,8 @@ class CurrentState(ProjectedSource):
 
     def _needed_columns(self) -> list[str]:
         """Returns the columns that identify and order changes. Only a table of `lake` can lack one."""
-        record, names = self.record, self._history.columns
+        record = self.record
+        names = self._history.columns
         available = {*names, *self._history.optional_columns}
         # Bytes need no decoder to show a tombstone.
         action = ACTION if ACTION in available or self.plan.value_format != "bytes" else record.value
@@ -158,11 +170,12 @@ class CurrentState(ProjectedSource):
                 f"the current state of `{self._topic}` needs the column `{min(missing)}`",
                 hint="export to a new table whose `columns` have it",
             )
-        helpful = (record.timestamp, SOURCE_TIME, VALUE_ERRORS[0], KEY_ERRORS[0])
-        return [*needed, *(name for name in helpful if name in names)]
+        optional = (record.timestamp, SOURCE_TIME, VALUE_ERRORS[0], KEY_ERRORS[0])
+        return [*needed, *(name for name in optional if name in names)]
 
     def _check_complete(self, state: pa.Table) -> None:
-        read = [len(state), pc.sum(state[self.record.offset]).as_py()]
-        self._first_read[:] = self._first_read or read
-        if read != self._first_read:
+        fingerprint = [len(state), pc.sum(state[self.record.offset]).as_py()]
+        if not self._first_read:
+            self._first_read.extend(fingerprint)
+        if fingerprint != self._first_read:
             raise OffsetError(f"compaction has removed rows of `{self._topic}` since the scan began", hint="scan again")

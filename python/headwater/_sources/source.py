@@ -94,6 +94,18 @@ class Source(ABC):
         """
         return self
 
+    def sample(self) -> Source | None:
+        """Returns the columns of a bounded sample, and reports nothing; None if those of all rows cost no more."""
+        return None
+
+    def with_sample(self) -> Source:
+        """Returns the same rows. What `restrict` selects of them also has the fields and types of a sample."""
+        return self
+
+    def largest_offsets(self, rows: int) -> Source:
+        """Like `restrict`, for at least this many rows with the largest offsets in any partition."""
+        return self
+
     def without_values(self) -> Source | None:
         """Returns the record's own columns, which need no look at the values; None if that saves no inference."""
         return None
@@ -220,6 +232,36 @@ class TopicSource(Source):
         _notebook.note(describe_sample(first_rows.topic, hint))
         return TopicSource(first_rows)
 
+    def sample(self) -> TopicSource | None:
+        plan = self._pinned()
+        if plan.has_columns:
+            return None
+        with _notebook.quiet():
+            # A plan gives each warning once, so the sample needs a plan of its own.
+            sample = plan.with_options(**plan.options).look(0)
+        return None if sample is None else TopicSource(sample)
+
+    def with_sample(self) -> TopicSource:
+        plan, sample = self._pinned(), self.sample()
+        if sample is None:
+            # The parts of a plan keep the types that it has already.
+            _ = plan.columns
+        else:
+            plan = plan.after(sample.plan.inference, nanoseconds=True)
+        return TopicSource(plan)._after(self)
+
+    def largest_offsets(self, rows: int) -> TopicSource:
+        ranges = [(first, end) for first, end in self._pinned().ranges.values() if first < end]
+        first = min((first for first, _ in ranges), default=0)
+        start = max((end for _, end in ranges), default=0)
+        # Transactions, compaction and conditions leave offsets without a row.
+        length, found = rows, 0
+        while found < rows and start > first:
+            start, end = max(start - length, first), start
+            found += self.restrict(Where(offsets=(start, end))).count()
+            length *= 4
+        return self.restrict(Where(offsets=(start, None)))
+
     def without_values(self) -> TopicSource | None:
         plan = self._pinned()
         if plan.has_columns or plan.selection is not None or plan.options.get("sample"):
@@ -296,7 +338,8 @@ def converted(source: Source, convert: Callable[[Any], _Table]) -> _Table:
 
 class _WatchedStream:
     def __init__(self, source: Source) -> None:
-        self._source, self.failures = source, list[Exception]()
+        self._source = source
+        self.failures = list[Exception]()
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
         return self._source.stream(requested_schema, self.failures)
