@@ -13,8 +13,11 @@ fn a_file_system_that_ignores_case_refuses_the_second_name() {
         let mut client = cluster.client(0).await;
         create_topic(&mut client, TOPIC, 1, &[]).await;
         produce_soon(&cluster.producer(&env.new_machine()), 0).await;
-        let answer = client.call(&topic_request("T", 1, &[]), 7).await.topics.remove(0);
-        assert!(answer.error_message.unwrap().contains("ignores case"));
+        // The names of internal topics are taken before these exist.
+        for name in ["T", "_Schemas", "__Transaction_state"] {
+            let answer = client.call(&topic_request(name, 1, &[]), 7).await.topics.remove(0);
+            assert!(answer.error_message.unwrap().contains("ignores case"), "{name}");
+        }
     });
 }
 
