@@ -120,9 +120,9 @@ pub(crate) async fn handle(call: Call, request: PeerRequest, parts: &Parts<'_>) 
             encode(&register(cluster, registration).await)
         }
         Kind::LogEnds => {
-            let requested: Vec<_> =
+            let (requested, candidates): (Vec<_>, _) =
                 decode(&request.body).ok_or(HandlerError::Disconnect("malformed request for log ends"))?;
-            encode(&log_ends(cluster, partitions, &requested))
+            encode(&log_ends(cluster, partitions, &requested, candidates))
         }
     };
     call.reply(&PeerResponse { error_code: ErrorCode::None.code(), body })

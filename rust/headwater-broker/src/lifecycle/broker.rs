@@ -317,9 +317,13 @@ async fn bring_up(
         let loaded = env.blocking(move || CreatedPartitions::load(&disk, &path)).await;
         loaded.map_err(|source| StartError::File { path: config.data_dir().to_owned(), source })?
     };
-    let lost_page_cache = Box::pin(register(node, &recovery, endpoints, &created)).await?.lost_page_cache;
+    let BrokerRegistration { lost_page_cache, accepts_data_loss, .. } =
+        Box::pin(register(node, &recovery, endpoints, &created)).await?;
     let reconciler = Box::pin(open_logs(node, created, lost_page_cache)).await?;
     node.startup.wait_for("the other replicas of leaderless partitions to report their logs");
+    if accepts_data_loss {
+        Box::pin(replication::hand_over_to_longest_logs(cluster, partitions)).await;
+    }
     let behind = replication::find_shorter_logs(cluster, partitions).await;
     node.startup.wait_for("the cluster to unfence this node");
     let epoch = cluster.broker_epoch();

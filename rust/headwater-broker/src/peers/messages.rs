@@ -30,7 +30,8 @@ pub(crate) enum Kind {
     Standing,
     /// Like `Join`, for a node that was a member before the quorum was recovered.
     Rejoin,
-    /// Topic ids and partition indexes, answered with the ends of their logs, or `None` while they are being opened.
+    /// Topic ids and partition indexes, and the `Candidates`. Answered with the ends of the logs, or `None` while they
+    /// are being opened.
     LogEnds,
     /// The chain that the sender wants to use as a server, answered with a `Result<(), String>`: whether it is trusted.
     Certificate,

@@ -30,7 +30,7 @@ use std::sync::Arc;
 pub(crate) use conflicts::learn_high_watermarks;
 use headwater_env::Env;
 use headwater_env::sync::{Mutex, MutexGuard};
-pub(crate) use longest_log::{find_shorter_logs, log_ends};
+pub(crate) use longest_log::{find_shorter_logs, hand_over_to_longest_logs, log_ends};
 use session::Key;
 pub(crate) use throttle::Throttle;
 use tokio::sync::{Notify, watch};

@@ -1,7 +1,9 @@
 //! Data directories that have gone back in time.
 
+use std::path::Path;
+
 use headwater_broker::StartError;
-use headwater_env::TaskHandle;
+use headwater_env::{TaskHandle, crashsafe};
 use headwater_protocol::messages::elect_leaders::ElectLeadersRequest;
 use headwater_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -297,7 +299,7 @@ fn a_cluster_is_restored_from_backups_that_were_taken_together() {
 
 #[test]
 fn the_newest_of_the_backups_that_were_taken_one_after_the_other_wins() {
-    for seed in 0..3 {
+    for (seed, knows_committed) in [(0, true), (1, false), (2, false)] {
         sim::run(seed, |env| async move {
             let mut cluster = Cluster::found(&env).await;
             cluster.create_topic().await;
@@ -308,6 +310,10 @@ fn the_newest_of_the_backups_that_were_taken_one_after_the_other_wins() {
             }
             cluster.kill_all().await;
             backups.iter().zip(&cluster.machines).for_each(|(backup, machine)| backup.restore(&machine.env));
+            if !knows_committed {
+                let high_watermarks = Path::new("/data/replication-offset-checkpoint");
+                crashsafe::remove_file_durably(cluster.machines[2].env.disk(), high_watermarks).unwrap();
+            }
             cluster.settings = ACCEPT_LOSS;
             cluster.start(&[0, 1, 2]).await;
             cluster.expect_records(15).await;
