@@ -196,6 +196,11 @@ impl Queue {
         self.state.lock().records.as_ref().is_some_and(SharePartition::has_last_delivery)
     }
 
+    /// Returns whether a record is available that has more than this many failed deliveries.
+    pub(super) fn has_retry_above(&self, failures: i16) -> bool {
+        self.state.lock().records.as_ref().is_some_and(|records| records.has_retry_above(failures))
+    }
+
     /// Calls `step` with the state machine and its time. Returns `None` before the claim and after the end.
     pub(super) fn change<T>(&self, step: impl FnOnce(&mut SharePartition, i64) -> T) -> Option<T> {
         let State { records, memory, .. } = &mut *self.state.lock();

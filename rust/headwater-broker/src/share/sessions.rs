@@ -52,6 +52,7 @@ pub(crate) struct Session {
     principal: Name,
     pub(crate) holder: Holder,
     connection: Weak<ConnectionContext>,
+    opened_at: Instant,
     /// Set before the records are released. A fetch checks it under the lock of a queue, so it leaves none behind.
     is_closed: AtomicBool,
     state: Mutex<State>,
@@ -68,6 +69,7 @@ struct State {
     waiting: Option<Arc<Notify>>,
     /// The index of a metadata image, and the group's settings in that image.
     settings: Option<(u64, Arc<ShareSettings>)>,
+    has_accepted: bool,
     /// The number of records released since the last acceptance.
     releases: i64,
     released_at: Instant,
@@ -160,6 +162,7 @@ impl Sessions {
             principal: key.2.clone(),
             holder: Holder { session: holder, member },
             connection: Arc::downgrade(connection),
+            opened_at: now,
             is_closed: AtomicBool::new(false),
             state: Mutex::new(State {
                 next_epoch: 0,
@@ -168,6 +171,7 @@ impl Sessions {
                 fetches: holder as usize,
                 waiting: None,
                 settings: None,
+                has_accepted: false,
                 releases: 0,
                 released_at: now,
                 requested_at: now,
@@ -183,30 +187,34 @@ impl Sessions {
         Ok(session)
     }
 
-    /// Returns the most failed deliveries of a record that a session may acquire from a partition.
-    pub(crate) fn failures_max(
-        &self,
-        session: &Session,
-        id: PartitionId,
-        rules: &Rules,
-        now: Instant,
-    ) -> i16 {
-        let State { releases, released_at, .. } = *session.state.lock();
-        if !rules.is_failing(releases) {
-            return i16::MAX;
+    /// Returns the most failed deliveries of a record that a session may acquire from a queue.
+    ///
+    /// A broken worker must not use up the deliveries of good records. One that releases them is recognized as failing.
+    /// One that crashes returns as a new member each time, so a member has to earn last deliveries: until it has
+    /// accepted a record, it leaves them to members that have, or that are senior to it. Neither limit applies without
+    /// such a better member, so a record that makes all workers fail is still given up.
+    pub(crate) fn failures_max(&self, session: &Session, queue: &Queue, rules: &Rules, now: Instant) -> i16 {
+        let State { has_accepted, releases, released_at, .. } = *session.state.lock();
+        let (limit, is_failing) = match rules.is_failing(releases) {
+            true => (rules.failures_max_while_failing((now - released_at).as_millis() as i64), true),
+            false if has_accepted || rules.backoff_ms == 0 => return i16::MAX,
+            false => (rules.failures_max_before_last_delivery(), false),
+        };
+        // Usually the limit excludes no record, which saves looking at all other members.
+        if !queue.has_retry_above(limit) {
+            return limit;
         }
         let (open, first): (_, Key) = (self.open.lock(), (session.group_id.clone(), "".into(), "".into()));
         let mut of_group = open.range(first..).take_while(|(key, _)| key.0 == session.group_id);
-        let has_working_member = of_group.any(|(_, other)| {
+        let has_better_member = of_group.any(|(_, other)| {
+            let earlier = session.opened_at.saturating_duration_since(other.opened_at);
             let other = other.state.lock();
-            !rules.is_failing(other.releases)
-                && other.fetched.contains(&id)
-                && now < other.requested_at + ABSENT_AFTER
+            let is_present = other.fetched.contains(&queue.id()) && now < other.requested_at + ABSENT_AFTER;
+            let is_preferred =
+                is_failing || other.has_accepted || rules.is_senior(earlier.as_millis() as i64);
+            is_present && is_preferred && !rules.is_failing(other.releases)
         });
-        match has_working_member {
-            true => rules.failures_max_while_failing((now - released_at).as_millis() as i64),
-            false => i16::MAX,
-        }
+        if has_better_member { limit } else { i16::MAX }
     }
 
     /// Closes a session, and releases the records that it holds.
@@ -256,6 +264,7 @@ impl Session {
     pub(crate) fn count(&self, acknowledgements: &Acknowledgements, now: Instant) {
         let (mut state, released) = (self.state.lock(), acknowledgements.count(AcknowledgeType::Release));
         if acknowledgements.count(AcknowledgeType::Accept) > 0 {
+            state.has_accepted = true;
             state.releases = 0;
         } else if released > 0 {
             (state.releases, state.released_at) = (state.releases.saturating_add(released), now);

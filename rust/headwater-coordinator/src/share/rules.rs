@@ -41,6 +41,21 @@ impl Rules {
     /// A broken worker is always free, so it would get every retry, however long the back-off. It therefore gets a
     /// retry only after a pause, to show that it has recovered, and never a last delivery.
     pub fn failures_max_while_failing(&self, since_release_ms: i64) -> i16 {
-        if since_release_ms < self.backoff_after(2) { 0 } else { self.deliveries_max - 2 }
+        if since_release_ms < self.pause_ms() { 0 } else { self.failures_max_before_last_delivery() }
+    }
+
+    /// Returns the most failed deliveries after which a record can still fail once more.
+    pub fn failures_max_before_last_delivery(&self) -> i16 {
+        self.deliveries_max - 2
+    }
+
+    /// Returns whether a member that has joined this long before another one is senior to it. Workers that start
+    /// together are equals, so that they can share the last deliveries.
+    pub fn is_senior(&self, earlier_ms: i64) -> bool {
+        earlier_ms > self.pause_ms()
+    }
+
+    fn pause_ms(&self) -> i64 {
+        self.backoff_after(2)
     }
 }

@@ -167,14 +167,15 @@ impl Fetch {
         let (session, settings) = (&exchange.session, &exchange.settings);
         let (start_deadline, mut may_wait) = (deadline.max(parts.env.now() + START_WAIT), false);
         let (mut takes_one_partition, rules) = (false, settings.rules());
-        let failures_max = |id| parts.shares.sessions.failures_max(session, id, &rules, parts.env.now());
+        let failures_max =
+            |queue: &Queue| parts.shares.sessions.failures_max(session, queue, &rules, parts.env.now());
         loop {
             let mut queues = find_queues(call, parts, session, partitions, answers);
             // A record that must be alone comes first, because any other would make the consumer busy.
             if session.is_headwater()
                 && let Some(index) = queues
                     .iter()
-                    .position(|(id, queue)| queue.has_last_delivery() && failures_max(*id) == i16::MAX)
+                    .position(|(_, queue)| queue.has_last_delivery() && failures_max(queue) == i16::MAX)
             {
                 if demand.is_busy { *needs_idle_consumer = true } else { queues.swap(0, index) }
             }
@@ -195,7 +196,7 @@ impl Fetch {
                 if has_enough || (bytes_min > 1 && !is_last) {
                     break;
                 }
-                demand.failures_max = failures_max(*id);
+                demand.failures_max = failures_max(queue);
                 match queue.acquire(session, settings, &mut demand, notify) {
                     Ok(None) => {}
                     Ok(delivery) => answers.entry(*id).or_default().delivery = delivery,

@@ -155,6 +155,46 @@ fn broken_workers_leave_retries_to_the_good_ones() {
     });
 }
 
+/// Runs a worker that crashes at the tasks that `is_fatal` selects, and restarts it after half a second.
+async fn supervise(it: &Fixture, duration: Duration, is_fatal: fn(i32) -> bool) {
+    loop {
+        let worker = it.worker();
+        loop {
+            let Some(record) = worker.poll(1, LONG).await.unwrap().pop() else { continue };
+            if is_fatal(task(&record)) {
+                worker.client().close();
+                break;
+            }
+            sleep(duration).await;
+            finish(&record, Accept).await;
+        }
+        sleep(SECOND / 2).await;
+    }
+}
+
+#[test]
+fn a_worker_that_keeps_crashing_leaves_last_deliveries_to_the_good_ones() {
+    run(|it| {
+        Box::pin(async move {
+            it.add(0..20).await;
+            let good = join_all((0..3).map(|_| supervise(&it, 40 * SECOND, |_| false)));
+            let broken = supervise(&it, Duration::ZERO, |_| true);
+            assert_eq!(it.finish_with(async { tokio::join!(good, broken) }).await, [0; 3]);
+        })
+    });
+}
+
+#[test]
+fn a_task_that_kills_every_worker_is_given_up() {
+    run(|it| {
+        Box::pin(async move {
+            it.add(0..6).await;
+            let workers = (0..3).map(|_| supervise(&it, 40 * SECOND, |task| task == 3));
+            assert_eq!(it.finish_with(join_all(workers)).await, [1, 0, 0]);
+        })
+    });
+}
+
 #[test]
 fn a_task_that_kills_eight_loops_is_the_only_one_given_up() {
     run(|it| {

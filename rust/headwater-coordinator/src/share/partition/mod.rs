@@ -464,6 +464,11 @@ impl SharePartition {
         self.runs.values().any(|run| run.state == State::Available && self.must_be_alone(run))
     }
 
+    /// Returns whether a record is available that has more than this many failed deliveries.
+    pub fn has_retry_above(&self, failures: i16) -> bool {
+        self.runs.values().any(|run| run.state == State::Available && run.failures > failures)
+    }
+
     /// Ends the locks and back-offs whose time is over.
     pub fn expire(&mut self, now_ms: i64) {
         for run in self.take(0..i64::MAX, &|run| run.deadline().is_some_and(|until_ms| until_ms <= now_ms)) {
