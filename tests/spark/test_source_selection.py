@@ -40,7 +40,9 @@ def histories(distant: Any) -> dict[int, str]:
     """Two topics by their hours. Each hour has 100 KB in partition 0, and partition 1 only has the first hour."""
     topics = {hours: uuid.uuid4().hex for hours in (10, 100)}
     value = json.dumps({"text": "x" * 1000})
-    with headwater.Admin(distant[0]) as admin, headwater.Producer(distant[0], compression_type="none") as producer:
+    # Each flush sends one batch. Reads fetch whole batches, so both topics must have the same ones.
+    settings = {"compression.type": "none", "linger.ms": 60_000, "batch.size": 1_000_000}
+    with headwater.Admin(distant[0]) as admin, headwater.Producer(distant[0], config=settings) as producer:
         for hours, topic in topics.items():
             admin.create_topic(topic, partitions=2, topic_config={"retention.ms": -1})
             for partition, hour in [(1, 0), *((0, hour) for hour in range(hours))]:
