@@ -219,6 +219,17 @@ def test_the_files_of_an_export_keep_tombstones(broker: Any, topic: str, tmp_pat
     ) == [{}, None]
 
 
+def test_tombstones_in_exported_files_without_their_action_are_reported(broker: Any, topic: str, tmp_path: Any) -> None:
+    fill(broker, topic, [{"n": 1}, None])
+    # This process must only decode the first record.
+    export = ["export", topic, "-b", broker.bootstrap_servers, "--to", tmp_path]
+    subprocess.run([sys.executable, "-m", "headwater", *export], check=True, capture_output=True)
+    headwater.scan(topic, broker, end=1).to_arrow()
+    rows = duckdb.sql(f"SELECT n, __key, __topic FROM '{tmp_path}/*/*.parquet' WHERE __offset > 0")
+    with pytest.warns(RuntimeWarning, match="does not delete their key"):
+        sent_on(broker, topic, rows)
+
+
 def test_only_a_history_with_tombstones_has_their_column(broker: Any, topic: str) -> None:
     fill(broker, topic, [{"n": 1}])
     before = headwater.scan(topic, broker).columns
