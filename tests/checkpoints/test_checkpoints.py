@@ -59,6 +59,23 @@ def test_records_that_are_too_new_show_a_rollback_of_the_whole_directory(tmp_pat
         assert not warnings_of_all()
 
 
+def test_a_reader_says_when_it_assumes_compaction(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    def assumptions() -> tuple[int, int]:
+        headwater.export(world.topic, world.cluster, tmp_path / "table")
+        backup = headwater.copies.backup(world.cluster, tmp_path / "backup", topics=world.topic)
+        text = "assuming that compaction has removed it"
+        return capsys.readouterr().err.count(text), "".join(backup.warnings).count(text)
+
+    with on_headwater(tmp_path, []) as world:
+        world.create(COMPACTED)
+        write_keys(world, 0, "a")
+        assert assumptions() == (0, 0)
+        write_keys(world, 1, "ab", kept=2)
+        assert assumptions() == (1, 1)
+        write_keys(world, 3, "c")
+        assert assumptions() == (0, 0)
+
+
 @pytest.fixture(scope="module")
 def kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Kafka]:
     kafka = Kafka(tmp_path_factory.mktemp("kafka"), 1)

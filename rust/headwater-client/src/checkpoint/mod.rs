@@ -27,7 +27,7 @@ use std::sync::Arc;
 use headwater_mirror::Origin;
 use headwater_record::{RecordId, Uuid};
 pub use loss::{Loss, LossKind, OnDataLoss};
-pub use search::Search;
+pub use search::{Outcome, Search};
 
 /// A missing offset of this size is more likely a time in milliseconds.
 const TIME_LIKE_MIN: i64 = 100_000_000_000;

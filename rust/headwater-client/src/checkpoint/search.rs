@@ -7,6 +7,9 @@
 //! After a rollback, the key may never come again, and the records before the offset were written later. Neither is a
 //! proof, because a tombstone expires and a producer can be late. So the result is only a warning.
 //!
+//! A rollback can also leave a log that compaction alone could have produced. Only a checkpoint with every record that
+//! was read could tell these apart, so the reader continues and reports its assumption.
+//!
 //! Leader epochs cannot replace this, because a broker that is restored from a copy of its directory repeats them.
 
 use headwater_record::{RecordId, batches};
@@ -20,6 +23,15 @@ const REACH_FACTOR: i64 = 4;
 const LATER_RECORDS_MAX: usize = 10_000;
 /// By how much producers overtake each other in any log.
 const DISORDER_MS_MIN: i64 = 100;
+
+/// The result of a search.
+#[derive(Debug)]
+pub enum Outcome {
+    /// The log fits the missing record. This sentence says that the reader could not rule out a rollback.
+    Assumption(String),
+    /// The log shows a sign of a rollback.
+    Warning(Loss),
+}
 
 /// The state of a search. The caller reads at [`next_offset`](Self::next_offset) until there is none.
 #[derive(Debug, Default)]
@@ -104,21 +116,25 @@ impl Search {
         self.lateness_ms > DISORDER_MS_MIN + 2 * self.disorder_ms
     }
 
-    /// Returns the warning, if the log does not fit the missing record.
-    pub fn loss(&self, topic: &str, partition: i32) -> Option<Loss> {
+    /// Returns what to report, unless the record has turned up or the log could not be read.
+    pub fn outcome(&self, topic: &str, partition: i32) -> Option<Outcome> {
         let offset = self.missing?.offset;
         let sign = if self.is_late() {
             "records before it are newer than it was"
         } else if self.lacks_successor() {
             "no later record has its key, which a tombstone that has expired would also explain"
         } else {
-            return None;
+            // Without the partition, so that it is reported once for a topic.
+            return Some(Outcome::Assumption(format!(
+                "`{topic}` lacks the last record that was read; assuming that compaction has removed it, and not a \
+                 rollback"
+            )));
         };
         let message = format!(
             "{topic}-{partition}: the log may have been rolled back: it lacks offset {offset}, the last record that was \
              read, and {sign}"
         );
-        Some(Loss::new(LossKind::Compacted, message))
+        Some(Outcome::Warning(Loss::new(LossKind::Compacted, message)))
     }
 }
 
@@ -149,13 +165,16 @@ mod tests {
             search.add(&batch(record), None);
             last = record.0;
         }
-        (search.loss("t", 0).map(|loss| loss.message).unwrap_or_default(), last)
+        match search.outcome("t", 0) {
+            Some(Outcome::Warning(loss)) => (loss.message, last),
+            Some(Outcome::Assumption(_)) | None => (String::new(), last),
+        }
     }
 
     const READ: Record = (5000, 9000, "a=1");
 
     #[test]
-    fn ordinary_compaction_is_silent_and_the_search_ends_at_the_key() {
+    fn ordinary_compaction_causes_no_warning_and_the_search_ends_at_the_key() {
         for (missing, log, last) in [
             (
                 READ,

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use headwater_client::admin::OffsetSpec;
-use headwater_client::checkpoint::Search;
+use headwater_client::checkpoint::{Outcome, Search};
 use headwater_client::{ClientError, ConnectionId, ErrorCode, IsolationLevel};
 use headwater_error::Explain;
 use headwater_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
@@ -208,9 +208,16 @@ impl ClusterSource {
             search.add(&fetched.bytes, None);
             log_end = fetched.log.end;
         }
-        if let Some(loss) = search.loss(&name.topic, name.partition) {
-            let hint = "if it was, the copy differs from its source: copy the topic again";
-            self.job.warn(loss.message.with_hint(hint));
+        match search.outcome(&name.topic, name.partition) {
+            Some(Outcome::Warning(loss)) => {
+                let hint = "if it was, the copy differs from its source: copy the topic again";
+                self.job.warn(loss.message.with_hint(hint));
+            }
+            Some(Outcome::Assumption(text)) => {
+                let hint = "if the source was restored from an older state, copy the topic again";
+                self.job.warn(text.with_hint(hint));
+            }
+            None => {}
         }
         Ok(true)
     }
