@@ -533,7 +533,8 @@ fn collect_leftovers(listing: &Listing, loaded: &mut LoadedLog) {
     let orphans = listing.indexes.iter().filter(|(base, _)| !listing.logs.contains(base));
     leftovers.extend(orphans.map(|(_, name)| folder.join(name)));
     for offset in &listing.snapshots {
-        let at_boundary = loaded.segments.iter().any(|segment| segment.base_offset() == *offset);
+        let at_boundary =
+            loaded.segments.binary_search_by_key(offset, |segment| segment.base_offset()).is_ok();
         let useful = *offset == loaded.snapshot_offset || (at_boundary && !loaded.repairs.create);
         if *offset > loaded.repairs.distrusted_above || !useful {
             leftovers.push(snapshot_path(folder, *offset));

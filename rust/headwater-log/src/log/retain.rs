@@ -4,6 +4,7 @@
 //! pass deletes them. If the disk is too full to write the new log start, the oldest segment is deleted anyway. The
 //! segment range (see `segment_range`) then defines the log start; changing it is a rename, which needs no space.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use headwater_env::TimeRange;
@@ -221,9 +222,11 @@ impl Log {
 
     /// Removes segments from the log and from the disk.
     fn remove_segments(&self, going: &[Arc<Segment>]) -> Result<(), StorageError> {
+        // Appends wait for the lock below, and a shorter retention can remove thousands of segments at once.
+        let going_ids: BTreeSet<u64> = going.iter().map(|segment| segment.id()).collect();
         {
             let mut state = self.0.state();
-            let stays = |segment: &Arc<Segment>| !going.iter().any(|one| Arc::ptr_eq(one, segment));
+            let stays = |segment: &Arc<Segment>| !going_ids.contains(&segment.id());
             state.unsynced.retain(stays);
             state.pending_deletion.extend_from_slice(going);
             let mut kept = Vec::clone(&self.0.segments.load());
