@@ -82,6 +82,17 @@ fn identity(field: &FieldDescriptor) -> Arc<Identity> {
     ))
 }
 
+/// Returns whether a message is one of Google's wrappers of a single value. A schema can import its own version of
+/// their file, so the name alone is no proof.
+pub(super) fn is_wrapper(message: &MessageDescriptor) -> bool {
+    let is_value = |field: FieldDescriptor| {
+        field.name() == "value" && !field.is_list() && field.kind().as_message().is_none()
+    };
+    message.parent_file().name() == "google/protobuf/wrappers.proto"
+        && message.fields().len() == 1
+        && message.fields().all(is_value)
+}
+
 #[derive(Default)]
 struct Types {
     messages: IndexMap<String, MessageDescriptor>,
@@ -91,9 +102,9 @@ struct Types {
 impl Types {
     fn message(&mut self, message: &MessageDescriptor) -> Type {
         let name = message.full_name();
-        let logical = match message.parent_file().name() {
-            "google/protobuf/wrappers.proto" => Some(Logical::Wrapper),
-            _ => Logical::named(name).filter(|_| name.contains('.')),
+        let logical = match is_wrapper(message) {
+            true => Some(Logical::Wrapper),
+            false => Logical::named(name).filter(|_| name.contains('.')),
         };
         Type {
             kind: Kind::Record(self.messages.insert_full(name.to_owned(), message.clone()).0),

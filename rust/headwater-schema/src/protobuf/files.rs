@@ -22,6 +22,8 @@ use crate::{Import, InvalidSchema};
 
 /// The name of the schema's own file.
 const ROOT: &str = "default";
+/// Defines the options of all other files, so the compiler needs its own version. An imported one may be newer.
+const DESCRIPTOR: &str = "google/protobuf/descriptor.proto";
 /// Each name is stored with those of its package and its parents.
 const FULL_NAME_BYTES_MAX: usize = 512;
 /// The value of an option is parsed by recursion.
@@ -106,16 +108,19 @@ impl Files {
         self.texts.iter().rposition(|import| import.name == name)
     }
 
+    /// Returns the imported file with this name, or else the built-in one.
     fn find(&self, name: &str) -> Result<File, Error> {
-        // Some serializers register their copy of `descriptor.proto`, which may be newer than the compiler.
-        GoogleFileResolver::new().open_file(name).or_else(|not_found| match self.position(name) {
+        match self.position(name).filter(|_| name != DESCRIPTOR) {
             Some(index) => match BASE64_STANDARD.decode(self.texts[index].text.trim()) {
                 Ok(bytes) => self.decode(name, bytes),
                 Err(_) => self.parse(&self.texts[index], &self.texts[..index]),
             },
             None if self.opened.borrow().missing.contains(name) => File::from_source(name, ""),
-            None => File::from_source(name, &built_in::source(name).ok_or(not_found)?),
-        })
+            None => match built_in::source(name) {
+                Some(text) => File::from_source(name, &text),
+                None => GoogleFileResolver::new().open_file(name),
+            },
+        }
     }
 
     fn decode(&self, name: &str, mut bytes: Vec<u8>) -> Result<File, Error> {

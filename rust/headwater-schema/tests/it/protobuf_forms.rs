@@ -1,6 +1,6 @@
 //! A Protobuf schema is the same as text and as a serialized descriptor.
 
-use headwater_schema::Schema;
+use headwater_schema::{Import, Schema, protobuf};
 
 use crate::{Text, proto, proto_file};
 
@@ -29,4 +29,22 @@ cases! { check;
     explicit_map_entry:
         proto("repeated MEntry m = 1; message MEntry { option map_entry = true; bool key = 1; bool value = 2; }"),
         "map";
+}
+
+#[test]
+fn an_imported_file_replaces_the_built_in_one() {
+    let api = "syntax = 'proto3'; package google.protobuf; import 'google/protobuf/type.proto';
+        message Api { string name = 1; Syntax syntax = 7; string edition = 8; }";
+    let order = "syntax = 'proto3'; import 'google/protobuf/api.proto';
+        message Order { google.protobuf.Api api = 1; }";
+    for text in [api.to_owned(), protobuf::Schema::parse(api, &[]).unwrap().serialized()] {
+        let imports = [
+            Import { name: "google/protobuf/descriptor.proto".into(), text: "edition = '2023';".into() },
+            Import { name: "google/protobuf/api.proto".into(), text },
+        ];
+        let order = format!("{order} import 'google/protobuf/descriptor.proto';");
+        let schema = protobuf::Schema::parse(&order, &imports).unwrap();
+        let api = schema.file.parent_pool().get_message_by_name("google.protobuf.Api").unwrap();
+        assert_eq!(api.get_field(8).unwrap().name(), "edition");
+    }
 }

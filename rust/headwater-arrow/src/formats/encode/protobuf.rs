@@ -14,6 +14,7 @@ use super::{
 use crate::formats::avro_values::write_long;
 use crate::formats::logical::Logical;
 use crate::formats::options::Format;
+use crate::formats::protobuf::is_wrapper;
 use crate::values::encoding::SECOND;
 use crate::values::json::Value;
 use crate::values::numbers::integer;
@@ -170,7 +171,7 @@ fn scalar(kind: &Kind, value: Value<'_>) -> Option<Vec<u8>> {
 /// Returns the fields of a message that is written as a single value, such as a timestamp, as JSON.
 fn well_known(message: &MessageDescriptor, value: Value<'_>) -> Option<String> {
     let only = |name| Some(format!(r#"{{"{name}":{}}}"#, String::from_utf8_lossy(value.source())));
-    if message.parent_file().name() == "google/protobuf/wrappers.proto" {
+    if is_wrapper(message) {
         return only("value");
     }
     match Logical::named(message.full_name()).filter(|_| message.full_name().contains('.'))? {
