@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import math
+import threading
 import time as clock
 from bisect import bisect_right
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 from itertools import accumulate
-from typing import Any, Literal
+from typing import Any, Literal, Self
 
 from headwater import _frames, _html, _notebook
 from headwater._durations import Duration, seconds
 from headwater._extras import require
 from headwater._headwater import Producer
-from headwater._live.view import STOP_SECONDS, TIMEOUT_MS, LiveView, Picture
+from headwater._live.view import STOP_SECONDS, TIMEOUT_MS, BackgroundThread, CellDisplay, Picture
 from headwater._mistakes import explained
 from headwater._runtime.progress import Display
 from headwater._runtime.waits import Stopped
@@ -92,25 +93,37 @@ def replay(
         due = _schedule(table, time, _positive("speed", 1 if speed is None else speed)).__getitem__
     columns = {"key": key, "value": value, "headers": headers, "partition": partition, "timestamp": timestamp}
     options = {**columns, "value_format": value_format, "schema_registry": schema_registry}
-    return Replay(topic, Producer(cluster, config=config), table, due, options)._start(only_in_notebook=False)
+    return Replay(topic, Producer(cluster, config=config), table, due, options)._start()
 
 
-class Replay(LiveView):
+class Replay:
     """A running `headwater.replay`. `stop` ends it after the rows that are on their way.
 
     Experimental: it may change in any release.
 
-    If sending fails, it ends, and shows the error; `wait` raises it.
+    If sending fails, it ends, and shows the error; `wait` raises it. As a context manager, it stops at the end of the
+    block.
     """
 
     def __init__(
         self, topic: str, producer: Producer, table: Any, due: Callable[[int], float], options: dict[str, Any]
     ) -> None:
-        super().__init__(self._send_due_rows, STEP_SECONDS, self._close_producer)
-        self._topic, self._producer, self._table, self._due, self._options = topic, producer, table, due, options
-        self._sent_rows, self._began, self._shown_at = 0, math.inf, -math.inf
-        self._step_began = 0.0
+        self._topic = topic
+        self._producer = producer
+        self._table = table
+        # Maps the index of a row to the seconds after which it is sent.
+        self._due = due
+        self._options = options
+        self._sent_rows = 0
         self._error: Exception | None = None
+        # Times of the monotonic clock.
+        self._began = math.inf
+        self._drawn_at = -math.inf
+        self._step_began = 0.0
+        self._step_lock = threading.RLock()
+        self._thread = BackgroundThread()
+        self._stopping = self._thread.stopping
+        self._display = CellDisplay(self._stopping)
 
     @property
     def sent(self) -> int:
@@ -122,6 +135,29 @@ class Replay(LiveView):
         """The number of rows of the table."""
         return len(self._table)
 
+    @property
+    def is_running(self) -> bool:
+        """Whether it still sends rows in the background."""
+        return self._thread.is_running
+
+    def refresh(self) -> None:
+        """Sends the rows that are due now and shows the progress. Raises the error if that fails."""
+        with self._step_lock, _notebook.quiet():
+            began = clock.monotonic()
+            if not self._stopping.is_set():
+                self._send_due_rows()
+            if self.sent == self.total:
+                self._display.final_status = "✓ done"
+                self._stopping.set()
+            self._display.problem = ""
+            self._display.refresh_seconds = clock.monotonic() - began
+            self._show_progress()
+
+    def stop(self) -> None:
+        """Ends the replay after the rows that are on their way. Further calls do nothing."""
+        self._thread.stop()
+        self._show_progress()
+
     def wait(self, timeout: Duration | None = None) -> int:
         """Waits until all rows are sent, or the replay is stopped, and returns `sent`. A terminal shows the progress.
 
@@ -132,33 +168,54 @@ class Replay(LiveView):
         deadline = math.inf if timeout is None else clock.monotonic() + seconds("timeout", timeout)
         terminal = Display[Any](self._topic, not _notebook.is_notebook())
         try:
-            while not self._ended.is_set():
+            while not self._thread.ended.is_set():
                 if (left := deadline - clock.monotonic()) <= 0:
                     raise TimedOutError(f"the replay has sent {self.sent:,} of {self.total:,} rows, and continues")
                 terminal.show(_Line(self._progress()))
-                self._ended.wait(min(left, PICTURE_SECONDS))
+                self._thread.ended.wait(min(left, PICTURE_SECONDS))
         finally:
             terminal.finish(succeeded=True)
         if self._error:
             raise self._error
         return self.sent
 
-    def _send_due_rows(self) -> Picture:
-        if not self._stopping.is_set():
-            elapsed = max(clock.monotonic() - self._began, 0)
-            last = min(self.total, self.sent + STEP_ROWS_MAX)
-            if count := bisect_right(range(self.sent, last), elapsed, key=self._due):
-                self._send(self._table.slice(self.sent, count))
-                self._sent_rows += count
-            # Connecting and creating the topic do not count, so that the replay does not begin with a burst.
-            self._began = min(self._began, clock.monotonic())
-        if self.sent == self.total:
-            self._last_words = "✓ done"
-            self._stopping.set()
-        elif clock.monotonic() < self._shown_at + PICTURE_SECONDS:
-            return self._picture
-        self._shown_at = clock.monotonic()
-        return self._drawn()
+    def _start(self) -> Self:
+        """Sends the first row, whose error the caller gets, and then starts the thread."""
+        try:
+            self.refresh()
+            self._display.open(self.stop)
+        except BaseException:
+            self._close_producer()
+            raise
+        self._thread.start(self._run, self._check_stop, self._finish)
+        return self
+
+    def _run(self) -> None:
+        step_seconds = 0.0
+        while not self._stopping.wait(self._pause_after(step_seconds)):
+            began = clock.monotonic()
+            try:
+                self.refresh()
+            except Exception as error:
+                # Sending the rows again could repeat some of them.
+                self._error = error
+                self._display.problem = f"{type(error).__name__}: {error}"
+                return
+            step_seconds = clock.monotonic() - began
+
+    def _finish(self) -> None:
+        self._show_progress(is_last=True)
+        self._close_producer()
+
+    def _send_due_rows(self) -> None:
+        elapsed = max(clock.monotonic() - self._began, 0)
+        end = min(self.total, self.sent + STEP_ROWS_MAX)
+        count = bisect_right(range(self.sent, end), elapsed, key=self._due)
+        if count:
+            self._send(self._table.slice(self.sent, count))
+            self._sent_rows += count
+        # Connecting and creating the topic do not count, so that the replay does not begin with a burst.
+        self._began = min(self._began, clock.monotonic())
 
     def _send(self, rows: Any) -> None:
         self._step_began = clock.monotonic()
@@ -173,44 +230,61 @@ class Replay(LiveView):
     def _progress(self) -> str:
         return f"{self.sent:,} of {self.total:,} rows"
 
-    def _drawn(self) -> Picture:
-        rest = ""
-        if self.sent < self.total and not self._stopping.is_set():
-            soon, end = (
-                max(self._began + self._due(row) - clock.monotonic(), 0) for row in (self.sent, self.total - 1)
-            )
-            rest = f"{_duration(end)} left" + (f"; the next row follows in {_duration(soon)}" if soon > 3 else "")
-        html = _html.labelled_progress(f"Replay to {self._topic}", self.sent, self.total, rest)
-        return Picture(html, f"Replay to {self._topic}: {self._progress()}")
+    def _seconds_until(self, row: int) -> float:
+        return max(self._began + self._due(row) - clock.monotonic(), 0)
 
-    def _rest(self, took: float) -> float:
-        until_next = self._began + self._due(min(self.sent, self.total - 1)) - clock.monotonic() if self.total else 0
-        return min(max(until_next, STEP_SECONDS - took, 0), PICTURE_SECONDS)
+    def _pause_after(self, step_seconds: float) -> float:
+        """Returns the seconds until the next step: when a row is due, but soon enough to keep the picture live."""
+        until_next_row = self._seconds_until(self.sent) if self.sent < self.total else 0
+        return min(max(until_next_row, STEP_SECONDS - step_seconds), PICTURE_SECONDS)
 
     def _check_stop(self) -> None:
-        """Is called while a step waits. Lets it finish, so that `sent` is exact, unless the cluster does not answer."""
+        """Runs while a step waits. Lets it finish, so that `sent` is exact, unless the cluster does not answer."""
         waited = clock.monotonic() - self._step_began
         if self._stopping.is_set() and waited > STOP_SECONDS / 2:
             raise Stopped
         if waited > TIMEOUT_MS / 1000:
-            self._problem = "the cluster does not acknowledge the rows; still trying"
-            self._update()
+            self._display.problem = "the cluster does not acknowledge the rows; still trying"
+            self._display.update()
 
-    def _fail(self, error: Exception) -> None:
-        # Sending the rows again could repeat some of them.
-        self._error = error
-        self._problem = f"{type(error).__name__}: {error}"
-        self._stopping.set()
+    def _show_progress(self, *, is_last: bool = False) -> None:
+        """Updates the display. While the replay runs, the picture changes at most once in `PICTURE_SECONDS`."""
+        now = clock.monotonic()
+        if self._stopping.is_set() or now >= self._drawn_at + PICTURE_SECONDS:
+            self._drawn_at = now
+            self._display.picture = self._picture()
+        self._display.update(is_last=is_last)
 
-    def _update(self, *, is_last: bool = False) -> None:
-        if self._stopping.is_set():
-            self._picture = self._drawn()
-        super()._update(is_last=is_last)
+    def _picture(self) -> Picture:
+        sent = self.sent
+        remaining = ""
+        if sent < self.total and not self._stopping.is_set():
+            remaining = f"{_duration(self._seconds_until(self.total - 1))} left"
+            until_next_row = self._seconds_until(sent)
+            if until_next_row > 3:
+                remaining += f"; the next row follows in {_duration(until_next_row)}"
+        html = _html.labelled_progress(f"Replay to {self._topic}", sent, self.total, remaining)
+        return Picture(html, f"Replay to {self._topic}: {self._progress()}")
 
     def _close_producer(self) -> None:
         # Only rows that do not count as sent can be left.
         with suppress(HeadwaterError):
             self._producer.close(0)
+
+    def _ipython_display_(self) -> None:
+        self._display.show()
+
+    def _mime_(self) -> tuple[str, str]:
+        return self._display.for_marimo()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    def __repr__(self) -> str:
+        return self._display.text()
 
 
 class _Line(str):
@@ -221,10 +295,10 @@ class _Line(str):
 
 
 def _duration(left: float) -> str:
-    unit, name = next(
-        each for each in [(86_400, "days"), (3600, "h"), (60, "min"), (1, "s")] if left >= 2 * each[0] or each[0] == 1
-    )
-    return f"{left / unit:,.0f} {name}"
+    for unit, name in [(86_400, "days"), (3600, "h"), (60, "min")]:
+        if left >= 2 * unit:
+            return f"{left / unit:,.0f} {name}"
+    return f"{left:,.0f} s"
 
 
 def _positive(name: str, value: Any) -> float:
@@ -239,7 +313,11 @@ def _table(data: Any) -> Any:
     if is_pandas and not hasattr(data, "columns"):
         raise MisuseError("`data` expects a DataFrame, got a single column", hint="add `.to_frame()`")
     # Arrow would share the memory of a frame, which other cells can change meanwhile.
-    table, _ = _frames.to_send(data.copy() if is_pandas else data.clone() if hasattr(data, "clone") else data)
+    if is_pandas:
+        data = data.copy()
+    elif hasattr(data, "clone"):
+        data = data.clone()
+    table, _ = _frames.to_send(data)
     if hasattr(table, "slice") and hasattr(table, "schema"):
         return table
     if not hasattr(table, "__arrow_c_stream__"):
@@ -259,7 +337,8 @@ def _schedule(table: Any, column: str, speed: float) -> list[float]:
     times = [-math.inf if value is None else _seconds(value, column) for value in values]
     latest = list(accumulate(times, max))
     first = next((each for each in times if each > -math.inf), 0.0)
-    if (late := sum(-math.inf < own < most for own, most in zip(times, latest, strict=True))) > len(times) / 2:
+    late = sum(-math.inf < time < latest_time for time, latest_time in zip(times, latest, strict=True))
+    if late > len(times) / 2:
         _notebook.note(
             f"{late:,} rows have an earlier `{column}` than a row before them, and follow it at once; sort by it"
         )

@@ -98,7 +98,8 @@ def _table(title: object, columns: Columns, note: str) -> str:
     shown: list[tuple[str, list[object]]] = []
     width = 0
     for name, values in columns:
-        texts, limit = [_text(value) for value in values], CELL_CHARACTERS if name == "key" else widest
+        texts = [_text(value) for value in values]
+        limit = CELL_CHARACTERS if name == "key" else widest
         width += 2 + min(limit, max(len(name), *map(len, texts)))
         if width > WIDTH and shown:
             break

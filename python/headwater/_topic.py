@@ -131,13 +131,14 @@ class Topic:
         Raises:
             BrokerError: the topic does not exist, or you may not see one of the `groups`.
         """
-        from headwater._live import picture, survey, view
+        from headwater._live import monitor, picture, view
 
         partitions = [partitions] if isinstance(partitions, int) else partitions
         chosen = [groups] if isinstance(groups, str) else groups
-        cluster, rest = self._running("watch"), seconds("interval", interval, 0.1)
-        asking = survey.Survey(self.name, cluster, self._config, partitions, chosen)
-        return view.LiveView(lambda: picture.draw(asking.look()), rest, asking.close)._start()
+        cluster = self._running("watch")
+        rest = seconds("interval", interval, 0.1)
+        topic_monitor = monitor.TopicMonitor(self.name, cluster, self._config, partitions, chosen)
+        return view.LiveView(lambda: picture.draw(topic_monitor.poll()), rest, topic_monitor.close)._start()
 
     def _last(self, partition: PartitionOffsets, n: int) -> list[Record]:
         """Returns the last `n` records of a partition; reads further back while gaps leave too few."""

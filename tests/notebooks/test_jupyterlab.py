@@ -21,8 +21,8 @@ import headwater
 import nbformat
 import pytest
 from headwater import _html
+from headwater._live.monitor import TopicMonitor
 from headwater._live.picture import draw
-from headwater._live.survey import Survey
 from playwright.sync_api import Locator, Page, expect
 from support import REPOSITORY
 from support.browser import TIMEOUT_MS, answers, launch, save_tall_screenshot, says_live
@@ -133,7 +133,8 @@ def frames_of(shops: list[str], joins: tuple[int, ...] = ()) -> list[str]:
     settings = {"group": "billing", "auto_offset_reset": "earliest", "heartbeat_interval_ms": 100}
     with headwater.Broker() as broker, headwater.Producer(broker) as producer, ExitStack() as stack:
         headwater.Admin(broker).create_topic("orders", partitions=3)
-        survey, frames, consumers = stack.enter_context(closing(Survey("orders", broker, {}, None, None))), [], []
+        monitor = stack.enter_context(closing(TopicMonitor("orders", broker, {}, None, None)))
+        frames, consumers = [], []
         began = time.monotonic()
         for frame, first in enumerate(range(0, len(shops), 2)):
             for amount, shop in enumerate(shops[first : first + 2], first):
@@ -145,7 +146,7 @@ def frames_of(shops: list[str], joins: tuple[int, ...] = ()) -> list[str]:
                 if consumer.poll(timeout=0.02, max_records=min(len(consumers), 2)):
                     with suppress(headwater.HeadwaterError):
                         consumer.commit()
-            frames.append(_html.block(draw(survey.look()).html))
+            frames.append(_html.block(draw(monitor.poll()).html))
             time.sleep(max(began + 0.4 * (frame + 1) - time.monotonic(), 0))
     return frames
 

@@ -1,10 +1,10 @@
 """Pictures below a notebook's cell that follow a stream.
 
-    view      the thread that redraws a picture
-    outputs   shows it in Jupyter or marimo, and knows which cell owns it
-    status    the line below it, which stops saying "live" if updates end
-    survey    asks a cluster about a topic and its groups, at a bounded cost
-    picture   draws the result of a survey
+    view      `LiveView`, and its two parts: a background thread, and a picture with a status line
+    outputs   shows both in Jupyter or marimo, and knows which cell owns them
+    status    the status line, which stops saying "live" if updates end
+    monitor   asks a cluster about a topic and its groups, at a bounded cost
+    picture   draws a snapshot of the monitor
     keys      the labels and colors of its keys
     charts    turns the chart of a user into a picture
 

@@ -18,7 +18,7 @@ from headwater import _notebook
 
 # The forms of one output, by MIME type.
 Bundle = dict[str, Any]
-# How often to look whether marimo has discarded a cell. It offers no callback.
+# How often to check whether marimo has discarded a cell. It offers no callback.
 MARIMO_CHECK_SECONDS = 0.05
 
 
@@ -57,12 +57,14 @@ class JupyterOutput:
         request = self._shell.get_parent().get("header", {}).get("msg_id", "")
         if request == self._request:
             return
-        self._request, self._sent = request, parts
+        self._request = request
+        self._sent = parts
         for number, part in enumerate(parts):
             self._publish(number, part, update=False)
 
     def update(self, parts: list[Bundle], *, is_last: bool) -> None:
-        before, self._sent = self._sent, parts
+        before = self._sent
+        self._sent = parts
         for number, part in enumerate(parts):
             if part != before[number]:
                 # The kernel may be shutting down.
@@ -131,7 +133,8 @@ class MarimoOutput:
         thread = self._marimo.current_thread()
         # In an app, each visitor has a kernel, which is a thread that ends without discarding its cells.
         while not thread.should_exit and self._kernel.is_alive():
-            has_ended, html = self._has_ended, self.html
+            has_ended = self._has_ended
+            html = self.html
             if html != drawn:
                 drawn = html
                 self._redraw()

@@ -10,7 +10,7 @@ from itertools import islice, pairwise
 
 from headwater import _html, _rows
 from headwater._live import keys
-from headwater._live.survey import FIRST_OFFSETS, LAST_OFFSETS, Group, Partition, Scene, Slot
+from headwater._live.monitor import FIRST_OFFSETS, LAST_OFFSETS, Group, Partition, ShownRecord, Snapshot
 from headwater._live.view import Picture
 
 _GRAY = "128,128,128"
@@ -22,33 +22,36 @@ _GRID = f"display:grid;gap:1px 2px;grid-template-columns:2.6em repeat({_BOXES},m
 _BOX = "box-sizing:border-box;border-radius:3px;padding:1px;text-align:center;white-space:nowrap"
 
 
-def draw(scene: Scene) -> Picture:
-    rate = f"{_rate(scene.rates[-1])} records/s" if scene.rates else "measuring the rate"
-    records = _html.counted(sum(each.length for each in scene.offsets), "offset")
-    summary = f"{_html.counted(len(scene.offsets), 'partition')}, {records}, {rate}"
-    parts = [f"<div>{_html.heading('Topic', scene.topic, summary)} {_sparkline(scene.rates)}</div>"]
-    lines = [f"{scene.topic}: {summary}", *map(_group_line, scene.groups)]
-    parts += [f"<div>{_html.heading('Group', group.name, _group_summary(group))}</div>" for group in scene.groups]
-    slots = [slot for partition in scene.partitions for slot in partition.slots.values()]
-    labels = keys.labels(slot.key for slot in slots if slot.key is not None)
-    rows = "".join(_partition(each, scene.groups, labels) for each in scene.partitions)
+def draw(snapshot: Snapshot) -> Picture:
+    rate = f"{_rate(snapshot.rates[-1])} records/s" if snapshot.rates else "measuring the rate"
+    records = _html.counted(sum(each.length for each in snapshot.offsets), "offset")
+    summary = f"{_html.counted(len(snapshot.offsets), 'partition')}, {records}, {rate}"
+    parts = [f"<div>{_html.heading('Topic', snapshot.topic, summary)} {_sparkline(snapshot.rates)}</div>"]
+    lines = [f"{snapshot.topic}: {summary}", *map(_group_line, snapshot.groups)]
+    parts += [f"<div>{_html.heading('Group', group.name, _group_summary(group))}</div>" for group in snapshot.groups]
+    shown_records = [shown for partition in snapshot.partitions for shown in partition.shown_records.values()]
+    labels = keys.labels(shown.key for shown in shown_records if shown.key is not None)
+    rows = "".join(_partition(each, snapshot.groups, labels) for each in snapshot.partitions)
     parts.append(f'<div style="{_GRID};font-size:85%;line-height:1.25;margin:.5em 0">{rows}</div>')
-    lines += [_partition_line(each, labels) for each in scene.partitions]
+    lines += [_partition_line(each, labels) for each in snapshot.partitions]
     left_out = [
         f"{_html.counted(count, f'more {what}')}; choose with `{what}s`"
-        for count, what in [(len(scene.offsets) - len(scene.partitions), "partition"), (scene.other_groups, "group")]
+        for count, what in [
+            (len(snapshot.offsets) - len(snapshot.partitions), "partition"),
+            (snapshot.other_groups, "group"),
+        ]
         if count
     ]
-    left_out += [f"the group {name} does not read this topic so far" for name in scene.absent_groups]
+    left_out += [f"the group {name} does not read this topic so far" for name in snapshot.absent_groups]
     left_out += _legend(labels)
-    if slots:
-        marker = "; ▲ is a group's committed offset, where it would continue" if scene.groups else ""
+    if shown_records:
+        marker = "; ▲ is a group's committed offset, where it would continue" if snapshot.groups else ""
         how = f"a row is a partition, and a box is a record with its offset and its key{marker}"
         parts.append(f'<div style="font-size:85%">{_html.dim(how)}</div>')
-    parts += [f"<div>{_html.dim(text)}</div>" for text in [*left_out, *scene.events]]
-    if scene.newest:
-        parts.append(_rows.records_table("The newest records", scene.newest, scene.fields))
-    return Picture("".join(parts), "\n".join([*lines, *left_out, *scene.events]))
+    parts += [f"<div>{_html.dim(text)}</div>" for text in [*left_out, *snapshot.events]]
+    if snapshot.newest:
+        parts.append(_rows.records_table("The newest records", snapshot.newest, snapshot.fields))
+    return Picture("".join(parts), "\n".join([*lines, *left_out, *snapshot.events]))
 
 
 def _rate(rate: float) -> str:
@@ -79,8 +82,8 @@ def _group_line(group: Group) -> str:
     return f"group {group.name}: {_group_summary(group)}"
 
 
-def _label(slot: Slot, labels: dict[bytes, str]) -> str:
-    return "·" if slot.key is None else labels[slot.key]
+def _label(shown: ShownRecord, labels: dict[bytes, str]) -> str:
+    return "·" if shown.key is None else labels[shown.key]
 
 
 def _whole(key: bytes) -> str:
@@ -97,8 +100,8 @@ def _legend(labels: dict[bytes, str]) -> list[str]:
 
 def _partition_line(partition: Partition, labels: dict[bytes, str]) -> str:
     def record(offset: int) -> str:
-        slot = partition.slots.get(offset)
-        return f"{offset}:{_label(slot, labels)}{'∅' * slot.is_tombstone}" if slot else f"({offset})"
+        shown = partition.shown_records.get(offset)
+        return f"{offset}:{_label(shown, labels)}{'∅' * shown.is_tombstone}" if shown else f"({offset})"
 
     windows = " … ".join(" ".join(map(record, window)) for window in partition.windows)
     return f"P{partition.offsets.partition} | {windows}".rstrip()
@@ -106,13 +109,14 @@ def _partition_line(partition: Partition, labels: dict[bytes, str]) -> str:
 
 def _boxes(partition: Partition, labels: dict[bytes, str]) -> Iterator[tuple[range, str]]:
     """Yields the offsets of each box from left to right, and its HTML."""
-    start, end = partition.offsets.start, partition.offsets.end
+    start = partition.offsets.start
+    end = partition.offsets.end
     if start:
         hatched = f"background:repeating-linear-gradient(135deg,rgba({_GRAY},.3) 0 2px,transparent 2px 6px)"
         yield range(start), _box(f"&lt; {_offset(start)}", "deleted", hatched, f"offsets 0 to {start - 1} were deleted")
     for window, following in pairwise([*partition.windows, range(end, end)]):
         for offset in window:
-            yield range(offset, offset + 1), _record(offset, partition.slots.get(offset), labels)
+            yield range(offset, offset + 1), _record(offset, partition.shown_records.get(offset), labels)
         if skipped := range(window.stop, following.start):
             yield (
                 skipped,
@@ -121,16 +125,17 @@ def _boxes(partition: Partition, labels: dict[bytes, str]) -> Iterator[tuple[ran
     yield range(end, end + 1), _box(_offset(end), "next", "opacity:.55", f"the next record gets offset {end}")
 
 
-def _record(offset: int, slot: Slot | None, labels: dict[bytes, str]) -> str:
-    if slot is None:
+def _record(offset: int, shown: ShownRecord | None, labels: dict[bytes, str]) -> str:
+    if shown is None:
         reason = "no committed record: removed by compaction, or a part of a transaction"
         return _box(_offset(offset), "gap", f"border:1px dashed rgb({_GRAY});opacity:.6", f"offset {offset}: {reason}")
-    color = slot.color or _GRAY
-    style = f"background:rgba({color},{0.1 if slot.is_tombstone else 0.35});border:1px solid rgb({color})"
-    label = f"<b>{_html.escape(_label(slot, labels))}</b>"
-    about = f"offset {offset}, {'no key' if slot.key is None else f'key {_whole(slot.key)}'}"
-    if slot.is_tombstone:
-        label, about = f"<s>{label}</s> ∅", f"{about}, a tombstone"
+    color = shown.color or _GRAY
+    style = f"background:rgba({color},{0.1 if shown.is_tombstone else 0.35});border:1px solid rgb({color})"
+    label = f"<b>{_html.escape(_label(shown, labels))}</b>"
+    about = f"offset {offset}, {'no key' if shown.key is None else f'key {_whole(shown.key)}'}"
+    if shown.is_tombstone:
+        label = f"<s>{label}</s> ∅"
+        about = f"{about}, a tombstone"
     return _box(_offset(offset), label, style, about)
 
 
@@ -149,7 +154,8 @@ def _amount(count: int) -> str:
 
 
 def _partition(partition: Partition, groups: list[Group], labels: dict[bytes, str]) -> str:
-    number, boxes = partition.offsets.partition, list(_boxes(partition, labels))
+    number = partition.offsets.partition
+    boxes = list(_boxes(partition, labels))
     name = (
         f'<div style="grid-column:1;align-self:center;margin-top:3px" title="partition {number}"><b>P{number}</b></div>'
     )
@@ -170,7 +176,8 @@ def _marker(group: Group, partition: int, boxes: list[range]) -> str:
         box = next((at for at, offsets in enumerate(boxes) if committed < offsets.stop), len(boxes) - 1)
         # The text is on the side that has more room. The first box is in column 2.
         if box < _BOXES / 2:
-            place, text = f"grid-column:{box + 2}/-1", f'<span style="margin:0 .3em 0 1.6em">▲</span>{text}'
+            place = f"grid-column:{box + 2}/-1"
+            text = f'<span style="margin:0 .3em 0 1.6em">▲</span>{text}'
         else:
             place = f"grid-column:2/{box + 3};text-align:right"
             text = f'{text}<span style="margin:0 1.6em 0 .3em">▲</span>'

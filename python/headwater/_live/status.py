@@ -1,8 +1,8 @@
 """The line below a picture that says whether it is live.
 
-A page that was reloaded or saved gets no updates, so nothing could take back the word "live". Therefore the HTML says
-that the updates have ended, and a CSS animation covers that with "live" for a few seconds. Each update starts the
-animation again. A page that removes style sheets, as GitHub does, never shows "live".
+A page that was reloaded or saved gets no updates, so nothing could remove the word "live". Therefore the HTML says that
+the updates have ended, and a CSS animation covers that with "live" for a few seconds. Each update starts the animation
+again. A page that removes style sheets, as GitHub does, never shows "live".
 """
 
 from __future__ import annotations

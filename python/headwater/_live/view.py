@@ -1,4 +1,4 @@
-"""`LiveView`: an output of a cell that a background thread redraws."""
+"""`LiveView`, an output of a cell that a background thread redraws, and the parts that it shares with `Replay`."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import atexit
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import NamedTuple, Self
 
 from headwater import _html, _notebook
@@ -17,13 +18,13 @@ from headwater.errors import ClosedError
 
 # How long `stop` waits for a refresh that has begun.
 STOP_SECONDS = 2.0
-# An outage should show, and not block a view for a minute.
+# The timeout of a view's requests. An outage should be visible, and not block the view for a minute.
 TIMEOUT_MS = 3000
-# How often a resting view confirms that it is live, and for how long a page believes that.
+# How often an idle view renews its status line, and for how long the page then shows "live".
 BEAT_SECONDS = 1.0
 LIVE_SECONDS = 5
 
-_running: set[LiveView] = set()
+_running: set[BackgroundThread] = set()
 
 
 class Picture(NamedTuple):
@@ -32,6 +33,114 @@ class Picture(NamedTuple):
     html: str
     text: str
     other: Bundle | None = None
+
+
+class BackgroundThread:
+    """A daemon thread that can be stopped, and that is stopped before the interpreter exits."""
+
+    def __init__(self) -> None:
+        self.stopping = threading.Event()
+        # Used instead of `Thread.join`: after Ctrl-C in that, Python 3.11 considers the thread ended.
+        self.ended = threading.Event()
+        self._thread: threading.Thread | None = None
+
+    @property
+    def has_started(self) -> bool:
+        return self._thread is not None
+
+    @property
+    def is_running(self) -> bool:
+        return self.has_started and not self.stopping.is_set()
+
+    def start(self, work: Callable[[], None], check_stop: Callable[[], None], clean_up: Callable[[], None]) -> None:
+        """Runs `work` and then `clean_up`. Each wait for the cluster calls `check_stop`, which may raise `Stopped`."""
+
+        def run() -> None:
+            set_stop_check(check_stop)
+            try:
+                with suppress(Stopped):
+                    work()
+            finally:
+                self.stopping.set()
+                _running.discard(self)
+                clean_up()
+                self.ended.set()
+
+        self._thread = threading.Thread(target=run, name="headwater-view", daemon=True)
+        _running.add(self)
+        self._thread.start()
+
+    def stop(self) -> None:
+        """Asks the thread to end, and waits up to `STOP_SECONDS` for that."""
+        self.stopping.set()
+        if self.has_started and self._thread is not threading.current_thread():
+            self.ended.wait(STOP_SECONDS)
+
+
+class CellDisplay:
+    """A picture and its status line below a notebook's cell. Outside a notebook, it only has a text form.
+
+    Attributes:
+        picture: what the next `update` shows.
+        problem: an error to show in the status line; empty if there is none.
+        final_status: the status once `stopping` is set.
+        refresh_seconds: how long the last refresh took.
+    """
+
+    def __init__(self, stopping: threading.Event) -> None:
+        self.picture = Picture("", "")
+        self.problem = ""
+        self.final_status = "■ stopped"
+        self.refresh_seconds = 0.0
+        self._stopping = stopping
+        # The time in the status line, and how often it has changed.
+        self._clock = ""
+        self._beats = 0
+        self._output: Output | None = None
+        self._lock = threading.Lock()
+
+    def open(self, stop: Callable[[], None]) -> bool:
+        """Adds the display to the running cell, which calls `stop` when it runs again. False outside a notebook."""
+        self._output = open_output(stop)
+        self.show()
+        return self._output is not None
+
+    def show(self) -> None:
+        """Adds the display to the running cell, unless it already appears there."""
+        if self._output:
+            with self._lock:
+                self._output.show(self._parts())
+
+    def update(self, *, is_last: bool = False) -> None:
+        """Sends the current picture and status to the notebook."""
+        if self._output:
+            with self._lock:
+                self._output.update(self._parts(), is_last=is_last)
+
+    def for_marimo(self) -> tuple[str, str]:
+        """Returns the MIME type and the content that marimo shows as the value of a cell."""
+        if not isinstance(self._output, MarimoOutput):
+            return "text/plain", self.text()
+        self.show()
+        return "text/html", self._output.html
+
+    def text(self) -> str:
+        return "\n".join(filter(None, [self.problem, self.picture.text]))
+
+    def _parts(self) -> list[Bundle]:
+        picture = self.picture.other or {"text/html": _html.block(self.picture.html)}
+        return [picture | {"text/plain": self.picture.text}, self._status()]
+
+    def _status(self) -> Bundle:
+        if self._stopping.is_set():
+            return status.ended(self.final_status, self.problem)
+        clock = time.strftime("%H:%M:%S")
+        if clock != self._clock:
+            self._clock = clock
+            self._beats += 1
+        # Nothing is sent during a refresh, so "live" must outlast the next one.
+        live_seconds = LIVE_SECONDS + int(2 * self.refresh_seconds)
+        return status.live(clock, self._beats, live_seconds, self.problem)
 
 
 class LiveView:
@@ -56,137 +165,97 @@ class LiveView:
         rest_factor: float = 4,
         is_due: Callable[[], bool] = lambda: True,
     ) -> None:
-        # After a refresh, it rests at least `rest_factor` times as long as that took.
-        self._rest_min, self._rest_factor = rest_min, rest_factor
-        self._draw, self._close, self._is_due = draw, close, is_due
-        self._picture = Picture("", "")
-        self._problem = ""
-        self._last_words = "■ stopped"
-        # The seconds of the last refresh.
-        self._took = 0.0
-        # The time in the status line, and how often it has changed.
-        self._clock, self._beats = "", 0
-        self._output: Output | None = None
-        self._thread: threading.Thread | None = None
-        self._stopping = threading.Event()
-        # After Ctrl-C in `Thread.join`, Python 3.11 takes the thread for ended.
-        self._ended = threading.Event()
-        self._drawing, self._sending = threading.RLock(), threading.Lock()
+        # Between two refreshes, it pauses `rest_min` seconds, or `rest_factor` times as long as the last one took.
+        self._draw = draw
+        self._close = close
+        self._is_due = is_due
+        self._rest_min = rest_min
+        self._rest_factor = rest_factor
+        self._refresh_lock = threading.RLock()
+        self._thread = BackgroundThread()
+        self._stopping = self._thread.stopping
+        self._display = CellDisplay(self._stopping)
 
-    def _start(self, *, only_in_notebook: bool = True) -> Self:
-        """Draws the first picture, whose error the caller gets, and then starts the thread."""
+    def _start(self) -> Self:
+        """Draws the first picture, whose error the caller gets. In a notebook, it then starts the thread."""
         try:
             self.refresh()
-            self._output = open_output(self.stop)
-            self._ipython_display_()
+            is_in_notebook = self._display.open(self.stop)
         except BaseException:
             self._close()
             raise
-        if self._output or not only_in_notebook:
-            self._thread = threading.Thread(target=self._run, name="headwater-view", daemon=True)
-            _running.add(self)
-            self._thread.start()
+        if is_in_notebook:
+            self._thread.start(self._run, self._check_stop, self._finish)
         return self
 
     @property
     def is_running(self) -> bool:
         """Whether it still refreshes in the background."""
-        return self._thread is not None and not self._stopping.is_set()
+        return self._thread.is_running
 
     def refresh(self) -> None:
         """Draws the picture now, and raises the error if that fails."""
-        with self._drawing, _notebook.quiet():
+        with self._refresh_lock, _notebook.quiet():
             began = time.monotonic()
-            self._picture, self._problem = self._draw(), ""
-            self._took = time.monotonic() - began
-            self._update()
+            self._display.picture = self._draw()
+            self._display.problem = ""
+            self._display.refresh_seconds = time.monotonic() - began
+            self._display.update()
 
     def stop(self) -> None:
         """Ends the view, and leaves its last picture. Further calls do nothing."""
-        self._stopping.set()
-        if self._thread is None:
+        self._thread.stop()
+        if not self._thread.has_started:
             self._close()
-        elif self._thread is not threading.current_thread():
-            self._ended.wait(STOP_SECONDS)
-        self._update()
+        self._display.update()
 
     def _run(self) -> None:
-        set_stop_check(self._check_stop)
-        try:
-            took = 0.0
-            while self._wait(self._rest(took)):
-                began = time.monotonic()
-                try:
-                    if self._problem or self._is_due():
-                        self.refresh()
-                except Exception as error:
-                    self._fail(error)
-                took = time.monotonic() - began
-                self._update()
-        except Stopped:
-            pass
-        finally:
-            self._stopping.set()
-            _running.discard(self)
-            self._update(is_last=True)
-            self._close()
-            self._ended.set()
+        refresh_seconds = 0.0
+        while self._wait(self._pause_after(refresh_seconds)):
+            began = time.monotonic()
+            try:
+                if self._display.problem or self._is_due():
+                    self.refresh()
+            except ClosedError as error:
+                # Closing the broker is the usual end of a notebook.
+                self._display.problem = ""
+                self._display.final_status = f"■ {error.message}"
+                return
+            except Exception as error:
+                self._display.problem = f"{type(error).__name__}: {error}"
+            refresh_seconds = time.monotonic() - began
+            self._display.update()
+
+    def _finish(self) -> None:
+        self._display.update(is_last=True)
+        self._close()
 
     def _wait(self, seconds: float) -> bool:
-        """Rests, and keeps the status up to date. Returns False if the view was stopped."""
+        """Pauses, and keeps the status up to date. Returns False if the view was stopped."""
         end = time.monotonic() + seconds
         while (left := end - time.monotonic()) > BEAT_SECONDS:
             if self._stopping.wait(BEAT_SECONDS):
                 return False
-            self._update()
+            self._display.update()
         return not self._stopping.wait(left)
 
-    def _rest(self, took: float) -> float:
+    def _pause_after(self, refresh_seconds: float) -> float:
         # After an error, most of the time was a timeout, and the user waits for the recovery.
-        return self._rest_min if self._problem else max(self._rest_min, self._rest_factor * took)
-
-    def _fail(self, error: Exception) -> None:
-        if isinstance(error, ClosedError):
-            # Closing the broker is the usual end of a notebook.
-            self._problem, self._last_words = "", f"■ {error.message}"
-            self._stopping.set()
-        else:
-            self._problem = f"{type(error).__name__}: {error}"
+        if self._display.problem:
+            return self._rest_min
+        return max(self._rest_min, self._rest_factor * refresh_seconds)
 
     def _check_stop(self) -> None:
         if self._stopping.is_set():
             raise Stopped
 
-    def _parts(self) -> list[Bundle]:
-        picture = self._picture.other or {"text/html": _html.block(self._picture.html)}
-        return [picture | {"text/plain": self._picture.text}, self._status()]
-
-    def _status(self) -> Bundle:
-        if self._stopping.is_set():
-            return status.ended(self._last_words, self._problem)
-        if (clock := time.strftime("%H:%M:%S")) != self._clock:
-            self._clock = clock
-            self._beats += 1
-        # Nothing is sent during a refresh.
-        return status.live(clock, self._beats, LIVE_SECONDS + int(2 * self._took), self._problem)
-
-    def _update(self, *, is_last: bool = False) -> None:
-        if self._output:
-            with self._sending:
-                self._output.update(self._parts(), is_last=is_last)
-
     def _ipython_display_(self) -> None:
         """Shows the view once in each run of a cell, so that it does not appear again as the value of that cell."""
-        if self._output:
-            with self._sending:
-                self._output.show(self._parts())
+        self._display.show()
 
     def _mime_(self) -> tuple[str, str]:
         """marimo calls this for the value of a cell."""
-        if not isinstance(self._output, MarimoOutput):
-            return "text/plain", repr(self)
-        self._ipython_display_()
-        return "text/html", self._output.html
+        return self._display.for_marimo()
 
     def __enter__(self) -> Self:
         return self
@@ -195,14 +264,14 @@ class LiveView:
         self.stop()
 
     def __repr__(self) -> str:
-        return "\n".join(filter(None, [self._problem, self._picture.text]))
+        return self._display.text()
 
 
 @atexit.register
 def _stop_all() -> None:
     """A thread that is inside DuckDB or Arrow when the interpreter ends can crash the process."""
-    views = list(_running)
-    for view in views:
-        view._stopping.set()
-    for view in views:
-        view.stop()
+    threads = list(_running)
+    for thread in threads:
+        thread.stopping.set()
+    for thread in threads:
+        thread.stop()

@@ -1,7 +1,8 @@
 """A scan as a Polars `DataFrame` or `LazyFrame`.
 
-We identify an expression by rebuilding it from its inputs, and let Polars evaluate each comparison for single offsets
-and times. So units, time zones and rounding are always those of Polars.
+Polars has no public syntax tree, so we recognize an expression by rebuilding it from its inputs and comparing the two.
+Polars then evaluates each comparison for single offsets and times, so units, time zones and rounding are always its
+own.
 """
 
 from __future__ import annotations
@@ -38,7 +39,8 @@ class _Retyped:
     """A batch with other types that have the same layout in memory."""
 
     def __init__(self, batch: Any, columns: TableColumns) -> None:
-        self._batch, self._columns = batch, columns
+        self._batch = batch
+        self._columns = columns
 
     def __arrow_c_array__(self, requested_schema: object = None) -> tuple[object, object]:
         return self._columns.__arrow_c_schema__(), self._batch.__arrow_c_array__()[1]
@@ -56,7 +58,8 @@ def _columns(source: Source) -> TableColumns:
 
 
 def _frames(source: Source, expected_rows: int | None = None) -> Iterator[Any]:
-    own, columns = TableColumns(source), _columns(source)
+    own = TableColumns(source)
+    columns = _columns(source)
     usable = _usable(own)
     for batch in source.batches(expected_rows):
         rows = batch if usable == own else TableRows(batch).convert(usable)
@@ -89,7 +92,8 @@ def data_frame(source: Source) -> Any:
 
 
 def lazy_frame(source: Source) -> Any:
-    schema, plugins = _schema(source), require("polars.io.plugins", "polars")
+    schema = _schema(source)
+    plugins = require("polars.io.plugins", "polars")
     return plugins.register_io_source(partial(_read, source, schema), schema=schema)
 
 
@@ -97,7 +101,8 @@ def _read(
     source: Source, schema: Any, columns: list[str] | None, predicate: Any, limit: int | None, *_: Any
 ) -> Iterator[Any]:
     columns = schema.names() if columns is None else columns
-    needed, where = columns, ALL
+    needed = columns
+    where = ALL
     if predicate is not None:
         needed = list(dict.fromkeys([*columns, *predicate.meta.root_names()]))
         # Polars passes both for `head().filter()`, where the limit counts the rows before the condition.
@@ -118,7 +123,8 @@ def _read(
 
 def _keys(predicate: Any, column: str) -> set[bytes | None] | None:
     """Returns the stored keys of the rows that can match; None if any key can."""
-    key, inputs = pl.col(column), predicate.meta.pop()[::-1]
+    key = pl.col(column)
+    inputs = predicate.meta.pop()[::-1]
     if predicate.meta.eq(key.is_null()):
         return {None}
     if len(inputs) != 2 or column not in predicate.meta.root_names():
@@ -128,7 +134,8 @@ def _keys(predicate: Any, column: str) -> set[bytes | None] | None:
         known = [keys for each in inputs if (keys := _keys(each, column)) is not None]
         return set.intersection(*known) if known else None
     if predicate.meta.eq(left | right):
-        one, other = _keys(left, column), _keys(right, column)
+        one = _keys(left, column)
+        other = _keys(right, column)
         return None if one is None or other is None else one | other
     return _compared_keys(predicate, key, right if left.meta.eq(key) else left)
 
@@ -169,7 +176,7 @@ def _combined(combine: Any, conditions: list[Condition], *question: Any) -> bool
 
 def _as_comparisons(predicate: Any, inputs: list[Any], record: RecordColumns) -> Any:
     """Returns a lower and an upper limit that follow from the predicate, or None."""
-    if not inputs or not any(_keeps_order(each, record) for each in inputs[:2]):
+    if not inputs or not any(_is_monotonic(each, record) for each in inputs[:2]):
         return None
     value, *others = inputs
     if len(others) == 1 and predicate.meta.eq(value == others[0]):
@@ -190,13 +197,13 @@ def _comparison(predicate: Any, schema: Any, record: RecordColumns, left: Any, r
         return _always
     if not left.meta.root_names():
         left, right, is_greater = right, left, not is_greater
-    if right.meta.root_names() or not _keeps_order(left, record):
+    if right.meta.root_names() or not _is_monotonic(left, record):
         return _always
     (name,) = left.meta.root_names()
     return lambda column, low, high: column != name or _holds(predicate, schema, name, high if is_greater else low)
 
 
-def _keeps_order(value: Any, record: RecordColumns) -> bool:
+def _is_monotonic(value: Any, record: RecordColumns) -> bool:
     """Returns whether an expression grows with the offset or the timestamp."""
     time = pl.col(record.timestamp)
     units = [time.cast(pl.Datetime(unit, "UTC"), strict=strict) for unit in ("ms", "us") for strict in (True, False)]

@@ -42,8 +42,10 @@ class Scan:
     """
 
     def __init__(self, source: Source, topic: str, cluster: str, preview: Callable[[], Source] | None = None) -> None:
-        self._source, self._preview = source, preview
-        self._topic, self._cluster = topic, cluster
+        self._source = source
+        self._preview = preview
+        self._topic = topic
+        self._cluster = cluster
 
     def to_arrow(self) -> pyarrow.Table:
         """Reads all rows into a `pyarrow.Table`.
@@ -165,7 +167,8 @@ class Scan:
 
     def _for_sending(self) -> Source:
         """Returns the rows with `__tombstone`, without which a tombstone would be sent as a value with no fields."""
-        source, columns = self._source, self._source.columns
+        source = self._source
+        columns = self._source.columns
         is_needed = DECODED.key in columns and DECODED.value not in columns and TOMBSTONE not in columns
         if not (is_needed and TOMBSTONE in source.optional_columns):
             return source
@@ -186,7 +189,7 @@ class Scan:
             with _notebook.quiet():
                 whole = self._preview()
                 shown = whole.look(_rows.SHOWN_ROWS)
-                # Inference by itself is quicker than in the small batches of this read.
+                # Infer the types first, which is faster than doing so in the small batches of this read.
                 _ = shown.columns
                 columns = _rows.columns_of(shown, _rows.SHOWN_ROWS)
         except (HeadwaterError, ValueError) as error:

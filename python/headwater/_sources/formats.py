@@ -27,7 +27,7 @@ class Formats(NamedTuple):
     def replace_in(self, options: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the options of a `Plan` with these formats.
 
-        It names no default, so that options such as `sample` are no mistake if the values have turned out to be bytes.
+        Defaults are left out. Otherwise options such as `sample` would be rejected if the values turn out to be bytes.
         """
         defaults = {"value_format": "bytes", "key_format": "bytes", "envelope": "auto"}
         named = {name: getattr(self, name) for name in FORMAT_OPTIONS if getattr(self, name) != defaults[name]}

@@ -33,7 +33,7 @@ DataFormat: TypeAlias = Literal[
     "auto", "bytes", "json", "avro", "protobuf", "json-schema", "string", "short", "int", "long", "float", "double"
 ]
 Envelope: TypeAlias = Literal["auto", "none", "connect", "debezium"]
-# What "auto" means to a reader that keeps a table: each record shows whether it is a change event.
+# What "auto" means to a reader that maintains a current state: each record shows whether it is a change event.
 CHANGES = "changes"
 _Fields: TypeAlias = str | ArrowSchema | Mapping[Any, str | ArrowSchema | EllipsisType]
 _SchemaFile: TypeAlias = str | PathLike[str] | dict[str, Any]
@@ -167,8 +167,8 @@ def _parameters(options: Any) -> list[inspect.Parameter]:
     ]
 
 
-# What people expect from other libraries.
-_GUESSES = {
+# Hints for option names that users know from other libraries.
+_HINTS_FOR_FOREIGN_NAMES = {
     "schema": "write `value_schema`",
     "format": "write `value_format`",
     "raw": 'write `value_format="bytes"`',
@@ -182,8 +182,8 @@ _GUESSES = {
 
 
 def _unknown_option(name: str, known: set[str], function: str) -> MisuseError:
-    if name in _GUESSES:
-        hint = _GUESSES[name]
+    if name in _HINTS_FOR_FOREIGN_NAMES:
+        hint = _HINTS_FOR_FOREIGN_NAMES[name]
     elif name in ScanOptions.__annotations__:
         hint = "it only applies to other readers, such as `headwater.scan`"
     elif similar := get_close_matches(name, known, 1, 0.75):

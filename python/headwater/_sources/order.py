@@ -18,12 +18,12 @@ from headwater.errors import MisuseError
 MOVES_CHECKED_MAX = 1000
 
 
-class Place(NamedTuple):
-    """The place of a change among those of other partitions. The later of two compares as greater."""
+class ChangeTime(NamedTuple):
+    """The time that orders a change among those of other partitions. The later of two compares as greater."""
 
     # The database's time in ms if the change has it, or else `timestamp`.
     time: int
-    # That of the record, in ms.
+    # The timestamp of the record, in ms.
     timestamp: int
     partition: int
 
@@ -36,8 +36,8 @@ class Move(NamedTuple):
     """The last changes of a key in two partitions. `key` is bytes if it is the record's key as it was sent."""
 
     key: object
-    earlier: Place
-    later: Place
+    earlier: ChangeTime
+    later: ChangeTime
 
 
 class Truncation(NamedTuple):
@@ -67,19 +67,19 @@ class Order:
     warn: Callable[[str], object]
 
     def check_moves(self, moves: Iterable[Move]) -> None:
-        """Takes keys that are in two partitions, and not deleted in both."""
+        """Reports keys that are in two partitions, and not deleted in both."""
         has_moves = False
         for key, earlier, later in moves:
             has_moves = True
             if earlier.times == later.times:
-                doubt = "their last records have the same time"
+                reason = "their last records have the same time"
             elif isinstance(key, bytes) and self._moves_only(key, later.partition, earlier.partition):
-                doubt = f"its record in partition {later.partition} has the later time, but seems to be the older one"
+                reason = f"its record in partition {later.partition} has the later time, but seems to be the older one"
             else:
                 continue
             first, second = sorted((earlier.partition, later.partition))
-            self._unknown(
-                f"the key {key!r:.100} of `{self.topic}` is in the partitions {first} and {second}, and {doubt}",
+            self._report_unknown_order(
+                f"the key {key!r:.100} of `{self.topic}` is in the partitions {first} and {second}, and {reason}",
                 "takes the record with the later time, or else that in the higher partition",
             )
             return
@@ -87,14 +87,14 @@ class Order:
             self.warn(f"some keys of `{self.topic}` are in several partitions, so the times of their records decide")
 
     def report_tie(self, truncation: Truncation) -> None:
-        """Takes a truncation that has the same times as a row of another partition."""
-        self._unknown(
+        """Reports a truncation that has the same times as a row of another partition."""
+        self._report_unknown_order(
             f"{self.topic}-{truncation.partition}: the table was truncated at offset {truncation.offset}, and a row "
             "in another partition has the same time",
             "keeps such rows",
         )
 
-    def _unknown(self, problem: str, effect: str) -> None:
+    def _report_unknown_order(self, problem: str, effect: str) -> None:
         if self.on_unknown_order == "fail":
             raise MisuseError(
                 problem,

@@ -21,7 +21,8 @@ def decoded_fields(cluster: Any, config: Mapping[str, Any], records: Sequence[Re
             offsets.setdefault(record.partition, []).append(record.offset)
     if not offsets:
         return {}
-    starts, ends = {at: min(each) for at, each in offsets.items()}, {at: max(each) + 1 for at, each in offsets.items()}
+    starts = {at: min(each) for at, each in offsets.items()}
+    ends = {at: max(each) + 1 for at, each in offsets.items()}
     options = {"value_format": "auto", "bad_rows": "column", "config": config, "on_data_loss": "warn"}
     selected = {"partitions": list(offsets), "columns": [DECODED.partition, DECODED.offset, ALL_FIELDS]}
     try:

@@ -77,15 +77,19 @@ def selected(available: list[str], columns: Sequence[str] | None, record: Record
         return available
     fields = record.from_value(available)
     names = [each for name in columns for each in (fields if name == ALL_FIELDS and fields else [name])]
-    tops = [name.split(".")[0] for name in names]
-    for reports, is_selected in ((VALUE_ERRORS, bool(record.from_value(tops))), (KEY_ERRORS, record.key in tops)):
-        if is_selected and not {*reports} & {*names}:
-            names += [name for name in reports if name in available]
+    top_level = [name.split(".")[0] for name in names]
+    for error_columns, is_selected in (
+        (VALUE_ERRORS, bool(record.from_value(top_level))),
+        (KEY_ERRORS, record.key in top_level),
+    ):
+        if is_selected and not {*error_columns} & {*names}:
+            names += [name for name in error_columns if name in available]
     return names
 
 
 def _path(schema: pa.Schema, name: str) -> list[str]:
-    path, type = [name] if name in schema.names else name.split("."), pa.struct(schema)
+    path = [name] if name in schema.names else name.split(".")
+    type = pa.struct(schema)
     for step in path:
         if not pa.types.is_struct(type) or type.get_field_index(step) < 0:
             raise MisuseError(f"unknown column `{name}`", hint=f"available columns: {', '.join(schema.names)}")

@@ -13,7 +13,8 @@ OFFSETS, TIMES = range(2**62), range(2**43)
 
 # A first value and an exclusive end; None is no limit.
 Interval = tuple[int | None, int | None]
-# Whether a row can match if a column equals (x, x), is at most (None, x) or at least (x, None) x. True if in doubt.
+# Gets a column and an inclusive range of its values: (x, x), (None, x) or (x, None). Returns whether a row with such a
+# value can match, and True if in doubt.
 Condition = Callable[[str, int | None, int | None], bool]
 
 

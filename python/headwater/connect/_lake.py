@@ -113,7 +113,9 @@ def run_lake(sink: LakeSink, worker: PipelineWorker) -> None:
         _export(sink, worker, send)
 
 
-def _export(sink: LakeSink, worker: PipelineWorker, set_aside: Callable[[list[BadRecord]], None] | None) -> None:
+def _export(
+    sink: LakeSink, worker: PipelineWorker, send_dead_letters: Callable[[list[BadRecord]], None] | None
+) -> None:
     """Runs the exporter's transfer in the pipeline's thread, which retries after errors."""
     clients, counted = worker.cluster.clients, lake.Progress()
 
@@ -127,7 +129,7 @@ def _export(sink: LakeSink, worker: PipelineWorker, set_aside: Callable[[list[Ba
 
     settings = lake.Exporter(cluster=clients.cluster, config=clients.for_scans, **sink._exporter_arguments())._settings
     settings.feed.warn = worker.warn
-    transfer = Transfer(settings, set_aside, report)
+    transfer = Transfer(settings, send_dead_letters, report)
     while await_topic(worker, sink.topic):
         transfer.catch_up(is_following=True)
         report()

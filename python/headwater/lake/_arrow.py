@@ -35,5 +35,6 @@ def bounds(file: NewFile, schema: pa.Schema) -> Iterator[tuple[pa.Field, int, in
         groups = [footer.row_group(group).column(index).statistics for group in range(footer.num_row_groups)]
         is_ordered = pa.types.is_integer(field.type) or pa.types.is_temporal(field.type)
         if is_ordered and groups and all(group is not None and group.has_min_max for group in groups):
-            low, high = min(group.min_raw for group in groups), max(group.max_raw for group in groups)
+            low = min(group.min_raw for group in groups)
+            high = max(group.max_raw for group in groups)
             yield field, low, high, sum(group.null_count for group in groups)

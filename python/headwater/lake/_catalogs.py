@@ -1,8 +1,8 @@
 """Uses an Iceberg catalog with the fewest rights and features, and reports its errors without its secrets.
 
 An export to an existing table only loads it and commits to it. Other requests follow from a rejection: the table is
-created if it is missing, its namespace if the catalog misses that, and a location is named if the catalog wants one.
-Glue gives a new namespace no location, so none is created there unless the settings have one for the table.
+created if it is missing, its namespace if the catalog reports that as missing, and a location is named if the catalog
+wants one. Glue gives a new namespace no location, so none is created there unless the settings have one for the table.
 Staged creation is never used, because several catalogs lack it. A new table is empty until its first commit.
 """
 
@@ -47,7 +47,7 @@ OUTAGE_TEXT = re.compile(
 DENIALS = (exceptions.ForbiddenError, PermissionError)
 LOGIN_ERRORS = (exceptions.UnauthorizedError, exceptions.AuthorizationExpiredError, exceptions.OAuthError)
 # Signatures in the URL of a file, and logins in a quoted header.
-IN_TEXT = re.compile(r"((?:sig|Signature|Credential|Token)=|Bearer |Basic )[^&\s'\"]+")
+SECRETS_IN_TEXT = re.compile(r"((?:sig|Signature|Credential|Token)=|Bearer |Basic )[^&\s'\"]+")
 SECRET_PART_LENGTH_MIN = 4
 
 
@@ -91,7 +91,7 @@ def _described(error: Exception, settings: tuple[Mapping[str, Any], ...]) -> str
     whole = [*secrets_in([*settings, dict(sent)]), *map(str, headers)]
     parts = [part for text in whole for part in re.split("[ :;&]", text) if len(part) >= SECRET_PART_LENGTH_MIN]
     text = Redactor({"secrets": [*whole, *parts]})(str(error) or type(error).__name__)
-    return IN_TEXT.sub(r"\1***", text)
+    return SECRETS_IN_TEXT.sub(r"\1***", text)
 
 
 def open_catalog(given: object, storage_options: StorageOptions) -> Catalog:
@@ -131,12 +131,16 @@ def _is_glue(catalog: Catalog) -> bool:
 
 
 def _adjust_glue(catalog: Any) -> None:
-    update, is_s3_tables = catalog._update_glue_table, getattr(catalog, "_is_s3tables_database", None)
+    update = catalog._update_glue_table
+    is_s3_tables = getattr(catalog, "_is_s3tables_database", None)
 
-    def update_and_keep_notes(
+    def update_and_keep_comments(
         database_name: str, table_name: str, table_input: dict[str, Any], version_id: str
     ) -> None:
-        """pyiceberg would erase what only Glue stores. The version rejects the update if that changes meanwhile."""
+        """Keeps the comments, the description and the owner, which only Glue stores and pyiceberg would erase.
+
+        `version_id` makes Glue reject the update if they change meanwhile.
+        """
         old = catalog._get_glue_table(database_name, table_name)
         comments = {each["Name"].lower(): each.get("Comment") for each in old["StorageDescriptor"].get("Columns", ())}
         for column in table_input["StorageDescriptor"]["Columns"]:
@@ -154,7 +158,8 @@ def _adjust_glue(catalog: Any) -> None:
                 return False
             raise
 
-    catalog._update_glue_table, catalog._is_s3tables_database = update_and_keep_notes, is_known_as_s3_tables
+    catalog._update_glue_table = update_and_keep_comments
+    catalog._is_s3tables_database = is_known_as_s3_tables
 
 
 def create_table(catalog: Catalog, name: str, **definition: Any) -> None:
@@ -166,7 +171,7 @@ def create_table(catalog: Catalog, name: str, **definition: Any) -> None:
         suppress(exceptions.TableAlreadyExistsError),
     ):
         try:
-            _create_somewhere(catalog, name, definition)
+            _create_with_location(catalog, name, definition)
         except exceptions.NoSuchNamespaceError:
             _check_new_namespace(catalog, name)
             hint = "check the name, or let an administrator create the namespace"
@@ -177,12 +182,12 @@ def create_table(catalog: Catalog, name: str, **definition: Any) -> None:
                 suppress(exceptions.NamespaceAlreadyExistsError),
             ):
                 catalog.create_namespace(namespace)
-            _create_somewhere(catalog, name, definition)
+            _create_with_location(catalog, name, definition)
 
 
 def _check_new_namespace(catalog: Catalog, name: str) -> None:
     """Raises a `ConfigError` if the table would have no location in a namespace that the export creates."""
-    # At the REST endpoint, `warehouse` names the catalog. That of S3 Tables chooses the locations.
+    # At the REST endpoint, `warehouse` names the catalog. The catalog of S3 Tables chooses the locations.
     warehouse = catalog.properties.get("warehouse", "")
     if _is_glue(catalog) and "://" not in warehouse and "s3tablescatalog" not in warehouse:
         raise ConfigError(
@@ -197,7 +202,7 @@ def _glue_command(verb: str, name: str) -> str:
     return f"`aws glue {verb}-database{option} --database-input Name={database},LocationUri=s3://BUCKET/PREFIX`"
 
 
-def _create_somewhere(catalog: Catalog, name: str, definition: dict[str, Any]) -> None:
+def _create_with_location(catalog: Catalog, name: str, definition: dict[str, Any]) -> None:
     try:
         catalog.create_table(name, **definition)
     except (exceptions.BadRequestError, ValueError) as error:

@@ -8,7 +8,7 @@ from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS, renamings
 from headwater.errors import MisuseError
 from headwater.lake._table import State, listed, warn
 
-# No type makes room for the keys of a whole record.
+# If the top-level keys are data, no other type helps.
 _DATA_KEYS_HINT = (
     "; fields beyond the limit of 4,096 get no column, so name the real fields in `value_schema`, and add `__value` to "
     "`columns` for the others"
@@ -20,7 +20,8 @@ def warn_about_bad_rows(
     inference: Inference | None,
     hint: str = "an export with `retype=True` gives the table types that hold all values, and repairs these rows",
 ) -> None:
-    hint += _DATA_KEYS_HINT if inference and inference.has_data_keys else ""
+    if inference and inference.has_data_keys:
+        hint += _DATA_KEYS_HINT
     warn(problem, hint=hint, arguments={"value_schema": None, "columns": None})
 
 
@@ -76,7 +77,8 @@ def warn_about_added_columns(stored: State, after: State) -> None:
 
 
 def check_partitioning(state: State, *, is_new: bool) -> None:
-    name, names = state.partition_by, state.fields.names
+    name = state.partition_by
+    names = state.fields.names
     if name is None:
         return
     if name not in names:
@@ -104,11 +106,13 @@ def check_partitioning(state: State, *, is_new: bool) -> None:
 
 def warn_about_json(before: State, after: State) -> None:
     """Says how to query the new columns of the type `variant`, which files store as text."""
-    known, types = before.columns.types(), after.columns.types()
+    known = before.columns.types()
+    types = after.columns.types()
     paths = [path for path, type in types.items() if type == "variant" and known.get(path) != type]
     if not paths:
         return
-    duckdb, spark = _expression(paths[0], types, '"', 1), _expression(paths[0], types, "`", 0)
+    duckdb = _expression(paths[0], types, '"', 1)
+    spark = _expression(paths[0], types, "`", 0)
     names = listed([f"`{'.'.join(path)}`" for path in paths])
     problem = f"the table stores JSON as text in which a string has no quotes: {names}"
     if nested := [path for path in paths if len(path) > 1]:
@@ -125,7 +129,8 @@ def _expression(path: tuple[str, ...], types: dict[tuple[str, ...], str], quote:
     """Returns SQL for a field. It takes the first item of an array, and the key `KEY` of a map."""
     text = ""
     for end, name in enumerate(path):
-        parent, grandparent = types.get(path[:end]), types.get(path[: max(end - 1, 0)])
+        parent = types.get(path[:end])
+        grandparent = types.get(path[: max(end - 1, 0)])
         if parent == "array":
             text += f"[{first_index}]"
         elif parent == "map":

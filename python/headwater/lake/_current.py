@@ -1,7 +1,7 @@
 """Applies the changes of one commit to a table that has one row for each key. Needs pyarrow.
 
 The changes are in memory, and the table is not. The keys of every file are read, and a file that has a changed key is
-written again without it. So readers need no delete files, and a row can move to another day.
+written again without it. This is copy-on-write, so readers need no delete files, and a row can move to another day.
 
 Keys that are bytes are stored in their canonical form, so that a commit compares them without parsing them.
 """
@@ -19,12 +19,12 @@ from headwater._headwater import Plan, TableColumns, TableRows
 from headwater._runtime.waits import sleep
 from headwater._sources.changes import IS_DELETED, KEEP_BAD_ROWS, KEY, Changes, mark_bad_records, row_numbers, warn
 from headwater._sources.names import ACTION, IS_TOMBSTONE, SOURCE_TIME
-from headwater._sources.order import Order, Place, Truncation
+from headwater._sources.order import ChangeTime, Order, Truncation
 from headwater.lake._files import Commit, read_listed
 from headwater.lake._table import DataFile, State, Table, TooManyChangesError
 
 CHANGES_BYTES_MAX = 96 << 20
-# Each comparison hashes all changed keys again, so it covers many stored ones.
+# Stored rows are compared in groups of at least this many, because each comparison hashes all changed keys again.
 COMPARED_ROWS_MIN = 1_000_000
 
 
@@ -39,10 +39,13 @@ def with_bad_records(rows: TableRows, records: Plan, *, keeps_bad: bool) -> Tabl
 class Upsert:
     """The changes between two states of a table.
 
+    A change is *partial* if it has Debezium's placeholder for a value that an update has left unchanged. That value is
+    then copied from the stored row.
+
     Attributes:
-        state: the state of the table after them.
+        state: the state of the table after the changes.
         bad_rows: the number of changes with a bad key or value.
-        has_values: whether there was any record but tombstones.
+        has_values: whether any record was not a tombstone.
     """
 
     def __init__(
@@ -59,38 +62,62 @@ class Upsert:
 
         `is_last` says that no further commit of this run brings later records.
         """
-        self._table, record, self._fields = table, state.record, state.fields
-        self._applied = [Truncation(*each) for each in state.truncations]
-        order = Order(state.topic, max(state.offsets, default=0) + 1, on_unknown_order, warn)
-        changes = self._changes = Changes(plan, order, self._applied, state.has_key_schemas)
-        schema, records, self.bad_rows, self.has_values = pa.schema(state.fields), 0, 0, False
-        changes.add(pa.Table.from_batches([], schema), pa.array([], pa.string()))
-        for batch in batches:
-            if changes.nbytes > CHANGES_BYTES_MAX:
-                raise TooManyChangesError(records)
-            rows = pa.record_batch(batch.convert(state.fields, (record.topic, state.topic)))
-            actions = pa.record_batch(batch)[ACTION]
-            changes.add(pa.table(rows), actions)
-            self.has_values |= pc.equal(actions, IS_TOMBSTONE).false_count > 0
-            records, self.bad_rows = records + len(batch), self.bad_rows + batch.count_bad()
-        truncations = sorted(changes.truncations.values())
-        self._is_truncated = truncations != self._applied
-        self.state = replace(state, truncations=list(map(list, truncations)), has_key_schemas=changes.has_key_schemas)
-        self._stores_canonical_keys = pa.types.is_binary(schema.field(record.key).type)
+        self.bad_rows = 0
+        self.has_values = False
+        self._table = table
+        self._fields = state.fields
+        self._applied_truncations = [Truncation(*values) for values in state.truncations]
 
+        partition_count = max(state.offsets, default=0) + 1
+        order = Order(state.topic, partition_count, on_unknown_order, warn)
+        self._changes = Changes(plan, order, self._applied_truncations, state.has_key_schemas)
+        self._add_records(batches, state)
         if is_last:
-            changes.check_compaction("the next export adds them")
-        latest = changes.finish()
+            self._changes.check_compaction("the next export adds them")
+
+        truncations = sorted(self._changes.truncations.values())
+        self._has_new_truncation = truncations != self._applied_truncations
+        self.state = replace(
+            state,
+            truncations=[list(truncation) for truncation in truncations],
+            has_key_schemas=self._changes.has_key_schemas,
+        )
+        key_type = pa.schema(state.fields).field(state.record.key).type
+        self._stores_canonical_keys = pa.types.is_binary(key_type)
+
+        latest = self._changes.finish()
+        self._complete_changes, self._partial_changes = self._split_partial(latest)
+        # The next four have one entry for each changed key, in the same order.
         keyed = latest.filter(latest[KEY].is_valid()) if latest[KEY].null_count else latest
-        self._keys, self._record_keys = keyed[KEY].combine_chunks(), keyed[record.key]
-        self._places, self._partitions = changes.places(keyed), keyed[record.partition].combine_chunks()
-        # The keys whose stored row is later than their change, which is in another partition.
-        self._overtaken: list[pa.Array] = []
-        live = latest.filter(pc.invert(latest[IS_DELETED]))
-        self._complete, self._partial = live, live[:0]
-        if marks := list(changes.unchanged(live).values()):
-            is_partial = reduce(pc.or_, marks)
-            self._complete, self._partial = live.filter(pc.invert(is_partial)), live.filter(is_partial)
+        self._changed_keys = keyed[KEY].combine_chunks()
+        self._record_keys = keyed[state.record.key]
+        self._partitions = keyed[state.record.partition].combine_chunks()
+        self._change_times = self._changes.change_times(keyed)
+        # The keys whose change is dropped, because their stored row comes from a later record in another partition.
+        self._stale_keys: list[pa.Array] = []
+
+    def _add_records(self, batches: Iterable[TableRows], state: State) -> None:
+        # An empty batch gives the result its columns, even if there are no records.
+        self._changes.add(pa.Table.from_batches([], pa.schema(state.fields)), pa.array([], pa.string()))
+        record_count = 0
+        for batch in batches:
+            if self._changes.nbytes > CHANGES_BYTES_MAX:
+                raise TooManyChangesError(record_count)
+            rows = pa.record_batch(batch.convert(state.fields, (state.record.topic, state.topic)))
+            actions = pa.record_batch(batch)[ACTION]
+            self._changes.add(pa.table(rows), actions)
+            self.has_values |= pc.equal(actions, IS_TOMBSTONE).false_count > 0
+            self.bad_rows += batch.count_bad()
+            record_count += len(batch)
+
+    def _split_partial(self, changes: pa.Table) -> tuple[pa.Table, pa.Table]:
+        """Returns the complete and the partial changes, without deletions."""
+        upserts = changes.filter(pc.invert(changes[IS_DELETED]))
+        placeholders = self._changes.unchanged(upserts)
+        if not placeholders:
+            return upserts, upserts[:0]
+        is_partial = reduce(pc.or_, placeholders.values())
+        return upserts.filter(pc.invert(is_partial)), upserts.filter(is_partial)
 
     def write(self, commit: Commit, outdated: Sequence[DataFile]) -> None:
         """Replaces the files with changed keys, and the `outdated` ones."""
@@ -98,68 +125,93 @@ class Upsert:
         commit.bad_rows = self.bad_rows
 
     def _rows(self, commit: Commit, outdated: set[DataFile]) -> Iterator[TableRows]:
-        filled = []
+        """Yields the rows of the new files, and adds the files that they replace to `commit.removed`."""
+        completed_keys = []
         for file in sorted(self._table.files(), key=lambda file: file.path):
-            stays, has_donors = self._compare(file)
-            if file.rows and file not in outdated and stays.false_count == 0:
+            keep = self._rows_to_keep(file)
+            if file.rows and file not in outdated and keep.false_count == 0:
                 continue
             commit.removed.append(file)
-            for rows in self._read(file, self._fields) if file.rows else ():
-                marks, stays = stays[: len(rows)], stays[len(rows) :]
-                yield from self._stored(rows.filter(marks))
-                if has_donors and len(completed := self._completed(rows.filter(pc.invert(marks)))):
-                    filled.append(completed[KEY].combine_chunks())
-                    yield from self._new(completed)
-        yield from self._new(self._without_keys(self._partial, [*filled, *self._overtaken]))
-        yield from self._new(self._without_keys(self._complete, self._overtaken))
+            if not file.rows:
+                continue
+            for stored in self._read(file, self._fields):
+                keep_in_batch = keep[: len(stored)]
+                keep = keep[len(stored) :]
+                yield from _batches(stored.filter(keep_in_batch))
+                if not len(self._partial_changes):
+                    continue
+                completed = self._complete_from(stored.filter(pc.invert(keep_in_batch)))
+                if len(completed):
+                    completed_keys.append(completed[KEY].combine_chunks())
+                    yield from self._new_rows(completed)
+        # The remaining partial changes have no stored row, so their placeholders become null.
+        yield from self._new_rows(_without_keys(self._partial_changes, [*completed_keys, *self._stale_keys]))
+        yield from self._new_rows(_without_keys(self._complete_changes, self._stale_keys))
 
-    def _without_keys(self, changes: pa.Table, keys: list[pa.Array]) -> pa.Table:
-        return changes.filter(pc.invert(pc.is_in(changes[KEY], pa.concat_arrays(keys)))) if keys else changes
-
-    def _compare(self, file: DataFile) -> tuple[pa.BooleanArray, bool]:
-        """Returns which rows of a file stay, and whether the others may have values that their changes leave out."""
-        record, stays = self.state.record, [pa.array([], pa.bool_())]
-        if not (len(self._keys) or self._is_truncated):
-            return pa.repeat(True, file.rows), False
-        names = [record.key, record.partition, *([record.offset] if self._is_truncated else [])]
-        # Times only order the changes of different partitions.
-        names += [record.timestamp, SOURCE_TIME] if len(self.state.offsets) > 1 else []
-        columns = self._fields.without([name for name in self._fields.names if name not in names])
-        for rows in _joined(self._read(file, columns)):
-            keys = self._keys_of(rows)
+    def _rows_to_keep(self, file: DataFile) -> pa.BooleanArray:
+        """Marks the rows of a file that no change replaces, deletes or truncates."""
+        if not len(self._changed_keys) and not self._has_new_truncation:
+            return pa.repeat(True, file.rows)
+        keep = [pa.array([], pa.bool_())]
+        for stored in _in_large_groups(self._read(file, self._compared_columns())):
+            keys = self._keys_of(stored)
             if self._stores_canonical_keys:
-                self._changes.check_spellings(pa.chunked_array([keys, self._keys]))
-            survives = self._changes.survive_truncations(rows, self._applied)
-            changes = pc.if_else(survives, pc.index_in(keys, self._keys), None)
-            stays.append(pc.and_(survives, pc.or_(changes.is_null(), self._are_later(rows, keys, changes))))
-        return pa.concat_arrays(stays), len(self._partial) > 0
+                self._changes.check_spellings(pa.chunked_array([keys, self._changed_keys]))
+            survives = self._changes.survive_truncations(stored, self._applied_truncations)
+            # For each row, the index of the change with its key. Null if there is none, or if the row is truncated.
+            change_indexes = pc.if_else(survives, pc.index_in(keys, self._changed_keys), None)
+            is_unchanged = change_indexes.is_null()
+            is_newer = self._find_newer_rows(stored, keys, change_indexes)
+            keep.append(pc.and_(survives, pc.or_(is_unchanged, is_newer)))
+        return pa.concat_arrays(keep)
 
-    def _are_later(self, stored: pa.Table, keys: pa.Array, changes: pa.Array) -> pa.Array:
-        """Marks the rows that are later than their change in another partition. `changes` has its number, or null."""
-        partitions = self._partitions.take(changes), stored[self.state.record.partition]
-        is_moved = pc.not_equal(*partitions).fill_null(False).combine_chunks()
+    def _compared_columns(self) -> TableColumns:
+        """Returns the columns that `_rows_to_keep` reads."""
+        record = self.state.record
+        needed = [record.key, record.partition]
+        if self._has_new_truncation:
+            needed.append(record.offset)
+        # Times only order the changes of different partitions.
+        if len(self.state.offsets) > 1:
+            needed += [record.timestamp, SOURCE_TIME]
+        return self._fields.without([name for name in self._fields.names if name not in needed])
+
+    def _find_newer_rows(self, stored: pa.Table, keys: pa.Array, change_indexes: pa.Array) -> pa.Array:
+        """Marks the stored rows that are newer than the change of their key, and adds their keys to `_stale_keys`.
+
+        That is only possible if the key has moved to another partition. Within one, a change is always newer.
+        """
+        change_partitions = self._partitions.take(change_indexes)
+        stored_partitions = stored[self.state.record.partition]
+        is_moved = pc.not_equal(change_partitions, stored_partitions).fill_null(False).combine_chunks()
         if not is_moved.true_count:
             return is_moved
-        changes = changes.filter(is_moved)
-        old, new = self._changes.places(stored.filter(is_moved)), self._places.take(changes)
-        is_later = pa.repeat(False, len(changes))
-        for name in reversed(Place._fields):
-            is_later = pc.if_else(pc.equal(old[name], new[name]), is_later, pc.greater(old[name], new[name]))
-        earlier = pa.table({name: pc.if_else(is_later, new[name], old[name]) for name in Place._fields})
-        later = pa.table({name: pc.if_else(is_later, old[name], new[name]) for name in Place._fields})
-        self._changes.check_moves(self._record_keys.take(changes), earlier, later)
-        is_later = pc.replace_with_mask(is_moved, is_moved, is_later.combine_chunks())
-        self._overtaken.append(keys.filter(is_later))
-        return is_later
 
-    def _completed(self, replaced: pa.Table) -> pa.Table:
-        """Returns the partial changes of these stored rows, with the values that they leave out."""
-        replaced = replaced.filter(self._changes.survive_truncations(replaced, self._applied))
+        moved_indexes = change_indexes.filter(is_moved)
+        stored_times = self._changes.change_times(stored.filter(is_moved))
+        change_times = self._change_times.take(moved_indexes)
+        is_stored_later = _is_later(stored_times, change_times)
+        earlier = _select_times(is_stored_later, change_times, stored_times)
+        later = _select_times(is_stored_later, stored_times, change_times)
+        self._changes.check_moves(self._record_keys.take(moved_indexes), earlier, later)
+
+        # Expands the result for the moved rows to all rows.
+        is_newer = pc.replace_with_mask(is_moved, is_moved, is_stored_later.combine_chunks())
+        self._stale_keys.append(keys.filter(is_newer))
+        return is_newer
+
+    def _complete_from(self, replaced: pa.Table) -> pa.Table:
+        """Returns the partial changes that replace these stored rows, with the stored values for their placeholders."""
+        replaced = replaced.filter(self._changes.survive_truncations(replaced, self._applied_truncations))
         keys = self._keys_of(replaced)
-        partial = self._partial.filter(pc.is_in(self._partial[KEY], keys))
-        donors = replaced.append_column(IS_DELETED, pa.repeat(False, len(keys))).append_column(KEY, keys)
-        donors = donors.filter(pc.is_in(keys, partial[KEY].combine_chunks()))
-        return self._changes.completed(pa.concat_tables([donors, partial]), row_numbers(len(donors) + len(partial)))
+        partial = self._partial_changes.filter(pc.is_in(self._partial_changes[KEY], keys))
+
+        # Treats each stored row as an earlier change of its key.
+        earlier = replaced.append_column(IS_DELETED, pa.repeat(False, len(keys)))
+        earlier = earlier.append_column(KEY, keys)
+        earlier = earlier.filter(pc.is_in(keys, partial[KEY].combine_chunks()))
+        history = pa.concat_tables([earlier, partial])
+        return self._changes.fill_placeholders(history, row_numbers(len(history)))
 
     def _keys_of(self, stored: pa.Table) -> pa.Array:
         if self._stores_canonical_keys:
@@ -171,18 +223,39 @@ class Upsert:
             sleep(0)
             yield pa.table(pa.record_batch(rows.renamed(fields)))
 
-    def _new(self, changes: pa.Table) -> Iterator[TableRows]:
+    def _new_rows(self, changes: pa.Table) -> Iterator[TableRows]:
+        """Converts changes to rows of the table."""
         rows = self._changes.without_placeholders(changes).drop_columns([KEY, IS_DELETED])
         if self._stores_canonical_keys:
-            at = rows.column_names.index(self.state.record.key)
-            rows = rows.set_column(at, rows.field(at), changes[KEY].cast(pa.binary()))
-        return self._stored(rows)
-
-    def _stored(self, rows: pa.Table) -> Iterator[TableRows]:
-        return (TableRows(batch) for batch in rows.to_batches() if len(batch))
+            index = rows.column_names.index(self.state.record.key)
+            rows = rows.set_column(index, rows.field(index), changes[KEY].cast(pa.binary()))
+        return _batches(rows)
 
 
-def _joined(batches: Iterable[pa.Table]) -> Iterator[pa.Table]:
+def _batches(rows: pa.Table) -> Iterator[TableRows]:
+    return (TableRows(batch) for batch in rows.to_batches() if len(batch))
+
+
+def _without_keys(changes: pa.Table, keys: list[pa.Array]) -> pa.Table:
+    if not keys:
+        return changes
+    return changes.filter(pc.invert(pc.is_in(changes[KEY], pa.concat_arrays(keys))))
+
+
+def _is_later(left: pa.Table, right: pa.Table) -> pa.ChunkedArray:
+    """Compares two tables of `ChangeTime` row by row, as Python compares tuples."""
+    is_later = pa.repeat(False, len(left))
+    # The first field that differs decides, so it is applied last.
+    for name in reversed(ChangeTime._fields):
+        is_later = pc.if_else(pc.equal(left[name], right[name]), is_later, pc.greater(left[name], right[name]))
+    return is_later
+
+
+def _select_times(condition: pa.ChunkedArray, if_true: pa.Table, if_false: pa.Table) -> pa.Table:
+    return pa.table({name: pc.if_else(condition, if_true[name], if_false[name]) for name in ChangeTime._fields})
+
+
+def _in_large_groups(batches: Iterable[pa.Table]) -> Iterator[pa.Table]:
     collected: list[pa.Table] = []
     for rows in batches:
         collected.append(rows)

@@ -77,7 +77,7 @@ FEATURES_BY_VERSION = [
     ["columnMapping"],
     ["identityColumns"],
 ]
-# The features that ask nothing more of this writer, unless `RULES` finds that the table uses them.
+# The features that this writer supports, unless `RULES` finds that the table uses them.
 WRITER_FEATURES = {
     *(name for names in FEATURES_BY_VERSION for name in names),
     *("allowColumnDefaults", "deletionVectors", "domainMetadata", "inCommitTimestamp", "timestampNtz"),
@@ -102,10 +102,19 @@ def _application(state: State, partition: int) -> str:
 
 
 def _packed(record: str | None, offset: int) -> dict[str, int]:
-    """Returns a last record as the versions of two `txn`: its distance and its checksum, and its trace. 0 is none."""
-    last, checksum, trace, *_ = (*(record or f"{offset}-0").split("-"), "0")
-    distance = offset - int(last)
-    return {":record": distance << 32 | int(checksum, 16) if 0 < distance < 1 << 31 else 0, ":trace": int(trace, 16)}
+    """Packs a last record into the versions of two `txn` actions, where 0 means none.
+
+    The first has the distance of the record from `offset`, and its checksum. The second has its trace.
+    """
+    if not record:
+        return {":record": 0, ":trace": 0}
+    last_offset, checksum, *traces = record.split("-")
+    distance = offset - int(last_offset)
+    is_packable = 0 < distance < 1 << 31
+    return {
+        ":record": distance << 32 | int(checksum, 16) if is_packable else 0,
+        ":trace": int(traces[0], 16) if traces else 0,
+    }
 
 
 def _unpacked(offset: int, record: int, trace: int | None) -> str:
@@ -119,9 +128,12 @@ class DeltaTable(SharedTable):
         if unquote(store.location) != store.location:
             raise MisuseError(f"deltalake cannot read a table at `{store.location}`", hint="choose a path without `%`")
         super().__init__()
-        self.name, self.scratch, self._store = store.location, store.scratch, store
-        self._version, self._rows = -1, 0
-        # The entry of that version. It differs in a table that was deleted and created again.
+        self.name = store.location
+        self.scratch = store.scratch
+        self._store = store
+        self._version = -1
+        self._rows = 0
+        # The log entry of `_version`. It differs if the table was deleted and created again.
         self._newest_entry: bytes | None = None
         # The number of rows in the files without statistics, by their path.
         self._counted_rows: dict[str, int] = {}
@@ -140,7 +152,8 @@ class DeltaTable(SharedTable):
         """Yields a table that is only valid inside the block."""
         store = self._store
         is_readable = isinstance(store, LocalStore) and not store.unfinished_write()
-        with nullcontext(self.name) if is_readable else self._copy_of_log(version) as path, self._errors():
+        location = nullcontext(self.name) if is_readable else self._copy_of_log(version)
+        with location as path, self._errors():
             yield deltalake.DeltaTable(path, version=version)
 
     @contextmanager
@@ -164,7 +177,8 @@ class DeltaTable(SharedTable):
         with waiting(f"the log of `{self.name}`", after=SLOW_SECONDS), ThreadPoolExecutor(DOWNLOADS_MAX) as pool:
             self._downloads = dict(zip(names, pool.map(download, names), strict=True))
         with scratch_directory(None) as scratch:
-            ((copy := scratch.new_path()) / LOG).mkdir(parents=True)
+            copy = scratch.new_path()
+            (copy / LOG).mkdir(parents=True)
             for name, content in self._downloads.items():
                 (copy / LOG / name).write_bytes(content)
             yield copy
@@ -177,26 +191,30 @@ class DeltaTable(SharedTable):
         is_same = self.state and self._newest_entry and read(_entry(self._version)) == self._newest_entry
         if is_same and not read(_entry(self._version + 1)):
             return
-        self.state, self.gap, self._rows, self._downloads = None, None, 0, {}
-        self._version, self._metadata, self._protocol = -1, {}, {}
+        self.state = None
+        self.gap = None
+        self._rows = 0
+        self._downloads = {}
+        self._version = -1
+        self._metadata = {}
+        self._protocol = {}
         if not self._log_files() or self._load_without_columns():
             self._define(None)
             return
         with self._loaded(None) as table, ExitStack() as others:
-            metadata, protocol = table.metadata(), table.protocol()
-            self._version, self._metadata = (
-                table.version(),
-                {
-                    "id": metadata.id,
-                    "name": metadata.name,
-                    "description": metadata.description,
-                    "createdTime": metadata.created_time,
-                    "format": PARQUET,
-                    "schemaString": table.schema().to_json(),
-                    "partitionColumns": metadata.partition_columns,
-                    "configuration": metadata.configuration,
-                },
-            )
+            metadata = table.metadata()
+            protocol = table.protocol()
+            self._version = table.version()
+            self._metadata = {
+                "id": metadata.id,
+                "name": metadata.name,
+                "description": metadata.description,
+                "createdTime": metadata.created_time,
+                "format": PARQUET,
+                "schemaString": table.schema().to_json(),
+                "partitionColumns": metadata.partition_columns,
+                "configuration": metadata.configuration,
+            }
             parts = {
                 "minReaderVersion": protocol.min_reader_version,
                 "minWriterVersion": protocol.min_writer_version,
@@ -217,7 +235,9 @@ class DeltaTable(SharedTable):
             if "metaData" not in found or json.loads(found["metaData"]["schemaString"])["fields"]:
                 return False
         if found:
-            self._version, self._metadata, self._protocol = version - 1, found["metaData"], found["protocol"]
+            self._version = version - 1
+            self._metadata = found["metaData"]
+            self._protocol = found["protocol"]
         return bool(found)
 
     def _actions(self, version: int) -> list[Action] | None:
@@ -235,11 +255,13 @@ class DeltaTable(SharedTable):
 
     def _stored_state(self) -> State:
         """Tools that manage tables remove the properties that they do not know, so this also searches the log."""
-        stored, version = self._metadata["configuration"].get(STATE_PROPERTY), self._version
-        while stored is None and (actions := self._actions(version := version - 1)):
-            stored = next(
-                (each["metaData"]["configuration"].get(STATE_PROPERTY) for each in actions if "metaData" in each), None
-            )
+        stored = self._metadata["configuration"].get(STATE_PROPERTY)
+        version = self._version - 1
+        while stored is None and (actions := self._actions(version)):
+            metadata = next((action["metaData"] for action in actions if "metaData" in action), None)
+            if metadata is not None:
+                stored = metadata["configuration"].get(STATE_PROPERTY)
+            version -= 1
         if stored is None:
             raise self.foreign_rows_error()
         return State.from_json(stored)
@@ -300,8 +322,8 @@ class DeltaTable(SharedTable):
         for version in range(newest, -1, -1):
             if (actions := self._actions(version)) is None:
                 return newest, False
-            about: Action = next((action["commitInfo"] for action in actions if "commitInfo" in action), {})
-            if differing or about.get("operation") == "RESTORE":
+            commit_info: Action = next((action["commitInfo"] for action in actions if "commitInfo" in action), {})
+            if differing or commit_info.get("operation") == "RESTORE":
                 files = (action.get("add") or action.get("remove") for action in actions)
                 differing ^= {
                     (unquote(each["path"]), (each.get("deletionVector") or {}).get("pathOrInlineDv"))
@@ -309,7 +331,7 @@ class DeltaTable(SharedTable):
                     if each
                 }
                 found = version - 1
-            elif str(about.get("engineInfo")).startswith(ENGINE):
+            elif str(commit_info.get("engineInfo")).startswith(ENGINE):
                 return found, True
         return newest, False
 
@@ -326,7 +348,9 @@ class DeltaTable(SharedTable):
         vectors = ((row["path"], row.get("deletion_vector")) for row in rows)
         self._vectors = {path: vector for path, vector in vectors if vector and vector["pathOrInlineDv"]}
         self._unreadable = dict.fromkeys(self._vectors, HAS_DELETES)
-        names, day, files = self._metadata["partitionColumns"], self._day_finder(self._partition_fields), []
+        names = self._metadata["partitionColumns"]
+        day = self._day_finder(self._partition_fields)
+        files = []
         for row, row_count in zip(rows, self._row_counts(added), strict=True):
             values = {name: _number(row["partition"][name]) for name in names}
             others = tuple(value for name, value in values.items() if name != self.state.day_column)
@@ -336,18 +360,19 @@ class DeltaTable(SharedTable):
     def _other_partition_columns(self, day_column: str | None) -> list[str]:
         return [name for name in self._metadata.get("partitionColumns", ()) if name != day_column]
 
-    def obstacle(self, file: DataFile) -> str | None:
+    def why_not_replaceable(self, file: DataFile) -> str | None:
         assert self.state is not None
         for name, value in zip(self._other_partition_columns(self.state.day_column), file.partition, strict=True):
             if value is not None and name not in self.state.columns.names:
                 return f"another program has given it a value of the partition column `{name}`"
-        return super().obstacle(file)
+        return super().why_not_replaceable(file)
 
-    def completed(self, file: DataFile, rows: TableRows) -> TableRows:
+    def with_partition_values(self, file: DataFile, rows: TableRows) -> TableRows:
         """The files of other programs lack the columns by which the table is partitioned."""
         if not (file.partition and self.state):
             return rows
-        batch, names = pa.record_batch(rows), self._other_partition_columns(self.state.day_column)
+        batch = pa.record_batch(rows)
+        names = self._other_partition_columns(self.state.day_column)
         columns = {name: batch[name] for name in batch.column_names}
         for name, value in zip(names, file.partition, strict=True):
             columns[name] = pa.repeat(pa.scalar(value, self._stored.field(name).type), len(rows))
@@ -391,7 +416,7 @@ class DeltaTable(SharedTable):
     def stored_files(self) -> tuple[Store, list[str]]:
         return self._store, [path for path in self._store.paths() if is_own_data_path(self._metadata["id"], path)]
 
-    def _unseen(self, files: Sequence[DataFile]) -> list[DataFile]:
+    def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         paths = self._store.paths()
         # Another program may have added a file outside the store, by its URL.
         return [file for file in files if unquote(file.path) not in paths and ":/" not in unquote(file.path)]
@@ -424,21 +449,26 @@ class DeltaTable(SharedTable):
 
     def _commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile]) -> None:
         self._store.claim(self.format)
-        now_ms, is_merge = time.time_ns() // 1_000_000, state == self.state
-        operation = ("MERGE" if files else "DELETE") if removed else "OPTIMIZE" if is_merge else "STREAMING UPDATE"
-        about = {"timestamp": now_ms, "operation": operation, "engineInfo": ENGINE + __version__}
-        actions: list[Action] = [{"commitInfo": about | {"operationParameters": {}}}]
+        now_ms = time.time_ns() // 1_000_000
+        if removed:
+            operation = "MERGE" if files else "DELETE"
+        else:
+            operation = "OPTIMIZE" if state == self.state else "STREAMING UPDATE"
+        commit_info = {"timestamp": now_ms, "operation": operation, "engineInfo": ENGINE + __version__}
+        actions: list[Action] = [{"commitInfo": commit_info | {"operationParameters": {}}}]
         metadata = self._next_metadata(state, now_ms)
         protocol = _protocol(self._protocol, metadata)
-        actions += [{"protocol": protocol}] if protocol != self._protocol else []
-        actions += [{"metaData": metadata}] if metadata != self._metadata else []
+        if protocol != self._protocol:
+            actions.append({"protocol": protocol})
+        if metadata != self._metadata:
+            actions.append({"metaData": metadata})
         for at, end in state.offsets.items():
             versions = {"": end} | _packed(state.last_records.get(at), end)
             actions += [
                 {"txn": {"appId": _application(state, at) + name, "version": n}} for name, n in versions.items()
             ]
-        gone = [*((old, False) for old in replaced_files(files)), *((old, True) for old in removed)]
-        rows = self._rows + sum(file.rows for file in files) - sum(old.rows for old, _ in gone)
+        removals = [*((old, False) for old in replaced_files(files)), *((old, True) for old in removed)]
+        rows = self._rows + sum(file.rows for file in files) - sum(old.rows for old, _ in removals)
         actions.append({"txn": {"appId": ROWS_APPLICATION, "version": rows}})
         for file in files:
             path = new_data_path(metadata["id"], state.folder(file.day) if self._day_column else "")
@@ -447,7 +477,7 @@ class DeltaTable(SharedTable):
             added |= {"partitionValues": self._partition_values(file), "dataChange": not file.replaces}
             actions.append({"add": {**added, "modificationTime": now_ms}})
             self._store.upload(file.local, path)
-        for old, is_change in gone:
+        for old, is_change in removals:
             entry = {"path": old.path, "size": old.size, "partitionValues": self._partition_values(old)}
             if vector := self._vectors.get(old.path):
                 entry["deletionVector"] = {name: value for name, value in vector.items() if value is not None}
@@ -455,9 +485,12 @@ class DeltaTable(SharedTable):
         lines = "".join(f"{json.dumps(action)}\n" for action in actions)
         self._store.write_if(_entry(self._version + 1), lines.encode(), None)
         self._newest_entry = lines.encode()
-        self._version, self._metadata, self._protocol = self._version + 1, metadata, protocol
+        self._version = self._version + 1
+        self._metadata = metadata
+        self._protocol = protocol
         self._define(state)
-        self._rows, self.gap = rows, None
+        self._rows = rows
+        self.gap = None
         if self._version and self._version % CHECKPOINT_COMMITS == 0:
             self._checkpoint()
 
@@ -470,12 +503,14 @@ class DeltaTable(SharedTable):
         # deltalake skips a file that lacks the bounds of a column for which it expects them.
         defaults = {STATISTICS_PROPERTY: columns} if columns else {"delta.dataSkippingNumIndexedCols": "0"}
         # The columns of a provisional table can still be dropped.
-        defaults = {} if state.is_provisional else defaults
+        if state.is_provisional:
+            defaults = {}
         if state.is_current:
             defaults["delta.deletedFileRetentionDuration"] = f"interval {KEPT_SECONDS} seconds"
         stored = replace(state, offsets=dict.fromkeys(state.offsets, 0), last_records={}).to_json()
         metadata = metadata | {"configuration": defaults | metadata.get("configuration", {}) | {STATE_PROPERTY: stored}}
-        layout, old = self._layout(state), json.loads(metadata.get("schemaString", "null"))
+        layout = self._layout(state)
+        old = json.loads(metadata.get("schemaString", "null"))
         if (schema := layout.merged(old, json.loads(deltalake.Schema.from_arrow(layout.columns).to_json()))) != old:
             metadata["schemaString"] = json.dumps(schema, separators=(",", ":"))
         partition_columns = [layout.new_partition] if layout.new_partition else metadata.get("partitionColumns", [])
@@ -508,9 +543,12 @@ def _since_checkpoint(names: list[str], version: int | None) -> list[str]:
     """Returns the files of a log from its last complete checkpoint up to a version."""
     names = [name for name in names if version is None or int(name[:20]) <= version]
     # A checkpoint in parts has the names `VERSION.checkpoint.PART.PARTS.parquet`.
-    checkpoints = Counter(
-        (name[:20], int(fields[3]) if len(fields := name.split(".")) > 3 else 1) for name in names if "check" in name
-    )
+    checkpoints: Counter[tuple[str, int]] = Counter()
+    for name in names:
+        if "checkpoint" in name:
+            fields = name.split(".")
+            part_count = int(fields[3]) if len(fields) > 3 else 1
+            checkpoints[name[:20], part_count] += 1
     first = max((start for (start, parts), found in checkpoints.items() if found >= parts), default="")
     return [name for name in names if name >= first]
 
@@ -557,12 +595,16 @@ def _statistics(file: NewFile, schema: pa.Schema, metadata: Action) -> str:
             if pa.types.is_temporal(field.type):
                 values = values.cast(pa.int32() if field.type == pa.date32() else pa.int64())
             found[field.name] = [*pc.min_max(values).as_py().values(), values.null_count]
-    lows, highs, nulls = {}, {}, {}
+    lows = {}
+    highs = {}
+    nulls = {}
     for name, (low, high, null_count) in found.items():
-        nulls[name], type = null_count, schema.field(name).type
+        nulls[name] = null_count
+        type = schema.field(name).type
         # JSON has no infinite numbers.
         if all(each is not None and (not isinstance(each, float) or math.isfinite(each)) for each in (low, high)):
-            lows[name], highs[name] = _bound(low, type, is_upper=False), _bound(high, type, is_upper=True)
+            lows[name] = _bound(low, type, is_upper=False)
+            highs[name] = _bound(high, type, is_upper=True)
     return json.dumps({"numRecords": file.rows, "minValues": lows, "maxValues": highs, "nullCount": nulls})
 
 

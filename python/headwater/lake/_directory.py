@@ -62,12 +62,14 @@ class ParquetDirectory(Table):
     has_schema = False
 
     def __init__(self, store: Store) -> None:
-        self.name, self.scratch, self.store = store.location, store.scratch, store
+        self.name = store.location
+        self.scratch = store.scratch
+        self.store = store
         self._stored: bytes | None = None
         self._manifest: dict[str, Any] = {}
         # Where the loaded manifest is.
         self._folder: str | None = None
-        # A killed writer may have left some.
+        # A killed writer may have left barrier files.
         self._may_have_barriers = True
 
     def _folders_with(self, name: str) -> Iterator[tuple[str, bytes]]:
@@ -78,7 +80,10 @@ class ParquetDirectory(Table):
                     yield folder, content
 
     def refresh(self) -> None:
-        self.state, self._folder, self._stored, self._manifest = None, None, None, {"commit": 0, "files": {}}
+        self.state = None
+        self._folder = None
+        self._stored = None
+        self._manifest = {"commit": 0, "files": {}}
         # The first search can miss a manifest that is being moved.
         if found := self._manifests() or self._manifests():
             # A power failure during the move can leave it in both folders. `recover` then repeats the move.
@@ -87,7 +92,8 @@ class ParquetDirectory(Table):
 
     def _manifests(self) -> list[_Manifest]:
         """Returns the manifests, except for copies in other folders."""
-        found, is_damaged = [], False
+        found = []
+        is_damaged = False
         for folder, stored in self._folders_with(MANIFEST):
             if (text := manifest_text(stored)) is None:
                 is_damaged = True
@@ -120,7 +126,7 @@ class ParquetDirectory(Table):
         column = {**day, "pandas_type": "date", "numpy_type": "date32[day][pyarrow]", "metadata": None}
         return state.columns.with_metadata({"pandas": json.dumps({"index_columns": [], "columns": [column]})})
 
-    def _unseen(self, files: Sequence[DataFile]) -> list[DataFile]:
+    def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         paths = self.store.paths()
         return [file for file in files if file.path not in paths]
 
@@ -147,7 +153,8 @@ class ParquetDirectory(Table):
             for file in files:
                 path = new_data_path(self.format, _folder(state, file.day))
                 # A file that only gets other columns keeps its name, which replaces it atomically in a bucket too.
-                path = file.replaces[0].path if len(file.replaces) == 1 else path
+                if len(file.replaces) == 1:
+                    path = file.replaces[0].path
                 listed[path] = (file.day and file.day.isoformat(), file.rows, file.size)
                 staged[path] = f"{STAGED}/{number}-{new_name(f'{STAGED}/{number}')}"
                 self.store.upload(file.local, staged[path])
@@ -175,11 +182,9 @@ class ParquetDirectory(Table):
         if [each for each, _ in self._folders_with(RESERVED)] == [folder]:
             return folder
         self.refresh()
-        raise (
-            ConflictError
-            if self.state
-            else self.unsupported("an export with another partitioning has started to create it")
-        )
+        if self.state:
+            raise ConflictError
+        raise self.unsupported("an export with another partitioning has started to create it")
 
     def _staged(self) -> dict[str, int]:
         """Returns the staged files, with the numbers of their commits."""
@@ -196,29 +201,31 @@ class ParquetDirectory(Table):
         if isinstance(self.store, LocalStore):
             remove_unfinished(self.store.root / OWN_FOLDER)
         with self.store.locked(self._folder):
-            numbers, home = self._staged(), _manifest_folder(self.state)
-            has_work = numbers or self._folder != home or self._may_have_barriers
+            numbers = self._staged()
+            manifest_folder = _manifest_folder(self.state)
+            has_work = numbers or self._folder != manifest_folder or self._may_have_barriers
             if has_work and self.store.read(self._folder + MANIFEST) != self._stored:
                 # Another writer has already completed the loaded commit.
                 return
             # Files with a higher number belong to a commit that another writer is preparing.
-            left = {staged for staged, number in numbers.items() if number <= self._manifest["commit"]}
-            self._publish_all(left)
+            unpublished = {staged for staged, number in numbers.items() if number <= self._manifest["commit"]}
+            self._publish_all(unpublished)
             self._remove_barriers()
-            for staged in left:
+            for staged in unpublished:
                 self.store.delete(staged)
-            if self._folder != home:
-                self._move_manifest(self._folder, home)
+            if self._folder != manifest_folder:
+                self._move_manifest(self._folder, manifest_folder)
 
-    def _publish_all(self, left: set[str]) -> None:
+    def _publish_all(self, unpublished: set[str]) -> None:
         """Gives these staged files their names, and deletes the files that the loaded commit has replaced."""
         folders: dict[str, dict[str, str]] = defaultdict(dict)
         added: dict[str, str] = {}
         old = set(self._manifest["replaced"])
         gone = old - self._manifest["files"].keys()
         for path, staged in self._manifest["staged"].items():
-            if staged in left:
-                (folders[dirname(path)] if gone or path in old else added)[path] = staged
+            if staged in unpublished:
+                target = folders[dirname(path)] if gone or path in old else added
+                target[path] = staged
         for folder in set(map(dirname, gone)) - set(map(dirname, self._manifest["staged"])):
             if any(f"{folder}/{name}" in gone for name in self.store.names(folder)):
                 folders[folder] = {}
@@ -241,7 +248,7 @@ class ParquetDirectory(Table):
         self.store.write(self._barrier(folder), BARRIER_TEXT)
 
     def _remove_barriers(self) -> None:
-        """Removes those of the loaded commit, which must be complete, and of earlier ones."""
+        """Removes the barrier files of the loaded commit, which must be complete, and of earlier ones."""
         if not self._may_have_barriers:
             return
         # A listing does not enter a folder that is a link.
@@ -291,7 +298,8 @@ def replacing(table: Table) -> Iterator[Table]:
     with scratch_directory(store.root.parent) as scratch:
         root = scratch.new_path() / "table"
         root.mkdir(parents=True)
-        yield (new := ParquetDirectory(LocalStore(root, is_private=True)))
+        new = ParquetDirectory(LocalStore(root, is_private=True))
+        yield new
         new.refresh()
         if new.state is None:
             raise MisuseError(
@@ -323,7 +331,8 @@ def _exchange_folder(store: LocalStore, folder: str, staged: dict[str, str], rem
         return False
     # Inside the table, readers of `**/*.parquet` would find the files twice.
     with scratch_directory(store.root.parent) as scratch:
-        (copy := scratch.new_path()).mkdir()
+        copy = scratch.new_path()
+        copy.mkdir()
         shutil.copymode(live, copy)
         for path, source in ({path: path for path in entries.keys() - removed} | staged).items():
             os.link(store.root / source, copy / basename(path))

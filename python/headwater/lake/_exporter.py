@@ -96,7 +96,8 @@ class Exporter(Runnable["_ExportWorker", Progress]):
                 )
         self._clients = Clients(cluster, read.config)  # type: ignore[arg-type]
         self._can_follow = read.end is None and not is_offline
-        self._commit_seconds, self._dead_letters = seconds("commit_interval", commit_interval, 0.001), dead_letters
+        self._commit_seconds = seconds("commit_interval", commit_interval, 0.001)
+        self._dead_letters = dead_letters
         feed = Feed(topic, cluster, replace(read, config=self._clients.for_scans))
         # Otherwise each commit would connect to the registry, and fetch the same schemas again.
         feed.schemas = SchemaCache(read.schema_registry, keeps_own=False)
@@ -130,11 +131,13 @@ class _DeadLetters:
     """Sends bad records to a topic. It keeps its producer from one commit to the next."""
 
     def __init__(self, clients: Clients, topic: str) -> None:
-        self._clients, self._topic = clients, topic
+        self._clients = clients
+        self._topic = topic
         self._producer: Producer | None = None
 
     def send(self, records: list[BadRecord]) -> None:
-        topic, limit = self._topic, DEAD_LETTER_BYTES_MAX
+        topic = self._topic
+        limit = DEAD_LETTER_BYTES_MAX
         with waiting(f"the topic `{topic}`"), sending_dead_letters():
             if self._producer is None:
                 with self._clients.admin() as admin:
@@ -160,8 +163,8 @@ class _ExportWorker(Worker):
         super().__init__(exporter._label, log)
         self._exporter = exporter
         self._dead_letters = _DeadLetters(exporter._clients, exporter._dead_letters) if exporter._dead_letters else None
-        set_aside = self._dead_letters.send if self._dead_letters else None
-        self.transfer = Transfer(exporter._settings, set_aside, on_commit=self.succeeded)
+        send_dead_letters = self._dead_letters.send if self._dead_letters else None
+        self.transfer = Transfer(exporter._settings, send_dead_letters, on_commit=self.succeeded)
 
     def close(self) -> None:
         if self._dead_letters:
@@ -180,7 +183,8 @@ class _ExportWorker(Worker):
             )
         due = 0.0
         while not self.stopping.is_set():
-            goals, now = self.open_goals(), time.monotonic()
+            goals = self.open_goals()
+            now = time.monotonic()
             if goals or (self.is_following and (now >= due or self.transfer.has_full_commit())):
                 with storage_errors():
                     self.transfer.catch_up(is_following=self.is_following)

@@ -48,10 +48,12 @@ def read(table: Table, file: DataFile, columns: TableColumns, before: State, aft
         return source.read(end - start)
 
     def migrated(rows: TableRows) -> TableRows:
-        own = rows.convert(before.columns) if before.original_columns or day_column else rows
-        changed = _named_for_table(
-            migration.rows(own.renamed(before.fields) if before.original_columns else own), after
-        )
+        fields = rows
+        if before.original_columns or day_column:
+            fields = fields.convert(before.columns)
+        if before.original_columns:
+            fields = fields.renamed(before.fields)
+        changed = _named_for_table(migration.rows(fields), after)
         return with_column_of(changed, rows, day_column) if day_column else changed
 
     migration = Migration(before.inference, after.inference)
@@ -63,11 +65,12 @@ def read(table: Table, file: DataFile, columns: TableColumns, before: State, aft
         from headwater.lake._arrow import with_column_of, with_day_column
 
         stored = with_day_column(stored, day_column)
-    rows_max = min(READ_ROWS_MAX, 1 + NULL_BYTES_MAX // (16 * max(len(columns.types()), len(stored.types()), 1)))
+    field_count = max(len(columns.types()), len(stored.types()), 1)
+    rows_max = min(READ_ROWS_MAX, 1 + NULL_BYTES_MAX // (16 * field_count))
     with table.open(file) as source:
         try:
             reader = TableReader(source.seek(0, os.SEEK_END), read_range, stored, rows_max)
-            batches = (table.completed(file, rows) for rows in reader)
+            batches = (table.with_partition_values(file, rows) for rows in reader)
             for rows in map(migrated, batches) if is_outdated else batches:
                 yield rows.convert(columns, (before.record.topic, before.topic))
         except StorageError as error:
@@ -75,7 +78,9 @@ def read(table: Table, file: DataFile, columns: TableColumns, before: State, aft
 
 
 def read_listed(table: Table, file: DataFile, columns: TableColumns, after: State) -> Iterator[TableRows]:
-    """Like `read`, for a commit. Tells a missing file from one that another writer has replaced."""
+    """Like `read`, for a commit. Raises `ConflictError` if another writer has replaced the file, and `MissingFileError`
+    if it is still listed.
+    """
     assert table.state is not None
     try:
         yield from read(table, file, columns, table.state, after)
@@ -88,7 +93,8 @@ def read_listed(table: Table, file: DataFile, columns: TableColumns, after: Stat
 
 def inexact_columns(table: Table, before: State, after: State) -> list[str]:
     """Returns the fields with a stored number that their new type would change. Reads only their columns."""
-    in_table, inexact = dict(zip(after.fields.names, after.columns.names, strict=True)), []
+    in_table = dict(zip(after.fields.names, after.columns.names, strict=True))
+    changed_names = []
     for name in with_wider_numbers(before.fields, after.fields):
         column = after.columns.without([other for other in after.columns.names if other != in_table[name]])
         try:
@@ -97,8 +103,8 @@ def inexact_columns(table: Table, before: State, after: State) -> list[str]:
                 with suppress(FileNotFoundError):
                     deque(read(table, file, column, before, after), maxlen=0)
         except MisuseError:
-            inexact.append(name)
-    return inexact
+            changed_names.append(name)
+    return changed_names
 
 
 def _named_for_table(rows: TableRows, state: State) -> TableRows:
@@ -113,7 +119,7 @@ class Encoding(NamedTuple):
 
 
 # The day and the partition of a file.
-_Place = tuple[date | None, Partition]
+_FileKey = tuple[date | None, Partition]
 
 
 @dataclass
@@ -136,13 +142,17 @@ class Commit:
         self.bad_rows = 0
         self.has_lookalikes = state.has_lookalikes
         self._first_day = first_day
-        self._table, self._state, self._scratch, self._encoding = table, state, scratch, encoding
+        self._table = table
+        self._state = state
+        self._scratch = scratch
+        self._encoding = encoding
         self._columns = table.begin(state).without_json()
-        self._open: dict[_Place, _OpenFile] = {}
+        self._open: dict[_FileKey, _OpenFile] = {}
 
     def rewrite(self, files: Sequence[DataFile]) -> None:
         """Replaces files of the same partition with a single one that has the current columns."""
-        day, first = files[0].day, len(self.files)
+        day = files[0].day
+        first = len(self.files)
         batches = (rows for file in files for rows in read_listed(self._table, file, self._columns, self._state))
         self._write(day, batches)
         self._finish_all()
@@ -153,14 +163,14 @@ class Commit:
     def append(self, batches: Iterable[TableRows]) -> None:
         """Writes new rows to the files of their days."""
         bytes_max = SMALL_BYTES_MAX if self._state.is_current else FILE_BYTES_MAX
-        for day, group in groupby(self._kept(batches), key=lambda pair: pair[0]):
+        for day, group in groupby(self._unexpired(batches), key=lambda pair: pair[0]):
             self._write(day, (rows for _, rows in group), bytes_max)
         self._finish_all()
         if not (self.files or self._table.has_schema) and self._leaves_no_file():
             # Readers of a directory need at least one file, even if it has no rows. pyarrow also needs one day.
             self._finish((EPOCH if self._state.partition_by else None, ()))
 
-    def _kept(self, batches: Iterable[TableRows]) -> Iterator[tuple[date | None, TableRows]]:
+    def _unexpired(self, batches: Iterable[TableRows]) -> Iterator[tuple[date | None, TableRows]]:
         """Counts new rows, and yields those that have not expired, with their day."""
         column = self._state.partition_by
         for day, rows in _by_day(batches, column) if column else ((None, rows) for rows in batches):
@@ -176,13 +186,13 @@ class Commit:
             return len(self.removed) == len(self._table.files())
         return not (self._table.state or self._state.partition_by)
 
-    def _file(self, place: _Place) -> _OpenFile:
-        if place not in self._open:
+    def _file(self, key: _FileKey) -> _OpenFile:
+        if key not in self._open:
             if len(self._open) >= UNFINISHED_FILES_MAX:
                 self._finish(next(reversed(self._open)))
             path = self._scratch.new_path()
-            self._open[place] = _OpenFile(path, TableFile(path, self._columns, *self._encoding))
-        return self._open[place]
+            self._open[key] = _OpenFile(path, TableFile(path, self._columns, *self._encoding))
+        return self._open[key]
 
     def _write(self, day: date | None, batches: Iterable[TableRows], bytes_max: int | None = None) -> None:
         """Writes rows of one day. With `bytes_max`, they are new ones, so rows of other days can follow."""
@@ -196,14 +206,14 @@ class Commit:
             elif len(self._open) > 1 or (bytes_max and self._state.partition_by):
                 file.writer.end_row_group()
 
-    def _finish(self, place: _Place) -> None:
-        file = self._file(place)
-        del self._open[place]
-        self.files.append(NewFile(file.path, place[0], file.rows, file.writer.finish(), partition=place[1]))
+    def _finish(self, key: _FileKey) -> None:
+        file = self._file(key)
+        del self._open[key]
+        self.files.append(NewFile(file.path, key[0], file.rows, file.writer.finish(), partition=key[1]))
 
     def _finish_all(self) -> None:
-        for place in list(self._open):
-            self._finish(place)
+        for key in list(self._open):
+            self._finish(key)
 
 
 @contextmanager
@@ -214,8 +224,10 @@ def committing(table: Table, state: State, encoding: Encoding, first_day: date =
         try:
             yield commit
             _check_replaceable(table, [*replaced_files(commit.files), *commit.removed])
-            state = replace(state, has_deleted_rows=True) if commit.expired_rows else state
-            state = replace(state, has_bad_rows=True) if commit.bad_rows else state
+            if commit.expired_rows:
+                state = replace(state, has_deleted_rows=True)
+            if commit.bad_rows:
+                state = replace(state, has_bad_rows=True)
             table.commit(replace(state, has_lookalikes=commit.has_lookalikes), commit.files, commit.removed)
         except (OSError, StorageError):
             if scratch.path.exists():
@@ -226,9 +238,9 @@ def committing(table: Table, state: State, encoding: Encoding, first_day: date =
 
 def _check_replaceable(table: Table, files: Sequence[DataFile]) -> None:
     for file in files:
-        if obstacle := table.obstacle(file):
+        if reason := table.why_not_replaceable(file):
             raise MisuseError(
-                f"cannot replace the file `{file.path}` of the table `{table.name}`: {obstacle}",
+                f"cannot replace the file `{file.path}` of the table `{table.name}`: {reason}",
                 hint="move such values to another table and drop their column, or avoid a change of types with "
                 '`value_schema` and `bad_rows="column"`',
                 arguments={"value_schema": None, "bad_rows": "column"},
@@ -239,7 +251,8 @@ def collected(batches: Iterable[TableRows]) -> Iterator[list[TableRows]]:
     """Yields the batches in groups of about `SORT_BYTES_MAX`."""
     remaining = iter(batches)
     for first in remaining:
-        group, size = [first], first.nbytes
+        group = [first]
+        size = first.nbytes
         while size < SORT_BYTES_MAX and (rows := next(remaining, None)) is not None:
             group.append(rows)
             size += rows.nbytes

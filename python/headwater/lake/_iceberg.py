@@ -94,7 +94,8 @@ class IcebergTable(SharedTable):
         self._rows = 0
         self._catalog: Catalog
         if isinstance(catalog, Store):
-            self.scratch, self._catalog = catalog.scratch, DirectoryCatalog(catalog, storage_options)
+            self.scratch = catalog.scratch
+            self._catalog = DirectoryCatalog(catalog, storage_options)
         else:
             self._catalog = open_catalog(catalog, storage_options)
 
@@ -105,7 +106,8 @@ class IcebergTable(SharedTable):
         return catalog_errors(f"{action} the table `{self.name}`", self._catalog.properties, vended, denied=denied)
 
     def _load(self) -> PyIcebergTable | None:
-        catalog, self._loaded_at = self._catalog, time.monotonic()
+        catalog = self._catalog
+        self._loaded_at = time.monotonic()
         hint = "ask for the right to read it; some catalogs also deny a table that does not exist, so create it empty"
         with self._errors("load", hint), suppress(exceptions.NoSuchTableError, exceptions.NoSuchNamespaceError):
             return catalog.load() if isinstance(catalog, DirectoryCatalog) else catalog.load_table(self.name)
@@ -122,7 +124,9 @@ class IcebergTable(SharedTable):
         self._use(self._load())
 
     def _use(self, table: PyIcebergTable | None) -> None:
-        self._table, self.gap, self._retypings = table, None, 0
+        self._table = table
+        self.gap = None
+        self._retypings = 0
         if table is None:
             self._set_definition(pa.schema([]), (), None, is_planned=False)
             return
@@ -135,9 +139,11 @@ class IcebergTable(SharedTable):
         """Returns the stored state, and whether its first commit is still to come."""
         history = list(ancestors_of(table.current_snapshot(), table.metadata))
         positions = (snapshot.summary[POSITION_PROPERTY] for snapshot in history if snapshot.summary)
-        in_history, properties = next(filter(None, positions), None), table.properties
+        in_history = next(filter(None, positions), None)
+        properties = table.properties
         if not (in_history or POSITION_PROPERTY in properties or _rows(table)):
-            return State.from_json(properties[STATE_PROPERTY]) if STATE_PROPERTY in properties else None, True
+            planned = State.from_json(properties[STATE_PROPERTY]) if STATE_PROPERTY in properties else None
+            return planned, True
         properties = self._own_properties(table)
         last = json.loads(properties[POSITION_PROPERTY])
         position = json.loads(in_history) if in_history else last
@@ -145,7 +151,7 @@ class IcebergTable(SharedTable):
         # A rollback keeps the newest columns, and the old files have no values for one whose type has changed.
         if position.get("retypings", 0) != self._retypings:
             raise self.unsupported("it was rolled back to a snapshot in which a column had another type")
-        if not (in_history or _follows(table, history, last.get("snapshot_id"))):
+        if not (in_history or _descends_from(table, history, last.get("snapshot_id"))):
             self.check_rows(_rows(table), position["rows"])
         checkpoint = {name: position[name] for name in ("topic_id", "offsets", "last_records") if name in position}
         return State.from_json(properties[STATE_PROPERTY], **checkpoint), False
@@ -167,7 +173,8 @@ class IcebergTable(SharedTable):
     def entries(self) -> list[DataFile]:
         if not (self._table and (snapshot := self._table.current_snapshot())):
             return []
-        table, io = self._table, self._io()
+        table = self._table
+        io = self._io()
         with self._errors():
             found = [entry.data_file for each in snapshot.manifests(io) for entry in each.fetch_manifest_entry(io)]
             self._files = {file.file_path: file for file in found if file.content == manifest.DataFileContent.DATA}
@@ -196,20 +203,21 @@ class IcebergTable(SharedTable):
             return cast("IO[bytes]", self._io().new_input(file.path).open())
         raise FileNotFoundError(file.path)
 
-    def obstacle(self, file: DataFile) -> str | None:
+    def why_not_replaceable(self, file: DataFile) -> str | None:
         assert self._table is not None
         if self._files[file.path].spec_id in _specs_without_source(self._table):
             return "it is partitioned by a column that was dropped, so another program must rewrite it first"
-        return super().obstacle(file)
+        return super().why_not_replaceable(file)
 
     def stored_files(self) -> tuple[Store, list[str]] | None:
         # A tag or a second branch asks to keep the files of its snapshot.
         if not (self._table and isinstance(self._catalog, DirectoryCatalog)) or len(self._table.metadata.refs) > 1:
             return None
-        store, table_id = self._catalog.store, str(self._table.metadata.table_uuid)
+        store = self._catalog.store
+        table_id = str(self._table.metadata.table_uuid)
         return store, [path for path in store.paths() if is_own_data_path(table_id, path)]
 
-    def _unseen(self, files: Sequence[DataFile]) -> list[DataFile]:
+    def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         if isinstance(self._catalog, DirectoryCatalog):
             paths = self._catalog.store.paths()
             return [file for file in files if file.path.removeprefix(f"{self.name}/") not in paths]
@@ -226,12 +234,13 @@ class IcebergTable(SharedTable):
             raise self.unsupported(f"pyiceberg cannot compute its partition field `{unknown[0].name}`")
         # This is the default of Iceberg's other libraries. It is not stored.
         properties = {"commit.manifest-merge.enabled": "true"} | table.properties
-        if (lost := _specs_without_source(table)) and (snapshot := table.current_snapshot()):
+        if (orphaned_specs := _specs_without_source(table)) and (snapshot := table.current_snapshot()):
             with self._errors():
-                if any(each.partition_spec_id in lost for each in snapshot.manifests(self._io())):
+                if any(each.partition_spec_id in orphaned_specs for each in snapshot.manifests(self._io())):
                     properties["commit.manifest-merge.enabled"] = "false"
         table.metadata = table.metadata.model_copy(update={"properties": properties})
-        self._transaction, self._next = table.transaction(), self._layout(state)
+        self._transaction = table.transaction()
+        self._next = self._layout(state)
         # Readers fail at a table that has lost the source of an earlier partitioning.
         earlier = [_partition_fields(spec, table.schema()) for spec in table.specs().values()]
         self._check_not_retyped(self._next, [each.source for fields in earlier for each in fields if each.source])
@@ -259,7 +268,8 @@ class IcebergTable(SharedTable):
             self._use(self._catalog.stage(schema=schema, partition_spec=spec, properties=properties))
         else:
             properties["format-version"] = str(FORMAT_VERSION_MAX)
-            properties |= {"write.metadata.delete-after-commit.enabled": "true"} if state.is_current else {}
+            if state.is_current:
+                properties["write.metadata.delete-after-commit.enabled"] = "true"
             create_table(self._catalog, self.name, schema=schema, partition_spec=spec, properties=properties)
             self.refresh()
         if self._table is None:
@@ -273,21 +283,25 @@ class IcebergTable(SharedTable):
         return self._table
 
     def _change_columns(self, metadata: TableMetadata) -> None:
-        layout, ids = self._next, count(metadata.last_column_id + 1)
+        layout = self._next
+        ids = count(metadata.last_column_id + 1)
         stored = json.loads(metadata.schema().model_dump_json())
         changed = layout.merged(stored, json.loads(Catalog._convert_schema_if_needed(layout.columns).model_dump_json()))
         if changed == stored:
             return
         # Iceberg cannot change `long` to `double`, so the rewritten files get a new column with the old name.
         new_ids: dict[int, int] = {}
-        fields = [_numbered(each, ids, new_ids, is_new=each["name"] in layout.retyped) for each in changed["fields"]]
+        fields = [
+            _with_new_ids(each, ids, new_ids, is_new=each["name"] in layout.retyped) for each in changed["fields"]
+        ]
         keys = [new_ids.get(id, id) for id in metadata.schema().identifier_field_ids]
         schema_id = max(each.schema_id for each in metadata.schemas) + 1
         schema = Schema.model_validate({"fields": fields, "schema-id": schema_id, "identifier-field-ids": keys})
         same = next((each.schema_id for each in metadata.schemas if each == schema), None)
         updates: list[Any] = [update.AddSchemaUpdate(schema=schema)] if same is None else []
         updates.append(update.SetCurrentSchemaUpdate.model_validate({"schema-id": -1 if same is None else same}))
-        order, known = metadata.sort_order_by_id(metadata.default_sort_order_id), schema.field_ids
+        order = metadata.sort_order_by_id(metadata.default_sort_order_id)
+        known = schema.field_ids
         if order and any(each.source_id not in known for each in order.fields):
             moved = [
                 each.model_copy(update={"source_id": new_ids.get(each.source_id, each.source_id)})
@@ -310,11 +324,13 @@ class IcebergTable(SharedTable):
     def split(self, batches: Iterable[TableRows], day: date | None) -> Iterator[tuple[Partition, TableRows]]:
         fields = self._next_fields
         if day and [each[:2] for each in fields] == [((self._day_column,), "identity")]:
-            return ((((day - EPOCH).days,), rows) for _, rows in self._split(batches, ()))
+            partition = ((day - EPOCH).days,)
+            return ((partition, rows) for _, rows in self._split(batches, ()))
         return self._split(batches, fields)
 
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
-        rewritten, added = [file for file in files if file.replaces], [file for file in files if not file.replaces]
+        rewritten = [file for file in files if file.replaces]
+        added = [file for file in files if not file.replaces]
         with self._committing(state):
             if rewritten:
                 assert self.state is not None
@@ -331,7 +347,8 @@ class IcebergTable(SharedTable):
 
     @contextmanager
     def _committing(self, state: State) -> Iterator[None]:
-        table, transaction = self._transaction._table, self._transaction
+        table = self._transaction._table
+        transaction = self._transaction
         if isinstance(self._catalog, DirectoryCatalog):
             self._catalog.store.claim(self.format)
         self._io()
@@ -389,7 +406,8 @@ class IcebergTable(SharedTable):
         self, operation: Operation, state: State, added: Sequence[NewFile], removed: Sequence[DataFile]
     ) -> None:
         """Adds a snapshot to the transaction. Its rows end at the offsets of `state`."""
-        transaction, metadata = self._transaction, self._transaction.table_metadata
+        transaction = self._transaction
+        metadata = self._transaction.table_metadata
         entries = [self._uploaded(file, state, metadata) for file in added]
         self._rows += sum(file.rows for file in added) - sum(file.rows for file in removed)
         has_new_ids = bool(self._next.retyped and self.state and not self.state.is_provisional)
@@ -397,11 +415,12 @@ class IcebergTable(SharedTable):
         position = {**checkpoint, "retypings": self._retypings + has_new_ids, "rows": self._rows}
         properties = {POSITION_PROPERTY: json.dumps(position)}
         self._io()
-        with (
-            _Removal(operation, transaction, properties)
-            if removed
-            else transaction.update_snapshot(properties).merge_append()
-        ) as snapshot:
+        writer: Any
+        if removed:
+            writer = _Removal(operation, transaction, properties)
+        else:
+            writer = transaction.update_snapshot(properties).merge_append()
+        with writer as snapshot:
             for old in removed:
                 snapshot.delete_data_file(self._files[old.path])
             for entry in entries:
@@ -452,10 +471,10 @@ def _column_errors() -> Iterator[None]:
         ) from None
 
 
-def _numbered(field: JsonType, ids: Iterator[int], new_ids: dict[int, int], *, is_new: bool) -> JsonType:
+def _with_new_ids(field: JsonType, ids: Iterator[int], new_ids: dict[int, int], *, is_new: bool) -> JsonType:
     """Gives an id to the parts of a field that have none, or to all if it `is_new`. Adds the changes to `new_ids`."""
     if isinstance(field, list):
-        return [_numbered(each, ids, new_ids, is_new=is_new) for each in field]
+        return [_with_new_ids(each, ids, new_ids, is_new=is_new) for each in field]
     if not isinstance(field, dict):
         return field
     numbered = {}
@@ -463,7 +482,7 @@ def _numbered(field: JsonType, ids: Iterator[int], new_ids: dict[int, int], *, i
         if key in ("id", "element-id", "key-id", "value-id") and (is_new or value < 0):
             numbered[key] = new_ids[value] = next(ids)
         else:
-            numbered[key] = _numbered(value, ids, new_ids, is_new=is_new)
+            numbered[key] = _with_new_ids(value, ids, new_ids, is_new=is_new)
     return numbered
 
 
@@ -490,7 +509,7 @@ def _specs_without_source(table: PyIcebergTable) -> set[int]:
     return {id for id, spec in table.specs().items() if any(each.source_id not in known for each in spec.fields)}
 
 
-def _follows(table: PyIcebergTable, history: list[Snapshot], snapshot_id: int | None) -> bool:
+def _descends_from(table: PyIcebergTable, history: list[Snapshot], snapshot_id: int | None) -> bool:
     """Returns whether the current snapshot certainly descends from one that has expired."""
     if not (history and snapshot_id):
         return False
@@ -499,7 +518,7 @@ def _follows(table: PyIcebergTable, history: list[Snapshot], snapshot_id: int | 
 
 
 def _expired_snapshots(metadata: TableMetadata) -> list[int]:
-    """Returns the snapshots that were replaced longer ago than the table keeps them. Others' branches keep theirs."""
+    """Returns the snapshots that were replaced longer ago than the table keeps them. Skips those of other branches."""
     kept_ms = int(metadata.properties.get("history.expire.max-snapshot-age-ms", 1000 * KEPT_SECONDS))
     kept_min = max(int(metadata.properties.get("history.expire.min-snapshots-to-keep", 1)), 1)
     main = {each.snapshot_id for each in ancestors_of(metadata.current_snapshot(), metadata)}
@@ -513,7 +532,8 @@ def _expired_snapshots(metadata: TableMetadata) -> list[int]:
         if each.snapshot_id in main or (each.summary and each.summary[POSITION_PROPERTY])
     ]
     own.sort(key=lambda each: (each.sequence_number, each.timestamp_ms))
-    pairs, limit = list(pairwise(own))[: max(len(own) - kept_min, 0)], time.time() * 1000 - kept_ms
+    pairs = list(pairwise(own))[: max(len(own) - kept_min, 0)]
+    limit = time.time() * 1000 - kept_ms
     return [one.snapshot_id for one, later in pairs if later.timestamp_ms < limit and one.snapshot_id not in named]
 
 
@@ -565,7 +585,9 @@ def _with_ids(type: pa.DataType, iceberg: Any) -> pa.DataType:
 
 def _entry(file: NewFile, path: str, columns: pa.Schema, metadata: Any) -> manifest.DataFile:
     """Returns the entry of a file in a manifest."""
-    lows, highs, nulls = {}, {}, {}
+    lows = {}
+    highs = {}
+    nulls = {}
     for field, low, high, null_count in bounds(file, columns):
         column = metadata.schema().find_field(field.name)
         lows[column.field_id] = to_bytes(column.field_type, low)

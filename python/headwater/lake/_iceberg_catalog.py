@@ -88,7 +88,8 @@ class DirectoryCatalog(NoopCatalog):
             # We are so far behind that this version had already been deleted, so the write did not conflict.
             self.store.delete(_file(self._version + 1))
             raise ConflictError
-        self._version, self._metadata = self._version + 1, metadata
+        self._version = self._version + 1
+        self._metadata = metadata
         self.update_hint()
         if self._version > SNAPSHOTS_MAX + 1:
             self.store.delete(_file(self._version - SNAPSHOTS_MAX - 1))

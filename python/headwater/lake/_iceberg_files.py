@@ -38,7 +38,8 @@ class Buckets:
     """Opens the buckets of one table, and keeps their connections and credentials from one commit to the next."""
 
     def __init__(self, storage_options: StorageOptions, home: BucketStore | None = None) -> None:
-        self._given, self._home = storage_options, home
+        self._given = storage_options
+        self._home = home
         self._open: dict[str, tuple[StorageOptions, BucketStore]] = {}
 
     def find(self, url: str, properties: Mapping[str, Any]) -> tuple[BucketStore, str] | None:
@@ -50,7 +51,8 @@ class Buckets:
         if not self._given and any(re.match(rf"({scopes})\.", name) for name in properties.keys() - FROM_CATALOG):
             return None
         own = {option: properties[name] for name, option in FROM_CATALOG.items() if option and name in properties}
-        root, options = f"{scheme}//{authority}", self._given or own
+        root = f"{scheme}//{authority}"
+        options = self._given or own
         if root not in self._open or self._open[root][0] != options:
             self._open[root] = options, BucketStore(root, options)
         return self._open[root][1], path
@@ -104,7 +106,8 @@ class TableFileIO(PyArrowFileIO):
 class _Object(InputFile, OutputFile):
     def __init__(self, location: str, store: BucketStore, path: str) -> None:
         super().__init__(location)
-        self.store, self.path = store, path
+        self.store = store
+        self.path = path
         self.size: int | None = None
 
     def __len__(self) -> int:
@@ -131,10 +134,12 @@ class _Upload:
     """Collects the content of an object in a temporary file. Only `close` stores it."""
 
     def __init__(self, target: _Object) -> None:
-        self._target, self._stack = target, ExitStack()
+        self._target = target
+        self._stack = ExitStack()
         self._local = self._stack.enter_context(scratch_directory(None)).new_path()
         self._file = self._stack.enter_context(self._local.open("wb"))
-        self.write, self.tell = self._file.write, self._file.tell
+        self.write = self._file.write
+        self.tell = self._file.tell
 
     def close(self) -> None:
         with self._stack:

@@ -89,7 +89,7 @@ class SharedTable(Table):
     _stored: pa.Schema = pa.schema([])
     _partition_fields: Sequence[PartitionField] = ()
     # The state whose columns the export has added to the table. Unlike `state`, it can precede the first commit.
-    _earlier: State | None = None
+    _last_state: State | None = None
 
     def __init__(self) -> None:
         # Why the rows of a file cannot be read, by its path. `entries` updates it.
@@ -100,13 +100,15 @@ class SharedTable(Table):
     def _set_definition(
         self, stored: pa.Schema, partition_fields: Sequence[PartitionField], state: State | None, *, is_planned: bool
     ) -> None:
-        """Takes the loaded columns, and the stored state. One that `is_planned` has not been committed."""
+        """Sets the loaded columns and the stored state. `is_planned` says that the state has no commit yet."""
         if state and not is_planned:
             state = _reconciled(state, stored)
-        has_same_columns = state and self._earlier and state.columns == self._earlier.columns
+        has_same_columns = state and self._last_state and state.columns == self._last_state.columns
         if not (has_same_columns and stored.equals(self._stored, check_metadata=True)):
             self._foreign_columns = {}
-        self._stored, self._partition_fields, self._earlier = stored, partition_fields, state
+        self._stored = stored
+        self._partition_fields = partition_fields
+        self._last_state = state
         self.state = None if is_planned else state
 
     def column_names(self) -> list[str]:
@@ -125,17 +127,17 @@ class SharedTable(Table):
     def adapted(self, state: State) -> State:
         names = {name.lower() for name in state.columns.names}
         if lost := [name for name in state.lost_columns if name.lower() in names and name not in self._stored.names]:
-            raise self._lost((lost[0],))
+            raise self._lost_column_error((lost[0],))
         own = _struct(pa.schema(state.columns.without_json()))
         earlier = _struct(pa.schema(self.state.columns.without_json())) if self.state else None
-        state = _with_names(state, own, _respelled(own, earlier, _struct(self._stored)))
+        state = _with_names(state, own, _with_stored_spelling(own, earlier, _struct(self._stored)))
         return state if self.state or not self._partition_fields else self._with_partitioning(state)
 
     def _with_partitioning(self, state: State) -> State:
         """Returns the first state of a table that already has a partitioning."""
-        if self._earlier and self._earlier.partition_by not in (None, state.partition_by):
+        if self._last_state and self._last_state.partition_by not in (None, state.partition_by):
             raise MisuseError(
-                f"an unfinished export has partitioned the table `{self.name}` by `{self._earlier.partition_by}`",
+                f"an unfinished export has partitioned the table `{self.name}` by `{self._last_state.partition_by}`",
                 hint="pass the same `partition_by`, or drop the empty table",
                 arguments={"partition_by": None},
             )
@@ -152,7 +154,7 @@ class SharedTable(Table):
         return replace(state, folder_column=free[0])
 
     def declared_types(self, state: State) -> dict[str, str]:
-        known = self._earlier.columns.names if self._earlier else []
+        known = self._last_state.columns.names if self._last_state else []
         return _types(state, self._stored, {*state.columns.names} - {*known})
 
     def retyped(self, state: State) -> list[str]:
@@ -183,15 +185,16 @@ class SharedTable(Table):
         return lambda values: None if values[at] is None else EPOCH + timedelta(values[at] // per_day)
 
     def _layout(self, state: State) -> Layout:
-        own, layout = table_schema(state), Layout()
+        own = table_schema(state)
+        layout = Layout()
         if state.day_column and not (self.state or self._partition_fields):
             layout.new_partition = state.day_column
         elif state.day_column and state.day_column not in self._stored.names:
             own = own.remove(len(own) - 1)
-        earlier = table_schema(self._earlier) if self._earlier else pa.schema([])
+        earlier = table_schema(self._last_state) if self._last_state else pa.schema([])
         layout.has_own_order = earlier.names == self._stored.names
         layout.columns = pa.schema(
-            list(self._fitted((), _struct(own), _struct(earlier), _struct(self._stored), layout))
+            list(self._type_to_write((), _struct(own), _struct(earlier), _struct(self._stored), layout))
         )
         sources = {each.source for each in self._partition_fields}
         layout.dropped -= sources
@@ -206,41 +209,44 @@ class SharedTable(Table):
                 arguments={"value_schema": None, "bad_rows": "column"},
             )
 
-    def _fitted(
+    def _type_to_write(
         self, path: FieldPath, own: pa.DataType, earlier: pa.DataType | None, stored: pa.DataType, layout: Layout
     ) -> pa.DataType:
         """Returns the type in which values of the type `own` are written. The last commit had the type `earlier`."""
         if _kind(own) and _kind(own) == _kind(stored):
             before = _children(earlier) if earlier is not None and _kind(earlier) == _kind(own) else {}
-            known, fields = _children(stored), _children(own)
+            known = _children(stored)
+            fields = _children(own)
             layout.dropped |= {(*path, name) for name in before.keys() - fields.keys()}
             for name, each in fields.items():
                 if name in known:
                     old = before[name].type if name in before else None
-                    fields[name] = each.with_type(self._fitted((*path, name), each.type, old, known[name].type, layout))
+                    fields[name] = each.with_type(
+                        self._type_to_write((*path, name), each.type, old, known[name].type, layout)
+                    )
                 elif name in before and path and self.state:
-                    raise self._lost((*path, name))
+                    raise self._lost_column_error((*path, name))
             return _with_children(own, fields)
-        if _plain(own) == _plain(stored):
+        if _normalized(own) == _normalized(stored):
             return own
         # No other program has changed the type, so the export may.
         if (
             earlier is not None
             and _kind(earlier) == _kind(stored)
-            and (_kind(stored) or _plain(earlier) == _plain(stored))
+            and (_kind(stored) or _normalized(earlier) == _normalized(stored))
         ):
             layout.retyped.add(path[0])
             return own
-        if not _may_hold(_plain(stored), _plain(own)):
+        if not _may_hold(_normalized(stored), _normalized(own)):
             raise MisuseError(
-                f"column `{'.'.join(path)}` of the table `{self.name}` has the type {_name(stored) or stored}, which "
-                f"cannot hold values of the type {_name(own)}",
+                f"column `{'.'.join(path)}` of the table `{self.name}` has the type {_type_name(stored) or stored}, "
+                f"which cannot hold values of the type {_type_name(own)}",
                 hint="change its type in the table, choose that type with `value_schema`, or leave it out of `columns`",
                 arguments={"value_schema": None, "columns": None},
             )
-        return _plain(stored)
+        return _normalized(stored)
 
-    def _lost(self, path: FieldPath) -> MisuseError:
+    def _lost_column_error(self, path: FieldPath) -> MisuseError:
         return MisuseError(
             f"another program has dropped or renamed the column `{'.'.join(path)}` of the table `{self.name}`",
             hint="restore its name, or add it again" + (", or leave it out of `columns`" if len(path) == 1 else ""),
@@ -279,7 +285,7 @@ class SharedTable(Table):
             if _has_required(each):
                 self._check_required((*path, name), child, each.type)
 
-    def obstacle(self, file: DataFile) -> str | None:
+    def why_not_replaceable(self, file: DataFile) -> str | None:
         if file.path in self._unreadable:
             return self._unreadable[file.path]
         if file.path not in self._foreign_columns:
@@ -294,9 +300,12 @@ class SharedTable(Table):
         assert self.state is not None
         own = {path for path, _ in _leaves(_struct(table_schema(self.state)))}
         stored = dict(_leaves(_struct(self._stored)))
-        by_id, found = {id: path for path, id in stored.items() if id}, []
+        by_id = {id: path for path, id in stored.items() if id}
+        found = []
         for at, (path, id) in enumerate(_leaves(_struct(footer.schema.to_arrow_schema()))):
-            in_table = by_id.get(id) if id and by_id else path if path in stored else None
+            # Iceberg finds a field by its id, and Delta by its path.
+            by_path = path if path in stored else None
+            in_table = by_id.get(id) if id and by_id else by_path
             if in_table == (path if path in own else None) or (in_table is None and path == (self.state.day_column,)):
                 continue
             chunks = (footer.row_group(group).column(at) for group in range(footer.num_row_groups))
@@ -334,44 +343,44 @@ def _types(state: State, stored: pa.Schema, columns: Iterable[str]) -> dict[str,
     kinds = state.fields.types()
     pairs = zip(pa.schema(state.fields.without_json()), state.columns.names, strict=True)
     found = {
-        own.name: _chosen((own.name,), own.type, stored.field(name).type, kinds)
+        own.name: _declared_type((own.name,), own.type, stored.field(name).type, kinds)
         for own, name in pairs
         if name in wanted
     }
     return {name: type for name, type in found.items() if type}
 
 
-def _chosen(path: FieldPath, own: pa.DataType, stored: pa.DataType, kinds: dict[FieldPath, str]) -> str | None:
+def _declared_type(path: FieldPath, own: pa.DataType, stored: pa.DataType, kinds: dict[FieldPath, str]) -> str | None:
     """Returns a stored type in the syntax of a value schema, for values whose inferred type is `own`."""
-    if _plain(stored) == pa.string() and (_kind(own) or kinds.get(path) == "variant"):
+    if _normalized(stored) == pa.string() and (_kind(own) or kinds.get(path) == "variant"):
         return "variant"
     if pa.types.is_timestamp(own) and own.tz and pa.types.is_timestamp(stored):
         # A column without a zone gets the time in UTC.
         return "timestamp"
     if not _kind(own) or _kind(own) != _kind(stored):
-        return _name(stored)
+        return _type_name(stored)
     known = {name.lower(): each.type for name, each in _children(stored).items()}
     types = {
-        name: _chosen((*path, name), each.type, known[name.lower()], kinds)
+        name: _declared_type((*path, name), each.type, known[name.lower()], kinds)
         for name, each in _children(own).items()
         if name.lower() in known
     }
-    return _nested_name(stored, types)
+    return _nested_type_name(stored, types)
 
 
-def _name(type: pa.DataType) -> str | None:
+def _type_name(type: pa.DataType) -> str | None:
     """Returns a type in the syntax of a value schema; None if exports cannot write it."""
     if _kind(type):
-        return _nested_name(type, {name: _name(each.type) for name, each in _children(type).items()})
+        return _nested_type_name(type, {name: _type_name(each.type) for name, each in _children(type).items()})
     if pa.types.is_decimal(type):
         return f"decimal({type.precision}, {type.scale})"
     if pa.types.is_timestamp(type) and type.unit == "us":
         return "timestamp" if type.tz else "timestamp_ntz"
     # Extension types have no hash.
-    return None if isinstance(type, pa.BaseExtensionType) else (_NUMBERS | _OTHERS).get(_plain(type))
+    return None if isinstance(type, pa.BaseExtensionType) else (_NUMBERS | _OTHERS).get(_normalized(type))
 
 
-def _nested_name(type: pa.DataType, children: dict[str, str | None]) -> str | None:
+def _nested_type_name(type: pa.DataType, children: dict[str, str | None]) -> str | None:
     if not all(children.values()):
         return None
     if _kind(type) == "struct":
@@ -381,7 +390,7 @@ def _nested_name(type: pa.DataType, children: dict[str, str | None]) -> str | No
 
 def _may_hold(stored: pa.DataType, own: pa.DataType) -> bool:
     """Returns whether values can be converted in both directions. The conversion rejects each one that would change."""
-    if _name(stored) is None:
+    if _type_name(stored) is None:
         return False
     if pa.types.is_timestamp(own):
         return bool(own.tz and pa.types.is_timestamp(stored))
@@ -391,16 +400,18 @@ def _may_hold(stored: pa.DataType, own: pa.DataType) -> bool:
     return bool(own == pa.string() or (own, stored) == (pa.binary(), pa.string()))
 
 
-def _respelled(own: pa.DataType, earlier: pa.DataType | None, stored: pa.DataType) -> pa.DataType:
+def _with_stored_spelling(own: pa.DataType, earlier: pa.DataType | None, stored: pa.DataType) -> pa.DataType:
     """Gives each new field the name of a stored one that differs only in case, which most readers ignore."""
     if not _kind(own) or _kind(own) != _kind(stored):
         return own
-    fields, known, before = _children(own), _children(stored), {} if earlier is None else _children(earlier)
+    fields = _children(own)
+    known = _children(stored)
+    before = {} if earlier is None else _children(earlier)
     free = {name.lower(): name for name in known if name not in fields}
     for name, each in fields.items():
         spelling = name if name in known or name in before else free.get(name.lower(), name)
         if spelling in known:
-            type = _respelled(each.type, before[name].type if name in before else None, known[spelling].type)
+            type = _with_stored_spelling(each.type, before[name].type if name in before else None, known[spelling].type)
             fields[name] = (each if spelling == name else each.with_name(spelling)).with_type(type)
     return _with_children(own, fields)
 
@@ -417,16 +428,19 @@ def with_distinct_paths(state: State, stored: pa.Schema) -> State:
         fields = _children(type)
         names = {name.lower() for name in fields}
         for name, each in fields.items():
-            path, number = (*parent, name), 1
+            path = (*parent, name)
+            number = 1
             while path not in known and _kind(type) == "struct" and ".".join(path) in taken:
                 number += 1
-                path = path if f"{name}_{number}".lower() in names else (*parent, f"{name}_{number}")
+                if f"{name}_{number}".lower() not in names:
+                    path = (*parent, f"{name}_{number}")
             taken.add(".".join(path))
             named = each if path[-1] == name else each.with_name(path[-1])
             fields[name] = named.with_type(numbered(each.type, path))
         return _with_children(type, fields) if fields else type
 
-    known, own = set(paths(_struct(stored), ())), _struct(pa.schema(state.columns.without_json()))
+    known = set(paths(_struct(stored), ()))
+    own = _struct(pa.schema(state.columns.without_json()))
     taken = set(map(".".join, known))
     return _with_names(state, own, numbered(own, ()))
 
@@ -440,7 +454,8 @@ def _with_names(state: State, own: pa.DataType, named: pa.DataType) -> State:
 
 
 def _partitions(rows: pa.Table, fields: Sequence[PartitionField]) -> Iterator[tuple[Partition, TableRows]]:
-    distinct, codes = [], {}
+    distinct = []
+    codes = {}
     for at, by in enumerate(fields):
         column = rows[by.source[0]].combine_chunks() if by.source[0] in rows.column_names else pa.nulls(len(rows))
         for name in by.source[1:]:
@@ -448,7 +463,8 @@ def _partitions(rows: pa.Table, fields: Sequence[PartitionField]) -> Iterator[tu
         if pa.types.is_timestamp(column.type):
             column = column.view(pa.timestamp("us"))
             # Python transforms each distinct value, and the minutes do not matter for these.
-            column = pc.floor_temporal(column, unit="hour") if by.kind in ("hour", "day", "longer") else column
+            if by.kind in ("hour", "day", "longer"):
+                column = pc.floor_temporal(column, unit="hour")
         if pa.types.is_temporal(column.type) or pa.types.is_null(column.type):
             column = column.cast(pa.int32() if column.type == pa.date32() else pa.int64())
         encoded = pc.dictionary_encode(column, null_encoding="encode")
@@ -472,7 +488,9 @@ def _kind(type: pa.DataType) -> str | None:
     """Returns the name of a nested type, and None for any other."""
     if pa.types.is_struct(type):
         return "struct"
-    return "map" if pa.types.is_map(type) else "array" if pa.types.is_nested(type) else None
+    if pa.types.is_map(type):
+        return "map"
+    return "array" if pa.types.is_nested(type) else None
 
 
 def _children(type: pa.DataType) -> dict[str, pa.Field]:
@@ -495,20 +513,25 @@ def _child(values: pa.Array, name: str) -> pa.Array:
         return pa.nulls(len(values))
     if pa.types.is_struct(values.type):
         return pc.struct_field(values, [values.type.get_field_index(name)])
-    return (values.keys if name == "key" else values.items) if pa.types.is_map(values.type) else values.flatten()
+    if pa.types.is_map(values.type):
+        return values.keys if name == "key" else values.items
+    return values.flatten()
 
 
-def _plain(type: pa.DataType) -> pa.DataType:
+def _normalized(type: pa.DataType) -> pa.DataType:
     """Returns a type of the table in the form that exports write."""
     if _kind(type):
         children = _children(type).items()
         is_map = pa.types.is_map(type)
         return _with_children(
-            type, {name: pa.field(name, _plain(each.type), not (is_map and name == "key")) for name, each in children}
+            type,
+            {name: pa.field(name, _normalized(each.type), not (is_map and name == "key")) for name, each in children},
         )
     if pa.types.is_timestamp(type) and type.tz:
         return pa.timestamp(type.unit, "UTC")
-    return pa.string() if type == pa.large_string() else pa.binary() if type == pa.large_binary() else type
+    if type == pa.large_string():
+        return pa.string()
+    return pa.binary() if type == pa.large_binary() else type
 
 
 def _has_required(stored: pa.Field) -> bool:

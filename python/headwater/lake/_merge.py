@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from datetime import date
+from itertools import accumulate
 from typing import Any
 
 from headwater._runtime.waits import interruptible, watched
@@ -77,7 +78,8 @@ def merge_files(table: Table, encoding: Encoding, *, only_similar: bool) -> int:
                     commit.rewrite(groups.pop())
             replaced += len(replaced_files(commit.files))
         except MissingFileError:
-            if (conflicts := conflicts + 1) >= CONFLICTS_MAX:
+            conflicts += 1
+            if conflicts >= CONFLICTS_MAX:
                 raise
             prune(table)
         except ConflictError:
@@ -90,10 +92,14 @@ def _groups(table: Table, only_similar: bool) -> Iterator[list[DataFile]]:
     candidates: dict[tuple[date | None, Partition, int], list[DataFile]] = defaultdict(list)
     for file in sorted(table.entries(), key=lambda file: file.path):
         if file.size < SMALL_BYTES_MAX:
-            candidates[file.day, file.partition, len(str(file.rows)) if only_similar else 0].append(file)
+            magnitude = len(str(file.rows)) if only_similar else 0
+            candidates[file.day, file.partition, magnitude].append(file)
     files_min = SIMILAR_FILES_MIN if only_similar else 2
     for small in candidates.values():
-        similar = [file for file in small if not table.obstacle(file)] if len(small) >= files_min else []
-        if len(similar) >= files_min:
-            size = 0
-            yield [file for file in similar if (size := size + file.size) <= FILE_BYTES_MAX]
+        if len(small) < files_min:
+            continue
+        replaceable = [file for file in small if not table.why_not_replaceable(file)]
+        if len(replaceable) < files_min:
+            continue
+        total_sizes = accumulate(file.size for file in replaceable)
+        yield [file for file, total in zip(replaceable, total_sizes, strict=True) if total <= FILE_BYTES_MAX]

@@ -41,7 +41,8 @@ class Expiry:
 
     def update(self, retention: float, time_of_source: tuple[int, int] | None) -> None:
         """Keeps the days that ended less than `retention` seconds ago, by the clock or by the source's time in ms."""
-        now, (earliest_ms, latest_ms) = time(), time_of_source or (0, sys.maxsize)
+        now = time()
+        earliest_ms, latest_ms = time_of_source or (0, sys.maxsize)
         if now > latest_ms / 1000 + DIFFERENCE_SECONDS_MAX and not self._has_warned:
             self._has_warned = True
             warn(
@@ -69,7 +70,8 @@ def prune(table: Table, first_day: date | None = None, *, accepted_gap: str | No
 def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None) -> None:
     if table.state is None:
         return
-    files, first_kept = table.entries(), first_day or date.min
+    files = table.entries()
+    first_kept = first_day or date.min
     expired = [file for file in files if file.day and file.day < first_kept]
     missing = table.missing([file for file in files if not file.day or file.day >= first_kept])
     if isinstance(table, ParquetDirectory):
@@ -107,5 +109,6 @@ def report_missing(table: Table, files: Sequence[DataFile]) -> None:
 
 
 def _contents(files: Sequence[DataFile]) -> str:
-    rows, places = sum(file.rows for file in files), sorted({str(file.day or file.path) for file in files})
+    rows = sum(file.rows for file in files)
+    places = sorted({str(file.day or file.path) for file in files})
     return f"{rows:,} row{'' if rows == 1 else 's'} ({listed(places)})"

@@ -38,13 +38,13 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     assert stored is not None
     files = sorted(table.files(), key=lambda file: (file.day or date.min, file.path))
     bad_files = [file for file in files if _has_bad_rows(table, file, state)]
-    parts = [*KEY_ERRORS, *VALUE_ERRORS, state.record.headers]
-    records = (rows for file in bad_files for rows in _read(table, file, state, parts))
+    record_columns = [*KEY_ERRORS, *VALUE_ERRORS, state.record.headers]
+    records = (rows for file in bad_files for rows in _read(table, file, state, record_columns))
     # A column of another type might have no days, and a wider one would round the fixed numbers.
-    kept = [*filter(None, [state.partition_by]), *state.fixed_columns]
+    restricted_columns = [*filter(None, [state.partition_by]), *state.fixed_columns]
     # Another exporter may have passed the ends.
     ends = {at: max(ends[at], offset) for at, offset in state.offsets.items()}
-    inference, retyping = feed.retyping(state, ends, kept, records)
+    inference, retyping = feed.retyping(state, ends, restricted_columns, records)
 
     # The next records can bring a new version of their schema.
     migration = Migration(state.inference, inference)

@@ -33,7 +33,7 @@ from headwater.lake._source import ERROR_COLUMNS, Feed
 from headwater.lake._table import EPOCH, DataFile, State, Table, warn
 
 
-class _Rows(NamedTuple):
+class _Snapshot(NamedTuple):
     files: list[DataFile]
     # The records that the table lacks.
     tail: TopicSource
@@ -47,8 +47,11 @@ class TableSource(ProjectedSource):
     def __init__(self, topic: str, cluster: Any, options: ReadOptions) -> None:
         if options.sample is not None:
             raise MisuseError("`sample` has no effect with `lake`", arguments={"sample": None, "lake": None})
-        self._location, self._catalog, self._storage_options = options.lake, options.catalog, options.storage_options
-        self._columns, self._partitions = options.columns, options.partitions
+        self._location = options.lake
+        self._catalog = options.catalog
+        self._storage_options = options.storage_options
+        self._columns = options.columns
+        self._partitions = options.partitions
         self._batch_size = options.batch_size or BATCH_ROWS_MAX
         self._on_data_loss = options.on_data_loss
         # The table may have what the topic has deleted, so this plan must not fail at a loss.
@@ -75,9 +78,13 @@ class TableSource(ProjectedSource):
     @cached_property
     def _selection(self) -> Selection:
         self._feed.accept([loss for loss in self._bounds.losses if loss.kind != "deleted"])
-        ends, bounds = self._feed.ends(self._table[1]), self._bounds
-        limits = zip(bounds.offset_limits, zip(*bounds.ranges.values(), strict=True), bounds.times, strict=True)
-        start, end = (Bound(self._resolved(given, held, ends), time_ms) for given, held, time_ms in limits)
+        ends = self._feed.ends(self._table[1])
+        bounds = self._bounds
+        start_limit, end_limit = bounds.offset_limits
+        start_ms, end_ms = bounds.times
+        topic_starts, topic_ends = zip(*bounds.ranges.values(), strict=True)
+        start = Bound(self._resolved(start_limit, topic_starts, ends), start_ms)
+        end = Bound(self._resolved(end_limit, topic_ends, ends), end_ms)
         if unknown := {*(self._partitions or ()), *start.named, *end.named} - ends.keys():
             raise MisuseError(
                 f"the table has no partition {min(unknown)}", hint=f"it has the partitions {sorted(ends)}"
@@ -97,20 +104,25 @@ class TableSource(ProjectedSource):
         return 0 if given == "earliest" else given
 
     @cached_property
-    def _rows(self) -> _Rows:
-        (table, state), selection = self._table, self._selection
+    def _rows(self) -> _Snapshot:
+        table, state = self._table
+        selection = self._selection
         files = sorted(table.files(), key=lambda file: file.path)
         if missing := self._missing([file for file in files if _may_match(state, selection, file)]):
             report_missing(table, list(missing))
-            files, state = [file for file in files if file not in missing], replace(state, has_deleted_rows=True)
+            files = [file for file in files if file not in missing]
+            state = replace(state, has_deleted_rows=True)
         elif state.has_deleted_rows and not _begins_in_table(state, selection, files):
             note(f"rows of the table `{table.name}` have expired or were deleted, and this scan lacks them")
         state, ends = self._feed.resume(state, table.gap, selection.offsets, checks_compaction=True)
+        # Raises an error if the table lacks a column that the bounds need.
         _fields(state.columns, selection.columns)
         firsts = {at: min(max(offset, selection.offsets(at).start), ends[at]) for at, offset in state.offsets.items()}
         # The tail has the records that are both in the period of the table and in that of the scan.
         since, until = intersect(state.times, self._bounds.times)
-        times = since if since is None or until is None else min(since, until), until
+        if since is not None and until is not None:
+            since = min(since, until)
+        times = since, until
         tail, whole = self._feed.read(table, replace(state, offsets=firsts, times=times), ends)
         if state.has_bad_rows or (tail.inference and tail.inference.misfits):
             warn_about_bad_rows(
@@ -124,7 +136,7 @@ class TableSource(ProjectedSource):
                 "or the boolean, and this scan returns it as that",
                 hint="compare such values as text, in SQL with `->>`",
             )
-        return _Rows(files, TopicSource(tail.narrow(tail.ranges)), whole, state)
+        return _Snapshot(files, TopicSource(tail.narrow(tail.ranges)), whole, state)
 
     def _missing(self, files: list[DataFile]) -> set[DataFile]:
         """Returns the files that someone has deleted. A file that was merged just now is not one of them."""
@@ -184,13 +196,15 @@ class TableSource(ProjectedSource):
         return self._rows.tail.plan
 
     def _history(self, selection: Selection, names: Sequence[str]) -> Iterator[pa.RecordBatch]:
-        (table, _), (files, _, whole, stored) = self._table, self._rows
+        table, _ = self._table
+        files, _, whole, stored = self._rows
         fields = _fields(whole.fields, [*names, *selection.columns])
         columns = whole.columns_of(fields)
         files = [file for file in files if _may_match(whole, selection, file)]
         if files:
             forget_originals(stored.topic)
-        done, total = 0, sum(file.rows for file in files)
+        done = 0
+        total = sum(file.rows for file in files)
         with closing(_progress.Meter("reading", table.name)) as meter:
             for file in files:
                 try:
@@ -231,7 +245,8 @@ class TableSource(ProjectedSource):
         return [number for number in self._rows.tail.pin() if chosen is None or number in chosen]
 
     def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> TableSource:
-        part, tail = self._copy(), self._rows.tail
+        part = self._copy()
+        tail = self._rows.tail
         part.projection = self.projection.only(columns)
         decoded = [name for name in part._stored_columns if name in tail.columns]
         tail = tail.narrow(decoded or None, where)
@@ -258,7 +273,9 @@ class TableSource(ProjectedSource):
         return sum(file.rows for file in self._rows.files) + self._rows.tail.count()
 
     def end_offsets(self) -> Offsets:
-        start, end, partitions = self._selection.start, self._selection.end, self._selection.partitions
+        start = self._selection.start
+        end = self._selection.end
+        partitions = self._selection.partitions
         tail = self._rows.tail.end_offsets()
         ends = {at: offset for at, offset in tail.items() if partitions is None or at in partitions}
         if end.time_ms is not None:

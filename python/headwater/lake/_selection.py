@@ -65,9 +65,11 @@ class Selection:
 
     @property
     def microseconds(self) -> range:
-        first, end = self.start.time_ms, self.end.time_ms
+        first = self.start.time_ms
+        end = self.end.time_ms
         return range(
-            -LONG_MAX if first is None else _long(first * 1000), LONG_MAX if end is None else _long(end * 1000)
+            -LONG_MAX if first is None else _clamp_to_long(first * 1000),
+            LONG_MAX if end is None else _clamp_to_long(end * 1000),
         )
 
     @property
@@ -88,7 +90,8 @@ class Selection:
         if self.partitions is not None:
             rows = rows.filter(pc.is_in(rows[self.record.partition], pa.array(self.partitions, pa.int32())))
         if self.record.offset in self.columns:
-            first, end = self._offsets_of(rows, self.start, 0), self._offsets_of(rows, self.end, LONG_MAX)
+            first = self._offsets_of(rows, self.start, 0)
+            end = self._offsets_of(rows, self.end, LONG_MAX)
             rows = rows.filter(_between(rows[self.record.offset], first, end))
         if self.record.timestamp in self.columns:
             # A table has null for a time that is too late for microseconds.
@@ -100,11 +103,11 @@ class Selection:
         """Returns the offset that a bound has for each row, or for all."""
         if not bound.named:
             return bound.offset(0, default)
-        places = pc.index_in(rows[self.record.partition], pa.array(list(bound.named), pa.int32()))
-        return pa.array(list(bound.named.values())).take(places).fill_null(default)
+        indexes = pc.index_in(rows[self.record.partition], pa.array(list(bound.named), pa.int32()))
+        return pa.array(list(bound.named.values())).take(indexes).fill_null(default)
 
 
-def _long(number: int) -> int:
+def _clamp_to_long(number: int) -> int:
     return min(max(number, -LONG_MAX), LONG_MAX)
 
 

@@ -52,9 +52,9 @@ NOT_IN_STATE = (ACTION, TOMBSTONE)
 # Options that may hold secrets, or that do not affect the rows.
 NOT_STORED = ("config", "batch_size", "threads")
 # Options that each plan gets from the state of the table instead.
-OF_A_RUN = ("start", "end", "on_data_loss")
-# The stored `envelope` of a table that has had no values yet.
-OPEN = "auto"
+PER_RUN = ("start", "end", "on_data_loss")
+# The stored `envelope` of a table that has had no values yet, so that its envelope is still unknown.
+UNKNOWN_ENVELOPE = "auto"
 # Stands in for an option that has no JSON form or is secret. Every later export must pass that option again.
 REQUIRED = {"required": True}
 # No real record has a later timestamp: the year 2109, in ms.
@@ -66,27 +66,29 @@ class Feed:
 
     Attributes:
         warn: reports an accepted loss.
-        restart: how the user replaces the table if its topic was recreated.
-        sets_bad_aside: whether bad records go to another topic instead of the table.
-        schemas: what all plans get in place of `schema_registry`.
+        restart: the hint that says how the user replaces the table if its topic was recreated.
+        has_dead_letters: whether bad records go to another topic instead of the table.
+        schemas: a cache that all plans use in place of `schema_registry`.
         is_current: whether the table has only the last row of each key. `begin` takes this from an existing table.
     """
 
     def __init__(self, topic: str, cluster: Any, options: ReadOptions) -> None:
         """`start` and `end` of the options are ignored, because they are arguments of `begin`."""
         check_on_data_loss(options.on_data_loss)
-        self.topic, self._origin, self._storage_options = topic, cluster, options.storage_options
+        self.topic = topic
+        self._origin = cluster
+        self._storage_options = options.storage_options
         self._on_data_loss = options.on_data_loss
         self.on_unknown_order = options.on_unknown_order
         self._wants_current = options.current_state
         self.is_current = bool(options.current_state)
-        self.sets_bad_aside = False
+        self.has_dead_letters = False
         self.schemas: SchemaCache | None = None
         self.warn: Callable[[str], object] = warn_of_loss
         self.restart = "an export to a new table starts again"
         # If the origin is a backup, each run reads one snapshot of it.
         self._cluster = cluster
-        self._starts_anywhere = False
+        self._starts_at_earliest = False
         self._has_reported_bytes = False
         given = options.for_plan()
         if not is_backup(cluster) and has_registry_url(cluster, options.config):
@@ -94,16 +96,23 @@ class Feed:
             given.setdefault("schema_registry", None)
         # A table stores the formats that were resolved, so that later records cannot change them.
         self._named_formats = options.named_formats()
-        self._given = {name: value for name, value in given.items() if name not in (*FORMAT_OPTIONS, *OF_A_RUN)}
-        self._stored = {name: _stored(name, value) for name, value in self._given.items() if name not in NOT_STORED}
+        self._given_options = {name: value for name, value in given.items() if name not in (*FORMAT_OPTIONS, *PER_RUN)}
+        self._stored = {
+            name: _stored(name, value) for name, value in self._given_options.items() if name not in NOT_STORED
+        }
 
     def _plan(self, stored: dict[str, Any], **changes: Any) -> Plan:
-        options = stored | self._given | changes | ({"schema_registry": self.schemas} if self.schemas else {})
-        # JSON has turned the pair of a schema file and columns into a list.
-        pairs = {name: tuple(options[name]) for name in SCHEMAS if type(options.get(name)) is list}
-        return Plan(self.topic, self._cluster, **(options | pairs))
+        """Creates a plan from the `stored` options. Those of this run override them, and `changes` override both."""
+        options = stored | self._given_options | changes
+        if self.schemas:
+            options["schema_registry"] = self.schemas
+        for name in SCHEMAS:
+            # JSON has turned the pair of a schema file and columns into a list.
+            if type(options.get(name)) is list:
+                options[name] = tuple(options[name])
+        return Plan(self.topic, self._cluster, **options)
 
-    def _look_up(self, plan: Plan) -> Offsets:
+    def _pin(self, plan: Plan) -> Offsets:
         """Pins the offsets of a plan, and returns its start."""
         with waiting(f"the cluster to list the offsets of `{self.topic}`", after=SLOW_SECONDS):
             return plan.start_offsets
@@ -111,12 +120,14 @@ class Feed:
     def accept(self, losses: Sequence[Loss], state: State | None = None) -> None:
         """Warns of the losses of the table with this state, or raises a `DataLossError`."""
         restart = self.restart if state else None
-        accept(losses, self._accepted(state), self.warn, restart=restart, arguments={"overwrite": None})
+        accept(losses, self._on_data_loss_for(state), self.warn, restart=restart, arguments={"overwrite": None})
 
-    def _accepted(self, state: State | None) -> str:
+    def _on_data_loss_for(self, state: State | None) -> str:
         """Returns `on_data_loss`. Like a scan, a new table without a start takes the records that still exist."""
         is_new = state is not None and not state.columns.names
-        return "deleted" if is_new and self._starts_anywhere and self._on_data_loss == "fail" else self._on_data_loss
+        if is_new and self._starts_at_earliest and self._on_data_loss == "fail":
+            return "deleted"
+        return self._on_data_loss
 
     def begin(
         self, stored: State | None, start: Any, end: Any, partition_by: str | None, is_following: bool
@@ -130,81 +141,93 @@ class Feed:
         if self.is_current:
             require("pyarrow", "lake")
         if stored:
-            options, is_provisional = self._options(stored), False
+            options = self._options(stored)
+            is_provisional = False
         else:
             options, is_provisional = self._resolve(self._stored, start, end)
         plan = self._plan(options, start=start, end=end, on_data_loss="warn")
-        times, self._starts_anywhere = plan.times, start in (None, "earliest")
-        if self.is_current and times[0] is not None:
-            raise MisuseError(
-                "a time as `start` would leave out late changes of the current state",
-                hint="give offsets, such as the `end_offsets` of a scan that ends at this time",
-                arguments={"start": None},
-            )
-        # A deletion could precede the end and its row follow it in another partition. The next run would add that row.
-        if self.is_current and end not in (None, "latest"):
-            raise MisuseError(
-                "an export of the current state cannot have an `end`",
-                hint="leave it out; for an earlier state, use a scan with `current_state=True` and this `end`",
-                arguments={"end": None, "current_state": None},
-            )
+        times = plan.times
+        self._starts_at_earliest = start in (None, "earliest")
+        if self.is_current:
+            _check_bounds_of_current_state(times[0], end)
         if stored:
             if plan.offset_limits[0] is not None:
                 log.warning("ignoring the start, because the table continues from its own offsets")
             plan = self._plan(options, end=end, on_data_loss="warn")
-        firsts, ends = self._look_up(plan), _ends(plan)
+        starts = self._pin(plan)
+        ends = _ends(plan)
         self.accept(plan.losses)
         # An export that follows gets the records of open transactions later.
-        for shortfall in () if is_following else plan.shortfalls:
-            warnings.warn(shortfall, RuntimeWarning, stacklevel=1)
+        if not is_following:
+            for shortfall in plan.shortfalls:
+                warnings.warn(shortfall, RuntimeWarning, stacklevel=1)
         if stored and end is not None and any(stored.offsets.get(at, 0) > ends[at] for at in ends):
             log.warning("the table already has records after the end")
-        partition_by = column_name(partition_by or (stored.partition_by if stored else None), options)
-        state = State(self.topic, firsts.topic_id, firsts, times, partition_by, options, TableColumns(), None)
-        return replace(state, is_provisional=is_provisional, is_current=self.is_current), ends
+        if stored and not partition_by:
+            partition_by = stored.partition_by
+        state = State(
+            topic=self.topic,
+            topic_id=starts.topic_id,
+            offsets=starts,
+            times=times,
+            partition_by=column_name(partition_by, options),
+            options=options,
+            columns=TableColumns(),
+            inference=None,
+            is_provisional=is_provisional,
+            is_current=self.is_current,
+        )
+        return state, ends
 
     def _resolve(self, options: dict[str, Any], start: Any, end: Any) -> tuple[dict[str, Any], bool]:
         """Returns the options with the formats of these records, and whether they are provisional."""
         formats = {"value_format": "auto"} | options | self._named_formats
-        if self.sets_bad_aside and formats["value_format"] != "bytes":
+        if self.has_dead_letters and formats["value_format"] != "bytes":
             formats["bad_rows"] = "column"
-        formats = for_changes(formats) if self.is_current else formats
+        if self.is_current:
+            formats = for_changes(formats)
         plan = self._plan(formats, start=start, end=end, on_data_loss="warn", columns=None)
         with waiting(f"the cluster to return the first records of `{self.topic}`", after=SLOW_SECONDS):
             found = resolve(plan, log.info)
         resolved = found.replace_in(options)
         if not found.is_final:
-            # The first values choose it, also if the table has stored tombstones by then.
-            resolved.setdefault("envelope", OPEN)
+            # The first values will decide the envelope, even if the table has stored tombstones by then.
+            resolved.setdefault("envelope", UNKNOWN_ENVELOPE)
         return resolved, not found.is_final
 
     def check_start(self, first: State) -> None:
         """Warns if a new table of the current state lacks records, although the user has not chosen a start."""
-        if first.is_current and self._starts_anywhere and any(first.offsets.values()):
+        if first.is_current and self._starts_at_earliest and any(first.offsets.values()):
             self.warn(describe_expired_keys(self.topic))
 
-    def ends_at_one_time(self, state: State, goal: dict[int, int], records_max: int) -> dict[int, int]:
-        """Returns offsets up to `goal` that all earlier records are before, in every partition.
+    def ends_at_same_time(self, state: State, goal: dict[int, int], records_max: int) -> dict[int, int]:
+        """Returns offsets up to `goal` that cut all partitions at the same timestamp.
 
         They are at most `records_max` ahead of the table, unless more records than that have the first timestamp.
         """
         plan = self._plan(self._options(state), start=state.checkpoint, on_data_loss="warn").select([])
         unread = {at: (offset, max(goal[at], offset)) for at, offset in state.offsets.items()}
-        # A binary search for the time. The first entry has few enough records, and the second too many.
-        (early, fitting), (late, excessive) = (0, state.offsets), (TIME_MS_MAX, goal)
-        while late - early > 1:
-            time_ms = (early + late) // 2
+        # A binary search for the timestamp. A cut at `low_ms` has few enough records, and one at `high_ms` too many.
+        low_ms = 0
+        low_ends = state.offsets
+        high_ms = TIME_MS_MAX
+        high_ends = goal
+        while high_ms - low_ms > 1:
+            time_ms = (low_ms + high_ms) // 2
             with waiting(f"the cluster to list the offsets of `{self.topic}`", after=SLOW_SECONDS):
                 later = plan.narrow(unread, (time_ms, None)).ranges
             ends = {at: min(max(later[at][0], first), end) for at, (first, end) in unread.items()}
             count = sum(ends.values()) - sum(state.offsets.values())
             if count > records_max:
-                late, excessive = time_ms, ends
+                high_ms = time_ms
+                high_ends = ends
             elif 4 * count >= 3 * records_max:
+                # A commit that is three quarters full is good enough.
                 return ends
             else:
-                early, fitting = time_ms, ends
-        return excessive if fitting == state.offsets else fitting
+                low_ms = time_ms
+                low_ends = ends
+        return high_ends if low_ends == state.offsets else low_ends
 
     def ends(self, state: State) -> dict[int, int]:
         """Returns the current end of each partition of a table."""
@@ -214,7 +237,7 @@ class Feed:
         """Returns the first offset of each partition that the table lacks, also because of its end time."""
         if state.times[1] is None:
             return state.checkpoint
-        later = self._look_up(self._plan(state.options, start=_time(state.times[1])))
+        later = self._pin(self._plan(state.options, start=_time(state.times[1])))
         offsets = {at: min(offset, later.get(at, offset)) for at, offset in state.offsets.items()}
         return Offsets(offsets, state.topic_id, state.last_records)
 
@@ -224,6 +247,7 @@ class Feed:
             return self._plan(self._options(state)).time_of_source()
 
     def _options(self, state: State) -> dict[str, Any]:
+        """Returns the options for the next records of a table. Raises a `MisuseError` if the given ones conflict."""
         if state.topic != self.topic:
             raise MisuseError(
                 f"the table follows the topic `{state.topic}`, not `{self.topic}`", hint="export to a new table"
@@ -231,7 +255,7 @@ class Feed:
         if not state.is_provisional:
             self._check_formats(state.options)
         for name, value in (state.options | self._stored).items():
-            if value == REQUIRED and name not in self._given:
+            if value == REQUIRED and name not in self._given_options:
                 raise MisuseError(
                     f"the table was exported with a `{name}` that it cannot store",
                     hint="pass it again",
@@ -239,21 +263,24 @@ class Feed:
                 )
             if name not in CHANGEABLE:
                 check_unchanged(name, state.options.get(name), value)
+        options = state.options | self._stored
         # A table that recognizes the envelope of each record also accepts a named one.
-        has_new_envelope = state.options.get("envelope") == CHANGES and "envelope" in self._named_formats
-        envelope = {"envelope": self._named_formats["envelope"]} if has_new_envelope else {}
-        return state.options | self._stored | envelope
+        if state.options.get("envelope") == CHANGES and "envelope" in self._named_formats:
+            options["envelope"] = self._named_formats["envelope"]
+        return options
 
     def _check_formats(self, stored: dict[str, Any]) -> None:
         """Raises a `MisuseError` if the user asks for other formats than those of the table."""
-        of_table = {name: stored.get(name, "bytes") for name in ("value_format", "key_format")}
-        of_table["envelope"] = stored.get("envelope", "none" if of_table["value_format"] == "bytes" else "auto")
+        table_formats = {name: stored.get(name, "bytes") for name in ("value_format", "key_format")}
+        table_formats["envelope"] = stored.get(
+            "envelope", "none" if table_formats["value_format"] == "bytes" else "auto"
+        )
         for name, given in self._named_formats.items():
-            if name != "envelope" or stored.get(name) not in (OPEN, CHANGES):
-                check_unchanged(name, of_table[name], given)
+            if name != "envelope" or stored.get(name) not in (UNKNOWN_ENVELOPE, CHANGES):
+                check_unchanged(name, table_formats[name], given)
         for part in ("value", "key"):
-            if of_table[f"{part}_format"] == "bytes":
-                check_unchanged(f"{part}_schema", None, self._given.get(f"{part}_schema"))
+            if table_formats[f"{part}_format"] == "bytes":
+                check_unchanged(f"{part}_schema", None, self._given_options.get(f"{part}_schema"))
 
     def resume(
         self, state: State, table_gap: str | None, wanted: Callable[[int], range], *, checks_compaction: bool
@@ -262,10 +289,14 @@ class Feed:
 
         `wanted` returns the offsets of a partition that this run reads.
         """
-        options, kind = self._options(state), "state" if state.is_current else "history"
-        needs = kind if checks_compaction and state.columns.names else None
+        options = self._options(state)
+        needs = None
+        if checks_compaction and state.columns.names:
+            needs = "state" if state.is_current else "history"
         plan = self._plan(options, start=state.checkpoint, on_data_loss="warn", needs=needs)
-        offsets, losses = self._look_up(plan), [Loss("truncated", table_gap)] if table_gap else []
+        offsets = self._pin(plan)
+
+        losses = [Loss("truncated", table_gap)] if table_gap else []
         for loss in plan.losses:
             match loss.deleted:
                 case (partition, first, end) if not overlap(range(first, end), wanted(partition)):
@@ -276,7 +307,8 @@ class Feed:
         self.accept(losses, state)
         ends = {partition: min(end, wanted(partition).stop) for partition, end in _ends(plan).items()}
         has_new_records = any(offsets[at] < end for at, end in ends.items())
-        if (state.is_provisional or options.get("envelope") == OPEN) and (has_new_records or self._named_formats):
+        has_unknown_formats = state.is_provisional or options.get("envelope") == UNKNOWN_ENVELOPE
+        if has_unknown_formats and (has_new_records or self._named_formats):
             resolved, _ = self._resolve(options, offsets, None)
             # Stored rows keep their columns, so values that turn out to be bytes are bad.
             options = resolved if state.is_provisional else {"value_format": options["value_format"]} | resolved
@@ -287,8 +319,15 @@ class Feed:
         begins_late = not state.columns.names and any(offsets.values())
         if begins_late or any(loss.kind != "compacted" for loss in losses):
             state = replace(state, lacks_records=True)
-        state = replace(state, topic_id=offsets.topic_id, offsets=dict(offsets), last_records=offsets.last_records)
-        return replace(state, options=options, partition_by=column_name(state.partition_by, options)), ends
+        state = replace(
+            state,
+            topic_id=offsets.topic_id,
+            offsets=dict(offsets),
+            last_records=offsets.last_records,
+            options=options,
+            partition_by=column_name(state.partition_by, options),
+        )
+        return state, ends
 
     def read(self, table: Table, state: State, ends: dict[int, int]) -> tuple[Plan, State]:
         """Returns the records from the offsets of `state` up to `ends`, and the state of a table that has them."""
@@ -305,51 +344,65 @@ class Feed:
         return records, after
 
     def _read(self, table: Table, state: State, ends: dict[int, int]) -> tuple[Plan, State]:
-        options, sets_bad_aside = state.options, self.sets_bad_aside
-        if sets_bad_aside and not (state.is_decoded or state.is_current):
-            warn(
-                "`dead_letters` has no effect, because the table has bytes",
-                arguments={"dead_letters": None},
-            )
-        elif sets_bad_aside:
-            if selected := set(ERROR_COLUMNS).intersection(options.get("columns", ())):
-                raise MisuseError(
-                    f"`dead_letters` replaces the column `{min(selected)}`", arguments={"dead_letters": None}
-                )
-            options = options | {"bad_rows": "column"}
-        state = replace(state, inference=None) if state.is_provisional else state
-        records = self._plan(options, **_next_records(state, ends), on_data_loss=self._accepted(state))
-        records = records.for_table(state.inference, state.fields.names, state.fixed_columns)
-        if self._look_up(records).topic_id != state.topic_id:
-            raise OffsetError(f"the topic `{self.topic}` was recreated while it was read", retriable=True)
-        self.accept(records.losses, state)
+        """One attempt of `read`, which repeats it if the table turns out to restrict the types."""
+        if state.is_provisional:
+            state = replace(state, inference=None)
+        records = self._pin_next_records(state, ends)
         # Before the records are read, so that a rollback during the read is noticed afterwards.
         with waiting(f"records of `{self.topic}`", after=SLOW_SECONDS):
             state = replace(state, last_records=records.end_offsets.last_records)
+
         with waiting("the inference of the columns, which reads all new records", after=6 * SLOW_SECONDS):
-            records = _with_source_time(records) if state.is_current else records
-            if not sets_bad_aside:
+            if state.is_current:
+                records = _with_source_time(records)
+            if not self.has_dead_letters:
                 records.prepare()
-            inference = records.inference.without_counts() if records.inference else state.inference
+            inference = _inference_after(state, records)
+
         offsets = state.offsets | _ends(records)
+        has_new_offsets = offsets != state.offsets
         if state.is_provisional:
-            blank = replace(state, columns=TableColumns(), original_columns=None)
             # Aborted transactions have offsets, but no rows.
-            has_rows = offsets != state.offsets and not (records.inference and records.inference.records == 0)
-            state = replace(blank, is_provisional=not has_rows)
-        migrated = Migration(state.inference, inference).columns(state.fields)
-        hidden = [*(ERROR_COLUMNS if sets_bad_aside else ()), *(NOT_IN_STATE if state.is_current else ())]
-        columns = migrated.widen(TableColumns(records).without(hidden))
-        # If inference has found a second type, the migration fills the column.
-        is_chosen = "__type" in columns.names and not (inference and len(inference.record_types) > 1)
-        if is_chosen and "__type" not in state.columns.names and len(known := state.record_types) == 1:
-            warn(f"the new column `__type` is null in earlier rows, whose record type is `{known[0]}`")
-        elif "__type" not in columns.names and offsets != state.offsets:
+            has_rows = has_new_offsets and not (records.inference and records.inference.records == 0)
+            state = replace(state, columns=TableColumns(), original_columns=None, is_provisional=not has_rows)
+
+        columns = self._widened_columns(state, inference, records)
+        if "__type" in columns.names:
+            _warn_about_new_type_column(state, inference)
+        elif has_new_offsets:
             state = replace(state, record_type=self._compare_record_types(state.record_types, records))
-        filled = TableColumns().widen(records).types()
-        if names := [".".join(path) for path in columns.without(ERROR_COLUMNS).types() if path not in filled]:
-            warn(f"the chosen schema or columns leave out fields of the table, so new rows lack {listed(names)}")
-        return records, table.adapted(replace(state, offsets=offsets, inference=inference).with_fields(columns))
+        _warn_about_left_out_fields(columns, records)
+        after = replace(state, offsets=offsets, inference=inference).with_fields(columns)
+        return records, table.adapted(after)
+
+    def _pin_next_records(self, state: State, ends: dict[int, int]) -> Plan:
+        """Returns the records from the offsets of `state` up to `ends`, and reports their losses."""
+        options = self._with_dead_letters(state) if self.has_dead_letters else state.options
+        records = self._plan(options, **_next_records_options(state, ends), on_data_loss=self._on_data_loss_for(state))
+        records = records.for_table(state.inference, state.fields.names, state.fixed_columns)
+        if self._pin(records).topic_id != state.topic_id:
+            raise OffsetError(f"the topic `{self.topic}` was recreated while it was read", retriable=True)
+        self.accept(records.losses, state)
+        return records
+
+    def _with_dead_letters(self, state: State) -> dict[str, Any]:
+        """Returns the options of a table, changed so that bad records are marked instead of raising an error."""
+        if not (state.is_decoded or state.is_current):
+            warn("`dead_letters` has no effect, because the table has bytes", arguments={"dead_letters": None})
+            return state.options
+        if selected := set(ERROR_COLUMNS).intersection(state.options.get("columns", ())):
+            raise MisuseError(f"`dead_letters` replaces the column `{min(selected)}`", arguments={"dead_letters": None})
+        return state.options | {"bad_rows": "column"}
+
+    def _widened_columns(self, state: State, inference: Inference | None, records: Plan) -> TableColumns:
+        """Returns the columns that hold both the rows of a table and `records`."""
+        not_stored: list[str] = []
+        if self.has_dead_letters:
+            not_stored += ERROR_COLUMNS
+        if state.is_current:
+            not_stored += NOT_IN_STATE
+        migrated = Migration(state.inference, inference).columns(state.fields)
+        return migrated.widen(TableColumns(records).without(not_stored))
 
     def retyping(
         self, state: State, ends: dict[int, int], kept: Sequence[str], bad_rows: Iterator[TableRows]
@@ -358,12 +411,15 @@ class Feed:
 
         The `kept` columns only change as in any export.
         """
-        records = self._plan(state.options, **_next_records(state, ends), bad_rows="column", on_data_loss="warn")
+        records = self._plan(
+            state.options, **_next_records_options(state, ends), bad_rows="column", on_data_loss="warn"
+        )
         records = records.for_table(state.inference, kept, state.fixed_columns)
         with waiting("the inference of the columns, which reads all bad rows", after=6 * SLOW_SECONDS):
             records = records.with_bad_rows(bad_rows)
-            records = _with_source_time(records) if state.is_current else records
-            inference = records.inference.without_counts() if records.inference else state.inference
+            if state.is_current:
+                records = _with_source_time(records)
+            inference = _inference_after(state, records)
         hidden = NOT_IN_STATE if state.is_current else ()
         return inference, records.retyping(state.fields, hidden, state.is_current)
 
@@ -388,11 +444,12 @@ class Feed:
     def check_has_records(self, table: Table) -> None:
         """Raises a `DataLossError` if a table certainly has rows whose records the topic has deleted."""
         assert table.state is not None
-        firsts = self._look_up(Plan(self.topic, self._cluster, config=self._given.get("config")))
-        if (self.topic, firsts.topic_id) != (table.state.topic, table.state.topic_id):
+        starts = self._pin(Plan(self.topic, self._cluster, config=self._given_options.get("config")))
+        if (self.topic, starts.topic_id) != (table.state.topic, table.state.topic_id):
             return
-        left = sum(max(offset - firsts.get(at, 0), 0) for at, offset in table.state.offsets.items())
-        if (rows := sum(file.rows for file in table.files()) - left) > 0:
+        records_left = sum(max(offset - starts.get(at, 0), 0) for at, offset in table.state.offsets.items())
+        rows = sum(file.rows for file in table.files()) - records_left
+        if rows > 0:
             problem = (
                 f"replacing the table `{table.name}` would lose at least {rows:,} of its rows, whose records the topic "
                 "has deleted; `retype=True` changes its types and keeps them"
@@ -418,10 +475,46 @@ def column_name(partition_by: str | None, options: dict[str, Any]) -> str | None
     return record_columns(options).timestamp if partition_by == DECODED.timestamp else partition_by
 
 
-def _next_records(state: State, ends: dict[int, int]) -> dict[str, Any]:
+def _check_bounds_of_current_state(start_ms: int | None, end: Any) -> None:
+    if start_ms is not None:
+        raise MisuseError(
+            "a time as `start` would leave out late changes of the current state",
+            hint="give offsets, such as the `end_offsets` of a scan that ends at this time",
+            arguments={"start": None},
+        )
+    # A deletion could precede the end and its row follow it in another partition. The next run would add that row.
+    if end not in (None, "latest"):
+        raise MisuseError(
+            "an export of the current state cannot have an `end`",
+            hint="leave it out; for an earlier state, use a scan with `current_state=True` and this `end`",
+            arguments={"end": None, "current_state": None},
+        )
+
+
+def _inference_after(state: State, records: Plan) -> Inference | None:
+    """Returns the inference that a table stores once it has these records."""
+    return records.inference.without_counts() if records.inference else state.inference
+
+
+def _warn_about_new_type_column(state: State, inference: Inference | None) -> None:
+    """Warns if the user adds `__type` to a table with rows. If inference adds it, the migration fills the old rows."""
+    is_inferred = inference is not None and len(inference.record_types) > 1
+    if not is_inferred and "__type" not in state.columns.names and len(state.record_types) == 1:
+        warn(f"the new column `__type` is null in earlier rows, whose record type is `{state.record_types[0]}`")
+
+
+def _warn_about_left_out_fields(columns: TableColumns, records: Plan) -> None:
+    filled = TableColumns().widen(records).types()
+    names = [".".join(path) for path in columns.without(ERROR_COLUMNS).types() if path not in filled]
+    if names:
+        warn(f"the chosen schema or columns leave out fields of the table, so new rows lack {listed(names)}")
+
+
+def _next_records_options(state: State, ends: dict[int, int]) -> dict[str, Any]:
     """Returns the options that select a table's records and columns, from its offsets up to `ends`."""
     since, until = map(_time, state.times)
-    start, end = (state.checkpoint, since), (Offsets(ends, state.topic_id), until)
+    start = (state.checkpoint, since)
+    end = (Offsets(ends, state.topic_id), until)
     options = {"start": start, "end": end, "columns": _columns_to_read(state)}
     if state.declared_types and "value_schema" not in state.options:
         fields = [f"{quoted(name)} {type}" for name, type in state.declared_types.items()]
@@ -448,19 +541,20 @@ def _with_source_time(records: Plan) -> Plan:
 
 def _columns_to_read(state: State) -> list[str] | None:
     """Returns the chosen columns, and those with which the records can be applied to a table. None is the default."""
-    record, chosen = state.record, state.options.get("columns")
-    # The bytes of a bad row are all that the table has of the values that do not fit.
+    record = state.record
+    chosen = state.options.get("columns")
+    # Only the raw bytes of a bad row preserve the values that do not fit.
     for error, raw in (VALUE_ERRORS, KEY_ERRORS):
         if chosen and error in chosen and raw not in chosen:
             chosen = [*chosen, raw]
     has_fields = "value_format" in state.options
-    usual = [ALL_FIELDS, *(name for name in record if name != record.value)] if has_fields else list(record)
+    defaults = [ALL_FIELDS, *(name for name in record if name != record.value)] if has_fields else list(record)
     identity = [record.key, record.partition, record.offset]
     if state.is_current:
-        return list(dict.fromkeys([*(chosen or usual), *identity, record.timestamp, ACTION]))
-    # Once values are decoded, nothing else tells a deletion from a row. Without keys, there is no state anyway.
+        return list(dict.fromkeys([*(chosen or defaults), *identity, record.timestamp, ACTION]))
+    # In decoded rows, only `ACTION` marks a deletion. It is only useful beside the columns that identify a change.
     if has_fields and (chosen is None or {*identity} <= {*chosen}):
-        return list(dict.fromkeys([*(chosen or usual), ACTION]))
+        return list(dict.fromkeys([*(chosen or defaults), ACTION]))
     return None if chosen is None else list(chosen)
 
 

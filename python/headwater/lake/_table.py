@@ -3,7 +3,7 @@
     refresh ─► state ─► begin ─► the exporter writes local files ─► commit, or ConflictError
 
 A commit is one conditional write of files and offsets, which fails if the table has changed since `refresh`. It is
-never repeated. So a crash, a lost response and a second exporter all have the same remedy: load the table again.
+never repeated. So a crash, a lost response and a second exporter are all handled in the same way: load the table again.
 """
 
 from __future__ import annotations
@@ -124,7 +124,7 @@ class State:
     last_records: dict[int, str] = field(default_factory=dict)
     # Whether the table has only the last row of each key.
     is_current: bool = False
-    # The fields of its last `Truncation` in each partition. Older rows may still follow in other partitions.
+    # The last `Truncation` of each partition, as a list. Older rows may still follow in other partitions.
     truncations: list[list[Any]] = field(default_factory=list)
     # See `Changes.has_key_schemas`.
     has_key_schemas: bool | None = None
@@ -217,7 +217,8 @@ class State:
             )
         for name in ("offsets", "last_records"):
             fields[name] = {int(partition): value for partition, value in fields.get(name, {}).items()}
-        fields["columns"], fields["times"] = TableColumns(fields["columns"]), tuple(fields["times"])
+        fields["columns"] = TableColumns(fields["columns"])
+        fields["times"] = tuple(fields["times"])
         fields["inference"] = fields["inference"] and Inference(fields["inference"])
         fields["original_columns"] = fields["original_columns"] and TableColumns(fields["original_columns"])
         return State(**fields)
@@ -324,11 +325,11 @@ class Table(ABC):
         """Divides the rows of a day by the partitioning, and checks them. They have the columns from `begin`."""
         return (((), rows) for rows in batches)
 
-    def completed(self, file: DataFile, rows: TableRows) -> TableRows:
-        """Adds the values that the table stores beside a file to its rows."""
+    def with_partition_values(self, file: DataFile, rows: TableRows) -> TableRows:
+        """Adds the partition values, which the table stores outside a file, to the rows of that file."""
         return rows
 
-    def obstacle(self, file: DataFile) -> str | None:
+    def why_not_replaceable(self, file: DataFile) -> str | None:
         """Returns why a file from `entries` cannot be replaced without changing what other programs have written."""
         return None
 
@@ -340,7 +341,7 @@ class Table(ABC):
         return None
 
     @abstractmethod
-    def _unseen(self, files: Sequence[DataFile]) -> list[DataFile]:
+    def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         """Returns the files that may be missing, with few requests."""
 
     def entries(self) -> list[DataFile]:
@@ -350,7 +351,7 @@ class Table(ABC):
     def missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         """Returns the files that do not exist. A listing alone could overlook one that a writer is moving."""
         missing = []
-        for file in self._unseen(files):
+        for file in self._possibly_missing(files):
             try:
                 self.open(file).close()
             except FileNotFoundError:
@@ -358,7 +359,7 @@ class Table(ABC):
         return missing
 
     def check_no_gap(self) -> None:
-        """Keeps a commit from clearing a gap that the user has not accepted."""
+        """Raises an error if the table has a gap. A commit would clear it, although the user has not accepted it."""
         if self.gap:
             hint = 'an export with `on_data_loss="truncated"` accepts this'
             raise OffsetError(self.gap, hint=hint, arguments={"on_data_loss": "truncated"})

@@ -73,21 +73,24 @@ class Settings:
 
 
 class Transfer:
-    """One run of an export. `set_aside` gets the bad records before the commit that skips them."""
+    """One run of an export. `send_dead_letters` gets the bad records before the commit that skips them."""
 
     def __init__(
         self,
         settings: Settings,
-        set_aside: Callable[[list[BadRecord]], object] | None,
+        send_dead_letters: Callable[[list[BadRecord]], object] | None,
         on_commit: Callable[[], object],
     ) -> None:
         self.progress = Progress()
-        self._settings, self._feed, self._set_aside, self._on_commit = settings, settings.feed, set_aside, on_commit
-        self._feed.sets_bad_aside = set_aside is not None
+        self._settings = settings
+        self._feed = settings.feed
+        self._send_dead_letters = send_dead_letters
+        self._on_commit = on_commit
+        self._feed.has_dead_letters = send_dead_letters is not None
         self._commit_records = int(settings.commit_records or COMMIT_RECORDS)
         self._table: Table | None = None
         # The state of a new table. It is looked up once, because positions such as "latest" move.
-        self._first: State | None = None
+        self._initial_state: State | None = None
         # The offsets of `end`.
         self._ends: dict[int, int] = {}
         # Pruning lists all files, so it only happens once per run and day.
@@ -98,27 +101,27 @@ class Transfer:
         """Updates the lag, and returns whether it has reached `commit_records`."""
         assert self._table is not None
         with interruptible():
-            self._look(self._table)
+            self._load(self._table)
         return (self.progress.lag or 0) >= self._commit_records
 
     def catch_up(self, *, is_following: bool) -> None:
         """Commits the records that exist now."""
         settings = self._settings
         with interruptible():
-            table = self._table = self._table or open_table(
-                settings.to, settings.format, settings.catalog, settings.storage_options
-            )
+            if self._table is None:
+                self._table = open_table(settings.to, settings.format, settings.catalog, settings.storage_options)
+            table = self._table
             if isinstance(table, ParquetDirectory) and table.scratch and not is_following:
                 self._feed.restart = "`overwrite=True` replaces the table"
             if settings.overwrite and table.state:
                 if settings.start is None:
                     self._feed.check_has_records(table)
                 with replacing(table) as new:
-                    self._fill(new, is_following)
+                    self._commit_all(new, is_following)
                 table.refresh()
             else:
                 settings.overwrite = False
-                self._fill(table, is_following)
+                self._commit_all(table, is_following)
             settings.overwrite = False
             if (day := self._expiry.first_day or date.today()) != self._pruned_for:
                 prune(table, self._expiry.first_day)
@@ -126,21 +129,27 @@ class Transfer:
             if settings.merge or self._feed.is_current:
                 merge_files(table, settings.encoding, only_similar=is_following or not settings.merge)
 
-    def _fill(self, table: Table, is_following: bool) -> None:
+    def _resolve_bounds(self, table: Table, is_following: bool) -> None:
         settings = self._settings
-        if self._first is None:
-            bounds = settings.start, settings.end
-            self._first, ends = self._feed.begin(table.state, *bounds, settings.partition_by, is_following)
-            self._ends = {} if settings.end is None else ends
-        state, goal = self._look(table, checks_compaction=True)
+        self._initial_state, ends = self._feed.begin(
+            table.state, settings.start, settings.end, settings.partition_by, is_following
+        )
+        self._ends = {} if settings.end is None else ends
+
+    def _commit_all(self, table: Table, is_following: bool) -> None:
+        """Commits until the table has reached the ends that its topic had at the start of this call."""
+        settings = self._settings
+        if self._initial_state is None:
+            self._resolve_bounds(table, is_following)
+        state, goal = self._load(table, checks_compaction=True)
         _check_combination(table, state, settings)
         if settings.retention:
             self._expiry.update(settings.retention, self._feed.time_of_source(state))
         # A single commit makes a first export complete or absent, and infers its types from all records.
-        is_whole = table.scratch and not (table.state or is_following or settings.commit_records)
+        is_single_commit = table.scratch and not (table.state or is_following or settings.commit_records)
         conflicts = 0
         while True:
-            ends = self._next_ends(state, goal, bool(is_whole))
+            ends = self._next_ends(state, goal, bool(is_single_commit))
             # A table without records has no types to change.
             settings.retype = settings.retype and table.state is not None and not state.is_provisional
             if not (settings.retype or _needs_commit(table, state, ends)):
@@ -152,20 +161,26 @@ class Transfer:
                     retype(table, self._feed, state, goal, settings.encoding)
                     settings.retype = False
                 else:
-                    self._commit(table, state, ends, is_last=not (is_following or any(_lags(ends, goal).values())))
+                    has_more = is_following or any(_lags(ends, goal).values())
+                    self._commit(table, state, ends, is_last=not has_more)
             except TooManyChangesError as error:
-                is_whole, self._commit_records = False, max(min(error.records, self._commit_records) * 3 // 4, 1)
+                is_single_commit = False
+                fitting_records = min(error.records, self._commit_records)
+                self._commit_records = max(fitting_records * 3 // 4, 1)
             except (ConflictError, MissingFileError) as error:
-                if (conflicts := conflicts + 1) >= CONFLICTS_MAX:
+                conflicts += 1
+                if conflicts >= CONFLICTS_MAX:
                     raise
                 if isinstance(error, MissingFileError):
-                    # `_look` has already reported a gap that the user accepts.
+                    # `_load` has already reported a gap that the user accepts.
                     prune(table, self._expiry.first_day, accepted_gap=gap)
                 else:
                     log.warning("another writer has changed `%s`; continuing from its offsets", table.name)
-            before, (state, ends) = state, self._look(table)
+            offsets_before = state.offsets
+            state, ends = self._load(table)
             goal = {partition: min(end, goal.get(partition, 0)) for partition, end in ends.items()}
-            conflicts = conflicts if state.offsets == before.offsets else 0
+            has_advanced = state.offsets != offsets_before
+            conflicts = 0 if has_advanced else conflicts
         if not (table.state or is_following):
             log.warning(
                 "no table was created, because its columns need a record or a value schema; "
@@ -173,16 +188,16 @@ class Transfer:
                 self.progress.end_offsets.text,
             )
 
-    def _look(self, table: Table, *, checks_compaction: bool = False) -> tuple[State, dict[int, int]]:
+    def _load(self, table: Table, *, checks_compaction: bool = False) -> tuple[State, dict[int, int]]:
         """Loads the table, and returns the state to continue from and the ends of the partitions."""
-        assert self._first is not None
+        assert self._initial_state is not None
         table.refresh()
         table.recover()
-        state = table.state or self._first
+        state = table.state or self._initial_state
         check_unchanged("partition_by", state.partition_by, column_name(self._settings.partition_by, state.options))
-        for name, stored, given in zip(("start", "end"), state.times, self._first.times, strict=True):
+        for name, stored, given in zip(("start", "end"), state.times, self._initial_state.times, strict=True):
             check_unchanged(name, stored, given)
-        if state.times[1] is not None and self._first.times[1] is None:
+        if state.times[1] is not None and self._initial_state.times[1] is None:
             raise MisuseError(
                 "the table has left out the records after an end time, so it cannot get all records now",
                 hint="pass the same `end` to add late records of its period, or export to a new table",
@@ -196,20 +211,22 @@ class Transfer:
     def _wanted(self, partition: int) -> range:
         return range(self._ends.get(partition, sys.maxsize))
 
-    def _next_ends(self, state: State, goal: dict[int, int], is_whole: bool) -> dict[int, int]:
+    def _next_ends(self, state: State, goal: dict[int, int], is_single_commit: bool) -> dict[int, int]:
         """Advances all partitions by the same share of their lag, so that a commit covers few days."""
         offsets = state.offsets
         lags = _lags(offsets, goal)
         behind = sum(lag > 0 for lag in lags.values())
-        if state.is_current and behind > 1 and not is_whole and sum(lags.values()) > self._commit_records:
+        if state.is_current and behind > 1 and not is_single_commit and sum(lags.values()) > self._commit_records:
             # The table forgets deleted keys, so a deletion must not overtake an older row in another partition.
-            lags = _lags(offsets, self._feed.ends_at_one_time(state, goal, self._commit_records))
+            lags = _lags(offsets, self._feed.ends_at_same_time(state, goal, self._commit_records))
         lag_left = sum(lags.values())
-        records_left, ends = lag_left if is_whole else min(self._commit_records, lag_left), {}
+        records_left = lag_left if is_single_commit else min(self._commit_records, lag_left)
+        ends = {}
         for partition, lag in lags.items():
-            share = lag and lag * records_left // lag_left
+            share = lag * records_left // lag_left if lag else 0
             ends[partition] = offsets[partition] + share
-            lag_left, records_left = lag_left - lag, records_left - share
+            lag_left -= lag
+            records_left -= share
         return ends
 
     def _commit(self, table: Table, before: State, ends: dict[int, int], *, is_last: bool) -> None:
@@ -247,7 +264,8 @@ class Transfer:
                 for file in outdated:
                     commit.rewrite([file])
                 commit.append(self._good_rows(records, state))
-        added, done = [file for file in commit.files if not file.replaces], self.progress
+        added = [file for file in commit.files if not file.replaces]
+        done = self.progress
         self.progress = replace(
             done,
             records=done.records + done.uncommitted - commit.expired_rows,
@@ -270,9 +288,11 @@ class Transfer:
             warn(problem, arguments={"retention": None})
 
     def _good_rows(self, records: Plan, state: State) -> Iterator[TableRows]:
-        topic, reader = self._feed.topic, None
-        keeps_bad = self._set_aside is not None or state.options.get("bad_rows") == "column"
-        needs_records = self._set_aside is not None or (state.is_current and VALUE_ERRORS[1] in state.fields.names)
+        topic = self._feed.topic
+        reader = None
+        has_dead_letters = self._send_dead_letters is not None
+        keeps_bad = has_dead_letters or state.options.get("bad_rows") == "column"
+        needs_records = has_dead_letters or (state.is_current and VALUE_ERRORS[1] in state.fields.names)
         while True:
             with waiting(f"records of `{topic}`", after=SLOW_SECONDS):
                 reader = reader or records.batches(with_records=needs_records)
@@ -282,10 +302,12 @@ class Transfer:
                 from headwater.lake._current import with_bad_records
 
                 rows = with_bad_records(rows, records, keeps_bad=keeps_bad)
-            rows, bad = rows.split_bad() if self._set_aside else (rows, [])
             done = self.progress
-            if bad and self._set_aside:
-                self._set_aside([BadRecord(topic, *record) for record in bad])
+            bad: list[Any] = []
+            if self._send_dead_letters:
+                rows, bad = rows.split_bad()
+                if bad:
+                    self._send_dead_letters([BadRecord(topic, *record) for record in bad])
             self.progress = replace(
                 done, uncommitted=done.uncommitted + len(rows), dead_letters=done.dead_letters + len(bad)
             )

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from decimal import Decimal
 from hashlib import blake2b
 
-from headwater._sources.order import Move, Order, Place, Truncation
+from headwater._sources.order import ChangeTime, Move, Order, Truncation
 from headwater.connect._json import dumps, loads
 from headwater.connect._rows import Row
 from headwater.connect._sql.database import MARK, Database, quote_table
@@ -25,9 +25,9 @@ _COLUMNS = "pipeline text, key text, place text, primary key (pipeline, key)"
 _KEY_LENGTH_MAX = 200
 
 
-def place_of(row: Row) -> Place:
+def change_time_of(row: Row) -> ChangeTime:
     timestamp = row.record.timestamp
-    return Place(timestamp if row.source_ms is None else row.source_ms, timestamp, row.record.partition)
+    return ChangeTime(timestamp if row.source_ms is None else row.source_ms, timestamp, row.record.partition)
 
 
 def after_truncations(rows: Iterable[Row], truncations: Sequence[Truncation], order: Order) -> list[Row]:
@@ -37,12 +37,12 @@ def after_truncations(rows: Iterable[Row], truncations: Sequence[Truncation], or
         if row.record.partition == truncation.partition:
             return row.record.offset > truncation.offset
         # A new truncation is always applied, because it also deletes by offset.
-        return row.op == "t" or place_of(row).times >= (truncation.time, truncation.timestamp)
+        return row.op == "t" or change_time_of(row).times >= (truncation.time, truncation.timestamp)
 
     later = [row for row in rows if all(follows(row, each) for each in truncations)] if truncations else list(rows)
     for each in truncations:
         others = (row for row in later if row.record.partition != each.partition and row.op not in ("d", "t"))
-        if any(place_of(row).times == (each.time, each.timestamp) for row in others):
+        if any(change_time_of(row).times == (each.time, each.timestamp) for row in others):
             order.report_tie(each)
     return later
 
@@ -61,7 +61,7 @@ def _name_of(row: Row, columns: Sequence[str]) -> str:
 
 
 class KeyOrder:
-    """Stores the `Place` of the last change of each key, and whether it has deleted the row.
+    """Stores the `ChangeTime` of the last change of each key, and whether it has deleted the row.
 
     For each batch, call `in_order`, and then `store` inside its transaction.
     """
@@ -70,7 +70,7 @@ class KeyOrder:
         self._database, self._table, self._pipeline = database, table, pipeline
         self._ours = f"from {quote_table(table)} where pipeline = {MARK}"
         self._has_table = False
-        self._batch: dict[str, tuple[Place, bool]] = {}
+        self._batch: dict[str, tuple[ChangeTime, bool]] = {}
         self._latest_times: list[int] = []
 
     def in_order(
@@ -79,12 +79,12 @@ class KeyOrder:
         """Leaves out the changes that are older than one of their key in another partition."""
         self._batch, self._latest_times = {}, state.single_partition_times
         if order.partition_count == 1:
-            self._latest_times = max([self._latest_times, *(list(place_of(row).times) for _, row in batch)])
+            self._latest_times = max([self._latest_times, *(list(change_time_of(row).times) for _, row in batch)])
             return batch
         names = [_name_of(row, columns) for _, row in batch]
         stored, kept, moves = self._stored(names), [], []
         for name, (key, row) in zip(names, batch, strict=True):
-            place, is_deletion = place_of(row), row.op == "d"
+            place, is_deletion = change_time_of(row), row.op == "d"
             other, was_deleted = self._batch.get(name) or stored.get(name) or (None, False)
             if other and other.partition != place.partition:
                 if not (is_deletion and was_deleted):
@@ -101,13 +101,13 @@ class KeyOrder:
         order.check_moves(moves)
         return kept
 
-    def _stored(self, names: list[str]) -> dict[str, tuple[Place, bool]]:
+    def _stored(self, names: list[str]) -> dict[str, tuple[ChangeTime, bool]]:
         if not (names and self._exists()):
             return {}
         sql = f"select key, place {self._ours} and key in (select key from {self._database.pairs})"
         found = self._database.execute(sql, self._pipeline, dumps(dict.fromkeys(names)))
         places = ((name, loads(place)) for name, place in found)
-        return {name: (Place(*place), is_deleted) for name, (*place, is_deleted) in places}
+        return {name: (ChangeTime(*place), is_deleted) for name, (*place, is_deleted) in places}
 
     def store(self, state: State) -> None:
         state.single_partition_times = max(state.single_partition_times, self._latest_times)

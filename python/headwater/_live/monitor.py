@@ -1,6 +1,6 @@
 """Asks a cluster about a topic and its groups. It joins no group, and commits nothing.
 
-The cost of a survey has a limit: it reads a few offsets of a few partitions, and asks about a few groups.
+Each poll has a bounded cost: it reads a few offsets of a few partitions, and asks about a few groups.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from headwater.errors import AuthorizationError, BrokerError, MisuseError
 
 PARTITIONS_MAX = 8
 GROUPS_MAX = 3
-# How many other groups a survey asks whether they read the topic.
+# How many other groups each poll asks whether they read the topic.
 CANDIDATES_MAX = 5
 # The offsets that are read at the start and at the end of a partition.
 FIRST_OFFSETS, LAST_OFFSETS = 3, 9
@@ -35,7 +35,7 @@ RATES_MAX = 30
 EVENTS_MAX = 3
 
 
-class Slot(NamedTuple):
+class ShownRecord(NamedTuple):
     """What is shown of a record."""
 
     key: bytes | None
@@ -49,7 +49,7 @@ class Partition(NamedTuple):
 
     offsets: PartitionOffsets
     windows: list[range]
-    slots: dict[int, Slot]
+    shown_records: dict[int, ShownRecord]
 
 
 class Group(NamedTuple):
@@ -65,7 +65,7 @@ class Group(NamedTuple):
     members: dict[int, list[int]]
 
 
-class Scene(NamedTuple):
+class Snapshot(NamedTuple):
     """All that a picture shows."""
 
     topic: str
@@ -82,8 +82,8 @@ class Scene(NamedTuple):
     fields: Fields
 
 
-class Survey:
-    """Keeps the connections, and what is needed to tell what has changed."""
+class TopicMonitor:
+    """Polls a topic and its groups. Keeps the connections, and the last snapshot to detect changes."""
 
     def __init__(
         self,
@@ -93,16 +93,22 @@ class Survey:
         partitions: Sequence[int] | None,
         groups: Sequence[str] | None,
     ) -> None:
-        self._topic, self._chosen_partitions, self._chosen_groups = topic, partitions, groups
+        self._topic = topic
+        self._chosen_partitions = partitions
+        self._chosen_groups = groups
         clients = Clients(cluster, {"default_api_timeout_ms": TIMEOUT_MS, **config})
-        self._admin, self._cluster, self._config = clients.admin(), pinned(cluster), clients.for_scans
-        self._scene = Scene(topic, [], [], [], 0, [], [], [], [], {})
+        self._admin = clients.admin()
+        self._cluster = pinned(cluster)
+        self._config = clients.for_scans
+        self._snapshot = Snapshot(topic, [], [], [], 0, [], [], [], [], {})
         self._read_at = 0.0
         self._colors = Colors([])
         self._ends = deque[tuple[float, int]]()
-        self._rates, self._events = deque[float](maxlen=RATES_MAX), deque[str](maxlen=EVENTS_MAX)
+        self._rates = deque[float](maxlen=RATES_MAX)
+        self._events = deque[str](maxlen=EVENTS_MAX)
         # The groups that are known to read the topic, and those that wait to be asked.
-        self._readers, self._candidates = dict[str, None](), list[str]()
+        self._readers = dict[str, None]()
+        self._candidates = list[str]()
         # For each shown group, the numbers of its members. They stay the same in a rebalance.
         self._numbers: dict[str, dict[str, int]] = {}
 
@@ -110,29 +116,34 @@ class Survey:
         self._admin.close()
         self._cluster = None
 
-    def look(self) -> Scene:
-        before = self._scene
+    def poll(self) -> Snapshot:
+        before = self._snapshot
         if isinstance(self._cluster, Broker):
-            # Unlike its clients, a stopped broker says that it will not return.
+            # A stopped `Broker` raises `ClosedError` here, while its clients would keep retrying.
             _ = self._cluster.topics
         # The groups come first, so that no position lies after the end of its partition.
         groups = self._groups()
         offsets = [PartitionOffsets(*each) for each in partition_bounds(self._topic, self._cluster, self._config)]
         self._measure(offsets)
-        shown, partitions, newest = self._shown(offsets), before.partitions, before.newest
+        shown = self._shown(offsets)
+        partitions = before.partitions
+        newest = before.newest
         if shown != [each.offsets for each in partitions] or time.monotonic() > self._read_at + REREAD_SECONDS:
             partitions, newest = self._read(shown)
         fields = before.fields if newest == before.newest else decoded_fields(self._cluster, self._config, newest)
         others = max(len(self._readers) - GROUPS_MAX, 0)
         absent = [name for name in self._chosen_groups or () if name not in self._readers]
-        scene = Scene(self._topic, offsets, partitions, groups, others, absent, list(self._rates), [], newest, fields)
+        snapshot = Snapshot(
+            self._topic, offsets, partitions, groups, others, absent, list(self._rates), [], newest, fields
+        )
         if before.offsets:
-            self._events.extend(f"{time.strftime('%H:%M:%S')} {event}" for event in changes(before, scene))
-        self._scene = scene._replace(events=list(self._events))
-        return self._scene
+            self._events.extend(f"{time.strftime('%H:%M:%S')} {event}" for event in changes(before, snapshot))
+        self._snapshot = snapshot._replace(events=list(self._events))
+        return self._snapshot
 
     def _measure(self, offsets: list[PartitionOffsets]) -> None:
-        now, end = time.monotonic(), sum(each.end for each in offsets)
+        now = time.monotonic()
+        end = sum(each.end for each in offsets)
         while len(self._ends) > 1 and self._ends[0][0] < now - RATE_SECONDS:
             self._ends.popleft()
         if self._ends:
@@ -159,24 +170,23 @@ class Survey:
             windows = {at: each.windows[index] for at, each in partitions.items() if len(each.windows) > index}
             ranges = {at: (window.start, window.stop) for at, window in windows.items() if window}
             limit = FIRST_OFFSETS + LAST_OFFSETS + 1
-            for at, records in (
-                read_records(self._topic, self._cluster, ranges, limit, self._config) if ranges else {}
-            ).items():
-                partitions[at].slots.update((each.offset, self._slot(each)) for each in records)
+            found = read_records(self._topic, self._cluster, ranges, limit, self._config) if ranges else {}
+            for at, records in found.items():
+                partitions[at].shown_records.update((each.offset, self._shown_record(each)) for each in records)
                 if index + 1 == len(partitions[at].windows):
                     newest += records[-NEWEST_RECORDS:]
         newest.sort(key=lambda each: (each.timestamp, each.offset), reverse=True)
         return list(partitions.values()), newest[:NEWEST_RECORDS]
 
-    def _slot(self, record: Record) -> Slot:
+    def _shown_record(self, record: Record) -> ShownRecord:
         key = record.key
         if key is None:
-            return Slot(None, record.value is None, None)
+            return ShownRecord(None, record.value is None, None)
         color = self._colors.of(key, record.partition)
         if len(key) > KEY_BYTES_MAX:
             # The checksum tells apart long keys with the same start.
             key = b"%s%08x" % (key[:KEY_BYTES_MAX], zlib.crc32(key))
-        return Slot(key, record.value is None, color)
+        return ShownRecord(key, record.value is None, color)
 
     def _groups(self) -> list[Group]:
         try:
@@ -186,7 +196,8 @@ class Survey:
         self._readers = dict.fromkeys(name for name in existing if name in self._readers)
         shown = list(self._readers)[:GROUPS_MAX]
         self._candidates = self._candidates or [name for name in existing if name not in shown]
-        asked, self._candidates = self._candidates[:CANDIDATES_MAX], self._candidates[CANDIDATES_MAX:]
+        asked = self._candidates[:CANDIDATES_MAX]
+        self._candidates = self._candidates[CANDIDATES_MAX:]
         found = {name: self._group(name) for name in dict.fromkeys([*shown, *asked])}
         self._readers = dict.fromkeys(name for name in self._readers | found if found.get(name, True))
         groups = [group for name in list(self._readers)[:GROUPS_MAX] if (group := found.get(name))]
@@ -209,7 +220,8 @@ class Survey:
         rows = [row for row in lag if row.topic == self._topic]
         if not (rows or group.members):
             return None
-        ids, numbers = [member.member_id for member in group.members], self._numbers.get(group.group, {})
+        ids = [member.member_id for member in group.members]
+        numbers = self._numbers.get(group.group, {})
         numbers = self._numbers[group.group] = {member: numbers[member] for member in ids if member in numbers}
         for member in sorted(set(ids) - set(numbers)):
             numbers[member] = max(numbers.values(), default=0) + 1
@@ -218,30 +230,32 @@ class Survey:
             for member in group.members
         }
         positions = {row.partition: (row.committed, row.lag) for row in rows}
-        total, is_exact = sum(row.lag or 0 for row in rows), lag.exact
+        total = sum(row.lag or 0 for row in rows)
+        is_exact = lag.exact
         return Group(
             group.group, group.group_type, group.state, total, is_exact, positions, dict(sorted(members.items()))
         )
 
 
 def _windows(offsets: PartitionOffsets) -> list[range]:
-    start, end = offsets.start, offsets.end
+    start = offsets.start
+    end = offsets.end
     if end - start <= FIRST_OFFSETS + LAST_OFFSETS + 1:
         return [range(start, end)]
     return [range(start, start + FIRST_OFFSETS), range(end - LAST_OFFSETS, end)]
 
 
-def changes(before: Scene, after: Scene) -> list[str]:
-    """Describes what has happened between two surveys, apart from new records and commits."""
+def changes(before: Snapshot, after: Snapshot) -> list[str]:
+    """Describes what has happened between two snapshots, apart from new records and commits."""
     events = []
     if len(after.offsets) != len(before.offsets):
         events.append(f"the topic has {len(after.offsets)} partitions now")
     starts = {each.partition: each.start for each in before.offsets}
     if deleted := sum(max(each.start - starts.get(each.partition, each.start), 0) for each in after.offsets):
         events.append(f"the oldest records were deleted: {deleted:,}")
-    earlier = {each.offsets.partition: each.slots for each in before.partitions}
+    earlier = {each.offsets.partition: each.shown_records for each in before.partitions}
     for each in after.partitions:
-        gone = earlier.get(each.offsets.partition, {}).keys() - each.slots.keys()
+        gone = earlier.get(each.offsets.partition, {}).keys() - each.shown_records.keys()
         if any(offset in window for offset in gone for window in each.windows):
             events.append(f"compaction has removed records of partition {each.offsets.partition}")
     members = {group.name: group.members for group in before.groups}
