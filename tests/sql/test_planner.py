@@ -424,6 +424,17 @@ def test_a_sample_adds_the_fields_that_selected_records_lack(broker: Any, topic:
     assert rows(f'SELECT first, middle FROM "{topic}" WHERE __offset = 3001', broker) == [(None, 2)]
 
 
+def test_a_search_keeps_the_fields_that_it_has_added(broker: Any, topic: str, monkeypatch: Any) -> None:
+    monkeypatch.setattr(reader, "SEARCHED_MIN", 2)
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, '{"rare": 1}', partition=1)
+        for n in range(5):
+            producer.produce(topic, json.dumps({"n": n}), partition=0, timestamp=BEGIN_MS + n)
+    assert rows(f'SELECT n, rare FROM "{topic}" WHERE __partition = 0 AND n = 0 {NEWEST} LIMIT 1', broker) == [
+        (0, None)
+    ]
+
+
 def test_a_constant_that_gives_no_bound_is_still_compared(broker: Any, events: str) -> None:
     query = "SELECT count(n) FROM events WHERE __offset = '5'::text AND __timestamp < now()"
     assert rows(query, broker) == [(3,)]

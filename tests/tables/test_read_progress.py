@@ -7,6 +7,7 @@ import json
 import logging
 import re
 import sys
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -93,6 +94,11 @@ def test_a_task_shows_its_time_between_its_reads(monkeypatch: pytest.MonkeyPatch
 
     monkeypatch.setattr(_progress, "SILENT_SECONDS", 0)
     assert re.fullmatch(rf".*running the query: \d+ s\r{re.escape(CLEARED)}", shown(monkeypatch, work))
+
+
+def test_a_search_shows_the_time_of_its_task(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_progress._line, "tasks", [time.monotonic() - 36_000])
+    assert re.fullmatch(r"reading parts of `t`: 1\d\.\d hours", _progress.Meter("searching", "t").describe())
 
 
 @pytest.mark.slow

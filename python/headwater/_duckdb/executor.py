@@ -6,7 +6,7 @@ Before a long read, DuckDB checks the statement against a sample. Then the state
     it fails with the given columns and types     once, with all columns, and with the types of a sample too
     too few rows meet the conditions of a limit   with more records
 
-So a mistake costs at most a sample more than the correct statement.
+So a mistake reads only the records of the correct statement, and a sample.
 """
 
 from __future__ import annotations

@@ -65,7 +65,7 @@ def explained_for_sample(message: str, topic: str) -> QueryError:
         f"other records of `{topic}` may have more fields or wider types: `SUMMARIZE {quoted(topic)}` lists them, and "
         '`value_schema` can name one, as in "city string, ..."'
     )
-    return error.reworded(hint=f"{error.hint}; {hint}" if error.hint else hint)
+    return QueryError(error.message, hint=f"{error.hint}; {hint}" if error.hint else hint, arguments=_ARGUMENTS)
 
 
 def _syntax_hint(message: str, text: str, topics: list[str]) -> str | None:

@@ -64,14 +64,20 @@ class Reader:
     def __init__(self, open_view: Callable[[View], Source], new_bounds: Callable[[], Bounds]) -> None:
         self._open_view, self._new_bounds = open_view, new_bounds
         # Attempts share these results, so that they neither fetch nor report the same twice.
-        self._restrict, self._look, self._note = cache(_restrict), cache(_look), cache(note)
+        self._restrict = cache(_restrict)
+        self._look = cache(_look)
+        self._widen = cache(_widen)
+        self._note = cache(note)
 
     def sample(self, view: View, need: Need) -> Source | None:
         """Returns a sample of the selected offsets and times, if inferring their types would take longer."""
         whole = self._open(view, need)
         offsets = sum(end - first for first, end in whole.plan.ranges.values())
-        is_bounded = need.purpose is not Purpose.READ or _usable_limit(whole, need) is not None
-        if is_bounded or whole.plan.has_columns or offsets < CHECKED_OFFSETS_MIN:
+        # Even the first row of a state depends on all records.
+        is_limited = _usable_limit(whole, need) is not None and not view.is_state
+        if is_limited or need.purpose is not Purpose.READ:
+            return None
+        if whole.plan.has_columns or offsets < CHECKED_OFFSETS_MIN:
             return None
         where = self._new_bounds().where(whole, need.filters, searches_keys=False)
         return self._restrict(whole, where._replace(keys=None)).sample()
@@ -86,9 +92,8 @@ class Reader:
         is_unlimited = need.purpose is Purpose.READ and need.limit is None
         where = bounds.where(whole, need.filters, searches_keys=is_unlimited and _uses_fields(need))
         selects_records = where != ALL or (need.limit is not None and need.limit.largest is not None)
-        if effort.is_widened and selects_records and not whole.plan.has_columns:
-            self._note(f"the statement fails with the selected records of {view.name}, so others add their fields")
-            whole = whole.with_sample()
+        if effort.is_widened and selects_records:
+            whole = self._widen(whole)
 
         part = self._select(whole, where, need, effort)
         if any(tested != key_type(part.source) for tested in bounds.key_types):
@@ -157,6 +162,13 @@ def _restrict(source: Source, where: Where) -> Source:
 
 def _look(source: Source, rows: int) -> Source:
     return source.look(rows, hint=f"`SUMMARIZE {quoted(source.plan.topic)}` reads all records and lists all fields")
+
+
+def _widen(source: Source) -> Source:
+    if source.plan.has_columns:
+        return source
+    note(f"the statement fails with the selected records of {source.plan.topic}, so others add their fields")
+    return source.with_sample()
 
 
 def _uses_fields(need: Need) -> bool:
