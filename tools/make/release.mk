@@ -6,11 +6,11 @@ wheel-windows: .venv/demo-tools.stamp windows-compiler
 	@CARGO_BUILD_TARGET=$(WINDOWS) $(MAKE) licenses
 	@$(STEP) "wheel (Windows)" tools/scripts/quietly maturin build --release --locked --target $(WINDOWS) --out dist
 # Build the development wheel and the tests of headwater-env into dist/windows-tests/, to run them on Windows.
-# cargo does not run the test program here, but copies it.
+# The runner of the test program is `cp`, so cargo must get no option that it would pass on, such as `--quiet`.
 windows-tests: .venv/demo-tools.stamp windows-compiler
 	@rm -rf dist/$@
 	@$(STEP) "wheel (Windows)" tools/scripts/quietly maturin build --locked --target $(WINDOWS) --out dist/$@
-	@CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER="cp -t $(CURDIR)/dist/$@" cargo test --quiet --locked --package headwater-env --target $(WINDOWS) --test it
+	@CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER="cp -t $(CURDIR)/dist/$@" tools/scripts/quietly cargo test --locked --package headwater-env --target $(WINDOWS) --test it
 	@mv dist/$@/it-*.exe dist/$@/headwater-env-tests.exe
 windows-compiler:
 	@tools/scripts/need rustup
