@@ -13,10 +13,10 @@ use rayon_core::{ThreadPool, ThreadPoolBuilder};
 
 use crate::interrupt::{CHECK_INTERVAL, Interrupt, Interruption};
 
-/// As much as a main thread has, because nested values are decoded recursively.
+/// The stack size of a main thread, because nested values are decoded recursively.
 const STACK_BYTES: usize = 8 << 20;
 
-/// A number of threads. They only exist while they have a user, and clones share them.
+/// A pool of threads that only run while the pool is in use. Clones share them.
 ///
 /// The default has one thread, which means that the calling thread does all the work.
 #[derive(Clone, Debug)]
@@ -55,15 +55,23 @@ impl Pool {
         self.threads + self.threads / 2 + 2
     }
 
-    /// Returns the running threads; `None` if the calling thread must work alone, also if the system allows no more.
+    /// Returns the running threads; `None` if the calling thread must work alone, because the pool has one thread or
+    /// the system cannot start more.
     fn start(&self) -> Option<Arc<ThreadPool>> {
-        let mut running = (self.threads > 1).then(|| self.running.lock())?;
-        running.upgrade().or_else(|| {
-            let builder = ThreadPoolBuilder::new().num_threads(self.threads).stack_size(STACK_BYTES);
-            let threads = Arc::new(builder.thread_name(|_| "headwater-pool".to_owned()).build().ok()?);
-            *running = Arc::downgrade(&threads);
-            Some(threads)
-        })
+        if self.threads == 1 {
+            return None;
+        }
+        let mut running = self.running.lock();
+        if let Some(threads) = running.upgrade() {
+            return Some(threads);
+        }
+        let builder = ThreadPoolBuilder::new()
+            .num_threads(self.threads)
+            .stack_size(STACK_BYTES)
+            .thread_name(|_| "headwater-pool".to_owned());
+        let threads = Arc::new(builder.build().ok()?);
+        *running = Arc::downgrade(&threads);
+        Some(threads)
     }
 }
 
@@ -89,7 +97,8 @@ impl PoolHandle {
 
     /// Starts `work` after the earlier tasks. Without other threads, it runs now.
     pub(crate) fn spawn<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
-        let ((sender, result), is_wanted) = (sync_channel(1), Arc::new(()));
+        let (sender, result) = sync_channel(1);
+        let is_wanted = Arc::new(());
         let wanted = Arc::downgrade(&is_wanted);
         let run: Box<dyn FnOnce() + Send> = Box::new(move || {
             if wanted.strong_count() > 0 {
@@ -142,8 +151,9 @@ mod tests {
 
     #[test]
     fn a_wait_can_be_interrupted_and_a_panic_reaches_the_caller() {
-        let (workers, flag, (_sender, never)) =
-            (PoolHandle::new(&Pool::new(2)), CancelFlag::new(), sync_channel::<()>(0));
+        let workers = PoolHandle::new(&Pool::new(2));
+        let flag = CancelFlag::new();
+        let (_sender, never) = sync_channel::<()>(0);
         flag.cancel();
         assert_eq!(workers.spawn(move || never.recv().is_ok()).wait(&flag), Err(Interruption::Cancelled));
         let failing = workers.spawn(|| panic!("on purpose"));

@@ -1,7 +1,7 @@
 //! JSON as *bare* text, in which a string has no quotes. Spark and Polars read mixed values in this form.
 //!
 //! Files store JSON like this, because `s = 'http'` would find no row in JSON text, and no reader would report that.
-//! The price is that a string such as `"80"` has the same text as another value, and is read back as that value.
+//! The drawback is that a string such as `"80"` has the same text as another value, and is read back as that value.
 
 use std::borrow::Cow;
 
@@ -17,7 +17,8 @@ use crate::values::json::{Json, Value, compact_json};
 
 /// Removes the quotes of the strings among JSON values. Also returns whether one of them now looks like another value.
 pub(super) fn bare(values: &StringArray) -> (StringArray, bool) {
-    let (mut texts, mut has_lookalike) = (StringBuilder::new(), false);
+    let mut texts = StringBuilder::new();
+    let mut has_lookalike = false;
     for value in values {
         let string = value.and_then(unquoted);
         has_lookalike = has_lookalike || string.as_deref().is_some_and(is_other_value);

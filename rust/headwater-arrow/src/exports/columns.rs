@@ -127,12 +127,12 @@ fn wider_fields(old: &Fields, new: &Fields, parent: &str) -> Result<Fields, Expo
 /// Likewise, a map of strings may only have `{}`. The conversion of the values checks both.
 fn wider_field(old: &Field, new: &Field, path: &str) -> Result<Field, ExportError> {
     use DataType::{LargeList, List, Map, Struct, Utf8};
-    let refused =
+    let incompatible =
         || ExportError::Incompatible { column: path.to_owned(), from: name_of(old), to: name_of(new) };
     let may_be_empty = matches!(old.data_type(), Map(..)) && *map_value(old).data_type() == Utf8;
     let data_type = match (old.data_type(), new.data_type()) {
         (own, _) if is_json(new) && (*own == Utf8 || may_be_empty) => return Ok(json_field(old.name())),
-        _ if is_json(old) || is_json(new) => return Err(refused()),
+        _ if is_json(old) || is_json(new) => return Err(incompatible()),
         (Struct(old), Struct(new)) => Struct(wider_fields(old, new, &format!("{path}."))?),
         (own, Struct(new)) if *own == Utf8 || may_be_empty => {
             Struct(wider_fields(&Fields::empty(), new, &format!("{path}."))?)
@@ -145,7 +145,7 @@ fn wider_field(old: &Field, new: &Field, path: &str) -> Result<Field, ExportErro
             map_of(Utf8, wider_field(map_value(old), map_value(new), path)?.with_name("value"))
         }
         (Utf8, new) => stored(new),
-        (old, new) => wider(old, new).ok_or_else(refused)?,
+        (old, new) => wider(old, new).ok_or_else(incompatible)?,
     };
     Ok(Field::new(old.name(), data_type, true))
 }

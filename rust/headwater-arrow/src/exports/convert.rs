@@ -82,7 +82,8 @@ fn convert(
     name: &str,
     warnings: &mut Vec<String>,
 ) -> Result<ArrayRef, ExportError> {
-    let (from, nulls) = (array.data_type(), array.nulls().cloned());
+    let from = array.data_type();
+    let nulls = array.nulls().cloned();
     Ok(match (from, to) {
         _ if from == to => array.clone(),
         _ if array.logical_null_count() == array.len() => new_null_array(to, array.len()),
@@ -97,7 +98,8 @@ fn convert(
         }
         (DataType::Map(..), DataType::Map(field, _)) if let DataType::Struct(pair) = field.data_type() => {
             let maps = array.as_map();
-            let (own, entries) = (maps.entries().fields(), maps.entries().columns());
+            let own = maps.entries().fields();
+            let entries = maps.entries().columns();
             let [keys, values] =
                 [0, 1].map(|at| convert_field(&entries[at], [&own[at], &pair[at]], name, warnings));
             let entries = StructArray::try_new(pair.clone(), vec![keys?, values?], None)?;
@@ -122,7 +124,9 @@ fn convert(
         }
         (DataType::Timestamp(unit, _), DataType::Timestamp(..)) => {
             let (micros, loss) = microseconds(cast(array, &DataType::Int64)?.as_primitive(), *unit);
-            warnings.extend(loss.map(|loss| format!("tables store microseconds, so `{name}` loses {loss}")));
+            if let Some(loss) = loss {
+                warnings.push(format!("tables store microseconds, so `{name}` loses {loss}"));
+            }
             cast(&micros, to)?
         }
         _ => {
@@ -198,7 +202,8 @@ pub(super) fn microseconds(times: &Int64Array, unit: TimeUnit) -> (Int64Array, O
 }
 
 fn time_of_day(micros: i64) -> String {
-    let (sign, micros) = (if micros < 0 { "-" } else { "" }, micros.unsigned_abs());
+    let sign = if micros < 0 { "-" } else { "" };
+    let micros = micros.unsigned_abs();
     let seconds = micros / 1_000_000;
     format!(
         "{sign}{:02}:{:02}:{:02}.{:06}",

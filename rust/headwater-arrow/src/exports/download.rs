@@ -23,8 +23,8 @@ use super::footer::use_type_order;
 use crate::scans::error::ScanError;
 use crate::scans::extent::Extent;
 use crate::scans::inference::InferenceScan;
-use crate::scans::kept::Kept;
 use crate::scans::plan::ScanPlan;
+use crate::scans::read_cache::ReadCache;
 use crate::scans::scan::Scan;
 use crate::send::json::Json;
 use crate::sources::Source;
@@ -146,7 +146,11 @@ impl Download {
             Some(projection) => projection,
             None => {
                 let mut inferred = Inferred::default();
-                InferenceScan::new(table, &plan).run(&mut inferred, &mut *source, &mut Kept::default())?;
+                InferenceScan::new(table, &plan).run(
+                    &mut inferred,
+                    &mut *source,
+                    &mut ReadCache::default(),
+                )?;
                 warnings.extend(table.warnings(&inferred));
                 table.inferred(&inferred, table.coverage())?
             }
@@ -159,9 +163,9 @@ impl Download {
             FileFormat::Parquet => {
                 let properties = encodings(&schema, ZstdLevel::default())
                     .set_max_row_group_bytes(Some(ROW_GROUP_BYTES_MAX.min(bytes_max)));
-                if schema.flattened_fields().iter().filter(|field| !field.data_type().is_nested()).count()
-                    > PARQUET_COLUMNS_MAX
-                {
+                let leaves =
+                    schema.flattened_fields().into_iter().filter(|field| !field.data_type().is_nested());
+                if leaves.count() > PARQUET_COLUMNS_MAX {
                     return Err(DownloadError::TooLarge(format!(
                         "a table with over {PARQUET_COLUMNS_MAX} columns"
                     )));
@@ -297,11 +301,12 @@ fn as_text(
         DataType::Timestamp(unit, Some(_)) => DataType::Timestamp(unit, Some("+00:00".into())),
         other => other,
     };
-    let (strict, mut columns) = (CastOptions { safe: false, ..CastOptions::default() }, Vec::new());
+    let strict = CastOptions { safe: false, ..CastOptions::default() };
+    let mut columns = Vec::new();
     for (field, column) in batch.schema_ref().fields().iter().zip(batch.columns()) {
         let cast = cast_with_options(column, &map_types(field.data_type(), &text_type), &strict);
-        columns
-            .push((field.name(), finish(cast.map_err(|_| DownloadError::NotText(field.name().clone()))?)?));
+        let cast = cast.map_err(|_| DownloadError::NotText(field.name().clone()))?;
+        columns.push((field.name(), finish(cast)?));
     }
     Ok(RecordBatch::try_from_iter(columns)?)
 }
@@ -319,7 +324,8 @@ fn csv_column(column: ArrayRef) -> Result<ArrayRef, ArrowError> {
 }
 
 fn for_each_json(array: ArrayRef, mut visit: impl FnMut(Option<&[u8]>)) -> Result<(), ArrowError> {
-    let (json, count) = (Json::with_nulls(), array.len());
+    let json = Json::with_nulls();
+    let count = array.len();
     let field = Arc::new(Field::new("", array.data_type().clone(), true));
     let column = json.column(&field, array);
     let mut rows = column.rows()?;

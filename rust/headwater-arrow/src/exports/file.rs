@@ -36,7 +36,7 @@ const ROW_GROUP_BYTES: RangeInclusive<usize> = 32 << 20..=256 << 20;
 /// The most memory for the rows of the groups that are being encoded.
 const ENCODING_BYTES_MAX: usize = 256 << 20;
 /// A smaller row group is not worth another thread.
-const SHARED_BYTES_MIN: usize = 256 << 10;
+const PARALLEL_BYTES_MIN: usize = 256 << 10;
 
 /// A Parquet file being written. Its methods fail with [`ExportError::Write`].
 ///
@@ -49,8 +49,10 @@ pub struct TableFile {
     factory: ArrowRowGroupWriterFactory,
     workers: PoolHandle,
     group_bytes: usize,
-    /// The open row group, and its size as Arrow.
-    open: (Vec<RecordBatch>, usize),
+    /// The batches of the row group that is being collected.
+    open_batches: Vec<RecordBatch>,
+    /// Their size as Arrow.
+    open_bytes: usize,
     /// The tasks of each group that is not in the file yet, and its size as Arrow.
     encoding: VecDeque<(Vec<Task<EncodedColumn>>, usize)>,
     /// The size as Arrow of the groups in the file.
@@ -83,7 +85,8 @@ impl TableFile {
             factory,
             workers: PoolHandle::new(pool),
             group_bytes: group_bytes.clamp(*ROW_GROUP_BYTES.start(), *ROW_GROUP_BYTES.end()),
-            open: (Vec::new(), 0),
+            open_batches: Vec::new(),
+            open_bytes: 0,
             encoding: VecDeque::new(),
             written_bytes: 0,
         })
@@ -92,20 +95,22 @@ impl TableFile {
     /// Appends rows, and returns the estimated size of the file in bytes.
     pub fn write(&mut self, batch: &RecordBatch) -> Result<usize, ExportError> {
         let sizes = batch.columns().iter().flat_map(|column| column.to_data().get_slice_memory_size());
-        self.open.1 += sizes.sum::<usize>();
-        self.open.0.extend((batch.num_rows() > 0).then(|| batch.clone()));
-        let rows: usize = self.open.0.iter().map(RecordBatch::num_rows).sum();
-        if self.open.1 >= self.group_bytes || rows >= ROW_GROUP_ROWS_MAX {
+        self.open_bytes += sizes.sum::<usize>();
+        if batch.num_rows() > 0 {
+            self.open_batches.push(batch.clone());
+        }
+        let rows: usize = self.open_batches.iter().map(RecordBatch::num_rows).sum();
+        if self.open_bytes >= self.group_bytes || rows >= ROW_GROUP_ROWS_MAX {
             let groups_max = (ENCODING_BYTES_MAX / self.group_bytes).min(self.workers.pool.threads());
             self.encode_open_group(groups_max).map_err(|error| failed(&self.path, error))?;
         }
-        // The other rows will probably shrink like those in the file.
+        // The other rows will probably compress as well as those in the file.
         let ratio = if self.written_bytes == 0 {
             0.25
         } else {
             self.writer.bytes_written() as f64 / self.written_bytes as f64
         };
-        let unwritten = self.open.1 + self.encoding.iter().map(|(_, bytes)| bytes).sum::<usize>();
+        let unwritten = self.open_bytes + self.encoding.iter().map(|(_, bytes)| bytes).sum::<usize>();
         Ok(self.writer.bytes_written() + (unwritten as f64 * ratio) as usize)
     }
 
@@ -126,14 +131,16 @@ impl TableFile {
 
     /// Starts to encode the open group, and writes the oldest groups until at most `groups_max` are left.
     fn encode_open_group(&mut self, groups_max: usize) -> Result<(), ParquetError> {
-        let (batches, bytes) = std::mem::take(&mut self.open);
+        let batches = std::mem::take(&mut self.open_batches);
+        let bytes = std::mem::take(&mut self.open_bytes);
         if !batches.is_empty() {
             let index = self.writer.flushed_row_groups().len() + self.encoding.len();
-            let (mut writers, alone) =
-                (self.factory.create_column_writers(index)?.into_iter(), PoolHandle::new(&Pool::default()));
-            let workers = if bytes < SHARED_BYTES_MIN { &alone } else { &self.workers };
+            let mut writers = self.factory.create_column_writers(index)?.into_iter();
+            let calling_thread = PoolHandle::new(&Pool::default());
+            let workers = if bytes < PARALLEL_BYTES_MIN { &calling_thread } else { &self.workers };
             let tasks = self.schema.fields().iter().enumerate().map(|(column, field)| {
-                let (field, writers) = (field.clone(), writers.by_ref().take(count_leaves(field)).collect());
+                let writers = writers.by_ref().take(count_leaves(field)).collect();
+                let field = field.clone();
                 let arrays = Vec::from_iter(batches.iter().map(|batch| batch.column(column).clone()));
                 workers.spawn(move || encode(&field, arrays, writers))
             });

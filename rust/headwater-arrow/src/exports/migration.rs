@@ -23,7 +23,7 @@ use super::ExportError;
 use super::columns::TableColumns;
 use crate::formats::changes::Action;
 use crate::formats::conversion::Constant;
-use crate::formats::lineage::{Family, Lineage, Place};
+use crate::formats::lineage::{Family, Lineage, Node};
 use crate::formats::options::Part;
 use crate::tables::fields;
 use crate::tables::fields::row_state::RowState;
@@ -62,7 +62,7 @@ enum Change {
 }
 
 /// The same position in the old and the new lineage. JSON has none.
-type Places<'a> = [Option<&'a Place>; 2];
+type Nodes<'a> = [Option<&'a Node>; 2];
 
 impl Migration {
     /// Compares an inference with the one that continues it.
@@ -114,7 +114,8 @@ impl Migration {
     pub fn rows(&self, rows: &RecordBatch, warnings: &mut Vec<String>) -> Result<RecordBatch, ExportError> {
         let has_value = self.has_value(rows);
         let types = rows.column_by_name(TYPE).and_then(|types| types.as_string_opt::<i32>());
-        let (lineage, is_typed) = (self.before.lineage(Part::Value), !self.before.has_untyped);
+        let lineage = self.before.lineage(Part::Value);
+        let is_typed = !self.before.has_untyped;
         let only = lineage.and_then(Lineage::only_family).filter(|_| is_typed);
         let families = Vec::from_iter((0..rows.num_rows()).map(|row| match types {
             Some(types) => lineage?.family_of(types.is_valid(row).then(|| types.value(row))?),
@@ -172,40 +173,40 @@ fn compare_fields(
     old: &Fields,
     new: &Fields,
     names: Vec<String>,
-    places: Places<'_>,
+    nodes: Nodes<'_>,
     families: &[Family],
 ) -> Changes {
     let changes = new.iter().zip(names).filter_map(|(field, name)| {
-        let [before, after] = places.map(|place| place?.member(field.name()));
+        let [before, after] = nodes.map(|node| node?.member(field.name()));
         let gained =
             families.iter().filter(|family| before.and_then(|old| old.first_default(**family)).is_none());
         let defaults = gained.filter_map(|family| Some((*family, after?.first_default(*family)?.clone())));
         let defaults = Vec::from_iter(defaults.filter(|(_, default)| *default != Constant::Null));
-        let inner = [before, after].map(|member| Some(&member?.place));
+        let inner = [before, after].map(|member| Some(&member?.node));
         let change = old
             .find(field.name())
             .and_then(|(_, old)| compare(old.data_type(), field.data_type(), inner, families));
         (change.is_some() || !defaults.is_empty()).then(|| {
-            let branches = places[0].map(Place::branches).unwrap_or_default();
+            let branches = nodes[0].map(Node::branches).unwrap_or_default();
             (name, FieldChange { change, defaults, branches, field: field.clone() })
         })
     });
     changes.collect()
 }
 
-fn compare(old: &DataType, new: &DataType, places: Places<'_>, families: &[Family]) -> Option<Change> {
+fn compare(old: &DataType, new: &DataType, nodes: Nodes<'_>, families: &[Family]) -> Option<Change> {
     use DataType::{List, Map, Null, Struct};
     let inside =
-        |old, new| compare(old, new, places.map(|place| place.map(Place::elements)), families).map(Box::new);
+        |old, new| compare(old, new, nodes.map(|node| node.map(Node::elements)), families).map(Box::new);
     match (old, new) {
         (Null, _) => None,
         (Struct(old), Struct(fields)) => {
             let names = fields.iter().map(|field| field.name().clone()).collect();
-            let changes = compare_fields(old, fields, names, places, families);
+            let changes = compare_fields(old, fields, names, nodes, families);
             (!changes.is_empty()).then_some(Change::Fields(changes))
         }
         // A record without fields was a map.
-        (Map(..), Struct(_)) => compare(&Struct(Fields::empty()), new, places, families),
+        (Map(..), Struct(_)) => compare(&Struct(Fields::empty()), new, nodes, families),
         (List(_), List(_)) | (Map(..), Map(..)) => inside(item_type(old), item_type(new)).map(Change::Items),
         (_, List(item)) => Some(Change::Repeat(inside(old, item.data_type()))),
         _ => None,
@@ -265,9 +266,11 @@ fn change_fields(
             let is_filled = BooleanArray::from_iter(families.iter().map(|own| Some(default(own).is_some())));
             let [own, others] =
                 [&filled, others].map(|array| RecordBatch::try_from_iter([(name, array.clone())]));
-            let (own, others) = (own?, others?);
+            let own = own?;
+            let others = others?;
             let stored = TableColumns::new(Fields::empty()).widen(own.schema_ref())?;
-            let (own, others) = (stored.convert(&own, warnings)?, stored.convert(&others, warnings)?);
+            let own = stored.convert(&own, warnings)?;
+            let others = stored.convert(&others, warnings)?;
             filled = zip(&is_filled, own.column(0), others.column(0))?;
         }
         columns.insert(name.clone(), filled);
@@ -302,7 +305,8 @@ impl Change {
         };
         Ok(match (self, array.data_type()) {
             (Change::Items(item), DataType::List(_)) => {
-                let (values, offsets) = (array.as_list::<i32>().values(), array.as_list::<i32>().offsets());
+                let values = array.as_list::<i32>().values();
+                let offsets = array.as_list::<i32>().offsets();
                 let values = items(item, values, offsets)?;
                 Arc::new(ListArray::try_new(field_of("element", &values), offsets.clone(), values, nulls)?)
             }
@@ -369,7 +373,9 @@ fn build<'a>(
     name: &str,
     warnings: &mut Vec<String>,
 ) -> Result<ArrayRef, ExportError> {
-    let (mut column, mut state, mut has_misfit) = (fields::Column::new(field)?, RowState::unlimited(), false);
+    let mut column = fields::Column::new(field)?;
+    let mut state = RowState::unlimited();
+    let mut has_misfit = false;
     for (row, default) in defaults.enumerate() {
         if column.put(&default, &mut state).is_err() {
             column.truncate(row);

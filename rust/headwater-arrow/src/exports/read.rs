@@ -72,7 +72,8 @@ impl FileRows {
 
 /// Returns the text in a file from [`manifest_file`](super::manifest_file); `None` if the file is something else.
 pub fn manifest_text(file: Vec<u8>) -> Option<String> {
-    let (size, file) = (file.len() as u64, Bytes::from(file));
+    let size = file.len() as u64;
+    let file = Bytes::from(file);
     let footer = footer(size, &move |range| Ok(file.slice(range.start as usize..range.end as usize))).ok()?;
     footer.file_metadata().key_value_metadata()?.iter().find(|entry| entry.key == MANIFEST_KEY)?.value.clone()
 }

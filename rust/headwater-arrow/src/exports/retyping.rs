@@ -30,7 +30,7 @@ use crate::tables::inferrer::Inferrer;
 use crate::tables::names::{KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW};
 use crate::tables::options::TableOptions;
 use crate::tables::poll::{RawRange, decode_fetched};
-use crate::tables::projection::{ACTION, Column, Projection, Slot};
+use crate::tables::projection::{ACTION, Column, ColumnSource, Projection};
 use crate::types::ddl::map_of;
 use crate::types::retype::fields_inside;
 use crate::types::shape::DEPTH_MAX;
@@ -80,13 +80,15 @@ impl Retyping {
         hidden: &[String],
         is_current: bool,
     ) -> Result<Retyping, ExportError> {
-        let (old, new) = (stored.0.fields(), TableColumns::new(Fields::empty()).widen(projection.schema())?);
+        let old = stored.0.fields();
+        let new = TableColumns::new(Fields::empty()).widen(projection.schema())?;
         let is_wanted = |field: &&FieldRef| {
-            old.find(field.name()).is_some() || !(is_report(field.name()) || hidden.contains(field.name()))
+            old.find(field.name()).is_some()
+                || !(is_error_column(field.name()) || hidden.contains(field.name()))
         };
-        let reports = old.iter().filter(|field| is_report(field.name()));
-        let reports = reports.filter(|field| new.0.fields().find(field.name()).is_none());
-        let new = new.0.fields().iter().filter(is_wanted).chain(reports).cloned().collect();
+        let error_columns = old.iter().filter(|field| is_error_column(field.name()));
+        let error_columns = error_columns.filter(|field| new.0.fields().find(field.name()).is_none());
+        let new = new.0.fields().iter().filter(is_wanted).chain(error_columns).cloned().collect();
         let columns = TableColumns::new(in_stored_order(old, &new, "")?);
         Ok(Retyping { topic, projection, columns, is_current })
     }
@@ -125,7 +127,7 @@ impl Retyping {
     /// Decodes the bytes of the bad rows again. A field that gets no value from them keeps its stored one.
     fn repair(&self, rows: RecordBatch, warnings: &mut Vec<String>) -> Result<RecordBatch, ExportError> {
         let mut bad = bad_rows(&rows);
-        // A record without a valid key is no row of the current state, whatever its types are.
+        // A record without a valid key is not a row of the current state, whatever its types are.
         if let Some(keys) = rows.column_by_name(Column::Key.prefixed_name()).filter(|_| self.is_current) {
             bad.retain(|row| keys.is_valid(*row));
         }
@@ -133,7 +135,7 @@ impl Retyping {
             return Ok(rows);
         }
         let decoded = decode(&self.projection, &self.topic, &rows, &bad)?;
-        // Nor is a deletion that could not be decoded when it was exported.
+        // A deletion that could not be decoded at the time of the export is not a row either.
         let actions = decoded.column_by_name(ACTION).filter(|_| self.is_current).cloned();
         let is_row = |at| {
             let action = actions.as_ref().map(|actions| actions.as_string::<i32>());
@@ -141,11 +143,11 @@ impl Retyping {
         };
         let decoded = self.with_columns(&decoded, warnings)?;
         let mut columns = rows.columns().to_vec();
-        for (slot, name) in self.projection.slots().iter().zip(self.projection.names()) {
-            let (part, is_field) = match slot {
-                Slot::Field(part, ..) => (*part, true),
-                Slot::Type | Slot::SchemaId | Slot::Action => (Part::Value, true),
-                Slot::Error(part) | Slot::Raw(part) => (*part, false),
+        for (source, name) in self.projection.sources().iter().zip(self.projection.names()) {
+            let (part, is_field) = match source {
+                ColumnSource::Field(part, ..) => (*part, true),
+                ColumnSource::Type | ColumnSource::SchemaId | ColumnSource::Action => (Part::Value, true),
+                ColumnSource::Error(part) | ColumnSource::Raw(part) => (*part, false),
                 _ => continue,
             };
             let (Some((index, _)), Some(raw)) = (rows.schema_ref().fields().find(name), raw(&rows, part))
@@ -169,7 +171,7 @@ impl Retyping {
 }
 
 /// Returns whether a column has the reasons or the bytes of bad rows.
-fn is_report(name: &str) -> bool {
+fn is_error_column(name: &str) -> bool {
     [VALUE_ERROR, VALUE_RAW, KEY_ERROR, KEY_RAW].contains(&name)
 }
 
@@ -249,7 +251,7 @@ fn item(field: &Field) -> &Field {
 
 /// Converts the values that [`TableColumns::convert`] rejects, and leaves the others to it.
 struct Conversion<'a> {
-    /// Whether bytes are base64 in the records. Otherwise a text that becomes bytes keeps its own.
+    /// Whether bytes are base64 in the records. Otherwise text is converted to its UTF-8 bytes.
     has_base64: bool,
     warnings: &'a mut Vec<String>,
 }
@@ -261,7 +263,8 @@ impl Conversion<'_> {
         new: &Fields,
         parent: &str,
     ) -> Result<StructArray, ExportError> {
-        let (mut fields, mut columns) = (Vec::new(), Vec::new());
+        let mut fields = Vec::new();
+        let mut columns = Vec::new();
         for (from, column) in array.fields().iter().zip(array.columns()) {
             let to = new.find(from.name()).map_or(from, |(_, to)| to);
             let (field, column) = self.values(column, from, to, &format!("{parent}{}", from.name()))?;
@@ -321,7 +324,8 @@ impl Conversion<'_> {
         path: &str,
     ) -> Result<ArrayRef, ExportError> {
         let unwritable = |problem: String| ArrowError::JsonError(problem);
-        let (format, field) = (JsonFormat::of_records(false), Arc::new(from.clone()));
+        let format = JsonFormat::of_records(false);
+        let field = Arc::new(from.clone());
         let column = format.column(&field, array.clone());
         let mut texts = column.rows()?;
         // A text column has any other value as its JSON, so `7` may have been a number.
@@ -337,10 +341,10 @@ impl Conversion<'_> {
                 return Err(ExportError::Unconvertible { column: path.to_owned(), to: name_of(to), value });
             }
         }
-        let has_spellings = |kind: &DataType| {
+        let has_several_text_forms = |kind: &DataType| {
             matches!(kind, DataType::Timestamp(..)) || kind.is_numeric() && !kind.is_integer()
         };
-        if *item(to).data_type() == DataType::Utf8 && contains(from, &has_spellings) {
+        if *item(to).data_type() == DataType::Utf8 && contains(from, &has_several_text_forms) {
             self.warnings.push(format!(
                 "the stored times and fractions of `{path}` become text such as `2026-01-02T03:04:05Z` or `7.0`, \
                  which their records may have spelled differently"
@@ -381,7 +385,8 @@ impl Target {
         let Some(count) = count_values(text).filter(|_| text.trim_ascii() != b"null") else { return false };
         self.object.clear();
         self.object.extend([br#"{"value":"#, text, b"}"].into_iter().flatten());
-        let (rows, mut state) = (self.column.rows(), RowState::unlimited());
+        let rows = self.column.rows();
+        let mut state = RowState::unlimited();
         let is_read = self.column.read(&mut Json::new(&self.object), &mut state).is_ok();
         let is_exact = is_read && state.problems.is_empty() && state.rounded.is_empty();
         let fits = is_exact && (!self.may_skip_fields || self.count_kept() >= Some(count));

@@ -31,13 +31,14 @@ pub fn split_by_day(
     column: &str,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<(Option<i64>, RecordBatch)>, ExportError> {
-    let (mut places, mut has_invalid) = (BTreeMap::<_, Vec<_>>::new(), false);
+    let mut rows_by_day = BTreeMap::<_, Vec<_>>::new();
+    let mut has_invalid = false;
     for (index, batch) in batches.iter().enumerate() {
         let times = batch.column(batch.schema_ref().index_of(column)?);
         for (row, day) in days(times)?.iter().enumerate() {
             let day = day.filter(|day| DAYS.contains(day));
             has_invalid |= day.is_none() && times.is_valid(row);
-            places.entry(day).or_default().push((index, row));
+            rows_by_day.entry(day).or_default().push((index, row));
         }
     }
     if has_invalid {
@@ -45,7 +46,7 @@ pub fn split_by_day(
             "some values of `{column}` are not valid times, so their rows are in the partition without a day"
         ));
     }
-    places.into_iter().map(|(day, rows)| Ok((day, interleave_record_batch(batches, &rows)?))).collect()
+    rows_by_day.into_iter().map(|(day, rows)| Ok((day, interleave_record_batch(batches, &rows)?))).collect()
 }
 
 fn days(times: &dyn Array) -> Result<Int64Array, ArrowError> {
@@ -86,7 +87,8 @@ pub fn count_bad(rows: &RecordBatch) -> usize {
 /// If the rows do not come from [`Projection::with_records`](crate::tables::projection::Projection::with_records).
 pub fn split_bad(rows: &RecordBatch) -> Result<(RecordBatch, Vec<BadRecord<'_>>), ExportError> {
     let errors = [VALUE_ERROR, KEY_ERROR].map(|name| rows.column_by_name(name));
-    let (mut is_good, mut bad) = (vec![true; rows.num_rows()], Vec::new());
+    let mut is_good = vec![true; rows.num_rows()];
+    let mut bad = Vec::new();
     for (row, is_good) in is_good.iter_mut().enumerate() {
         let Some(errors) = errors.into_iter().flatten().find(|errors| errors.is_valid(row)) else { continue };
         *is_good = false;
@@ -105,7 +107,8 @@ pub fn split_bad(rows: &RecordBatch) -> Result<(RecordBatch, Vec<BadRecord<'_>>)
 /// Returns the names and values in a row of the column `__headers`.
 pub(super) fn headers(column: &dyn Array, row: usize) -> Vec<(&str, Bytes<'_>)> {
     let lists = column.as_list::<i32>();
-    let (pairs, ends) = (lists.values().as_struct(), lists.value_offsets());
+    let pairs = lists.values().as_struct();
+    let ends = lists.value_offsets();
     let header = |at| (pairs.column(0).as_string::<i32>().value(at), bytes(pairs.column(1), at));
     (ends[row] as usize..ends[row + 1] as usize).map(header).collect()
 }

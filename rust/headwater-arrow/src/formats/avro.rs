@@ -10,7 +10,7 @@ use super::avro_values::Defaults;
 use super::connect;
 use super::logical::{Logical, is_timestamp};
 use super::model::{
-    ENTRY_CELLS, Identity, Input, Kind, Model, Progress, Read, Record, Type, simple_name, text,
+    DecodeBudget, ENTRY_CELLS, Identity, Input, Kind, Model, Read, Record, Type, simple_name, text,
 };
 use super::slot::{Entries, Fields, Items, Slot, Unused};
 use crate::values::datum::Datum;
@@ -35,7 +35,8 @@ pub(super) fn model(schema: &avro::Schema) -> Model {
         let record = fields.iter().map(|field| (field.name.clone(), types.of(&field.ty))).collect();
         Record { identities: identities.collect(), ..record }
     });
-    let (records, root) = (records.collect(), types.of(&schema.root));
+    let records = records.collect();
+    let root = types.of(&schema.root);
     let roots = match &root.kind {
         Kind::Union(_, branches) => &branches.identities[..],
         Kind::Optional(_, inner) => inner.identity.as_slice(),
@@ -105,7 +106,8 @@ impl Types<'_> {
 
 /// Returns the field name of each branch of a union: the name of its type, with the namespace only if it is ambiguous.
 pub(crate) fn branch_names<'a>(schema: &'a avro::Schema, branches: &[avro::Type]) -> Vec<&'a str> {
-    let (names, mut counts) = (branches.iter().map(|branch| schema.type_name(branch)), HashMap::new());
+    let names = branches.iter().map(|branch| schema.type_name(branch));
+    let mut counts = HashMap::new();
     names.clone().for_each(|name| *counts.entry(simple_name(name)).or_insert(0) += 1);
     names.map(|name| if counts[simple_name(name)] == 1 { simple_name(name) } else { name }).collect()
 }
@@ -146,10 +148,10 @@ pub(super) fn decode<'a>(
     ty: &'a Type,
     bytes: &'a [u8],
     skipped: &[bool],
-    progress: &mut Progress,
+    budget: &mut DecodeBudget,
     slot: impl Slot<'a>,
 ) -> Read<()> {
-    let mut decoder = Decoder { model, input: Input(bytes), progress };
+    let mut decoder = Decoder { model, input: Input(bytes), budget };
     match ty {
         Type { kind: Kind::Record(index), logical: None, .. } if slot.takes_parts() => {
             decoder.record(slot, *index, skipped, 1)?;
@@ -164,7 +166,7 @@ const NO_BRANCH: &str = "a union has no branch with that index";
 struct Decoder<'a, 'p> {
     model: &'a Model,
     input: Input<'a>,
-    progress: &'p mut Progress,
+    budget: &'p mut DecodeBudget,
 }
 
 impl<'a> Decoder<'a, '_> {
@@ -207,7 +209,7 @@ impl<'a> Decoder<'a, '_> {
             Kind::Enum(symbols) => {
                 let symbol =
                     symbols.get(&self.input.zigzag()?).ok_or("an enum has no symbol with that index")?;
-                slot.text(self.progress.symbol(symbol)?)
+                slot.text(self.budget.symbol(symbol)?)
             }
             Kind::List(_) | Kind::Map(_) | Kind::Union(..) | Kind::Record(_) if !slot.takes_parts() => {
                 let mut whole = Datum::Null;
@@ -250,13 +252,13 @@ impl<'a> Decoder<'a, '_> {
                 whole
             }
         };
-        self.progress.interpret(ty, &mut stored)?;
+        self.budget.interpret(ty, &mut stored)?;
         slot.put(stored)
     }
 
     fn record(&mut self, slot: impl Slot<'a>, index: usize, skipped: &[bool], depth: usize) -> Read<()> {
         let record = &self.model.records[index];
-        self.progress.spend(record.cells, depth)?;
+        self.budget.spend(record.cells, depth)?;
         let mut fields = slot.record(&record.names)?;
         for (at, ty) in record.types.iter().enumerate() {
             if skipped.get(at) == Some(&true) {
@@ -279,7 +281,7 @@ impl<'a> Decoder<'a, '_> {
         depth: usize,
     ) -> Read<()> {
         let Some(index) = self.branch(null)? else { return slot.null() };
-        self.progress.spend(branches.cells, depth)?;
+        self.budget.spend(branches.cells, depth)?;
         let ty = branches.types.get(index).ok_or(NO_BRANCH)?;
         let mut fields = slot.record(&branches.names)?;
         for at in 0..branches.types.len() {
@@ -308,7 +310,7 @@ impl<'a> Decoder<'a, '_> {
         let mut entries = slot.map()?;
         while let count @ 1.. = self.block(depth)? {
             for _ in 0..count {
-                self.progress.spend(ENTRY_CELLS, depth)?;
+                self.budget.spend(ENTRY_CELLS, depth)?;
                 let key = Datum::Text(text(self.bytes()?)?.into());
                 self.value(entries.entry(key)?, value, depth)?;
             }
@@ -316,7 +318,7 @@ impl<'a> Decoder<'a, '_> {
         entries.end()
     }
 
-    /// Passes over a value, and only checks what is needed to find its end.
+    /// Skips a value, and only checks what is needed to find its end.
     #[cfg_attr(not(debug_assertions), inline(always))]
     fn skip(&mut self, mut ty: &'a Type, depth: usize) -> Read<()> {
         while let Kind::Optional(null, only) = &ty.kind {
@@ -350,7 +352,7 @@ impl<'a> Decoder<'a, '_> {
             }
             Kind::Record(index) => {
                 let record = &self.model.records[*index];
-                self.progress.spend(record.cells, inner)?;
+                self.budget.spend(record.cells, inner)?;
                 record.types.iter().try_for_each(|ty| self.skip(ty, inner))
             }
             _ => Ok(()),
@@ -374,7 +376,7 @@ impl<'a> Decoder<'a, '_> {
         }
         let count = usize::try_from(signed.unsigned_abs()).unwrap_or(usize::MAX);
         if count > 0 {
-            self.progress.spend(count, depth)?;
+            self.budget.spend(count, depth)?;
         }
         Ok(count)
     }
@@ -383,7 +385,11 @@ impl<'a> Decoder<'a, '_> {
     #[inline(always)]
     fn branch(&mut self, null: Option<i64>) -> Read<Option<usize>> {
         let index = self.input.zigzag()?;
-        Ok((null != Some(index)).then(|| (index - i64::from(null.is_some_and(|null| null < index))) as usize))
+        if null == Some(index) {
+            return Ok(None);
+        }
+        let is_after_null = null.is_some_and(|null| null < index);
+        Ok(Some((index - i64::from(is_after_null)) as usize))
     }
 
     #[inline(always)]

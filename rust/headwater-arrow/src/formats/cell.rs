@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::connect;
 use super::logical::Logical;
-use super::model::{Kind, Model, Progress, Type};
+use super::model::{DecodeBudget, Kind, Model, Type};
 use crate::values::datum::Datum;
 use crate::values::json::{Json, Value};
 use crate::values::numbers::{is_number, not_finite};
@@ -79,14 +79,14 @@ impl Cell {
             .unwrap_or_default()
     }
 
-    pub(super) fn of_json(text: &[u8], progress: &mut Progress) -> Result<Cell, String> {
+    pub(super) fn of_json(text: &[u8], budget: &mut DecodeBudget) -> Result<Cell, String> {
         let mut json = Json::new(text);
-        let cell = read(&mut json, 0, progress)?;
+        let cell = read(&mut json, 0, budget)?;
         Ok(json.end().map(|()| cell)?)
     }
 
     /// Builds the cell of a value that has been through [`apply_database_types`].
-    pub(super) fn of_datum(datum: &Datum<'_>, progress: &mut Progress) -> Result<Cell, String> {
+    pub(super) fn of_datum(datum: &Datum<'_>, budget: &mut DecodeBudget) -> Result<Cell, String> {
         Ok(match datum {
             Datum::Null => Cell::Null,
             Datum::Boolean(value) => Cell::Boolean(*value),
@@ -97,15 +97,15 @@ impl Cell {
             Datum::Decimal(digits) => Cell::Decimal(digits.clone()),
             Datum::Text(text) | Datum::Quoted(text) => Cell::Text(text.to_string()),
             Datum::Bytes(bytes) => Cell::Bytes(bytes.to_vec()),
-            Datum::Date(days) => moment(Logical::Date, (*days).into())?,
-            &Datum::Time(count, unit) => moment(Logical::Time(unit), count)?,
-            &Datum::Timestamp { count, unit, utc, .. } => moment(Logical::Timestamp(unit, utc), count)?,
-            Datum::Json(text) => Cell::of_json(text.as_bytes(), progress)?,
+            Datum::Date(days) => time_text(Logical::Date, (*days).into())?,
+            &Datum::Time(count, unit) => time_text(Logical::Time(unit), count)?,
+            &Datum::Timestamp { count, unit, utc, .. } => time_text(Logical::Timestamp(unit, utc), count)?,
+            Datum::Json(text) => Cell::of_json(text.as_bytes(), budget)?,
             Datum::List(items) => {
-                Cell::List(items.iter().map(|item| Cell::of_datum(item, progress)).collect::<Result<_, _>>()?)
+                Cell::List(items.iter().map(|item| Cell::of_datum(item, budget)).collect::<Result<_, _>>()?)
             }
-            Datum::Map(entries) => object(entries.iter().map(|(key, datum)| (&**key, datum)), progress)?,
-            Datum::Record(names, fields) => object(names.iter().map(String::as_str).zip(fields), progress)?,
+            Datum::Map(entries) => object(entries.iter().map(|(key, datum)| (&**key, datum)), budget)?,
+            Datum::Record(names, fields) => object(names.iter().map(String::as_str).zip(fields), budget)?,
             Datum::Invalid(invalid) => return Err(invalid.reason.clone()),
         })
     }
@@ -133,7 +133,7 @@ pub(super) fn apply_database_types(
     model: &Model,
     ty: &Type,
     datum: &mut Datum<'_>,
-    progress: &mut Progress,
+    budget: &mut DecodeBudget,
 ) -> Result<(), String> {
     let ty = ty.required();
     let cell = match (&mut *datum, &ty.kind, ty.logical) {
@@ -142,22 +142,22 @@ pub(super) fn apply_database_types(
         }
         (Datum::Text(text), _, Some(Logical::Timestamp(_, utc))) => {
             let time = string_to_datetime(&Utc, text).map_err(|error| error.to_string())?;
-            moment(Logical::Timestamp(TimeUnit::Microsecond, utc), time.timestamp_micros())?
+            time_text(Logical::Timestamp(TimeUnit::Microsecond, utc), time.timestamp_micros())?
         }
         (Datum::Invalid(invalid), ..) => {
-            stored(model, ty, &invalid.json, progress).ok_or(progress.exceeded.unwrap_or(&invalid.reason))?
+            stored(model, ty, &invalid.json, budget).ok_or(budget.exceeded.unwrap_or(&invalid.reason))?
         }
         (Datum::List(items), Kind::List(item), _) => {
-            return items.iter_mut().try_for_each(|datum| apply_database_types(model, item, datum, progress));
+            return items.iter_mut().try_for_each(|datum| apply_database_types(model, item, datum, budget));
         }
         (Datum::Map(entries), Kind::Map(pair), _) => {
             return entries.iter_mut().try_for_each(|(key, datum)| {
-                in_field(key, apply_database_types(model, &pair[1], datum, progress))
+                in_field(key, apply_database_types(model, &pair[1], datum, budget))
             });
         }
         (Datum::Record(names, fields), ..) if let Some(record) = model.fields(ty) => {
             return names.iter().zip(&record.types).zip(fields).try_for_each(|((name, ty), datum)| {
-                in_field(name, apply_database_types(model, ty, datum, progress))
+                in_field(name, apply_database_types(model, ty, datum, budget))
             });
         }
         _ => return Ok(()),
@@ -186,33 +186,33 @@ fn in_field<T>(name: &str, result: Result<T, String>) -> Result<T, String> {
 
 fn object<'a>(
     fields: impl Iterator<Item = (&'a str, &'a Datum<'a>)>,
-    progress: &mut Progress,
+    budget: &mut DecodeBudget,
 ) -> Result<Cell, String> {
     let fields =
-        fields.map(|(name, datum)| Ok((name.to_owned(), in_field(name, Cell::of_datum(datum, progress))?)));
+        fields.map(|(name, datum)| Ok((name.to_owned(), in_field(name, Cell::of_datum(datum, budget))?)));
     fields.collect::<Result<_, _>>().map(Cell::Object)
 }
 
-fn read(json: &mut Json<'_>, depth: usize, progress: &mut Progress) -> Result<Cell, String> {
-    progress.spend(1, 0)?;
+fn read(json: &mut Json<'_>, depth: usize, budget: &mut DecodeBudget) -> Result<Cell, String> {
+    budget.spend(1, 0)?;
     if depth > NESTING_MAX {
         return Err("it is nested too deeply".to_owned());
     }
     if let Some(mut more) = json.open_object() {
-        progress.spend(CONTAINER_CELLS, 0)?;
+        budget.spend(CONTAINER_CELLS, 0)?;
         let mut fields = Vec::new();
         while more {
-            progress.spend(2, 0)?;
-            fields.push((json.name()?.resolve()?.into_owned(), read(json, depth + 1, progress)?));
+            budget.spend(2, 0)?;
+            fields.push((json.name()?.resolve()?.into_owned(), read(json, depth + 1, budget)?));
             more = json.more_fields()?;
         }
         return Ok(Cell::Object(fields));
     }
     if let Some(mut more) = json.open_array() {
-        progress.spend(CONTAINER_CELLS, 0)?;
+        budget.spend(CONTAINER_CELLS, 0)?;
         let mut items = Vec::new();
         while more {
-            items.push(read(json, depth + 1, progress)?);
+            items.push(read(json, depth + 1, budget)?);
             more = json.more_elements()?;
         }
         return Ok(Cell::List(items));
@@ -243,16 +243,16 @@ fn number(text: &str) -> Cell {
 }
 
 /// Reads the JSON of a value that its Arrow type cannot hold.
-fn stored(model: &Model, ty: &Type, json: &[u8], progress: &mut Progress) -> Option<Cell> {
-    match (ty.logical, Cell::of_json(json, progress).ok()?) {
-        (_, Cell::List(_)) => dimensions(model, ty, &mut Json::new(json), 1, progress),
+fn stored(model: &Model, ty: &Type, json: &[u8], budget: &mut DecodeBudget) -> Option<Cell> {
+    match (ty.logical, Cell::of_json(json, budget).ok()?) {
+        (_, Cell::List(_)) => dimensions(model, ty, &mut Json::new(json), 1, budget),
         (Some(Logical::Decimal { scale, .. }), digits) => decimal(&digits, scale),
         (Some(Logical::VariableDecimal), mut parts) => {
             let Cell::Integer(scale) = parts.take("scale") else { return None };
             decimal(&parts.take("value"), scale)
         }
         (Some(Logical::Timestamp(..)), text @ Cell::Text(_)) => Some(text),
-        (Some(logical), Cell::Integer(count)) => moment(logical, count).ok(),
+        (Some(logical), Cell::Integer(count)) => time_text(logical, count).ok(),
         _ => None,
     }
 }
@@ -262,17 +262,17 @@ fn dimensions(
     item: &Type,
     json: &mut Json<'_>,
     depth: usize,
-    progress: &mut Progress,
+    budget: &mut DecodeBudget,
 ) -> Option<Cell> {
     let Some(mut more) = json.open_array() else {
         let source = json.value().ok()?.source();
-        let mut datum = connect::decode_as(model, item, source, progress).ok()?;
-        apply_database_types(model, item, &mut datum, progress).ok()?;
-        return Cell::of_datum(&datum, progress).ok();
+        let mut datum = connect::decode_as(model, item, source, budget).ok()?;
+        apply_database_types(model, item, &mut datum, budget).ok()?;
+        return Cell::of_datum(&datum, budget).ok();
     };
     let mut items = Vec::new();
     while more && depth < DIMENSIONS_MAX {
-        items.push(dimensions(model, item, json, depth + 1, progress)?);
+        items.push(dimensions(model, item, json, depth + 1, budget)?);
         more = json.more_elements().ok()?;
     }
     (!more).then_some(Cell::List(items))
@@ -290,9 +290,12 @@ fn decimal(encoded: &Cell, scale: i64) -> Option<Cell> {
     for (factor, mut carry) in steps.chain([(1, u64::from(is_negative))]) {
         for group in &mut groups {
             let sum = *group * factor + carry;
-            (*group, carry) = (sum % GROUP, sum / GROUP);
+            *group = sum % GROUP;
+            carry = sum / GROUP;
         }
-        groups.extend((carry > 0).then_some(carry));
+        if carry > 0 {
+            groups.push(carry);
+        }
     }
     let digits: Vec<String> = groups.iter().rev().map(|group| format!("{group:016}")).collect();
     Some(Cell::Decimal(format!(
@@ -304,7 +307,7 @@ fn decimal(encoded: &Cell, scale: i64) -> Option<Cell> {
 }
 
 /// Writes a date or a time as Python's `isoformat` does, and as PostgreSQL does beyond Python's range.
-fn moment(logical: Logical, count: i64) -> Result<Cell, String> {
+fn time_text(logical: Logical, count: i64) -> Result<Cell, String> {
     let out_of_range = || format!("the date or time {count} is out of range");
     let (unit_nanos, finite_max) = match logical {
         Logical::Date => (DAY_NANOS, i32::MAX as u64 - 1),
@@ -321,14 +324,14 @@ fn moment(logical: Logical, count: i64) -> Result<Cell, String> {
         Logical::Time(_) => {
             return (0..=DAY_NANOS)
                 .contains(&nanos)
-                .then(|| Cell::Text(clock(nanos)))
+                .then(|| Cell::Text(time_of_day_text(nanos)))
                 .ok_or_else(out_of_range);
         }
         _ if count.unsigned_abs() > finite_max => {
             return Ok(Cell::Text(if count > 0 { "infinity" } else { "-infinity" }.to_owned()));
         }
         Logical::Timestamp(_, utc) => {
-            format!("T{}{}", clock(nanos.rem_euclid(DAY_NANOS)), if utc { "+00:00" } else { "" })
+            format!("T{}{}", time_of_day_text(nanos.rem_euclid(DAY_NANOS)), if utc { "+00:00" } else { "" })
         }
         _ => String::new(),
     };
@@ -342,8 +345,9 @@ fn moment(logical: Logical, count: i64) -> Result<Cell, String> {
     )))
 }
 
-fn clock(nanos: i128) -> String {
-    let (seconds, fraction) = ((nanos / SECOND_NANOS) as u32, (nanos % SECOND_NANOS) as u32);
+fn time_of_day_text(nanos: i128) -> String {
+    let seconds = (nanos / SECOND_NANOS) as u32;
+    let fraction = (nanos % SECOND_NANOS) as u32;
     let whole = format!("{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60);
     match fraction {
         0 => whole,

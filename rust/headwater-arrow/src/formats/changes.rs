@@ -1,4 +1,5 @@
-//! The rule by which records change a table: which row a record names, what it does to it, and which fields it leaves.
+//! The rule by which records change a table: which row a record identifies, what it does to that row, and which fields
+//! it leaves unchanged.
 //!
 //! The current state, exports, jobs and sinks all ask this module, so one topic gives the same table in each of them.
 //! The decoder marks each record with its action, whichever fields are selected. Keys and placeholders are examined
@@ -18,7 +19,7 @@ use arrow_schema::{ArrowError, DataType};
 use super::cell::Cell;
 use super::debezium::Evidence;
 use super::framing::{Frame, Name};
-use super::model::Progress;
+use super::model::DecodeBudget;
 use super::options::Envelope;
 use super::writer::{Content, Writer};
 use super::{connect, debezium};
@@ -38,7 +39,7 @@ const OTHER_PLACEHOLDERS: [&[u8]; 5] = [
 /// A zero and a schema id.
 const FRAME_BYTES: usize = 5;
 
-/// The key of a record, without what its writer was free to choose: spaces, the order of fields, and the schema.
+/// A key in canonical form: without white space, the order of its fields, and its schema.
 enum Key {
     /// Plain text or other bytes.
     Plain,
@@ -50,7 +51,7 @@ impl Key {
     fn read(bytes: &[u8]) -> Key {
         let payload = connect::split(bytes).map(|(_, payload)| payload);
         let json = payload.or(matches!(bytes, [b'{' | b'"', ..]).then_some(bytes));
-        match json.map(|json| Cell::of_json(json, &mut Progress::within(DecodeLimit::default()))) {
+        match json.map(|json| Cell::of_json(json, &mut DecodeBudget::within(DecodeLimit::default()))) {
             Some(Ok(mut cell)) => {
                 sort_fields(&mut cell);
                 Key::Json(cell)
@@ -332,7 +333,8 @@ fn is_placeholder(value: Option<&[u8]>) -> bool {
     value.is_some_and(|value| value == PLACEHOLDER || OTHER_PLACEHOLDERS.contains(&value))
 }
 
-/// An array of numbers has the bytes of the placeholder.
+/// Returns whether the numbers are the bytes of the placeholder, which is how Debezium marks an unchanged array of
+/// numbers.
 fn spells_placeholder(numbers: impl Iterator<Item = Option<i64>>) -> bool {
     numbers.eq(PLACEHOLDER.iter().map(|byte| Some(i64::from(*byte))))
 }

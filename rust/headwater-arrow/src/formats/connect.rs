@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::logical::Logical;
-use super::model::{ENTRY_CELLS, Kind, Model, Progress, Read, Record, Type, nulls};
+use super::model::{DecodeBudget, ENTRY_CELLS, Kind, Model, Read, Record, Type, nulls};
 use crate::values::datum::Datum;
 use crate::values::json::{Json, Value, float};
 use crate::values::numbers::{integer, is_number};
@@ -17,9 +17,12 @@ pub(super) fn members<'a, const N: usize>(
     names: [&str; N],
 ) -> Option<([Option<&'a [u8]>; N], usize)> {
     let mut json = Json::new(object);
-    let (mut found, mut count, mut more) = ([None; N], 0, json.open_object()?);
+    let mut found = [None; N];
+    let mut count = 0;
+    let mut more = json.open_object()?;
     while more {
-        let (name, value) = (json.name().ok()?, json.value().ok()?);
+        let name = json.name().ok()?;
+        let value = json.value().ok()?;
         if let Some(index) = names.iter().position(|known| name.plain() == Some(known.as_bytes())) {
             found[index] = Some(value.source());
         }
@@ -101,30 +104,30 @@ fn type_of(schema: &serde_json::Value, records: &mut Vec<Record>) -> Option<Type
     })
 }
 
-pub(super) fn decode<'a>(model: &'a Model, payload: &'a [u8], progress: &mut Progress) -> Read<Datum<'a>> {
-    decode_as(model, &model.root, payload, progress)
+pub(super) fn decode<'a>(model: &'a Model, payload: &'a [u8], budget: &mut DecodeBudget) -> Read<Datum<'a>> {
+    decode_as(model, &model.root, payload, budget)
 }
 
 pub(super) fn decode_as<'a>(
     model: &'a Model,
     ty: &'a Type,
     payload: &'a [u8],
-    progress: &mut Progress,
+    budget: &mut DecodeBudget,
 ) -> Read<Datum<'a>> {
-    let datum = Decoder { model, json: Json::new(payload), progress }.value(ty);
-    datum.ok_or(progress.exceeded.unwrap_or(MALFORMED))
+    let datum = Decoder { model, json: Json::new(payload), budget }.value(ty);
+    datum.ok_or(budget.exceeded.unwrap_or(MALFORMED))
 }
 
 /// Recurses no deeper than the schema, which `serde_json` has limited.
 struct Decoder<'a, 'p> {
     model: &'a Model,
     json: Json<'a>,
-    progress: &'p mut Progress,
+    budget: &'p mut DecodeBudget,
 }
 
 impl<'a> Decoder<'a, '_> {
     fn value(&mut self, ty: &'a Type) -> Option<Datum<'a>> {
-        self.progress.spend(1, 0).ok()?;
+        self.budget.spend(1, 0).ok()?;
         let mut datum = match &ty.kind {
             _ if self.json.null() => Datum::Null,
             Kind::Record(index) if ty.logical.is_none() || self.json.at_object() => {
@@ -135,22 +138,24 @@ impl<'a> Decoder<'a, '_> {
             _ => {
                 let value = self.json.value().ok()?;
                 leaf(ty, value).or_else(|| {
-                    self.progress.invalid("the type of its schema", value.source().into(), None).ok()
+                    self.budget.invalid("the type of its schema", value.source().into(), None).ok()
                 })?
             }
         };
-        self.progress.interpret(ty, &mut datum).ok()?;
+        self.budget.interpret(ty, &mut datum).ok()?;
         Some(datum)
     }
 
     fn record(&mut self, record: &'a Record) -> Option<Datum<'a>> {
-        self.progress.spend(record.cells, 0).ok()?;
-        let (mut fields, mut more, mut index) = (nulls(record.types.len()), self.json.open_object()?, 0);
+        self.budget.spend(record.cells, 0).ok()?;
+        let mut fields = nulls(record.types.len());
+        let mut more = self.json.open_object()?;
+        let mut index = 0;
         while more {
             let name = self.json.name().ok()?.resolve().ok()?;
             if record.names.get(index).is_none_or(|next| *next != name) {
                 index = record.names.iter().position(|known| *known == name)?;
-                self.progress.spend(index / 16, 0).ok()?;
+                self.budget.spend(index / 16, 0).ok()?;
             }
             fields[index] = self.value(&record.types[index])?;
             index += 1;
@@ -166,7 +171,7 @@ impl<'a> Decoder<'a, '_> {
                 this.json.open_array()?;
                 let key = this.value(key).filter(|key| key.invalid().is_none())?;
                 // A key becomes JSON text, whose escapes double with each key around it.
-                this.progress.spend(ENTRY_CELLS + key.to_json().len(), 0).ok()?;
+                this.budget.spend(ENTRY_CELLS + key.to_json().len(), 0).ok()?;
                 this.json.more_elements().ok().filter(|more| *more)?;
                 let value = this.value(value)?;
                 (!this.json.more_elements().ok()?).then_some((key, value))
@@ -174,7 +179,7 @@ impl<'a> Decoder<'a, '_> {
         };
         let mut entries = Vec::new();
         while more {
-            self.progress.spend(ENTRY_CELLS, 0).ok()?;
+            self.budget.spend(ENTRY_CELLS, 0).ok()?;
             entries.push((Datum::Text(self.json.name().ok()?.resolve().ok()?), self.value(value)?));
             more = self.json.more_fields().ok()?;
         }
@@ -182,9 +187,10 @@ impl<'a> Decoder<'a, '_> {
     }
 
     fn elements<T>(&mut self, item: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
-        let (mut items, mut more) = (Vec::new(), self.json.open_array()?);
+        let mut items = Vec::new();
+        let mut more = self.json.open_array()?;
         // A new list has room for four items.
-        self.progress.spend(3, 0).ok()?;
+        self.budget.spend(3, 0).ok()?;
         while more {
             items.push(item(self)?);
             more = self.json.more_elements().ok()?;

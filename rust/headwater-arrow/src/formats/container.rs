@@ -58,12 +58,14 @@ impl<'a> Container<'a> {
         }
         let marker = input.take(MARKER_BYTES)?;
         while !input.0.is_empty() {
-            let (count, block) = (input.zigzag()?, bytes(&mut input)?);
+            let count = input.zigzag()?;
+            let block = bytes(&mut input)?;
             if count < 0 || input.take(MARKER_BYTES)? != marker {
                 return Err("a block is damaged");
             }
             if count > 0 {
-                (container.records, container.block) = (container.records.saturating_add(count), block);
+                container.records = container.records.saturating_add(count);
+                container.block = block;
             }
         }
         Ok(container)

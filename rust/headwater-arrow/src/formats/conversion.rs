@@ -49,7 +49,7 @@ impl Constant {
 
 /// What to do with a decoded value.
 pub(crate) enum Conversion {
-    Keep,
+    Unchanged,
     /// Converts the fields, appends the defaults of those that this version lacks, and names all of them.
     Record {
         names: Names,
@@ -68,13 +68,13 @@ pub(crate) enum Conversion {
 
 impl Conversion {
     pub(super) fn for_items(self) -> Conversion {
-        if matches!(self, Conversion::Keep) { self } else { Conversion::Items(Box::new(self)) }
+        if matches!(self, Conversion::Unchanged) { self } else { Conversion::Items(Box::new(self)) }
     }
 
     /// Estimates the memory of the names and defaults, in units of one field.
     pub(super) fn size(&self) -> usize {
         match self {
-            Conversion::Keep => 0,
+            Conversion::Unchanged => 0,
             Conversion::Record { names, fields, defaults } => {
                 added_bytes(names, defaults) / FIELD_BYTES
                     + fields.iter().map(Conversion::size).sum::<usize>()
@@ -87,7 +87,7 @@ impl Conversion {
     /// Converts a value that was decoded from `length` bytes.
     #[inline]
     pub(crate) fn apply<'a>(&'a self, datum: &mut Datum<'a>, length: usize, limit: DecodeLimit) -> Read<()> {
-        if matches!(self, Conversion::Keep) {
+        if matches!(self, Conversion::Unchanged) {
             return Ok(());
         }
         let converted = self.convert(datum, &mut added_bytes_max(length, limit));

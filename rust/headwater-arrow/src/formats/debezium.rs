@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::connect::{may_be_envelope, members};
 use super::model::{Identity, Kind, Model, Record};
-use crate::types::shape::{Objects, Shape};
+use crate::types::shape::{FieldShapes, Shape};
 use crate::values::datum::{Datum, Names};
 use crate::values::json::Json;
 use crate::values::scalar::Scalar;
@@ -31,7 +31,7 @@ const MESSAGE: &str = "a logical message of Debezium";
 /// Half of Kafka Connect's envelope. It is not opened, because `{"payload": null}` could be a deletion or a row.
 const WRAPPED: &str = "a change event of Debezium inside the field `payload`";
 
-/// Formats of change events that cannot be applied to a table, by the fields that give them away.
+/// Formats of change events that cannot be applied to a table, with the fields that identify them.
 const OTHER_FORMATS: [(&str, &[&str]); 20] = [
     ("AWS DMS", &["data", "metadata.record-type", "metadata.operation"]),
     ("Canal", &["isDdl", "data", "type"]),
@@ -196,7 +196,8 @@ impl Evidence {
 
     /// Examines a value; `None` if it is not a JSON object.
     pub(super) fn of_json(text: &[u8]) -> Option<Evidence> {
-        let (mut json, mut fields) = (Json::new(text), Vec::with_capacity(16));
+        let mut json = Json::new(text);
+        let mut fields = Vec::with_capacity(16);
         let mut more = json.open_object()?;
         while more {
             fields.push((json.name().ok()?.plain(), json.value().ok()?.source()));
@@ -215,7 +216,7 @@ impl Evidence {
         Some(known.or_other(|name| Field::of_json(field(name))))
     }
 
-    pub(super) fn of_schema(fields: &Objects, record_type: Option<&str>) -> Evidence {
+    pub(super) fn of_schema(fields: &FieldShapes, record_type: Option<&str>) -> Evidence {
         let has = |path: &str| match path.split_once('.') {
             Some((outer, inner)) => {
                 fields.0.get(outer).and_then(Shape::inner).is_some_and(|all| all.0.contains_key(inner))
@@ -226,7 +227,7 @@ impl Evidence {
         Evidence::of(ALL_FIELDS.map(field), record_type, (fields.0.len(), &has)).or_other(field)
     }
 
-    /// Also finds the deletions of a format that has no name here.
+    /// If there is no other evidence, checks whether this is a deletion in an unknown format.
     fn or_other<'a>(self, field: impl Fn(&str) -> Field<'a>) -> Evidence {
         if self == Evidence::None && is_other_deletion(field) {
             Evidence::Other("an unknown format")
@@ -413,7 +414,8 @@ pub(super) fn flat_json(event: &[u8], is_strict: bool, is_for_sink: bool) -> Res
 
 /// Returns the row of an event that is already flat, without braces.
 fn json_row(event: &[u8], is_for_sink: bool) -> Option<Vec<u8>> {
-    let (mut json, mut fields) = (Json::new(event), Vec::new());
+    let mut json = Json::new(event);
+    let mut fields = Vec::new();
     let mut more = json.open_object()?;
     while more {
         let start = json.position();
@@ -428,7 +430,8 @@ fn json_row(event: &[u8], is_for_sink: bool) -> Option<Vec<u8>> {
 
 fn json_event(fields: &[u8], operation: &[u8], time: Option<&[u8]>) -> Vec<u8> {
     let comma: &[u8] = if fields.is_empty() { b"" } else { b"," };
-    let ([first, second], time) = (ADDED_FIELDS.map(str::as_bytes), time.unwrap_or(b"null"));
+    let [first, second] = ADDED_FIELDS.map(str::as_bytes);
+    let time = time.unwrap_or(b"null");
     [b"{", fields, comma, b"\"", first, b"\":", operation, b",\"", second, b"\":", time, b"}"].concat()
 }
 

@@ -26,7 +26,7 @@ use super::options::{Format, Part};
 use crate::values::limit::{DecodeLimit, TOO_LARGE};
 
 /// Registries count from 1 or 100,001. A higher id is more likely the start of a record without a frame.
-const USUAL_ID_MAX: i32 = 1 << 20;
+const PLAUSIBLE_ID_MAX: i32 = 1 << 20;
 /// The deepest nesting of a Protobuf message in its file.
 const INDEXES_MAX: i64 = 100;
 const AZURE_PREFIX: &[u8] = b"avro/binary+";
@@ -71,7 +71,7 @@ pub enum SchemaHeader<'a> {
 }
 
 impl<'a> SchemaHeader<'a> {
-    /// Finds it among the names and values of a record's headers. The last one counts, but Confluent's comes first.
+    /// Finds the schema header among a record's headers. Confluent's takes precedence, and otherwise the last one wins.
     #[inline]
     pub fn find(part: Part, headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>) -> Option<Self> {
         let found = headers.filter_map(|(name, value)| SchemaHeader::of(part, name, value?));
@@ -120,11 +120,11 @@ impl Name {
         })
     }
 
-    /// Returns false if other bytes are more likely than a frame with this name.
-    pub(super) fn is_usual(self) -> bool {
+    /// Returns whether the id is in the range that registries assign. Otherwise the bytes are probably not a frame.
+    pub(super) fn is_plausible(self) -> bool {
         match self {
-            Name::Confluent(id) => matches!(id, SchemaId::Number(1..=USUAL_ID_MAX)),
-            Name::Apicurio(id) => id <= USUAL_ID_MAX.into(),
+            Name::Confluent(id) => matches!(id, SchemaId::Number(1..=PLAUSIBLE_ID_MAX)),
+            Name::Apicurio(id) => id <= PLAUSIBLE_ID_MAX.into(),
             _ => true,
         }
     }

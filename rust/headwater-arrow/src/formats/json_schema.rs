@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use headwater_schema::json::{Node, Schema};
 use serde_json::Value;
 
-use crate::types::shape::{DEPTH_MAX, FIELDS_MAX, LIST_DEPTH, Objects, Shape};
+use crate::types::shape::{DEPTH_MAX, FIELDS_MAX, FieldShapes, LIST_DEPTH, Shape};
 use crate::values::json::Json;
 use crate::values::numbers::Numbers;
 use crate::values::scalar::Scalar;
@@ -40,7 +40,8 @@ fn find_positions(
         let mut index = 0;
         while more {
             find_positions(json, &value[index], positions)?;
-            (more, index) = (json.more_elements().ok()?, index + 1);
+            more = json.more_elements().ok()?;
+            index = index + 1;
         }
     } else {
         json.value().ok()?;
@@ -123,8 +124,8 @@ impl<'a> Expansion<'a> {
     fn of_type(&mut self, name: &str, node: Node<'a>, depth: usize, refines: bool) -> Shape {
         let child = |value| Node { value, ..node };
         let number = |example: &[u8]| Numbers::of(example).map_or(Shape::Null, Shape::Number);
-        let (properties, others) =
-            (node.value["properties"].as_object(), &node.value["additionalProperties"]);
+        let properties = node.value["properties"].as_object();
+        let others = &node.value["additionalProperties"];
         match (name, node.value["format"].as_str()) {
             ("boolean", _) => Shape::Boolean,
             ("integer", _) => number(b"0"),
@@ -147,7 +148,7 @@ impl<'a> Expansion<'a> {
                     let is_usable = self.step(name.len() / 64) && !name.contains('\0');
                     is_usable.then(|| (name.clone(), self.shape(child(value), depth + 1, refines)))
                 });
-                Shape::Object(Objects(properties.collect()))
+                Shape::Object(FieldShapes(properties.collect()))
             }
             _ => Shape::Null,
         }

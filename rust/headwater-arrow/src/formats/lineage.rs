@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 use super::avro;
 use super::cell::{Cell, apply_database_types};
 use super::conversion::{Constant, Conversion};
-use super::model::{Identity, Kind, Model, Progress, Record, Type, simple_name};
+use super::model::{DecodeBudget, Identity, Kind, Model, Record, Type, simple_name};
 use super::options::Part;
 use super::sql_types::sql_type;
 use super::writer::{Output, Writer};
-use crate::types::shape::{Objects, Shape};
+use crate::types::shape::{FieldShapes, Shape};
 use crate::values::datum::Datum;
 
 /// The maximum size of the names and defaults of a lineage, and of those that one writer brings.
@@ -40,17 +40,17 @@ pub(crate) struct Lineage {
     /// The labels of the registered schemas that were added, each with its position in that order.
     versions: BTreeMap<String, usize>,
     families: BTreeMap<String, Family>,
-    root: Place,
+    root: Node,
     bytes: usize,
     /// What the resolver has not reported yet.
     #[serde(skip)]
     pub(super) warnings: BTreeSet<String>,
 }
 
-/// What the versions have stored at one position of a row.
+/// A node of the lineage: the forms and the members that all versions have had at one position of a row.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Place {
+pub(crate) struct Node {
     #[serde(skip_serializing_if = "is_default")]
     form: Form,
     /// Whether a version of this Protobuf field is repeated.
@@ -60,7 +60,7 @@ pub(crate) struct Place {
     members: Vec<Member>,
     /// The elements of an Avro array or map.
     #[serde(skip_serializing_if = "is_default")]
-    items: Option<Box<Place>>,
+    items: Option<Box<Node>>,
 }
 
 /// Whether the first version had a union. Later versions are converted to that form.
@@ -87,7 +87,9 @@ pub(crate) struct Member {
     /// The default in the first version that has the field, and in each version that changes it.
     #[serde(skip_serializing_if = "is_default")]
     defaults: BTreeMap<Family, BTreeMap<usize, Constant>>,
-    pub(crate) place: Place,
+    /// Stored tables have this field under its former name.
+    #[serde(rename = "place")]
+    pub(crate) node: Node,
 }
 
 impl Member {
@@ -157,17 +159,18 @@ impl Lineage {
     }
 
     /// Adds a writer. Returns its fields under their column names, and its conversion; `None` if a limit is reached.
-    pub(super) fn add(&mut self, writer: &Writer, origin: Origin) -> Option<(Objects, Conversion)> {
-        let (fields, model) = (writer.fields.as_ref()?, &writer.model);
+    pub(super) fn add(&mut self, writer: &Writer, origin: Origin) -> Option<(FieldShapes, Conversion)> {
+        let fields = writer.fields.as_ref()?;
+        let model = &writer.model;
         let count = self.versions.len();
         let version = *self.versions.entry(writer.version()).or_insert(count);
         if version == count {
-            grow(&mut self.bytes, &writer.version())?;
+            charge(&mut self.bytes, &writer.version())?;
         }
         if !writer.has_identities() {
-            return Some((fields.clone(), Conversion::Keep));
+            return Some((fields.clone(), Conversion::Unchanged));
         }
-        let mut walk = Walk {
+        let mut merger = WriterMerger {
             model,
             output: writer.output,
             family: self.family(&model.type_names)?,
@@ -177,9 +180,9 @@ impl Lineage {
             work: 0,
             warnings: &mut self.warnings,
         };
-        Some(match walk.value(&mut self.root, &writer.row, &Shape::Object(fields.clone()))? {
+        Some(match merger.value(&mut self.root, &writer.row, &Shape::Object(fields.clone()))? {
             (Shape::Object(columns), conversion) => (columns, conversion),
-            _ => (fields.clone(), Conversion::Keep),
+            _ => (fields.clone(), Conversion::Unchanged),
         })
     }
 
@@ -198,14 +201,14 @@ impl Lineage {
         let family = known.copied().unwrap_or(self.families.len());
         for name in names {
             if !self.families.contains_key(name) {
-                grow(&mut self.bytes, name)?;
+                charge(&mut self.bytes, name)?;
                 self.families.insert(name.clone(), family);
             }
         }
         Some(family)
     }
 
-    pub(crate) fn root(&self) -> &Place {
+    pub(crate) fn root(&self) -> &Node {
         &self.root
     }
 
@@ -246,32 +249,32 @@ impl Lineage {
         row.prefer_names(&|name| existing.contains(name));
     }
 
-    /// Returns the place whose members are the columns of a sink. The root of keys has the one member `key`.
-    fn row(&mut self, part: Part) -> Option<&mut Place> {
+    /// Returns the node whose members are the columns of a sink. The root of keys has the one member `key`.
+    fn row(&mut self, part: Part) -> Option<&mut Node> {
         match part {
             Part::Value => Some(&mut self.root),
-            Part::Key => self.root.members.first_mut().map(|key| &mut key.place),
+            Part::Key => self.root.members.first_mut().map(|key| &mut key.node),
         }
     }
 
     /// Returns whether any version has the column at this path.
     pub(super) fn has_column(&self, path: &[&str]) -> bool {
-        let found = path.iter().try_fold(&self.root, |mut place, name| {
-            while let Some(items) = &place.items {
-                place = items;
+        let found = path.iter().try_fold(&self.root, |mut node, name| {
+            while let Some(items) = &node.items {
+                node = items;
             }
-            place.member(name).map(|member| &member.place)
+            node.member(name).map(|member| &member.node)
         });
         found.is_some()
     }
 }
 
-impl Place {
+impl Node {
     pub(crate) fn member(&self, column: &str) -> Option<&Member> {
         self.members.iter().find(|member| member.column == column)
     }
 
-    /// Adds the path and the first default of each field below this place, unless that default is null.
+    /// Adds the path and the first default of each field below this node, unless that default is null.
     pub(super) fn find_defaults<'a>(
         &'a self,
         parent: &[String],
@@ -286,7 +289,7 @@ impl Place {
             if let Some(default) = firsts.find(|default| **default != Constant::Null) {
                 found.push((path.clone(), default));
             }
-            member.place.find_defaults(&path, found);
+            member.node.find_defaults(&path, found);
         }
     }
 
@@ -296,23 +299,23 @@ impl Place {
         branches.map(|member| member.column.clone()).collect()
     }
 
-    /// Returns the place of the elements of a list or map. A repeated Protobuf field shares its place with them.
-    pub(crate) fn elements(&self) -> &Place {
+    /// Returns the node of the elements of a list or map. A repeated Protobuf field shares its node with them.
+    pub(crate) fn elements(&self) -> &Node {
         self.items.as_deref().unwrap_or(self)
     }
 
     /// Makes lists of the `fields` that were inferred before a version made them repeated.
-    pub(crate) fn repeat_fields(&self, fields: &mut Objects) {
-        for Member { column, place, .. } in &self.members {
+    pub(crate) fn repeat_fields(&self, fields: &mut FieldShapes) {
+        for Member { column, node, .. } in &self.members {
             let Some(shape) = fields.0.get_mut(column) else { continue };
-            if place.is_repeated
-                && place.form == Form::Unknown
+            if node.is_repeated
+                && node.form == Form::Unknown
                 && !matches!(shape, Shape::List(_))
                 && !shape.has_chosen()
             {
                 *shape = Shape::List(Box::new(std::mem::replace(shape, Shape::Null)));
             }
-            place.repeat_inside(shape);
+            node.repeat_inside(shape);
         }
     }
 
@@ -361,7 +364,7 @@ impl Place {
         self.prefer_names(&|name| chosen.contains_key(name));
         for member in &mut self.members {
             if let Some(data_type) = chosen.get(&member.column) {
-                member.place.name_as(data_type, warnings);
+                member.node.name_as(data_type, warnings);
             }
         }
         warnings.extend(self.reused_names().filter(|name| chosen.contains_key(name)).map(|name| {
@@ -374,7 +377,8 @@ impl Place {
 
     /// Returns the names that several fields have had, or several Protobuf numbers of one message.
     fn reused_names(&self) -> impl Iterator<Item = &String> {
-        let (mut seen, mut reused) = (HashSet::new(), Vec::new());
+        let mut seen = HashSet::new();
+        let mut reused = Vec::new();
         // The branches of a union can share a simple name, but never exchange their columns.
         let is_field = |member: &&Member| {
             self.form != Form::Union && member.keys.iter().all(|(_, key)| !key.contains('.'))
@@ -400,7 +404,7 @@ fn numbered(name: &str) -> impl Iterator<Item = String> {
 }
 
 /// Counts a text towards [`BYTES_MAX`].
-fn grow(bytes: &mut usize, text: &str) -> Option<()> {
+fn charge(bytes: &mut usize, text: &str) -> Option<()> {
     *bytes += ENTRY_BYTES + text.len();
     (*bytes <= BYTES_MAX).then_some(())
 }
@@ -412,8 +416,8 @@ fn entries(record: &Record) -> Vec<Entry<'_>> {
     record.names.iter().zip(&record.identities).map(|(name, identity)| (&**name, &**identity)).collect()
 }
 
-/// Adds one writer. It follows the writer's shape, whose size and depth are already limited.
-struct Walk<'a> {
+/// Adds one writer to a lineage. It traverses the writer's shape, whose size and depth are already limited.
+struct WriterMerger<'a> {
     model: &'a Model,
     output: Output,
     family: Family,
@@ -424,85 +428,88 @@ struct Walk<'a> {
     warnings: &'a mut BTreeSet<String>,
 }
 
-impl Walk<'_> {
-    fn value(&mut self, place: &mut Place, ty: &Type, shape: &Shape) -> Option<(Shape, Conversion)> {
-        match (&ty.kind, shape, &mut place.form, ty.identity.as_deref()) {
-            (_, Shape::Null, ..) => Some((Shape::Null, Conversion::Keep)),
-            (Kind::Optional(_, inner), ..) => self.value(place, inner, shape),
+impl WriterMerger<'_> {
+    fn value(&mut self, node: &mut Node, ty: &Type, shape: &Shape) -> Option<(Shape, Conversion)> {
+        match (&ty.kind, shape, &mut node.form, ty.identity.as_deref()) {
+            (_, Shape::Null, ..) => Some((Shape::Null, Conversion::Unchanged)),
+            (Kind::Optional(_, inner), ..) => self.value(node, inner, shape),
             (Kind::Union(_, branches), Shape::Object(shapes), Form::Single(names), _) => {
                 let own = own_branch(branches, names);
                 let keys = branches.identities.iter().map(|branch| &*branch.key).collect();
-                let pairs = namesakes(names.iter(), &keys);
+                let pairs = same_simple_names(names.iter(), &keys);
                 self.warnings.extend(pairs.iter().map(|(first, later)| shared_column(first, later)));
-                self.union_as_single(place, branches, shapes, own)
+                self.union_as_single(node, branches, shapes, own)
             }
             (Kind::Union(_, branches), Shape::Object(shapes), ..) => {
-                place.form = Form::Union;
-                self.record(place, branches, shapes)
+                node.form = Form::Union;
+                self.record(node, branches, shapes)
             }
             (_, _, Form::Union, Some(identity)) => {
-                let index = self.members(place, &[(simple_name(&identity.key), identity)], false)?[0];
-                self.branch(&mut place.members[index], ty, shape)
+                let index = self.members(node, &[(simple_name(&identity.key), identity)], false)?[0];
+                self.branch(&mut node.members[index], ty, shape)
             }
             (_, _, form, Some(identity)) => {
                 let mut names =
                     if let Form::Single(names) = std::mem::take(form) { names } else { Vec::new() };
                 self.remember(&mut names, identity.key.clone(), &identity.key)?;
                 *form = Form::Single(names);
-                self.contents(place, ty, shape)
+                self.contents(node, ty, shape)
             }
             // Only Avro's types have an identity, so the remaining lists are Protobuf's repeated fields.
             (Kind::List(item), Shape::List(shape), ..) => {
-                place.is_repeated = true;
-                let (shape, conversion) = self.contents(place, item, shape)?;
+                node.is_repeated = true;
+                let (shape, conversion) = self.contents(node, item, shape)?;
                 Some((Shape::List(Box::new(shape)), conversion.for_items()))
             }
-            _ if place.is_repeated => {
-                let (shape, conversion) = self.contents(place, ty, shape)?;
+            _ if node.is_repeated => {
+                let (shape, conversion) = self.contents(node, ty, shape)?;
                 Some((Shape::List(Box::new(shape)), Conversion::Repeat(Box::new(conversion))))
             }
-            _ => self.contents(place, ty, shape),
+            _ => self.contents(node, ty, shape),
         }
     }
 
-    fn contents(&mut self, place: &mut Place, ty: &Type, shape: &Shape) -> Option<(Shape, Conversion)> {
+    fn contents(&mut self, node: &mut Node, ty: &Type, shape: &Shape) -> Option<(Shape, Conversion)> {
         let model = self.model;
-        let (item, inner, around): (_, _, fn(_) -> _) = match (&ty.kind, shape) {
+        let (item, inner, wrap): (_, _, fn(_) -> _) = match (&ty.kind, shape) {
             (Kind::Record(index), Shape::Object(shapes)) if ty.logical.is_none() => {
-                return self.record(place, &model.records[*index], shapes);
+                return self.record(node, &model.records[*index], shapes);
             }
             (Kind::List(item), Shape::List(inner)) => (&**item, inner, Shape::List),
             (Kind::List(entry), Shape::Map(inner)) => (model.record(entry)?.types.last()?, inner, Shape::Map),
             (Kind::Map(pair), Shape::Map(inner)) => (&pair[1], inner, Shape::Map),
-            _ => return Some((shape.clone(), Conversion::Keep)),
+            _ => return Some((shape.clone(), Conversion::Unchanged)),
         };
-        let (inner, conversion) = self.value(place.items.get_or_insert_default(), item, inner)?;
-        Some((around(Box::new(inner)), conversion.for_items()))
+        let (inner, conversion) = self.value(node.items.get_or_insert_default(), item, inner)?;
+        Some((wrap(Box::new(inner)), conversion.for_items()))
     }
 
     fn record(
         &mut self,
-        place: &mut Place,
+        node: &mut Node,
         record: &Record,
-        shapes: &Objects,
+        shapes: &FieldShapes,
     ) -> Option<(Shape, Conversion)> {
-        let (entries, renames) = (entries(record), self.renames && place.form != Form::Union);
-        let indexes = self.members(place, &entries, renames)?;
-        let (mut columns, mut fields) = (Objects::default(), Vec::new());
+        let entries = entries(record);
+        let renames = self.renames && node.form != Form::Union;
+        let indexes = self.members(node, &entries, renames)?;
+        let mut columns = FieldShapes::default();
+        let mut fields = Vec::new();
         for (((name, identity), ty), index) in entries.into_iter().zip(&record.types).zip(&indexes) {
-            let member = &mut place.members[*index];
-            let (shape, conversion) = self.value(&mut member.place, ty, shapes.0.get(name)?)?;
+            let member = &mut node.members[*index];
+            let (shape, conversion) = self.value(&mut member.node, ty, shapes.0.get(name)?)?;
             let default = self.default_of(identity, ty, &conversion).unwrap_or(Constant::Null);
-            grow(&mut self.work, default.text())?;
+            charge(&mut self.work, default.text())?;
             if member.default_at(self.family, self.version) != Some(&default) {
-                grow(self.bytes, default.text())?;
+                charge(self.bytes, default.text())?;
                 member.defaults.entry(self.family).or_default().insert(self.version, default);
             }
             columns.0.insert(member.column.clone(), shape);
             fields.push(conversion);
         }
-        let (mut names, mut defaults) = (Vec::from_iter(columns.0.keys().cloned()), Vec::new());
-        for member in place.members.iter().filter(|member| !columns.0.contains_key(&member.column)) {
+        let mut names = Vec::from_iter(columns.0.keys().cloned());
+        let mut defaults = Vec::new();
+        for member in node.members.iter().filter(|member| !columns.0.contains_key(&member.column)) {
             if let Some(default) =
                 member.default_at(self.family, self.version).filter(|one| **one != Constant::Null)
             {
@@ -510,9 +517,10 @@ impl Walk<'_> {
                 defaults.push(default.clone());
             }
         }
-        let is_same = names == *record.names && fields.iter().all(|field| matches!(field, Conversion::Keep));
+        let is_same =
+            names == *record.names && fields.iter().all(|field| matches!(field, Conversion::Unchanged));
         let conversion = if is_same {
-            Conversion::Keep
+            Conversion::Unchanged
         } else {
             Conversion::Record { names: Arc::new(names), fields, defaults }
         };
@@ -522,17 +530,17 @@ impl Walk<'_> {
     fn default_of(&self, field: &Identity, ty: &Type, conversion: &Conversion) -> Option<Constant> {
         let bytes = field.default.as_ref()?;
         let Output { limit, is_for_sink, .. } = self.output;
-        let progress = &mut Progress::new(self.model, bytes, limit);
+        let budget = &mut DecodeBudget::new(self.model, bytes, limit);
         let mut datum = Datum::Null;
-        avro::decode(self.model, ty, bytes, &[], progress, &mut datum).ok()?;
+        avro::decode(self.model, ty, bytes, &[], budget, &mut datum).ok()?;
         if is_for_sink {
-            apply_database_types(self.model, ty, &mut datum, progress).ok()?;
+            apply_database_types(self.model, ty, &mut datum, budget).ok()?;
         }
         conversion.apply(&mut datum, bytes.len(), limit).ok()?;
         Some(match datum {
             Datum::Null => Constant::Null,
             _ if is_for_sink => {
-                let cell = serde_json::to_string(&Cell::of_datum(&datum, progress).ok()?).ok()?;
+                let cell = serde_json::to_string(&Cell::of_datum(&datum, budget).ok()?).ok()?;
                 Constant::Cell(cell, sql_type(self.model, ty, conversion))
             }
             Datum::Text(text) => Constant::Text(text.into_owned()),
@@ -542,7 +550,8 @@ impl Walk<'_> {
 
     /// Converts a value to a record whose only field is `member`.
     fn branch(&mut self, member: &mut Member, ty: &Type, shape: &Shape) -> Option<(Shape, Conversion)> {
-        let ((shape, conversion), name) = (self.value(&mut member.place, ty, shape)?, member.column.clone());
+        let (shape, conversion) = self.value(&mut member.node, ty, shape)?;
+        let name = member.column.clone();
         let conversion = Conversion::Wrap(Arc::new(vec![name.clone()]), Box::new(conversion));
         Some((Shape::Object(vec![(name, shape)].into()), conversion))
     }
@@ -551,31 +560,32 @@ impl Walk<'_> {
     /// record, each other branch becomes one more field. Otherwise the column gets a type that holds all branches.
     fn union_as_single(
         &mut self,
-        place: &mut Place,
+        node: &mut Node,
         branches: &Record,
-        shapes: &Objects,
+        shapes: &FieldShapes,
         own: Option<usize>,
     ) -> Option<(Shape, Conversion)> {
         let mut others = entries(branches);
         if let Some(own) = own {
             others.remove(own);
         }
-        let is_record = !place.members.is_empty()
+        let is_record = !node.members.is_empty()
             || own.is_some_and(|own| matches!(shapes.0.get_index(own), Some((_, Shape::Object(_)))));
         let mut members =
-            if is_record { self.members(place, &others, false)? } else { Vec::new() }.into_iter();
-        let (mut all, mut conversions) = (Shape::Null, Vec::new());
+            if is_record { self.members(node, &others, false)? } else { Vec::new() }.into_iter();
+        let mut all = Shape::Null;
+        let mut conversions = Vec::new();
         for (index, (ty, shape)) in branches.types.iter().zip(shapes.0.values()).enumerate() {
             let (shape, conversion) = if own == Some(index) {
-                self.value(place, ty, shape)?
+                self.value(node, ty, shape)?
             } else if let Some(member) = members.next() {
-                self.branch(&mut place.members[member], ty, shape)?
+                self.branch(&mut node.members[member], ty, shape)?
             } else if matches!(shape, Shape::Object(_)) {
                 // The column becomes JSON, in which only the name tells two records with the same fields apart.
                 let column = branches.names[index].clone();
                 self.branch(&mut Member { column, ..Member::default() }, ty, shape)?
             } else {
-                (shape.clone(), Conversion::Keep)
+                (shape.clone(), Conversion::Unchanged)
             };
             all = all.merge(shape);
             conversions.push(conversion);
@@ -584,11 +594,12 @@ impl Walk<'_> {
     }
 
     /// Separates a type from the one that it had replaced, once a union has both. The older one keeps the member.
-    fn separate_namesakes(&mut self, place: &mut Place, entries: &[Entry<'_>]) {
-        let (family, keys) = (self.family, entries.iter().map(|(_, identity)| &*identity.key).collect());
-        for member in place.members.iter_mut().filter(|member| member.keys.len() > 1) {
+    fn separate_same_names(&mut self, node: &mut Node, entries: &[Entry<'_>]) {
+        let family = self.family;
+        let keys = entries.iter().map(|(_, identity)| &*identity.key).collect();
+        for member in node.members.iter_mut().filter(|member| member.keys.len() > 1) {
             let own = member.keys.iter().filter(|(owner, _)| *owner == family).map(|(_, key)| key);
-            for (first, later) in namesakes(own, &keys) {
+            for (first, later) in same_simple_names(own, &keys) {
                 member.keys.retain(|(owner, key)| *owner != family || *key != later);
                 // No rows exist yet while a subject is read for the first time.
                 if !self.renames {
@@ -599,13 +610,17 @@ impl Walk<'_> {
     }
 
     /// Returns the index of each entry's member, after adding those that are new.
-    fn members(&mut self, place: &mut Place, entries: &[Entry<'_>], renames: bool) -> Option<Vec<usize>> {
-        self.separate_namesakes(place, entries);
-        let (family, mut indexes, mut unnamed) = (self.family, Vec::new(), Vec::new());
-        for (found, &(name, identity)) in matching(&place.members, entries, family).into_iter().zip(entries) {
-            let index = found.unwrap_or(place.members.len());
-            place.members.extend(found.is_none().then(Member::default));
-            let member = &mut place.members[index];
+    fn members(&mut self, node: &mut Node, entries: &[Entry<'_>], renames: bool) -> Option<Vec<usize>> {
+        self.separate_same_names(node, entries);
+        let family = self.family;
+        let mut indexes = Vec::new();
+        let mut unnamed = Vec::new();
+        for (found, &(name, identity)) in matching(&node.members, entries, family).into_iter().zip(entries) {
+            let index = found.unwrap_or(node.members.len());
+            if found.is_none() {
+                node.members.push(Member::default());
+            }
+            let member = &mut node.members[index];
             self.remember(&mut member.names, name.to_owned(), name)?;
             self.remember(&mut member.keys, (family, identity.key.clone()), &identity.key)?;
             for alias in &identity.aliases {
@@ -621,14 +636,14 @@ impl Walk<'_> {
             // A removed field gives up its name if a current field now has it.
             let wanted: HashSet<_> = unnamed.iter().map(|(_, name, _)| name.clone()).collect();
             let outdated =
-                place.members.iter_mut().enumerate().filter(|(_, member)| wanted.contains(&member.column));
+                node.members.iter_mut().enumerate().filter(|(_, member)| wanted.contains(&member.column));
             unnamed.extend(outdated.map(|(index, member)| (index, std::mem::take(&mut member.column), "")));
         }
-        let mut taken = place.columns();
+        let mut taken = node.columns();
         for (index, name, key) in unnamed {
             let full_name = (simple_name(key) == name).then(|| key.to_owned());
             let mut names = [name.clone()].into_iter().chain(full_name).chain(numbered(&name));
-            place.members[index].column = names.find(|name| taken.insert(name.clone()))?;
+            node.members[index].column = names.find(|name| taken.insert(name.clone()))?;
         }
         Some(indexes)
     }
@@ -636,9 +651,9 @@ impl Walk<'_> {
     /// Adds an item, whose size is that of `text`, to a list that does not have it yet.
     fn remember<T: PartialEq>(&mut self, list: &mut Vec<T>, item: T, text: &str) -> Option<()> {
         self.work += list.len();
-        grow(&mut self.work, text)?;
+        charge(&mut self.work, text)?;
         if !list.contains(&item) {
-            grow(self.bytes, text)?;
+            charge(self.bytes, text)?;
             list.push(item);
         }
         Some(())
@@ -646,7 +661,10 @@ impl Walk<'_> {
 }
 
 /// Returns the pairs of a column's `names` that differ only in their namespace, and are both `branches` of a union.
-fn namesakes<'a>(names: impl Iterator<Item = &'a String>, branches: &HashSet<&str>) -> Vec<(String, String)> {
+fn same_simple_names<'a>(
+    names: impl Iterator<Item = &'a String>,
+    branches: &HashSet<&str>,
+) -> Vec<(String, String)> {
     let mut firsts = HashMap::new();
     let pairs = names.filter(|name| branches.contains(name.as_str())).filter_map(|name| {
         let first = *firsts.entry(simple_name(name)).or_insert(name);
@@ -665,7 +683,9 @@ fn shared_column(first: &str, later: &str) -> String {
 /// Returns the member of each entry: by key, else by an alias on either side, else by name. Older members choose
 /// first, so that a later version cannot change the result for an earlier one.
 fn matching(members: &[Member], entries: &[Entry<'_>], family: Family) -> Vec<Option<usize>> {
-    let (mut keys, mut aliases, mut names) = (HashMap::new(), HashMap::new(), HashMap::new());
+    let mut keys = HashMap::new();
+    let mut aliases = HashMap::new();
+    let mut names = HashMap::new();
     for (index, (name, identity)) in entries.iter().enumerate().rev() {
         keys.insert(&*identity.key, index);
         aliases.extend(identity.aliases.iter().map(|alias| (&**alias, index)));
@@ -684,13 +704,15 @@ fn matching(members: &[Member], entries: &[Entry<'_>], family: Family) -> Vec<Op
             .filter_map(|name| names.get(&**name).copied())
             .collect()
     };
-    let (mut found, mut is_matched) = (vec![None; entries.len()], vec![false; members.len()]);
+    let mut found = vec![None; entries.len()];
+    let mut is_matched = vec![false; members.len()];
     let mut pass = |candidates: &dyn Fn(&Member) -> Vec<usize>| {
         for (index, member) in members.iter().enumerate() {
             if !is_matched[index]
                 && let Some(entry) = candidates(member).into_iter().find(|entry| found[*entry].is_none())
             {
-                (found[entry], is_matched[index]) = (Some(index), true);
+                found[entry] = Some(index);
+                is_matched[index] = true;
             }
         }
     };

@@ -16,7 +16,7 @@ const DAY_MICROS: i64 = 86_400_000_000;
 const INFINITE_COUNT_MIN: u64 = 9_223_372_036_825_200_000;
 /// The largest scale of a valid decimal.
 const SCALE_MAX: u64 = 255;
-/// The places that an open decimal has before its values ask for more. A running reader cannot add any.
+/// The initial scale of an open decimal, see [`Logical::open_scale`]. Only inference can increase it.
 const OPEN_SCALE: u8 = 9;
 
 /// The meaning of a value.
@@ -113,7 +113,7 @@ impl Logical {
         })
     }
 
-    /// Returns what `datum` means, and may take it apart for that; `None` if it is not valid.
+    /// Converts `datum` to this logical type, and may move parts out of it; `None` if it is not valid.
     pub(super) fn apply<'a>(self, datum: &mut Datum<'a>) -> Option<Datum<'a>> {
         Some(match (self, datum) {
             (Logical::Date | Logical::Time(_) | Logical::Timestamp(..), &mut Datum::Integer(count)) => {
@@ -196,7 +196,8 @@ impl Logical {
             (_, Datum::Text(text)) => return text.to_string(),
             (Logical::Time(unit), &Datum::Integer(count)) => {
                 let nanos = i128::from(count.unsigned_abs()) * i128::from(nanos_of(unit));
-                let (sign, seconds) = (if count < 0 { "-" } else { "" }, nanos / SECOND);
+                let sign = if count < 0 { "-" } else { "" };
+                let seconds = nanos / SECOND;
                 let fraction = format!(".{:09}", nanos % SECOND);
                 let fraction = fraction.trim_end_matches("000").trim_end_matches('.');
                 return format!(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::logical::Logical;
-use crate::types::shape::{DEPTH_MAX, FIELDS_MAX, LIST_DEPTH, Objects, Shape};
+use crate::types::shape::{DEPTH_MAX, FIELDS_MAX, FieldShapes, LIST_DEPTH, Shape};
 use crate::types::type_names;
 use crate::values::datum::{Datum, Invalid, Names};
 use crate::values::limit::{DecodeLimit, TOO_LARGE};
@@ -166,7 +166,8 @@ struct Expansion<'a> {
 
 impl Expansion<'_> {
     fn shape(&mut self, ty: &Type, depth: usize) -> Option<Shape> {
-        let (model, declared) = (self.model, Shape::Declared);
+        let model = self.model;
+        let declared = Shape::Declared;
         if let Some(scale) = ty.logical.and_then(Logical::open_scale) {
             return Some(Shape::Number(Numbers::decimals(scale)));
         }
@@ -208,42 +209,43 @@ impl Expansion<'_> {
         self.cells_left = self.cells_left.checked_sub(record.cells)?;
         let fields = record.names.iter().zip(&record.types);
         let fields = fields.map(|(name, ty)| Some((name.clone(), self.shape(ty, depth + 1)?)));
-        Some(Shape::Object(Objects(fields.collect::<Option<_>>()?)))
+        Some(Shape::Object(FieldShapes(fields.collect::<Option<_>>()?)))
     }
 }
 
 /// A result whose error says why a whole record is unreadable.
 pub(crate) type Read<T> = Result<T, &'static str>;
 
-/// The state of decoding one record.
-pub(super) struct Progress {
+/// The remaining memory budget for decoding one record, and whether it had an invalid value.
+pub(super) struct DecodeBudget {
     cells_left: usize,
-    /// The reason for the limit that `cells_left` comes from.
-    excess: &'static str,
-    /// That reason, once the limit is exceeded.
+    /// The error to return when `cells_left` runs out.
+    limit_error: &'static str,
+    /// That error, once it has been returned.
     pub(super) exceeded: Option<&'static str>,
     /// Whether the result contains a [`Datum::Invalid`].
     pub(super) has_invalid: bool,
 }
 
-impl Progress {
+impl DecodeBudget {
     #[inline(always)]
-    pub(super) fn new(model: &Model, bytes: &[u8], limit: DecodeLimit) -> Progress {
+    pub(super) fn new(model: &Model, bytes: &[u8], limit: DecodeLimit) -> DecodeBudget {
         let root =
             if let Kind::Record(index) = model.root.required().kind { model.records[index].cells } else { 0 };
-        let (cells_left, all) = (root + CELLS_PER_BYTE * (bytes.len() + 8), Progress::within(limit));
+        let cells_left = root + CELLS_PER_BYTE * (bytes.len() + 8);
+        let all = DecodeBudget::within(limit);
         if cells_left < all.cells_left {
-            Progress { cells_left, excess: "it has too many values for its size", ..all }
+            DecodeBudget { cells_left, limit_error: "it has too many values for its size", ..all }
         } else {
             all
         }
     }
 
     /// Creates the state for values whose number does not depend on the size of a record.
-    pub(super) fn within(limit: DecodeLimit) -> Progress {
-        Progress {
+    pub(super) fn within(limit: DecodeLimit) -> DecodeBudget {
+        DecodeBudget {
             cells_left: limit.values() / CELL_BYTES,
-            excess: TOO_LARGE,
+            limit_error: TOO_LARGE,
             exceeded: None,
             has_invalid: false,
         }
@@ -253,7 +255,7 @@ impl Progress {
     #[inline]
     pub(super) fn spend(&mut self, cells: usize, depth: usize) -> Read<()> {
         self.cells_left =
-            self.cells_left.checked_sub(cells).ok_or_else(|| *self.exceeded.insert(self.excess))?;
+            self.cells_left.checked_sub(cells).ok_or_else(|| *self.exceeded.insert(self.limit_error))?;
         if depth > NESTING_MAX { Err("it is nested too deeply") } else { Ok(()) }
     }
 
@@ -351,7 +353,8 @@ impl<'a> Input<'a> {
 /// Splits off a varint that is long, or near the end of its bytes.
 #[inline(never)]
 fn varint_by_bytes(mut bytes: &[u8]) -> Read<(u64, &[u8])> {
-    let (mut number, mut shift) = (0, 0);
+    let mut number = 0;
+    let mut shift = 0;
     while let [byte, rest @ ..] = bytes {
         if shift == 63 && *byte > 1 {
             return Err("a number has more than 64 bits");
@@ -360,7 +363,8 @@ fn varint_by_bytes(mut bytes: &[u8]) -> Read<(u64, &[u8])> {
         if *byte < 0x80 {
             return Ok((number, rest));
         }
-        (bytes, shift) = (rest, shift + 7);
+        bytes = rest;
+        shift = shift + 7;
     }
     Err(TRUNCATED)
 }

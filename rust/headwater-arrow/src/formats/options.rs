@@ -301,7 +301,8 @@ impl Definition {
                 format!("this schema needs the format `{}`, not `{}`", needed.name(), format.name()).into()
             );
         }
-        let (mut text, mut imports) = (source.to_owned(), Vec::new());
+        let mut text = source.to_owned();
+        let mut imports = Vec::new();
         if is_file {
             text = read_text(disk, Path::new(source))
                 .map_err(|error| format!("cannot read `{source}`: {error}"))?;
@@ -316,7 +317,8 @@ impl Definition {
 
 fn message(schema: &Schema, name: &str) -> Option<MessageDescriptor> {
     let Schema::Protobuf(schema) = schema else { return None };
-    let (pool, package) = (schema.file.parent_pool(), schema.file.package_name());
+    let pool = schema.file.parent_pool();
+    let package = schema.file.package_name();
     pool.get_message_by_name(name).or_else(|| pool.get_message_by_name(&format!("{package}.{name}")))
 }
 

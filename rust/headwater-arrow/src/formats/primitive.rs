@@ -28,7 +28,8 @@ pub(super) fn decode(format: Format, bytes: &[u8], output: Output) -> Option<Res
 /// Returns a warning if `bytes` are digits. Text such as `1545` also has the length of a binary number.
 pub(super) fn text_warning(format: Format, bytes: &[u8], part: Part) -> Option<String> {
     let is_text = !bytes.is_empty() && bytes.iter().all(u8::is_ascii_digit);
-    let (part, format) = (part.name(), format.name());
+    let part = part.name();
+    let format = format.name();
     is_text.then(|| {
         format!(
             "a {part} consists of digits, but the format `{format}` reads the bytes of a binary number; \

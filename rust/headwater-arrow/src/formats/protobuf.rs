@@ -1,8 +1,9 @@
 //! Decodes Protobuf's wire format. Unlike prost-reflect's dynamic messages, it borrows strings and counts what it
 //! allocates.
 //!
-//! The fields of a message can come in any order and in several pieces, but a [`Slot`] takes each value once. So the
-//! decoder first finds where the fields of a message lie, and then decodes them in the order of their numbers.
+//! The fields of a message can come in any order, and a field can occur several times, but a [`Slot`] takes each value
+//! once. So the decoder first finds the spans of bytes of each field, and then decodes the fields in the order of their
+//! numbers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use headwater_schema::prost_reflect::{FieldDescriptor, Kind as Declared, Message
 use indexmap::IndexMap;
 
 use super::logical::{Logical, is_timestamp};
-use super::model::{Identity, Input, Kind, Model, Progress, Read, Record, Type, nulls, text};
+use super::model::{DecodeBudget, Identity, Input, Kind, Model, Read, Record, Type, nulls, text};
 use super::slot::{Entries, Fields, Items, Slot, Unused};
 use crate::values::datum::Datum;
 use crate::values::limit::TOO_LARGE;
@@ -171,16 +172,16 @@ impl Field {
 
 /// Where a value lies in the bytes of a record. Without an `end`, the field is absent.
 #[derive(Clone, Copy, Default)]
-struct Piece {
+struct Span {
     start: u32,
     end: u32,
-    /// The index of the next piece of the same field; 0 if there is none.
+    /// The index of the next span of the same field; 0 if there is none.
     next: u32,
-    /// In the first piece of a field, the index of its last one.
+    /// In the first span of a field, the index of its last one.
     last: u32,
 }
 
-impl Piece {
+impl Span {
     fn is_absent(self) -> bool {
         self.end == 0
     }
@@ -188,22 +189,22 @@ impl Piece {
 
 /// The memory of a decoder, which a caller can keep from one record to the next.
 ///
-/// It is a stack. Each open message has a piece for each of its fields, and then their further pieces.
+/// It is a stack. Each open message has one span for each of its fields, followed by their further spans.
 #[derive(Default)]
-pub(crate) struct Scratch(Vec<Piece>);
+pub(crate) struct Scratch(Vec<Span>);
 
 /// Decodes a message into `slot`. The fields that are marked in `skipped` count as absent.
 pub(super) fn decode<'a>(
     (model, layout): (&'a Model, &Layout),
     bytes: &'a [u8],
     skipped: &[bool],
-    progress: &mut Progress,
-    Scratch(pieces): &mut Scratch,
+    budget: &mut DecodeBudget,
+    Scratch(spans): &mut Scratch,
     slot: impl Slot<'a>,
 ) -> Read<()> {
-    let whole = Piece { end: u32::try_from(bytes.len()).map_err(|_| TOO_LARGE)?, ..Piece::default() };
-    pieces.clear();
-    let mut decoder = Decoder { model, layout, bytes, skipped, pieces, progress };
+    let whole = Span { end: u32::try_from(bytes.len()).map_err(|_| TOO_LARGE)?, ..Span::default() };
+    spans.clear();
+    let mut decoder = Decoder { model, layout, bytes, skipped, spans, budget };
     decoder.message(slot, &model.root, 0, whole, 0)
 }
 
@@ -211,25 +212,25 @@ struct Decoder<'a, 'p> {
     model: &'a Model,
     layout: &'p Layout,
     bytes: &'a [u8],
-    /// The fields of the outermost message to pass over.
+    /// The fields of the outermost message to skip.
     skipped: &'p [bool],
-    pieces: &'p mut Vec<Piece>,
-    progress: &'p mut Progress,
+    spans: &'p mut Vec<Span>,
+    budget: &'p mut DecodeBudget,
 }
 
 impl<'a> Decoder<'a, '_> {
-    /// Decodes the message with this index, which has the type `ty` and begins with the piece `first`.
+    /// Decodes the message with this index, which has the type `ty` and begins with the span `first`.
     #[inline(never)]
     fn message(
         &mut self,
         slot: impl Slot<'a>,
         ty: &'a Type,
         index: usize,
-        first: Piece,
+        first: Span,
         depth: usize,
     ) -> Read<()> {
         let record = &self.model.records[index];
-        self.progress.spend(record.cells, depth)?;
+        self.budget.spend(record.cells, depth)?;
         if ty.logical.is_none() && slot.takes_parts() {
             return self.fields(slot.record(&record.names)?, index, first, depth);
         }
@@ -256,36 +257,39 @@ impl<'a> Decoder<'a, '_> {
             }
         };
         let mut whole = Datum::Record(&record.names, values);
-        self.progress.interpret(ty, &mut whole)?;
+        self.budget.interpret(ty, &mut whole)?;
         slot.put(whole)
     }
 
-    fn fields(&mut self, mut fields: impl Fields<'a>, index: usize, first: Piece, depth: usize) -> Read<()> {
-        let (record, layout) = (&self.model.records[index], &self.layout.0[index]);
+    fn fields(&mut self, mut fields: impl Fields<'a>, index: usize, first: Span, depth: usize) -> Read<()> {
+        let record = &self.model.records[index];
+        let layout = &self.layout.0[index];
         let base = self.locate(index, first, depth)?;
         for (at, (ty, field)) in record.types.iter().zip(layout).enumerate() {
-            let piece = self.pieces[base + at];
+            let span = self.spans[base + at];
             match fields.field(at) {
-                Some(slot) => self.field(slot, ty, field, piece, depth)?,
-                None if piece.is_absent() => {}
-                None => self.field(Unused, ty, field, piece, depth)?,
+                Some(slot) => self.field(slot, ty, field, span, depth)?,
+                None if span.is_absent() => {}
+                None => self.field(Unused, ty, field, span, depth)?,
             }
         }
-        self.pieces.truncate(base);
+        self.spans.truncate(base);
         fields.end()
     }
 
-    /// Finds the fields of a message in all its pieces. Returns the index of the piece of its first field.
-    fn locate(&mut self, index: usize, first: Piece, depth: usize) -> Read<usize> {
-        let (layout, base) = (&self.layout.0[index], self.pieces.len());
+    /// Finds the fields of a message in all its spans. Returns the index of the span of its first field.
+    fn locate(&mut self, index: usize, first: Span, depth: usize) -> Read<usize> {
+        let layout = &self.layout.0[index];
+        let base = self.spans.len();
         let skipped = if depth == 0 { self.skipped } else { &[] };
-        self.pieces.resize(base + layout.len(), Piece::default());
+        self.spans.resize(base + layout.len(), Span::default());
         let mut next = Some(first);
-        while let Some(piece) = next {
-            let mut input = Input(self.contents(piece));
+        while let Some(span) = next {
+            let mut input = Input(self.contents(span));
             while !input.0.is_empty() {
                 let tag = input.varint()?;
-                let (number, wire_type) = (tag >> 3, tag & 7);
+                let number = tag >> 3;
+                let wire_type = tag & 7;
                 let guess = number.checked_sub(1).ok_or("a field has the number 0")? as usize;
                 let found = match layout.get(guess) {
                     Some(field) if field.number == number => Ok(guess),
@@ -303,54 +307,54 @@ impl<'a> Decoder<'a, '_> {
                 }
                 let value = body(&mut input, wire_type)?;
                 let start = (value.as_ptr().addr() - self.bytes.as_ptr().addr()) as u32;
-                let piece =
-                    Piece { start, end: start + value.len() as u32, next: 0, last: (base + at) as u32 };
-                if self.pieces[base + at].is_absent() && !field.is_repeated && field.oneof.is_none() {
-                    self.pieces[base + at] = piece;
+                let span = Span { start, end: start + value.len() as u32, next: 0, last: (base + at) as u32 };
+                if self.spans[base + at].is_absent() && !field.is_repeated && field.oneof.is_none() {
+                    self.spans[base + at] = span;
                 } else {
-                    self.add(index, base, at, piece, depth)?;
+                    self.add(index, base, at, span, depth)?;
                 }
             }
-            next = self.after(piece);
+            next = self.after(span);
         }
         Ok(base)
     }
 
-    /// Adds a piece to a field. Those of a list or a message add up, and any other value replaces the one before.
-    fn add(&mut self, index: usize, base: usize, at: usize, piece: Piece, depth: usize) -> Read<()> {
-        let (layout, first) = (&self.layout.0[index], self.pieces[base + at]);
+    /// Adds a span to a field. Those of a list or a message add up, and any other value replaces the one before.
+    fn add(&mut self, index: usize, base: usize, at: usize, span: Span, depth: usize) -> Read<()> {
+        let layout = &self.layout.0[index];
+        let first = self.spans[base + at];
         let field = &layout[at];
         let is_continued =
             !first.is_absent() && (field.is_repeated || matches!(field.declared, Declared::Message(_)));
         if field.is_repeated || is_continued {
-            self.progress.spend(1, depth)?;
+            self.budget.spend(1, depth)?;
         }
         if is_continued {
-            let last = self.pieces.len() as u32;
-            self.pieces.push(piece);
-            self.pieces[first.last as usize].next = last;
-            self.pieces[base + at].last = last;
+            let last = self.spans.len() as u32;
+            self.spans.push(span);
+            self.spans[first.last as usize].next = last;
+            self.spans[base + at].last = last;
             return Ok(());
         }
         if !first.is_absent() {
             self.discard(index, base, at, depth)?;
         } else if field.oneof.is_some() {
-            self.progress.spend(layout.len() / 16, depth)?;
-            for (rival, other) in layout.iter().enumerate() {
-                if other.oneof == field.oneof && !self.pieces[base + rival].is_absent() {
-                    self.discard(index, base, rival, depth)?;
+            self.budget.spend(layout.len() / 16, depth)?;
+            for (other_index, other) in layout.iter().enumerate() {
+                if other.oneof == field.oneof && !self.spans[base + other_index].is_absent() {
+                    self.discard(index, base, other_index, depth)?;
                 }
             }
         }
-        self.pieces[base + at] = piece;
+        self.spans[base + at] = span;
         Ok(())
     }
 
     /// Removes a value that a later one replaces. It must still be valid.
     #[cold]
     fn discard(&mut self, index: usize, base: usize, at: usize, depth: usize) -> Read<()> {
-        let piece = std::mem::take(&mut self.pieces[base + at]);
-        self.field(Unused, &self.model.records[index].types[at], &self.layout.0[index][at], piece, depth)
+        let span = std::mem::take(&mut self.spans[base + at]);
+        self.field(Unused, &self.model.records[index].types[at], &self.layout.0[index][at], span, depth)
     }
 
     // Without optimizations, each inlined copy would enlarge the frames of the recursion.
@@ -360,7 +364,7 @@ impl<'a> Decoder<'a, '_> {
         slot: impl Slot<'a>,
         ty: &'a Type,
         field: &Field,
-        first: Piece,
+        first: Span,
         depth: usize,
     ) -> Read<()> {
         match &ty.kind {
@@ -377,7 +381,7 @@ impl<'a> Decoder<'a, '_> {
         slot: impl Slot<'a>,
         ty: &'a Type,
         field: &Field,
-        first: Piece,
+        first: Span,
         depth: usize,
     ) -> Read<()> {
         match &ty.kind {
@@ -406,7 +410,7 @@ impl<'a> Decoder<'a, '_> {
             _ => match (kind, integer(field, input)?) {
                 (Kind::UnsignedLong, number) => slot.decimal((number as u64).into(), 0),
                 (Kind::Enum(symbols), number) => match symbols.get(&number) {
-                    Some(symbol) => slot.text(self.progress.symbol(symbol)?),
+                    Some(symbol) => slot.text(self.budget.symbol(symbol)?),
                     None => slot.put(Datum::Text(number.to_string().into())),
                 },
                 (_, number) => slot.integer(number),
@@ -421,7 +425,7 @@ impl<'a> Decoder<'a, '_> {
         slot: impl Slot<'a>,
         [ty, item]: [&'a Type; 2],
         field: &Field,
-        first: Piece,
+        first: Span,
         depth: usize,
     ) -> Read<()> {
         match item.kind {
@@ -432,7 +436,7 @@ impl<'a> Decoder<'a, '_> {
             _ => {
                 let mut whole = Datum::Null;
                 self.list(&mut whole, item, field, first, depth)?;
-                self.progress.interpret(ty, &mut whole)?;
+                self.budget.interpret(ty, &mut whole)?;
                 slot.put(whole)
             }
         }
@@ -443,53 +447,56 @@ impl<'a> Decoder<'a, '_> {
         slot: impl Slot<'a>,
         item: &'a Type,
         field: &Field,
-        first: Piece,
+        first: Span,
         depth: usize,
     ) -> Read<()> {
         let mut items = slot.list()?;
         let mut next = Some(first).filter(|first| !first.is_absent());
-        while let Some(piece) = next {
+        while let Some(span) = next {
             items.expect(1);
             if field.is_packable() {
-                // A number that is not packed looks like a pack of one. Each piece has paid for its first number.
-                let (mut pack, mut cells) = (Input(self.contents(piece)), 0);
+                // An unpacked number is read like a packed list with one element. The first number of each span was
+                // already charged to the budget.
+                let mut pack = Input(self.contents(span));
+                let mut cells = 0;
                 while !pack.0.is_empty() {
-                    self.progress.spend(std::mem::replace(&mut cells, 1), depth)?;
+                    self.budget.spend(std::mem::replace(&mut cells, 1), depth)?;
                     self.number(items.item()?, &item.kind, field, &mut pack)?;
                 }
             } else {
-                self.single(items.item()?, item, field, Piece { next: 0, ..piece }, depth)?;
+                self.single(items.item()?, item, field, Span { next: 0, ..span }, depth)?;
             }
-            next = self.after(piece);
+            next = self.after(span);
         }
         items.end()
     }
 
     /// Decodes a map, whose entries are messages with this index.
-    fn map(&mut self, slot: impl Slot<'a>, index: usize, first: Piece, depth: usize) -> Read<()> {
-        let (record, layout) = (&self.model.records[index], &self.layout.0[index]);
+    fn map(&mut self, slot: impl Slot<'a>, index: usize, first: Span, depth: usize) -> Read<()> {
+        let record = &self.model.records[index];
+        let layout = &self.layout.0[index];
         let mut entries = slot.map()?;
         let mut next = Some(first).filter(|first| !first.is_absent());
-        while let Some(piece) = next {
-            self.progress.spend(record.cells, depth)?;
-            let base = self.locate(index, Piece { next: 0, ..piece }, depth)?;
+        while let Some(span) = next {
+            self.budget.spend(record.cells, depth)?;
+            let base = self.locate(index, Span { next: 0, ..span }, depth)?;
             let mut key = Datum::Null;
-            self.field(&mut key, &record.types[0], &layout[0], self.pieces[base], depth)?;
-            self.field(entries.entry(key)?, &record.types[1], &layout[1], self.pieces[base + 1], depth)?;
-            self.pieces.truncate(base);
-            next = self.after(piece);
+            self.field(&mut key, &record.types[0], &layout[0], self.spans[base], depth)?;
+            self.field(entries.entry(key)?, &record.types[1], &layout[1], self.spans[base + 1], depth)?;
+            self.spans.truncate(base);
+            next = self.after(span);
         }
         entries.end()
     }
 
     #[inline(always)]
-    fn contents(&self, piece: Piece) -> &'a [u8] {
-        &self.bytes[piece.start as usize..piece.end as usize]
+    fn contents(&self, span: Span) -> &'a [u8] {
+        &self.bytes[span.start as usize..span.end as usize]
     }
 
     #[inline(always)]
-    fn after(&self, piece: Piece) -> Option<Piece> {
-        (piece.next != 0).then(|| self.pieces[piece.next as usize])
+    fn after(&self, span: Span) -> Option<Span> {
+        (span.next != 0).then(|| self.spans[span.next as usize])
     }
 }
 
@@ -503,7 +510,9 @@ fn plain_timestamp(layout: &[Field], bytes: &[u8]) -> Option<i64> {
     else {
         return None;
     };
-    (is_plain(seconds, 1) && is_plain(nanos, 2)).then_some(())?;
+    if !is_plain(seconds, 1) || !is_plain(nanos, 2) {
+        return None;
+    }
     let mut input = Input(bytes);
     let mut field = |tag: u8| match input.0.strip_prefix(&[tag]) {
         Some(rest) => {
@@ -512,7 +521,8 @@ fn plain_timestamp(layout: &[Field], bytes: &[u8]) -> Option<i64> {
         }
         None => Some(0),
     };
-    let (seconds, nanos) = (field(1 << 3)? as i64, i64::from(field(2 << 3)? as i32));
+    let seconds = field(1 << 3)? as i64;
+    let nanos = i64::from(field(2 << 3)? as i32);
     let count = seconds.checked_mul(1_000_000)?.checked_add(nanos / 1000)?;
     (input.0.is_empty() && nanos % 1000 == 0 && is_timestamp(count, Microsecond)).then_some(count)
 }
@@ -531,7 +541,7 @@ fn integer(field: &Field, input: &mut Input<'_>) -> Read<i64> {
     })
 }
 
-/// Passes over a field's value and returns its contents.
+/// Skips a field's value and returns its contents.
 #[inline(always)]
 fn body<'a>(input: &mut Input<'a>, wire_type: u64) -> Read<&'a [u8]> {
     let length = match wire_type {
@@ -550,7 +560,8 @@ fn body<'a>(input: &mut Input<'a>, wire_type: u64) -> Read<&'a [u8]> {
 
 #[inline(never)]
 fn group<'a>(input: &mut Input<'a>) -> Read<&'a [u8]> {
-    let (start, mut open) = (input.0, 0usize);
+    let start = input.0;
+    let mut open = 0usize;
     loop {
         let inside = &start[..start.len() - input.0.len()];
         match input.varint()? & 7 {

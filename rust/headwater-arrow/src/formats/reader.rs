@@ -26,11 +26,11 @@ pub(super) const FIELD_BYTES: usize = 128;
 
 /// Up to this many writers are compared with a record, which is faster than hashing its frame.
 const FEW_WRITERS: usize = 8;
-/// How many frames a reader that skims compares with each record.
+/// How many recent frames a skimming reader remembers. See [`Reader::skimming`].
 const SKIMMED_MAX: usize = 8;
 
-/// What a fork answers if it would have to change. The calling thread then reads the record itself.
-pub(super) const FROZEN: &str = "only the calling thread asks the registry";
+/// The error of a fork that would have to ask the registry. The calling thread then reads the record itself.
+pub(super) const FORK_NEEDS_REGISTRY: &str = "only the calling thread asks the registry";
 
 /// Decodes the keys or the values of records.
 #[derive(Clone)]
@@ -58,23 +58,30 @@ pub(crate) struct Reader {
     /// Whether this is a fork, which fails instead of asking the registry.
     is_fork: bool,
     /// Receives the warning about the first record of a binary number format. `None` once that record was read.
-    first_number: Option<Warnings>,
+    number_warnings: Option<Warnings>,
     warnings: Warnings,
     /// The fingerprint of a given Avro schema.
     fingerprint: Option<u64>,
-    stand_in: StandIn,
+    substituted: Substituted,
     /// The key of the current record in `writers`.
     key: Vec<u8>,
     /// The current record, if it was compressed.
     decompressed: Vec<u8>,
 }
 
-/// The schemas that the given one has replaced.
+/// The schemas that records have named, but that were replaced with the user's given schema.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum StandIn {
-    Never,
-    ForOne(Name),
-    ForSeveral,
+enum Substituted {
+    Nothing,
+    One(Name),
+    Several,
+}
+
+/// The state of a [`Reader`] that affects how it reads later records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ReaderVersion {
+    answers: usize,
+    had_frame: Option<bool>,
 }
 
 type Compiled = Result<Arc<Writer>, String>;
@@ -146,11 +153,10 @@ impl Reader {
             Some(Schema::Avro(schema)) => Some(fingerprint(schema)),
             _ => None,
         };
-        let (schemas, unknown, writers, key, decompressed) = Default::default();
         let is_number =
             matches!(encoding.format, Format::Int | Format::Long | Format::Float | Format::Double);
         Reader {
-            first_number: is_number.then(|| decoding.warnings.clone()),
+            number_warnings: is_number.then(|| decoding.warnings.clone()),
             reads_plain_json,
             encoding,
             registry: decoding.registry.clone(),
@@ -158,23 +164,24 @@ impl Reader {
             opens_connect,
             tolerates_denials: false,
             given,
-            schemas,
-            unknown,
-            writers,
+            schemas: BTreeMap::new(),
+            unknown: 0,
+            writers: Writers::default(),
             had_frame: None,
             skimmed: None,
             answers: 0,
             is_fork: false,
             warnings: decoding.warnings.clone(),
             fingerprint,
-            stand_in: StandIn::Never,
-            key,
-            decompressed,
+            substituted: Substituted::Nothing,
+            key: Vec::new(),
+            decompressed: Vec::new(),
         }
     }
 
-    /// Creates a reader for inference. If a registered schema decides the columns, it returns the writer with a null
-    /// instead of decoding the record. With a given schema it decodes all records, to find out which have a frame.
+    /// Creates a reader for inference that *skims*: it reads only the frame of a record where that is enough. If a
+    /// registered schema decides the columns, it returns the writer with a null instead of decoding the record. With a
+    /// given schema it decodes all records, to find out which have a frame.
     pub(crate) fn skimming(decoding: &Decoding, part: Part) -> Reader {
         let reader = Reader::new(decoding, part, true);
         Reader { skimmed: reader.given.is_none().then(Vec::new), ..reader }
@@ -185,10 +192,10 @@ impl Reader {
         Reader { is_fork: true, ..self.clone() }
     }
 
-    /// Returns what changes if the reader may read a record differently from now on.
+    /// Returns a value that changes whenever the reader may read a record differently from then on.
     #[inline]
-    pub(crate) fn version(&self) -> (usize, Option<bool>) {
-        (self.answers, self.had_frame)
+    pub(crate) fn version(&self) -> ReaderVersion {
+        ReaderVersion { answers: self.answers, had_frame: self.had_frame }
     }
 
     /// Returns whether a key or value is JSON that [`Reader::read`] would return as it is, unless it is a change event
@@ -215,8 +222,9 @@ impl Reader {
         start.starts_with(latest) || earlier.iter().any(|frame| start.starts_with(frame))
     }
 
-    /// Returns the writer of a record and its encoded fields, if it begins like one that was read before. If these can
-    /// be decoded, [`Reader::read`] would do that, and change nothing. `checks_all` promises that no field is skipped.
+    /// Returns the writer and the encoded fields of a record whose frame was seen before. This is a shortcut for
+    /// [`Reader::read`], which would decode the same bytes and not change the reader. `checks_all` says that the caller
+    /// skips no field.
     #[inline(always)]
     pub(crate) fn recognize<'a>(
         &'a self,
@@ -229,13 +237,14 @@ impl Reader {
         }
         if self.given.is_some() && !self.had_frame? {
             let has_no_frame =
-                Frame::of(bytes, None).is_none_or(|frame| checks_all && !frame.name.is_usual());
+                Frame::of(bytes, None).is_none_or(|frame| checks_all && !frame.name.is_plausible());
             return Some((self.given().filter(|_| has_no_frame)?, bytes));
         }
         self.writers.all.iter().take(FEW_WRITERS).find_map(|(frame, writer)| {
-            let writer = writer.as_ref().ok().filter(|writer| writer.has_certain_frame)?;
+            let writer = writer.as_ref().ok().filter(|writer| writer.has_unambiguous_frame)?;
             let (start, rest) = bytes.split_at_checked(frame.len())?;
-            // The ids of a topic differ in their last bytes, and frames are too short for a call.
+            // The ids of a topic differ in their last bytes, so compare backwards. Frames are too short to gain from
+            // `memcmp`.
             start.iter().zip(frame).rev().all(|(own, known)| own == known).then_some((writer, rest))
         })
     }
@@ -244,9 +253,10 @@ impl Reader {
         self.given.as_ref()?.as_ref().ok()
     }
 
-    /// Returns the frame of a record. The error is a frame that could also be the first fields.
+    /// Returns the frame of a record. Returns it as an error if it is ambiguous, because the same bytes could be the
+    /// first fields.
     #[inline]
-    fn certain_frame<'a>(
+    fn unambiguous_frame<'a>(
         &self,
         bytes: &'a [u8],
         header: Option<SchemaHeader<'a>>,
@@ -275,7 +285,7 @@ impl Reader {
             return Ok(with_zero.or(found));
         }
         match header.and_then(|header| Frame::of_other_header(bytes, header)) {
-            None if frame.name.is_usual() && (frame.is_compressed || fits(frame.rest)) => Err(frame),
+            None if frame.name.is_plausible() && (frame.is_compressed || fits(frame.rest)) => Err(frame),
             in_header => Ok(in_header),
         }
     }
@@ -283,7 +293,7 @@ impl Reader {
     /// Returns the frame of a record. In doubt, it has one if the record before it had one.
     #[inline]
     fn frame<'a>(&self, bytes: &'a [u8], header: Option<SchemaHeader<'a>>) -> Option<Frame<'a>> {
-        self.certain_frame(bytes, header)
+        self.unambiguous_frame(bytes, header)
             .unwrap_or_else(|frame| (self.had_frame == Some(true)).then_some(frame))
     }
 
@@ -358,7 +368,7 @@ impl Reader {
     ) -> Result<(), RegistryFailure> {
         let Some(registry) = &self.registry else { return Ok(()) };
         match self.missing(bytes, header) {
-            Some(_) if self.is_fork => Err(RegistryFailure::Unavailable(FROZEN.into())),
+            Some(_) if self.is_fork => Err(RegistryFailure::Unavailable(FORK_NEEDS_REGISTRY.into())),
             Some(id) => registry.clone().wait(self.look_up(id))?,
             None => Ok(()),
         }
@@ -397,7 +407,8 @@ impl Reader {
         if self.is_too_large(bytes) {
             return Err(TOO_LARGE.into());
         }
-        let frame = self.certain_frame(bytes, header).or_else(|frame| self.guess(frame))?;
+        let frame =
+            self.unambiguous_frame(bytes, header).or_else(|frame| self.resolve_ambiguous_frame(frame))?;
         match frame {
             None => self.read_unframed(bytes, decoder),
             Some(Frame { name: Name::Container, rest, .. }) => self.read_container(rest, decoder),
@@ -405,9 +416,9 @@ impl Reader {
         }
     }
 
-    /// Decides about a frame that could also be the first fields, and says so.
+    /// Resolves an ambiguous frame like the previous record, and adds a warning.
     #[cold]
-    fn guess<'a>(&self, frame: Frame<'a>) -> Result<Option<Frame<'a>>, Explanation> {
+    fn resolve_ambiguous_frame<'a>(&self, frame: Frame<'a>) -> Result<Option<Frame<'a>>, Explanation> {
         let Some(had_frame) = self.had_frame else {
             return Err(format!("its first bytes can be fields or the schema id {}", frame.name)
                 .with_hint("start at an earlier record, or use a registry instead of the given schema"));
@@ -429,7 +440,9 @@ impl Reader {
         header: Option<SchemaHeader<'a>>,
         decoder: Decode<'a, '_>,
     ) -> Result<Found<'a>, Explanation> {
-        let (name, output, expected) = (frame.name, self.output, self.encoding.format);
+        let name = frame.name;
+        let output = self.output;
+        let expected = self.encoding.format;
         if frame.is_compressed {
             self.decompressed = framing::inflate(frame.rest, true, output.limit)?;
         }
@@ -458,7 +471,7 @@ impl Reader {
             )
             .into());
         }
-        match (name, self.stand_in) {
+        match (name, self.substituted) {
             (Name::Fingerprint(found), _) if self.fingerprint != Some(found) => {
                 return Err(format!(
                     "its single-object encoding names the schema {name}, and not the given one"
@@ -467,9 +480,9 @@ impl Reader {
             }
             // Only Avro can decode the bytes of another version to wrong values.
             _ if given.is_none() || format != Format::Avro => {}
-            (_, StandIn::Never) => self.stand_in = StandIn::ForOne(name),
-            (_, StandIn::ForOne(first)) if first != name => {
-                self.stand_in = StandIn::ForSeveral;
+            (_, Substituted::Nothing) => self.substituted = Substituted::One(name),
+            (_, Substituted::One(first)) if first != name => {
+                self.substituted = Substituted::Several;
                 self.warnings.add(format!(
                     "the {}s name several schemas, but are all decoded with the given one; those that another \
                      version has written can be wrong",
@@ -493,11 +506,13 @@ impl Reader {
                 given.and_then(|given| given.message.clone()).filter(|_| matches!(message, Message::Unnamed));
             let mut writer =
                 Writer::of_schema(schema, chosen.or_else(|| message.find(schema)), label, output)?;
-            writer.warning.take_if(|_| !matches!(message, Message::Indexes(_)));
+            if !matches!(message, Message::Indexes(_)) {
+                writer.warning = None;
+            }
             writer.is_registered = given.is_none();
             // With a given schema, other frames could also be the first fields.
             let is_known = given.is_none() || matches!(name, Name::Fingerprint(_));
-            writer.has_certain_frame = is_known && frame.is_prefix_free(format);
+            writer.has_unambiguous_frame = is_known && frame.is_prefix_free(format);
             writer.memory_bytes = schema.memory_bytes();
             Ok(writer)
         });
@@ -510,8 +525,10 @@ impl Reader {
             frames.insert(0, self.key.clone());
             frames.truncate(SKIMMED_MAX);
         }
-        decode(writer, if frame.is_in_header && is_confluent { bytes } else { input.0 }, decoder)
-            .inspect(|_| self.had_frame = self.given.is_some().then_some(true))
+        let encoded = if frame.is_in_header && is_confluent { bytes } else { input.0 };
+        let found = decode(writer, encoded, decoder)?;
+        self.had_frame = self.given.is_some().then_some(true);
+        Ok(found)
     }
 
     /// Decodes a container file with its own schema.
@@ -520,7 +537,9 @@ impl Reader {
         rest: &'a [u8],
         decoder: Decode<'a, '_>,
     ) -> Result<Found<'a>, Explanation> {
-        let (container, output, expected) = (Container::split(rest)?, self.output, self.encoding.format);
+        let container = Container::split(rest)?;
+        let output = self.output;
+        let expected = self.encoding.format;
         if !matches!(expected, Format::Auto | Format::Avro) {
             return Err(format!("a container file has the format `avro`, not `{}`", expected.name()).into());
         }
@@ -556,9 +575,10 @@ impl Reader {
         mut bytes: &'a [u8],
         decoder: Decode<'a, '_>,
     ) -> Result<Found<'a>, Explanation> {
-        let (format, output) = (self.encoding.format, self.output);
+        let format = self.encoding.format;
+        let output = self.output;
         if let Some(content) = primitive::decode(format, bytes, output) {
-            if let Some(warnings) = self.first_number.take()
+            if let Some(warnings) = self.number_warnings.take()
                 && let Some(warning) = primitive::text_warning(format, bytes, output.part)
             {
                 warnings.add(warning);
@@ -580,28 +600,20 @@ impl Reader {
                 return Ok((Content::NULL, None));
             }
             Some((Some(schema), payload)) => {
-                return decode(
-                    self.writers.get(schema, output.limit, || Writer::of_connect(schema, output)),
-                    payload,
-                    decoder,
-                );
+                let writer = self.writers.get(schema, output.limit, || Writer::of_connect(schema, output));
+                return decode(writer, payload, decoder);
             }
             Some((None, payload)) => bytes = payload,
             None if is_key && format == Format::Auto && output.is_row && !bytes.starts_with(b"{") => {
                 let text = str::from_utf8(bytes).map_err(|_| "no schema id, and not UTF-8")?;
-                return Ok((
-                    Content::Json(serde_json::json!({"key": text}).to_string().into_bytes().into()),
-                    None,
-                ));
+                let row = serde_json::json!({"key": text}).to_string();
+                return Ok((Content::Json(row.into_bytes().into()), None));
             }
             None => {}
         }
-        Ok((
-            output
-                .json(bytes, is_key)
-                .map_err(|reason| Explanation::new(reason, framing::framing_hint(bytes)))?,
-            None,
-        ))
+        let with_hint = |reason| Explanation::new(reason, framing::framing_hint(bytes));
+        let content = output.json(bytes, is_key).map_err(with_hint)?;
+        Ok((content, None))
     }
 }
 

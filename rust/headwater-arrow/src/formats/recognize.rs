@@ -15,16 +15,16 @@ use super::options::{Decoding, Encoding, Envelope, Format, Part};
 use super::reader::Reader;
 use super::schemas::RegistryFailure;
 use super::writer::Content;
-use crate::types::shape::Objects;
+use crate::types::shape::FieldShapes;
 
 /// Up to this share of the values may differ from the rest. More make a topic ambiguous.
-const ODD_PERCENT_MAX: usize = 10;
+const OUTLIER_PERCENT_MAX: usize = 10;
 /// The most ids to look up. Binary numbers can all look like different ones.
 const SCHEMA_IDS_MAX: usize = 16;
 const ANY_FORMAT: &str = "the format of each value";
 const CONNECT_JSON: &str = "Kafka Connect's JSON";
 
-/// What the user has said about the values of a topic.
+/// The user's options for the values of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Choices {
     /// [`Format::Auto`] unless a format was named.
@@ -160,7 +160,7 @@ impl Counts {
     }
 
     fn is_rare(self, count: usize) -> bool {
-        100 * count <= ODD_PERCENT_MAX * self.total()
+        100 * count <= OUTLIER_PERCENT_MAX * self.total()
     }
 }
 
@@ -184,8 +184,15 @@ impl Recognizer {
         let any = Decoding { value, envelope: None, ..decoding.clone() };
         let reader = Reader::skimming(&any, Part::Value);
         let of_file = reader.given().map(|writer| Kind::Decodable("the given schema", writer.evidence));
-        let (ids, counts, unresolved, formats, evidence) = Default::default();
-        let mut recognizer = Recognizer { choices, reader, ids, counts, unresolved, formats, evidence };
+        let mut recognizer = Recognizer {
+            choices,
+            reader,
+            ids: BTreeSet::new(),
+            counts: Counts::default(),
+            unresolved: None,
+            formats: BTreeSet::new(),
+            evidence: BTreeSet::new(),
+        };
         if let Some(kind) = of_file {
             recognizer.count(kind);
         }
@@ -210,7 +217,7 @@ impl Recognizer {
         let kind = match (name, connect::split(value)) {
             // Registries count from 1, so this is a small number or other binary data.
             (Some(Name::Confluent(SchemaId::Number(0))), _) if header.is_none() => Kind::Bytes,
-            (Some(name @ Name::Apicurio(_)), _) if header.is_none() && !name.is_usual() => Kind::Bytes,
+            (Some(name @ Name::Apicurio(_)), _) if header.is_none() && !name.is_plausible() => Kind::Bytes,
             (Some(name), _) => self.framed(name, value, header)?,
             // These are tombstones.
             (None, Some((_, b"null"))) => return Ok(()),
@@ -265,7 +272,7 @@ impl Recognizer {
     }
 
     /// Adds the inferred fields of a topic that has shown no values, and whether inference has seen bad ones.
-    pub(crate) fn add_fields(&mut self, fields: &Objects, has_bad: bool) {
+    pub(crate) fn add_fields(&mut self, fields: &FieldShapes, has_bad: bool) {
         if !fields.0.is_empty() {
             self.count(Kind::Decodable(ANY_FORMAT, Evidence::of_schema(fields, None)));
         } else if has_bad {
@@ -284,8 +291,8 @@ impl Recognizer {
         self.choices.allow_bytes() && counts.decodable > 0 && !counts.is_rare(counts.undecodable())
     }
 
-    /// Replaces the shares of the kinds of values with those among the values that `add_values` adds, if these are
-    /// more. Formats and change events that were seen before still count.
+    /// Counts the values that `add_values` adds as a new sample, which replaces the earlier counts unless it is
+    /// smaller. Formats and change events that were seen before still count.
     pub(crate) fn count_again<E>(
         &mut self,
         add_values: impl FnOnce(&mut Recognizer) -> Result<(), E>,

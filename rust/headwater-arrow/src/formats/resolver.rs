@@ -18,7 +18,7 @@ use super::framing::SchemaHeader;
 use super::lineage::{ExistingColumns, Lineage, Lineages, Origin};
 use super::model::Read;
 use super::options::{Decoding, Encoding, Envelope, Format, Part};
-use super::reader::{FIELD_BYTES, FROZEN, Reader};
+use super::reader::{FIELD_BYTES, FORK_NEEDS_REGISTRY, Reader};
 use super::route::RecordRoute;
 use super::rows::declared_fields;
 use super::schemas::{RegistryFailure, Version};
@@ -26,7 +26,7 @@ use super::sql_types::SqlField;
 use super::text::may_be_number;
 use super::writer::{Output, Writer};
 use crate::types::guard::Guard;
-use crate::types::shape::Objects;
+use crate::types::shape::FieldShapes;
 
 /// The maximum number of writers whose conversions are kept.
 const WRITERS_MAX: usize = 1024;
@@ -35,14 +35,21 @@ const WRITERS_MAX: usize = 1024;
 pub(crate) struct Resolved {
     writer: Arc<Writer>,
     /// The writer's fields under their column names; `None` if there are too many.
-    pub(crate) fields: Option<Objects>,
+    pub(crate) fields: Option<FieldShapes>,
     pub(crate) conversion: Conversion,
     /// The columns that the guard rejects, with the reasons.
     pub(crate) misfits: Vec<(String, String)>,
     /// For each of the [`Writer::skippable_fields`], whether no column needs it.
     pub(crate) skipped: Vec<bool>,
-    /// The way of its records straight into the columns, if there is one.
+    /// How its records are decoded directly into the columns, if that is possible.
     pub(crate) route: Option<RecordRoute>,
+}
+
+/// The state of a [`Resolver`] that affects how it treats later records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ResolverVersion {
+    added: usize,
+    may_be_numbers: bool,
 }
 
 /// Resolves the writers of the keys or the values of one topic. Its calls block.
@@ -71,7 +78,7 @@ pub(crate) struct Resolver {
     /// Whether the format is `auto`, and no record has shown yet that the topic has schemas.
     may_be_numbers: bool,
     /// The fields of all versions and writers since inference has last taken them.
-    pub(crate) declared: Objects,
+    pub(crate) declared: FieldShapes,
 }
 
 impl Resolver {
@@ -84,7 +91,8 @@ impl Resolver {
         guard: Option<Guard>,
     ) -> Resolver {
         let subject = format!("{topic}-{}", part.name());
-        let (output, known) = (Output::new(decoding, part, true), known.get(&subject));
+        let output = Output::new(decoding, part, true);
+        let known = known.get(&subject);
         let cached = || fields.and(decoding.registry.as_ref())?.lineage(&subject, output.flattens);
         Resolver {
             lineage: known.cloned().or_else(cached).unwrap_or_default(),
@@ -103,7 +111,7 @@ impl Resolver {
             resolved_bytes: 0,
             may_be_numbers: !matches!(decoding.envelope, Some(Envelope::Connect | Envelope::Debezium))
                 && matches!(decoding.encoding(part), Encoding { format: Format::Auto, definition: None }),
-            declared: Objects::default(),
+            declared: FieldShapes::default(),
         }
     }
 
@@ -118,7 +126,7 @@ impl Resolver {
 
     /// Returns a resolver with the same lineage, for the columns of `fields` among the inferred `shapes`. It only asks
     /// the registry about writers that this one does not know.
-    pub(crate) fn for_columns(&self, fields: &Fields, shapes: &Objects) -> Resolver {
+    pub(crate) fn for_columns(&self, fields: &Fields, shapes: &FieldShapes) -> Resolver {
         Resolver {
             selected: Some(fields.clone()),
             guard: Some(Guard::new(shapes.clone())),
@@ -131,14 +139,15 @@ impl Resolver {
 
     /// Continues with another topic.
     pub(crate) fn enter(&mut self, topic: &Arc<str>, known: &Lineages) {
-        let (fields, guard) = (self.selected.as_ref(), self.guard.clone());
+        let fields = self.selected.as_ref();
+        let guard = self.guard.clone();
         let next = Resolver::new(&self.decoding, (topic, self.output.part), known, fields, guard);
         *self = Resolver { added: self.added, is_fork: self.is_fork, ..next };
     }
 
-    /// Returns what changes if the resolver may treat a record differently from now on.
-    pub(crate) fn version(&self) -> (usize, bool) {
-        (self.added, self.may_be_numbers)
+    /// Returns a value that changes whenever the resolver may treat a record differently from then on.
+    pub(crate) fn version(&self) -> ResolverVersion {
+        ResolverVersion { added: self.added, may_be_numbers: self.may_be_numbers }
     }
 
     /// Returns why a prepared key is bad if it may be a `long` that only looks like a record with a schema id. A value
@@ -157,7 +166,7 @@ impl Resolver {
             && let Some(registry) = &self.decoding.registry
         {
             if self.is_fork {
-                return Err(RegistryFailure::Unavailable(FROZEN.into()));
+                return Err(RegistryFailure::Unavailable(FORK_NEEDS_REGISTRY.into()));
             }
             let is_doubtful = bytes.len() == size_of::<i64>() && !registry.has_id(&self.subject, id)?;
             if is_doubtful && self.output.part == Part::Key {
@@ -179,7 +188,7 @@ impl Resolver {
     pub(crate) fn resolve(&mut self, writer: &Arc<Writer>) -> Result<(usize, bool), RegistryFailure> {
         match self.find(writer) {
             Some(index) => Ok((index, false)),
-            None if self.is_fork => Err(RegistryFailure::Unavailable(FROZEN.into())),
+            None if self.is_fork => Err(RegistryFailure::Unavailable(FORK_NEEDS_REGISTRY.into())),
             None => self.add(writer).map(|()| (self.resolved.len() - 1, true)),
         }
     }
@@ -222,7 +231,9 @@ impl Resolver {
         // A schema with too many fields never enters the lineage, so it is always new.
         if is_new && self.output.is_for_sink && writer.fields.is_some() {
             // A sink outlives changes of its subject, which can also bring defaults for the writers that it knows.
-            (self.looked_up, self.resolved, self.resolved_bytes) = Default::default();
+            self.looked_up.clear();
+            self.resolved.clear();
+            self.resolved_bytes = 0;
         }
         let old_count = self.lineage.column_count(self.output.part);
         if is_new && self.looked_up.insert(writer.model.type_names.first().cloned()) {
@@ -241,20 +252,21 @@ impl Resolver {
         } else if self.output.is_for_sink && writer.has_identities() {
             added = self.add_to_table(writer, old_count);
         }
-        let (fields, conversion) =
-            added.map_or((None, Conversion::Keep), |(fields, how)| (Some(fields), how));
-        let misfits: Vec<_> = self
-            .guard
-            .iter()
-            .zip(&fields)
-            .flat_map(|(guard, fields)| guard.misfits(fields, &self.decoding.warnings))
-            .collect();
+        let (fields, conversion) = match added {
+            Some((fields, conversion)) => (Some(fields), conversion),
+            None => (None, Conversion::Unchanged),
+        };
+        let misfits = match (&self.guard, &fields) {
+            (Some(guard), Some(fields)) => guard.misfits(fields, &self.decoding.warnings),
+            _ => Vec::new(),
+        };
         if self.resolved.len() >= WRITERS_MAX || self.resolved_bytes > self.output.limit.schemas() {
-            (self.resolved, self.resolved_bytes) = Default::default();
+            self.resolved.clear();
+            self.resolved_bytes = 0;
         }
         let columns = self.selected.as_ref().filter(|_| fields.is_some() && misfits.is_empty());
         let route = columns.and_then(|columns| RecordRoute::of_rows(writer, &conversion, columns));
-        let field_count = fields.as_ref().map_or(0, Objects::count)
+        let field_count = fields.as_ref().map_or(0, FieldShapes::count)
             + conversion.size()
             + route.as_ref().map_or(0, RecordRoute::size);
         self.resolved_bytes += writer.memory_bytes + FIELD_BYTES * field_count;
@@ -280,9 +292,10 @@ impl Resolver {
         conversion: &Conversion,
         misfits: &[(String, String)],
     ) -> Option<Vec<bool>> {
-        let (selected, own) = (self.selected.as_ref()?, writer.skippable_fields()?);
+        let selected = self.selected.as_ref()?;
+        let own = writer.skippable_fields()?;
         let columns = match conversion {
-            Conversion::Keep => own,
+            Conversion::Unchanged => own,
             Conversion::Record { names, .. } => names,
             _ => return None,
         };
@@ -292,11 +305,13 @@ impl Resolver {
     }
 
     /// Adds a writer again, under the names that the columns have in a sink's table.
-    fn add_to_table(&mut self, writer: &Writer, old_count: usize) -> Option<(Objects, Conversion)> {
+    fn add_to_table(&mut self, writer: &Writer, old_count: usize) -> Option<(FieldShapes, Conversion)> {
         self.lineage.fit_to(&self.existing, self.output.part, old_count);
         let (shapes, conversion) = self.lineage.add(writer, Origin::Record)?;
         let fields = declared_fields(writer, &conversion);
-        fields.iter().for_each(|field| self.existing.insert(field.column));
+        for field in &fields {
+            self.existing.insert(field.column);
+        }
         for SqlField { column, written_as, .. } in fields {
             if let Some(name) = written_as.filter(|name| self.existing.has_other(name, column)) {
                 self.decoding.warnings.add(format!(
@@ -307,7 +322,7 @@ impl Resolver {
         Some((shapes, conversion))
     }
 
-    fn declare(&mut self, fields: Option<Objects>) {
+    fn declare(&mut self, fields: Option<FieldShapes>) {
         // Inference fails beyond this limit, and a decoder does not need more.
         if self.declared.count() <= crate::types::shape::FIELDS_MAX {
             self.declared.merge(fields.unwrap_or_default());

@@ -74,7 +74,7 @@ impl RecordRoute {
 
     fn new(model: &Model, record: &Record, conversion: &Conversion, columns: &Fields) -> Option<RecordRoute> {
         let (names, conversions, defaults, added_bytes) = match conversion {
-            Conversion::Keep => (&record.names, &[][..], &[][..], 0),
+            Conversion::Unchanged => (&record.names, &[][..], &[][..], 0),
             Conversion::Record { names, fields, defaults } => {
                 (names, &fields[..], &defaults[..], added_bytes(names, defaults))
             }
@@ -87,7 +87,7 @@ impl RecordRoute {
             let name = column.name();
             match sources.get(name).copied() {
                 Some(at) if at < fields.len() => {
-                    let conversion = conversions.get(at).unwrap_or(&Conversion::Keep);
+                    let conversion = conversions.get(at).unwrap_or(&Conversion::Unchanged);
                     let route = Route::new(model, &record.types[at], conversion, column, name)?;
                     if fields[at].replace((index, route)).is_some() {
                         return None;
@@ -121,7 +121,7 @@ impl Route {
     fn new(model: &Model, ty: &Type, conversion: &Conversion, column: &Field, name: &str) -> Option<Route> {
         let ty = ty.required();
         let inner = |ty: &Type, column: &Field| match conversion {
-            Conversion::Keep => Route::new(model, ty, conversion, column, name).map(Box::new),
+            Conversion::Unchanged => Route::new(model, ty, conversion, column, name).map(Box::new),
             Conversion::Items(conversion) => Route::new(model, ty, conversion, column, name).map(Box::new),
             _ => None,
         };
@@ -137,7 +137,7 @@ impl Route {
             {
                 inner(value, pair.last()?).map(Route::Map)
             }
-            _ => matches!(conversion, Conversion::Keep).then(|| Route::Whole(name.to_owned())),
+            _ => matches!(conversion, Conversion::Unchanged).then(|| Route::Whole(name.to_owned())),
         }
     }
 }

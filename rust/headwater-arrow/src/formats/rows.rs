@@ -11,7 +11,7 @@ use super::conversion::Conversion;
 use super::debezium::ADDED_FIELDS;
 use super::framing::SchemaHeader;
 use super::lineage::ExistingColumns;
-use super::model::Progress;
+use super::model::DecodeBudget;
 use super::options::{Decoding, Format, Part};
 use super::reader::Reader;
 use super::resolver::Resolver;
@@ -140,9 +140,9 @@ impl RowDecoder {
         may_block: bool,
     ) -> Result<DecodedRow, RowError> {
         let RowDecoder { reader, resolver, output, unquotes, last, no_types } = self;
-        if let Some(text) = (*unquotes && header.and_then(SchemaHeader::confluent).is_none())
-            .then(|| changes::unquoted(bytes))
-            .flatten()
+        if *unquotes
+            && header.and_then(SchemaHeader::confluent).is_none()
+            && let Some(text) = changes::unquoted(bytes)
         {
             return Ok(DecodedRow {
                 fields: vec![(String::new(), Cell::Text(text))],
@@ -156,11 +156,11 @@ impl RowDecoder {
         let mut is_event = writer.map_or(output.flattens, |writer| writer.output.flattens);
         let mut row = DecodedRow { types: no_types.clone(), ..DecodedRow::default() };
         row.record_type = writer.and_then(|writer| writer.record_type(&content)).map(str::to_owned);
-        let progress = &mut Progress::within(output.limit);
+        let budget = &mut DecodeBudget::within(output.limit);
         let cell = match (content, writer) {
             (Content::Json(text), _) => {
-                let cell = Cell::of_json(&text, progress).map_err(|reason| {
-                    if progress.exceeded.is_some() { reason } else { format!("not JSON: {reason}") }
+                let cell = Cell::of_json(&text, budget).map_err(|reason| {
+                    if budget.exceeded.is_some() { reason } else { format!("not JSON: {reason}") }
                 })?;
                 is_event |= output.detects_events && is_flattened(&cell);
                 cell
@@ -173,10 +173,10 @@ impl RowDecoder {
                 let conversion = resolver.conversion(index)?;
                 last.take_if(|(last, _)| is_new || !Arc::ptr_eq(last, writer));
                 row.types = last.get_or_insert_with(|| (writer.clone(), types(writer, conversion))).1.clone();
-                apply_database_types(&writer.model, &writer.row, &mut datum, progress)?;
+                apply_database_types(&writer.model, &writer.row, &mut datum, budget)?;
                 quote_strings(&writer.model, &writer.row, &mut datum);
                 conversion.apply(&mut datum, bytes.len(), output.limit)?;
-                Cell::of_datum(&datum, progress)?
+                Cell::of_datum(&datum, budget)?
             }
             _ => Cell::Null,
         };

@@ -141,10 +141,10 @@ impl Schemas {
         if let Some(known) = self.shared.by_id.lock().get(&id) {
             return Ok(known.clone());
         }
-        Ok(self.keep(id, self.shared.registry.schema(id).await?, limit))
+        Ok(self.cache_schema(id, self.shared.registry.schema(id).await?, limit))
     }
 
-    fn keep(&self, id: SchemaId, schema: Arc<Schema>, limit: DecodeLimit) -> Arc<Schema> {
+    fn cache_schema(&self, id: SchemaId, schema: Arc<Schema>, limit: DecodeLimit) -> Arc<Schema> {
         if schema.memory_bytes() > limit.schemas() {
             return schema;
         }
@@ -164,14 +164,16 @@ impl Schemas {
         limit: DecodeLimit,
     ) -> Result<Result<Vec<Version>, Error>, Explanation> {
         self.wait(async {
-            let (registry, subject, mut versions) = (&self.shared.registry, subject.parse()?, Vec::new());
+            let registry = &self.shared.registry;
+            let subject = subject.parse()?;
+            let mut versions = Vec::new();
             for number in registry.version_numbers(&subject).await?.into_iter().rev() {
                 match registry.version(&subject, number).await {
                     // Records that name such a version are reported as bad.
                     Err(error) if error.is_not_found() || error.is_invalid_schema() => {}
                     version => {
                         let (id, schema) = version?;
-                        versions.push((id, self.keep(SchemaId::Number(id), schema, limit)));
+                        versions.push((id, self.cache_schema(SchemaId::Number(id), schema, limit)));
                     }
                 }
                 if is_full(versions.iter().map(|(_, schema)| schema), limit.0) {
@@ -185,7 +187,9 @@ impl Schemas {
 
     /// Returns the ids of the newest versions of a subject.
     pub(super) async fn ids(&self, subject: &str) -> Result<Vec<i64>, Error> {
-        let (registry, subject, mut ids) = (&self.shared.registry, subject.parse()?, Vec::new());
+        let registry = &self.shared.registry;
+        let subject = subject.parse()?;
+        let mut ids = Vec::new();
         for number in registry.version_numbers(&subject).await?.into_iter().rev().take(CACHED_MAX) {
             ids.extend(registry.text_of_version(&subject, number).await?.json["id"].as_i64());
         }

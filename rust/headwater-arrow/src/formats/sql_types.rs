@@ -31,15 +31,19 @@ pub(super) fn sql_fields<'a>(
         }
         Conversion::Unwrap(conversions) => {
             let branches = record?.types.iter().zip(conversions);
-            let fields: Option<Vec<_>> = branches.map(|(ty, how)| sql_fields(model, ty, how)).collect();
+            let fields: Option<Vec<_>> =
+                branches.map(|(ty, conversion)| sql_fields(model, ty, conversion)).collect();
             return Some(fields?.into_iter().flatten().collect());
         }
         Conversion::Record { names, fields, defaults } => (names, &fields[..], &defaults[..]),
         _ => (&record?.names, &[][..], &[][..]),
     };
-    let own =
-        record?.names.iter().zip(&record?.types).zip(conversions.iter().chain(repeat(&Conversion::Keep)));
-    let own = own.map(|((name, ty), how)| (Some(name.as_str()), sql_type(model, ty, how)));
+    let own = record?
+        .names
+        .iter()
+        .zip(&record?.types)
+        .zip(conversions.iter().chain(repeat(&Conversion::Unchanged)));
+    let own = own.map(|((name, ty), conversion)| (Some(name.as_str()), sql_type(model, ty, conversion)));
     let added = defaults.iter().map(|default| (None, default.sql_type()));
     let fields = columns.iter().zip(own.chain(added));
     Some(fields.map(|(column, (written_as, sql_type))| SqlField { column, written_as, sql_type }).collect())
@@ -53,7 +57,8 @@ pub(super) fn sql_type(model: &Model, ty: &Type, conversion: &Conversion) -> Opt
         (Conversion::Items(inner), Kind::List(item)) => array_of(sql_type(model, item, inner)),
         (Conversion::Unwrap(conversions), Kind::Union(_, branches)) => {
             let branches = branches.types.iter().zip(conversions);
-            let types: BTreeSet<_> = branches.filter_map(|(ty, how)| sql_type(model, ty, how)).collect();
+            let types: BTreeSet<_> =
+                branches.filter_map(|(ty, conversion)| sql_type(model, ty, conversion)).collect();
             match Vec::from_iter(types.iter().map(String::as_str))[..] {
                 [common] | ["bigint", common @ "float8"] => common.to_owned(),
                 _ => "text".to_owned(),

@@ -28,7 +28,7 @@ pub struct TextDecoder {
     /// Whether the bytes alone decide the format.
     detects: bool,
     /// The registry, until it has been asked for the subject of the topic.
-    unasked: Option<Schemas>,
+    pending_registry: Option<Schemas>,
     /// The schema ids of that subject, and of the records that were decoded.
     used: BTreeSet<i64>,
 }
@@ -47,7 +47,7 @@ impl TextDecoder {
             part,
             allows_plain,
             detects,
-            unasked: decoding.registry.clone(),
+            pending_registry: decoding.registry.clone(),
             used: BTreeSet::new(),
         }
     }
@@ -60,7 +60,7 @@ impl TextDecoder {
     }
 
     async fn uses(&mut self, topic: &str, id: i64) -> Result<bool, Explanation> {
-        if let Some(registry) = self.unasked.take_if(|_| !self.used.contains(&id)) {
+        if let Some(registry) = self.pending_registry.take_if(|_| !self.used.contains(&id)) {
             let subject = format!("{topic}-{}", self.part.name());
             match registry.ids(&subject).await {
                 Ok(ids) => self.used.extend(ids),

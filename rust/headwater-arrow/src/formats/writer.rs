@@ -1,4 +1,4 @@
-//! A schema that has written records, prepared for decoding them.
+//! A writer schema, as Avro calls the schema with which a record was encoded, compiled for decoding.
 
 use std::borrow::Cow;
 
@@ -6,13 +6,13 @@ use headwater_schema::prost_reflect::MessageDescriptor;
 use headwater_schema::{Schema, json_memory};
 
 use super::debezium::Evidence;
-use super::model::{Identity, Kind, Model, Progress, Read, Record, Type};
+use super::model::{DecodeBudget, Identity, Kind, Model, Read, Record, Type};
 use super::options::{Decoding, Envelope, Part};
 use super::protobuf::Scratch;
 use super::record_type::RecordTypes;
 use super::slot::{Slot, Unused};
 use super::{avro, connect, debezium, json_schema, protobuf, record_type};
-use crate::types::shape::{Objects, Shape};
+use crate::types::shape::{FieldShapes, Shape};
 use crate::values::datum::{Datum, Names};
 use crate::values::json::Json;
 use crate::values::limit::{DecodeLimit, TOO_LARGE};
@@ -44,7 +44,7 @@ pub(super) struct Output {
     pub(super) flattens: bool,
     /// Whether they are also flattened if a value or its schema declares them, because the user has chosen no envelope.
     pub(super) detects_events: bool,
-    /// Whether the reader keeps a table: see [`Envelope::Changes`].
+    /// Whether the reader maintains the current state of a table: see [`Envelope::Changes`].
     pub(super) keeps_table: bool,
     /// Whether the rows become cells.
     pub(super) is_for_sink: bool,
@@ -93,7 +93,11 @@ impl Output {
             return Ok(Content::NULL);
         }
         let evidence = self.detects_events.then(|| Evidence::of_json(text)).flatten();
-        evidence.filter(|_| self.keeps_table).map_or(Ok(()), Evidence::check)?;
+        if self.keeps_table
+            && let Some(evidence) = evidence
+        {
+            evidence.check()?;
+        }
         Ok(Content::Json(if self.flattens || evidence.is_some_and(|evidence| self.detects(evidence)) {
             debezium::flat_json(text, self.is_strict(), self.is_for_sink)?.into()
         } else if wraps && self.is_row {
@@ -116,7 +120,7 @@ enum Codec {
 
 pub(crate) struct Writer {
     /// The fields of its rows; `None` if there are too many.
-    pub(crate) fields: Option<Objects>,
+    pub(crate) fields: Option<FieldShapes>,
     pub(crate) record_types: RecordTypes,
     /// Whether it has decimals whose type comes from their values.
     pub(crate) has_open_decimals: bool,
@@ -132,8 +136,8 @@ pub(crate) struct Writer {
     pub(super) evidence: Evidence,
     /// Whether the schema comes from the registry.
     pub(super) is_registered: bool,
-    /// Whether its frame is the start of its records, and of no others.
-    pub(super) has_certain_frame: bool,
+    /// Whether every record that starts with this writer's frame belongs to it.
+    pub(super) has_unambiguous_frame: bool,
     /// An estimate of its memory, for the caches that hold it.
     pub(super) memory_bytes: usize,
     pub(super) output: Output,
@@ -206,9 +210,13 @@ impl Writer {
         let is_for_sink = output.is_for_sink;
         let flat_record = || debezium::flat_record(&model, evidence, is_for_sink);
         output.flattens |= output.detects(evidence) && flat_record().is_some();
-        let (mut row, is_json, name) = (None, matches!(codec, Codec::Json), output.part.name().to_owned());
+        let mut row = None;
+        let is_json = matches!(codec, Codec::Json);
+        let name = output.part.name().to_owned();
         if output.keeps_table && !output.flattens && !is_json {
-            if evidence.is_event() { Evidence::Other("Debezium") } else { evidence }.check()?;
+            // An event that cannot be flattened is rejected like one of an unsupported format.
+            let evidence = if evidence.is_event() { Evidence::Other("Debezium") } else { evidence };
+            evidence.check()?;
         }
         if output.flattens {
             shape = shape.map(|shape| debezium::flat_shape(shape, evidence, is_for_sink));
@@ -216,7 +224,7 @@ impl Writer {
         }
         let fields = match (output.part, shape) {
             (Part::Value, Some(Shape::Object(fields))) => Some(fields),
-            (Part::Value, Some(Shape::Null)) => Some(Objects::default()),
+            (Part::Value, Some(Shape::Null)) => Some(FieldShapes::default()),
             (Part::Value, None) => None,
             (_, shape) => {
                 let record = [(name.clone(), model.root.clone())].into_iter().collect();
@@ -243,7 +251,7 @@ impl Writer {
             row,
             evidence,
             is_registered: false,
-            has_certain_frame: false,
+            has_unambiguous_frame: false,
             memory_bytes: 0,
             output,
             names,
@@ -328,16 +336,17 @@ impl Writer {
         scratch: &mut Scratch,
         slot: impl Slot<'a>,
     ) -> Read<bool> {
-        let (model, progress) = (&self.model, &mut Progress::new(&self.model, bytes, self.output.limit));
+        let model = &self.model;
+        let budget = &mut DecodeBudget::new(&self.model, bytes, self.output.limit);
         match &self.codec {
-            Codec::Avro => avro::decode(model, &model.root, bytes, skipped, progress, slot)?,
+            Codec::Avro => avro::decode(model, &model.root, bytes, skipped, budget, slot)?,
             Codec::Protobuf(layout) => {
-                protobuf::decode((model, layout), bytes, skipped, progress, scratch, slot)?
+                protobuf::decode((model, layout), bytes, skipped, budget, scratch, slot)?
             }
-            Codec::Connect => slot.put(connect::decode(model, bytes, progress)?)?,
+            Codec::Connect => slot.put(connect::decode(model, bytes, budget)?)?,
             Codec::Json => return Err("JSON is read as text"),
         }
-        Ok(progress.has_invalid)
+        Ok(budget.has_invalid)
     }
 
     /// Decodes a record, but leaves out the fields that are marked in `skipped`.

@@ -112,7 +112,7 @@ impl ScanBound {
         })
     }
 
-    /// Returns the offsets that are given as numbers, for the partitions that hold the offsets `held`.
+    /// Returns the offsets that are given as numbers, as a checkpoint. `held` is the offset range of each partition.
     ///
     /// An offset for all partitions only has to exist in the longest one.
     pub fn checkpoint(&self, held: &BTreeMap<i32, Range<i64>>) -> Option<Checkpoint> {
@@ -120,8 +120,8 @@ impl ScanBound {
             OffsetBound::Each(offsets) => offsets.clone(),
             OffsetBound::All(offset) => {
                 let longest = held.values().map(|held| held.end).max();
-                let within = |end: i64| if Some(end) == longest { *offset } else { end.min(*offset) };
-                held.iter().map(|(partition, held)| (*partition, within(held.end))).collect()
+                let clamped = |end: i64| if Some(end) == longest { *offset } else { end.min(*offset) };
+                held.iter().map(|(partition, held)| (*partition, clamped(held.end))).collect()
             }
             OffsetBound::Earliest | OffsetBound::BeforeEnd(_) => return None,
         };
@@ -132,7 +132,7 @@ impl ScanBound {
         })
     }
 
-    /// Returns the limit on the offsets in the form that is parsed.
+    /// Returns the limit on the offsets as text that [`FromStr`] accepts.
     pub fn offsets_text(&self) -> Option<String> {
         let offsets = match self.offsets.as_ref()? {
             OffsetBound::Earliest => "earliest".to_owned(),
@@ -162,7 +162,8 @@ impl ScanBound {
         }
     }
 
-    /// Returns the offset of `partition` if it is given as a number. Only such an offset can be missing.
+    /// Returns the offset of `partition` if it is given as a number. Only an explicit offset can refer to records that
+    /// no longer exist.
     pub fn offset_of(&self, partition: i32) -> Option<i64> {
         match self.offsets.as_ref()? {
             OffsetBound::All(offset) => Some(*offset),
@@ -226,10 +227,12 @@ impl Serialize for ScanBound {
 }
 
 fn parse_offsets(text: &str) -> Option<(BTreeMap<i32, i64>, LastRecords)> {
-    let (mut offsets, mut last_records) = (BTreeMap::new(), LastRecords::new());
+    let mut offsets = BTreeMap::new();
+    let mut last_records = LastRecords::new();
     for pair in text.split(',') {
         let (partition, offset) = pair.split_once(':')?;
-        let (partition, mut offset) = (partition.trim().parse().ok()?, offset.trim());
+        let partition = partition.trim().parse().ok()?;
+        let mut offset = offset.trim();
         if let Some((before, last)) = offset.split_once('/') {
             last_records.insert(partition, last.parse().ok()?);
             offset = before;

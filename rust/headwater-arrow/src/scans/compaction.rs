@@ -1,4 +1,4 @@
-//! Searches the offsets that a reader has not read yet for the traces of compaction.
+//! Searches the unread offsets of a partition for gaps that compaction has left.
 
 use std::ops::Range;
 
@@ -10,7 +10,8 @@ use crate::sources::{Reading, TopicSource};
 
 /// The bytes of one read in a search.
 pub(super) const READ_BYTES: usize = 1 << 20;
-/// How far before a checkpoint that search begins, to find a record that tells the age of a gap.
+/// The search begins this many offsets before the checkpoint, because the record before a gap bounds the age of the
+/// gap.
 const OFFSETS_BEFORE: i64 = 8;
 /// The age that is assumed if compaction has removed all of these records too.
 const UNKNOWN_AGE_MS: i64 = 365 * 86_400_000;
@@ -20,25 +21,26 @@ pub(super) fn announce<'a>(
     source: &mut dyn TopicSource,
     unread: impl Iterator<Item = (i32, &'a Range<i64>)>,
 ) {
-    let ranges = unread.map(|(partition, unread)| (partition, first_searched(unread)..unread.start + 1));
+    let ranges = unread.map(|(partition, unread)| (partition, search_start(unread)..unread.start + 1));
     source.announce(&Reading { ranges: ranges.collect(), ..Reading::default() });
 }
 
-fn first_searched(unread: &Range<i64>) -> i64 {
+fn search_start(unread: &Range<i64>) -> i64 {
     (unread.start - OFFSETS_BEFORE).max(0)
 }
 
 /// Returns the highest possible age of the first record that is missing in `unread`.
 ///
-/// The search ends at the first batch that is younger than `kept_ms`, so it is short for a reader that keeps up.
+/// The search ends at the first batch that is younger than `retention_ms`, so it is short for a reader that keeps up.
 pub(super) fn gap_age_ms(
     source: &mut dyn TopicSource,
     (partition, unread): (i32, Range<i64>),
-    kept_ms: i64,
+    retention_ms: i64,
     now_ms: i64,
     interrupt: &dyn Interrupt,
 ) -> Result<Option<i64>, SourceError> {
-    let (mut next, mut age_ms) = (first_searched(&unread), UNKNOWN_AGE_MS);
+    let mut next = search_start(&unread);
+    let mut age_ms = UNKNOWN_AGE_MS;
     while next < unread.end {
         interrupt.check()?;
         let before = next;
@@ -54,8 +56,9 @@ pub(super) fn gap_age_ms(
             if header.base_offset > next.max(unread.start) {
                 return Ok(Some(age_ms));
             }
-            (next, age_ms) = (header.last_offset() + 1, now_ms.saturating_sub(header.max_timestamp));
-            if age_ms <= kept_ms {
+            next = header.last_offset() + 1;
+            age_ms = now_ms.saturating_sub(header.max_timestamp);
+            if age_ms <= retention_ms {
                 return Ok(None);
             }
             if next > unread.start && header.record_count <= header.last_offset_delta {

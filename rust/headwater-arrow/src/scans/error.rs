@@ -42,7 +42,7 @@ pub enum ScanError {
     /// A mirror or a backup has not reached the bounds.
     #[error(transparent)]
     NotReached(#[from] NotReached),
-    /// The topic is no longer the one whose extent the plan has.
+    /// The topic was deleted and created again after the plan fixed its offsets.
     #[error("topic {topic} was recreated after the scan began")]
     Recreated {
         /// The topic.

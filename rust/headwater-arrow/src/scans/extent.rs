@@ -29,6 +29,8 @@ pub struct Extent {
     pub earlier_records: LastRecords,
     /// The losses that the plan has accepted.
     pub losses: Vec<Loss>,
+    /// What the plan had to assume to continue its checkpoint, as a sentence for the user.
+    pub assumption: Option<String>,
     /// Why the extent ends earlier than the bounds ask for, as sentences for the user.
     pub shortfalls: Vec<String>,
     /// Whether records that are deleted during the scan only cause a warning, whatever the plan accepts.
@@ -42,8 +44,8 @@ pub struct PartitionExtent {
     pub partition: i32,
     /// The offsets to read.
     pub range: Range<i64>,
-    /// Where a next scan starts so that it misses nothing: the end of `range`, or the first record that an end time
-    /// leaves out.
+    /// Where the next scan must start to miss nothing: the end of `range`, or the first record that the end time
+    /// excludes.
     pub end_offset: i64,
 }
 
@@ -79,9 +81,15 @@ impl Extent {
             let range = whole.range.start.max(wanted.start).min(end)..end;
             Some(PartitionExtent { range, end_offset: whole.end_offset.min(end), ..*whole })
         });
-        let (topic, partitions) = (self.topic.clone(), partitions.collect());
-        let (earlier_records, losses, shortfalls) = Default::default();
-        Extent { topic, partitions, earlier_records, losses, shortfalls, ..*self }
+        Extent {
+            topic: self.topic.clone(),
+            partitions: partitions.collect(),
+            earlier_records: LastRecords::new(),
+            losses: Vec::new(),
+            assumption: None,
+            shortfalls: Vec::new(),
+            ..*self
+        }
     }
 
     /// Skips the offsets whose records are older than `time_ms`. Blocking.
@@ -95,12 +103,13 @@ impl Extent {
         interrupt: &dyn Interrupt,
     ) -> Result<(), ScanError> {
         self.check(source)?;
-        let (ranges, failed) = (self.ranges(), |error| ScanError::source(&self.topic, error));
-        let firsts = firsts_at(source, time_ms, &ranges, interrupt).map_err(failed)?;
+        let ranges = self.ranges();
+        let failed = |error| ScanError::source(&self.topic, error);
+        let firsts = first_offsets_at_time(source, time_ms, &ranges, interrupt).map_err(failed)?;
         let partitions = Vec::from_iter(ranges.iter().map(|(partition, _)| *partition));
         let found = firsts.into_iter().zip(source.bounds(&partitions, interrupt).map_err(failed)?);
         for (part, (first, bounds)) in self.partitions.iter_mut().zip(found) {
-            // The time index has forgotten deleted records. They stay in the range, so that the read reports them.
+            // The time index no longer covers deleted records. They stay in the range, so that the read reports them.
             if first > bounds.start {
                 part.range.start = first;
             }
@@ -144,7 +153,7 @@ pub(super) fn check_partitions(
 }
 
 /// Returns the first offset of each range whose record has at least this time, or else the end of the range.
-pub(super) fn firsts_at(
+pub(super) fn first_offsets_at_time(
     source: &mut dyn TopicSource,
     time_ms: i64,
     ranges: &[(i32, Range<i64>)],
@@ -156,9 +165,14 @@ pub(super) fn firsts_at(
         ranges.iter().filter(|(_, range)| is_searched(range)).map(|(partition, _)| *partition),
     );
     let mut found = source.offsets_for_time(&searched, time_ms, interrupt)?.into_iter();
-    let first = |(_, range): &(i32, Range<i64>)| match is_searched(range) {
-        true => found.next().flatten().unwrap_or(range.end).clamp(range.start, range.end),
-        false => range.start,
-    };
-    Ok(ranges.iter().map(first).collect())
+    let mut firsts = Vec::with_capacity(ranges.len());
+    for (_, range) in ranges {
+        if is_searched(range) {
+            let offset = found.next().flatten().unwrap_or(range.end);
+            firsts.push(offset.clamp(range.start, range.end));
+        } else {
+            firsts.push(range.start);
+        }
+    }
+    Ok(firsts)
 }

@@ -1,9 +1,9 @@
-//! Looks up single records, by which a reader recognizes the history that it has read.
+//! Looks up single records, with which a reader verifies that a partition still has the history that it has read.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use headwater_client::checkpoint::{LastRecords, Loss, Search};
+use headwater_client::checkpoint::{LastRecords, Outcome, Search};
 use headwater_env::TimeRange;
 use headwater_record::{BatchHeader, RecordId};
 
@@ -15,7 +15,7 @@ use crate::sources::error::SourceError;
 use crate::sources::topic_state::Needs;
 use crate::sources::{Reading, TopicSource};
 
-/// How often a search continues in the records that have arrived meanwhile.
+/// How many times a search is extended to records that were appended while it ran.
 const CATCH_UPS_MAX: usize = 3;
 
 impl Extent {
@@ -30,13 +30,13 @@ impl Extent {
     ) -> Result<LastRecords, ScanError> {
         self.check(source)?;
         let read = self.partitions.iter().filter(|part| part.end_offset > part.range.start);
-        let lasts = BTreeMap::from_iter(read.map(|part| (part.partition, part.end_offset - 1)));
-        let found = records_at(source, &lasts, interrupt)?;
+        let last_offsets = BTreeMap::from_iter(read.map(|part| (part.partition, part.end_offset - 1)));
+        let found = records_at(source, &last_offsets, interrupt)?;
         Ok(self.earlier_records.clone().into_iter().chain(found).collect())
     }
 
-    /// Returns the partitions that compaction has changed, and whose later records are old enough to have replaced
-    /// some of these. Blocking.
+    /// Returns the partitions in which records after the extent may have replaced records within it: compaction has
+    /// left a gap in the extent, and the next record is old enough to be compacted. Blocking.
     ///
     /// # Errors
     /// [`ScanError`].
@@ -55,15 +55,13 @@ impl Extent {
         let numbers = Vec::from_iter(parts.iter().map(|part| part.partition));
         let bounds = source.bounds(&numbers, interrupt).map_err(failed)?;
         let grown = parts.iter().zip(bounds).filter(|(part, bounds)| bounds.end > part.range.end);
-        let next = headers_at(
-            source,
-            &grown.map(|(part, _)| (part.partition, part.range.end)).collect(),
-            interrupt,
-        )?;
+        let next_offsets = grown.map(|(part, _)| (part.partition, part.range.end)).collect();
+        let next_headers = headers_at(source, &next_offsets, interrupt)?;
 
-        let (now_ms, mut found) = (cluster.admin.client().env().wall_ms(), Vec::new());
+        let now_ms = cluster.admin.client().env().wall_ms();
+        let mut found = Vec::new();
         for part in parts {
-            let Some(header) = next.get(&part.partition) else { continue };
+            let Some(header) = next_headers.get(&part.partition) else { continue };
             if settings.versions_ms.is_some_and(|lag_ms| now_ms.saturating_sub(header.max_timestamp) < lag_ms)
             {
                 continue;
@@ -78,7 +76,7 @@ impl Extent {
         Ok(found)
     }
 
-    /// Returns the time according to the cluster, or else to the last records. Blocking.
+    /// Returns the cluster's current time, or else a lower bound from the timestamps of the last records. Blocking.
     ///
     /// # Errors
     /// [`ScanError`].
@@ -92,12 +90,9 @@ impl Extent {
         if let Some(time) = time.map_err(|error| ScanError::source(&self.topic, (first, error)))?.flatten() {
             return Ok(Some(time));
         }
-        let filled = self.partitions.iter().filter(|part| !part.range.is_empty());
-        let headers = headers_at(
-            source,
-            &filled.map(|part| (part.partition, part.range.end - 1)).collect(),
-            interrupt,
-        )?;
+        let non_empty = self.partitions.iter().filter(|part| !part.range.is_empty());
+        let last_offsets = non_empty.map(|part| (part.partition, part.range.end - 1)).collect();
+        let headers = headers_at(source, &last_offsets, interrupt)?;
         // The records only show that this time has passed.
         let newest_ms = headers.values().map(|header| header.max_timestamp).max();
         Ok(newest_ms.map(|earliest_ms| TimeRange { earliest_ms, latest_ms: i64::MAX }))
@@ -114,28 +109,29 @@ pub(super) fn records_at(
     read_at(source, offsets, interrupt, |bytes, offset| RecordId::last_before(bytes, offset + 1))
 }
 
-/// Returns the signs of a rollback in partitions that lack a record within these offsets.
-pub(super) fn signs_of_rollback(
+/// Looks for the signs of a rollback in partitions that lack a record within these offsets.
+pub(super) fn search_for_rollbacks(
     source: &mut dyn TopicSource,
     missing: &BTreeMap<i32, (RecordId, Range<i64>)>,
     interrupt: &dyn Interrupt,
-) -> Result<Vec<Loss>, ScanError> {
+) -> Result<Vec<Outcome>, ScanError> {
     let searches = missing.iter().map(|(at, (record, log))| (*at, Search::new(*record, log.start), log.end));
-    let (searches, mut losses) = (Vec::from_iter(searches), Vec::new());
+    let searches = Vec::from_iter(searches);
     let firsts = searches.iter().filter_map(|(partition, search, end)| {
         Some((*partition, search.next_offset(*end)?..missing[partition].0.offset + 1))
     });
     if !searches.is_empty() {
         source.announce(&Reading { ranges: firsts.collect(), ..Reading::default() });
     }
+    let mut outcomes = Vec::new();
     for (partition, search, end) in searches {
         match run_search(source, partition, search, end, interrupt) {
-            Ok(loss) => losses.extend(loss),
+            Ok(outcome) => outcomes.extend(outcome),
             Err(error) if is_gone(&error) => {}
             Err(error) => return Err(ScanError::source(&source.topic().name, (partition, error))),
         }
     }
-    Ok(losses)
+    Ok(outcomes)
 }
 
 fn run_search(
@@ -144,7 +140,7 @@ fn run_search(
     mut search: Search,
     mut end: i64,
     interrupt: &dyn Interrupt,
-) -> Result<Option<Loss>, SourceError> {
+) -> Result<Option<Outcome>, SourceError> {
     for _ in 0..=CATCH_UPS_MAX {
         while let Some(offset) = search.next_offset(end) {
             interrupt.check()?;
@@ -159,7 +155,7 @@ fn run_search(
         let Some(grown) = bounds.first().filter(|bounds| bounds.end > end) else { break };
         end = grown.end;
     }
-    Ok(search.loss(&source.topic().name, partition))
+    Ok(search.outcome(&source.topic().name, partition))
 }
 
 /// Returns whether the records are gone, so that there is nothing to compare.
@@ -189,7 +185,7 @@ fn read_at<T>(
     let mut found = BTreeMap::new();
     for (partition, offsets) in ranges {
         match source.read(partition, offsets.clone(), 1, interrupt).and_then(|stored| stored.load()) {
-            Ok(raw) => found.extend(examine(&raw.bytes, offsets.start).map(|one| (partition, one))),
+            Ok(raw) => found.extend(examine(&raw.bytes, offsets.start).map(|value| (partition, value))),
             Err(error) if is_gone(&error) => {}
             Err(error) => return Err(ScanError::source(&source.topic().name, (partition, error))),
         }

@@ -10,12 +10,12 @@ use super::progress::{Activity, Progress};
 use crate::interrupt::Interrupt;
 use crate::sources::Source;
 
-/// Whether a cluster is asked for the partitions of a topic that its connections already know.
+/// Whether opening a topic refreshes its metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Metadata {
-    /// It is asked.
+    /// Ask the cluster.
     Current,
-    /// It is not asked. A read notices if the topic has changed.
+    /// Use the cached metadata. A read notices if the topic has changed.
     Known,
 }
 

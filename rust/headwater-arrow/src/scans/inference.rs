@@ -1,8 +1,8 @@
 //! The pass that infers the schema of a scan. It also decodes the records, so that most are parsed only once.
 //!
 //! ```text
-//!  pieces ─► pool: Screen ─┬─ unusual records ──► Inferrer, on the calling thread, in order
-//!                          └─ rows with the types so far ──► Kept ──► the scan, unless a type has widened since
+//!  pieces ─► pool: Prefilter ─┬─ candidates for a type change ─► Inferrer, on the calling thread, in order
+//!                             └─ rows with the current types ──► ReadCache ─► the scan, unless a type widens later
 //! ```
 
 use std::collections::BTreeMap;
@@ -13,35 +13,35 @@ use headwater_record::RecordId;
 
 use super::error::ScanError;
 use super::inference_cache::{InferenceCache, Key, SourceId, Summary};
-use super::kept::Kept;
 use super::pieces::{Piece, Pieces, Step};
 use super::pipeline::{Budget, Pipeline, Worker};
 use super::plan::ScanPlan;
+use super::read_cache::ReadCache;
 use crate::sources::{Stored, TopicSource};
 use crate::tables::decoder::{BatchLimits, Decoder};
 use crate::tables::error::DecodeError;
 use crate::tables::inferred::Inferred;
 use crate::tables::inferrer::Inferrer;
 use crate::tables::options::TableOptions;
+use crate::tables::prefilter::Prefilter;
 use crate::tables::projection::Projection;
-use crate::tables::screen::Screen;
-use crate::tables::selection::{EarlyRows, Selection};
+use crate::tables::selection::{CachedRows, Selection};
 
-/// The first fetched bytes are kept even if their rows are too, so that a small topic is never fetched twice.
-const SPARE_FETCHED_BYTES: usize = 16 << 20;
+/// Keep up to this many raw bytes in addition to the decoded rows, so that a small topic is never fetched twice.
+const EXTRA_RAW_BYTES_MAX: usize = 16 << 20;
 
-/// What inference keeps for the scan that follows it. The default keeps nothing.
+/// What inference puts into the [`ReadCache`] for the scan that follows. The default caches nothing.
 #[derive(Clone, Debug, Default)]
-pub struct Keep {
-    /// Whether it decodes rows. Otherwise it only keeps batches that have come over the network.
+pub struct CachePolicy {
+    /// Whether to decode and cache rows. Otherwise only batches that were fetched over the network are cached.
     pub rows: bool,
     /// The columns that the scan will probably read (default: those of the table). Names ignore case.
     pub columns: Option<Vec<String>>,
-    /// The most memory for rows and batches, in bytes. The scan reads the other records again.
+    /// The memory limit for cached rows and batches, in bytes. The scan reads the other records again.
     pub bytes_max: usize,
 }
 
-/// An inference from the records of a plan. Records that are deleted meanwhile are passed over.
+/// An inference from the records of a plan. Records that are deleted meanwhile are skipped.
 pub struct InferenceScan<'a> {
     /// The formats, and the fields that the user has fixed.
     pub table: &'a TableOptions,
@@ -49,19 +49,26 @@ pub struct InferenceScan<'a> {
     pub plan: &'a ScanPlan,
     /// The number of records to look at; `None` for all.
     pub sample: Option<usize>,
-    /// What to keep for the scan.
-    pub keep: Keep,
-    /// A cache, and where the records come from.
+    /// What to cache for the scan.
+    pub cache_policy: CachePolicy,
+    /// The results of earlier inferences, and the id under which this source is stored there.
     pub cache: Option<(&'a InferenceCache, &'a SourceId)>,
 }
 
 impl<'a> InferenceScan<'a> {
-    /// Creates an inference from the sample of `table`, which keeps and remembers nothing.
+    /// Creates an inference that uses the sample size of `table`, and no cache.
     pub fn new(table: &'a TableOptions, plan: &'a ScanPlan) -> InferenceScan<'a> {
-        InferenceScan { table, plan, sample: table.sample(), keep: Keep::default(), cache: None }
+        InferenceScan {
+            table,
+            plan,
+            sample: table.sample(),
+            cache_policy: CachePolicy::default(),
+            cache: None,
+        }
     }
 
-    /// Adds the records to `inferred`. Takes those that are `kept` from there, and adds others to it. Blocking.
+    /// Adds the records to `inferred`. Reads from `read_cache` where possible, and adds to it what the policy allows.
+    /// Blocking.
     ///
     /// # Errors
     /// [`ScanError`].
@@ -69,33 +76,44 @@ impl<'a> InferenceScan<'a> {
         &self,
         inferred: &mut Inferred,
         source: &mut dyn TopicSource,
-        kept: &mut Kept,
+        read_cache: &mut ReadCache,
     ) -> Result<(), ScanError> {
         let InferenceScan { table, plan, .. } = *self;
         let extent = plan.extent_in(source)?;
         let reads_all = self.sample.is_none() && plan.filter() == (i64::MIN..=i64::MAX, None);
-        let cache = self.cache.filter(|_| reads_all && *inferred == Inferred::default());
+        let can_use_cache = reads_all && *inferred == Inferred::default();
+        let cache = self.cache.filter(|_| can_use_cache);
         let cache = cache.and_then(|(cache, id)| Some((cache, Key::new(id, table, &extent)?)));
         let summary = match &cache {
             Some((cache, key)) => cache.get(key, &extent, source, &*plan.interrupt)?,
             None => Summary::empty(&extent, false),
         };
-        let unread = summary.partitions.iter().zip(&extent.partitions);
-        let unread =
-            Vec::from_iter(unread.map(|(known, all)| (all.partition, known.offsets.end..all.range.end)));
-        kept.begin(extent.topic_id, plan.filter());
-        let pieces = Pieces::new(&extent.topic, kept.parts(extent.topic_id, &unread, None), plan);
-        let selection = self.keep.rows.then(|| Selection::new(table, self.keep.columns.as_deref())).flatten();
-        let ends = extent.partitions.iter().map(|all| (all.partition, all.range.end));
+
+        let mut unread = Vec::new();
+        let mut end_offsets = BTreeMap::new();
+        for (summarized, whole) in summary.partitions.iter().zip(&extent.partitions) {
+            unread.push((whole.partition, summarized.offsets.end..whole.range.end));
+            if cache.is_some() {
+                end_offsets.insert(whole.partition, whole.range.end);
+            }
+        }
+
+        read_cache.begin(extent.topic_id, plan.filter());
+        let pieces = Pieces::new(&extent.topic, read_cache.parts(extent.topic_id, &unread, None), plan);
+        let selection = if self.cache_policy.rows {
+            Selection::new(table, self.cache_policy.columns.as_deref())
+        } else {
+            None
+        };
         let mut pass = Pass {
             scan: self,
             inferrer: Inferrer::begin(inferred, table, &extent.topic, true)?,
             selection: selection.map(Arc::new),
             records_left: self.sample.unwrap_or(usize::MAX),
             summary,
-            ends: Arc::new(cache.iter().flat_map(|_| ends.clone()).collect()),
-            begun: 0,
-            kept,
+            end_offsets: Arc::new(end_offsets),
+            partitions_begun: 0,
+            read_cache,
             are_workers_stale: false,
         };
         pass.read(Pipeline::new(pieces, plan), source)?;
@@ -105,73 +123,81 @@ impl<'a> InferenceScan<'a> {
         inferrer.add_subjects(is_whole_topic)?;
         inferrer.end();
         if let Some((cache, key)) = cache {
-            summary
-                .partitions
-                .iter_mut()
-                .zip(&extent.partitions)
-                .for_each(|(known, all)| known.offsets.end = all.range.end);
+            for (summarized, whole) in summary.partitions.iter_mut().zip(&extent.partitions) {
+                summarized.offsets.end = whole.range.end;
+            }
             cache.put(key, &extent, summary);
         }
         Ok(())
     }
 }
 
-/// What a screen has found in one batch.
-struct Finding {
+/// What a worker returns for one batch.
+struct BatchResult {
     rows: usize,
     first_tombstone: Option<usize>,
-    /// The batch and its unusual rows, if it has any.
-    unusual: Option<(RecordBatch, Vec<usize>)>,
-    early: Option<EarlyRows>,
+    /// The batch and the indexes of its candidates for a type change, if there are any.
+    candidates: Option<(RecordBatch, Vec<usize>)>,
+    decoded: Option<CachedRows>,
 }
 
-/// Checks the records of a piece against the types so far. Those that may change a type are *unusual*.
-struct Screener {
+/// Decodes pieces, and runs their records through a [`Prefilter`].
+struct InferenceWorker {
     decoder: Decoder,
-    screen: Screen,
+    prefilter: Prefilter,
     selection: Option<Arc<Selection>>,
-    ends: Arc<BTreeMap<i32, i64>>,
+    end_offsets: Arc<BTreeMap<i32, i64>>,
 }
 
-impl Screener {
-    /// Identifies the last record of a piece, if it ends its partition.
+impl InferenceWorker {
+    /// Returns the id of the last record of a piece, if this is the last piece of its partition.
     fn last_record(&self, piece: &Piece, batches: &[u8]) -> Option<RecordId> {
-        let end = self.ends.get(&piece.partition).filter(|end| **end == piece.offsets.end)?;
+        let end = self.end_offsets.get(&piece.partition).filter(|end| **end == piece.offsets.end)?;
         RecordId::last_before(batches, *end)
     }
 
-    /// Screens the next batch of the open piece.
-    fn next(&mut self) -> Result<Option<Finding>, DecodeError> {
+    /// Processes the next batch of the open piece.
+    fn next(&mut self) -> Result<Option<BatchResult>, DecodeError> {
         let Some(batch) = self.decoder.next_rows()? else { return Ok(None) };
-        let (rows, screened) = (batch.num_rows(), self.screen.read(&batch)?);
-        let early = self.selection.clone().zip(screened.decoded).map(|(selection, (fields, columns))| {
-            let records = batch.columns()[batch.num_columns() - selection.records.len()..].to_vec();
-            EarlyRows {
-                selection,
-                rows,
-                records,
-                fields,
-                columns,
-                malformed: screened.malformed,
-                lineage: screened.lineage,
+        let rows = batch.num_rows();
+        let filtered = self.prefilter.read(&batch)?;
+        let decoded = match (&self.selection, filtered.decoded) {
+            (Some(selection), Some((fields, columns))) => {
+                let first_record_column = batch.num_columns() - selection.records.len();
+                Some(CachedRows {
+                    selection: selection.clone(),
+                    rows,
+                    records: batch.columns()[first_record_column..].to_vec(),
+                    fields,
+                    columns,
+                    malformed: filtered.malformed,
+                    lineage: filtered.lineage,
+                })
             }
-        });
-        let unusual = (!screened.unusual.is_empty()).then_some((batch, screened.unusual));
-        Ok(Some(Finding { rows, first_tombstone: screened.first_tombstone, unusual, early }))
+            _ => None,
+        };
+        let candidates = (!filtered.candidates.is_empty()).then_some((batch, filtered.candidates));
+        Ok(Some(BatchResult { rows, first_tombstone: filtered.first_tombstone, candidates, decoded }))
     }
 }
 
-impl Worker for Screener {
-    type Output = (Option<RecordId>, Vec<Finding>);
+impl Worker for InferenceWorker {
+    type Output = (Option<RecordId>, Vec<BatchResult>);
 
     fn run(&mut self, piece: &Piece, budget: &mut Budget) -> Option<Self::Output> {
-        let (raw, mut findings) = (piece.open(&mut self.decoder).ok()?, Vec::new());
-        while let Some(finding) = self.next().ok()? {
-            let unusual = finding.unusual.as_ref().map_or(0, |(batch, _)| batch.get_array_memory_size());
-            budget.charge(unusual + finding.early.as_ref().map_or(0, EarlyRows::bytes))?;
-            findings.push(finding);
+        let raw = piece.open(&mut self.decoder).ok()?;
+        let mut results = Vec::new();
+        while let Some(result) = self.next().ok()? {
+            let candidate_bytes =
+                result.candidates.as_ref().map_or(0, |(batch, _)| batch.get_array_memory_size());
+            let decoded_bytes = result.decoded.as_ref().map_or(0, CachedRows::bytes);
+            budget.charge(candidate_bytes + decoded_bytes)?;
+            results.push(result);
         }
-        (!self.screen.is_outdated()).then(|| (self.last_record(piece, &raw.bytes), findings))
+        if self.prefilter.is_outdated() {
+            return None;
+        }
+        Some((self.last_record(piece, &raw.bytes), results))
     }
 }
 
@@ -183,11 +209,11 @@ struct Pass<'a, 'b> {
     selection: Option<Arc<Selection>>,
     records_left: usize,
     summary: Summary,
-    /// Where each partition ends. Empty without a cache, which alone needs the last records.
-    ends: Arc<BTreeMap<i32, i64>>,
+    /// The end offset of each partition. Empty without an [`InferenceCache`], because only that needs the last records.
+    end_offsets: Arc<BTreeMap<i32, i64>>,
     /// The number of partitions that the pass has reached.
-    begun: usize,
-    kept: &'a mut Kept,
+    partitions_begun: usize,
+    read_cache: &'a mut ReadCache,
     /// Whether the types or the columns to decode have changed since the workers were created.
     are_workers_stale: bool,
 }
@@ -195,12 +221,13 @@ struct Pass<'a, 'b> {
 impl Pass<'_, '_> {
     fn read(
         &mut self,
-        mut pipeline: Pipeline<Screener>,
+        mut pipeline: Pipeline<InferenceWorker>,
         source: &mut dyn TopicSource,
     ) -> Result<(), ScanError> {
-        let mut own = None;
+        // Processes the pieces that have no usable result from the pool.
+        let mut local_worker = None;
         while self.records_left > 0
-            && let Some((step, findings)) = pipeline.next(source, &|| self.screener())?
+            && let Some((step, results)) = pipeline.next(source, &|| self.new_worker())?
         {
             let Step::Piece(piece) = step else {
                 self.summary.is_complete = false;
@@ -208,58 +235,62 @@ impl Pass<'_, '_> {
             };
             let version = self.inferrer.version();
             self.begin_partitions(Some(piece.partition))?;
-            match findings.filter(|_| self.inferrer.version() == version) {
-                Some((last_record, findings)) => {
-                    self.add_piece(&piece, last_record, &mut findings.into_iter().map(Ok))?
+            match results.filter(|_| self.inferrer.version() == version) {
+                Some((last_record, results)) => {
+                    self.add_piece(&piece, last_record, &mut results.into_iter().map(Ok))?
                 }
                 None => {
-                    let is_current = |own: &Screener| !self.are_workers_stale && !own.screen.is_outdated();
-                    let current = own.take().filter(is_current).unwrap_or_else(|| self.screener());
-                    let screener = own.insert(current);
-                    let raw = piece.open(&mut screener.decoder)?;
-                    let last_record = screener.last_record(&piece, &raw.bytes);
-                    self.add_piece(
-                        &piece,
-                        last_record,
-                        &mut std::iter::from_fn(|| screener.next().transpose()),
-                    )?;
+                    let is_usable =
+                        |worker: &InferenceWorker| !self.are_workers_stale && !worker.prefilter.is_outdated();
+                    let worker = local_worker.take().filter(is_usable).unwrap_or_else(|| self.new_worker());
+                    let worker = local_worker.insert(worker);
+                    let raw = piece.open(&mut worker.decoder)?;
+                    let last_record = worker.last_record(&piece, &raw.bytes);
+                    let mut results = std::iter::from_fn(|| worker.next().transpose());
+                    self.add_piece(&piece, last_record, &mut results)?;
                 }
             }
-            if std::mem::take(&mut self.are_workers_stale) {
-                own = None;
+            if self.are_workers_stale {
+                self.are_workers_stale = false;
+                local_worker = None;
+                // Results that were computed with narrower types stay valid, but not those of an outdated reader.
                 if self.inferrer.version() == version {
-                    pipeline.replace_workers()
+                    pipeline.replace_workers();
                 } else {
-                    pipeline.redo_waiting()
+                    pipeline.redo_waiting();
                 }
             }
         }
         Ok(self.begin_partitions(None)?)
     }
 
-    fn screener(&self) -> Screener {
-        let (plan, selection) = (self.scan.plan, self.selection.clone());
+    fn new_worker(&self) -> InferenceWorker {
+        let plan = self.scan.plan;
+        let selection = self.selection.clone();
         let records = selection.iter().flat_map(|selection| selection.records.iter().cloned());
         let rows = if selection.is_some() { plan.limits.rows } else { BatchLimits::default().rows };
         let limits = BatchLimits { rows: rows.min(self.scan.sample.unwrap_or(rows)), ..plan.limits };
         let decoder = plan.decoder(Projection::viewing(&self.inferrer.columns(), records), limits);
-        Screener {
+        InferenceWorker {
             decoder,
-            screen: self.inferrer.screen(selection.as_ref()),
+            prefilter: self.inferrer.prefilter(selection.as_ref()),
             selection,
-            ends: self.ends.clone(),
+            end_offsets: self.end_offsets.clone(),
         }
     }
 
-    /// Adds what the cache knows about the partitions up to this one, or about all.
+    /// Replays the cached summaries of the partitions up to and including `partition`; of all remaining ones for
+    /// `None`.
     fn begin_partitions(&mut self, partition: Option<i32>) -> Result<(), DecodeError> {
         let partitions = &self.summary.partitions;
-        while partitions[..self.begun].last().is_none_or(|current| Some(current.partition) != partition)
-            && let Some(known) = partitions.get(self.begun)
+        while partitions[..self.partitions_begun]
+            .last()
+            .is_none_or(|current| Some(current.partition) != partition)
+            && let Some(summary) = partitions.get(self.partitions_begun)
         {
-            self.begun += 1;
-            self.inferrer.count(known.records, known.has_tombstones);
-            for examples in &known.examples {
+            self.partitions_begun += 1;
+            self.inferrer.count(summary.records, summary.has_tombstones);
+            for examples in &summary.examples {
                 self.inferrer.add_rows(examples, 0..examples.num_rows())?;
                 self.are_workers_stale = true;
             }
@@ -271,65 +302,80 @@ impl Pass<'_, '_> {
         &mut self,
         piece: &Piece,
         last_record: Option<RecordId>,
-        findings: &mut dyn Iterator<Item = Result<Finding, DecodeError>>,
+        results: &mut dyn Iterator<Item = Result<BatchResult, DecodeError>>,
     ) -> Result<(), ScanError> {
-        let (bytes_max, mut rows) = (self.scan.keep.bytes_max, self.selection.as_ref().map(|_| Vec::new()));
-        let mut bytes = self.kept.fetched_bytes + self.kept.row_bytes;
-        let records_left = self.records_left;
-        for finding in findings {
+        let bytes_max = self.scan.cache_policy.bytes_max;
+        // Becomes `None` if a batch cannot be cached, because a piece is only cached as a whole.
+        let mut rows = self.selection.is_some().then(Vec::new);
+        let mut bytes = self.read_cache.fetched_bytes + self.read_cache.row_bytes;
+        let records_left_before = self.records_left;
+        for result in results {
             self.scan.plan.interrupt.check()?;
-            let early = self.add(finding?)?;
-            bytes += early.as_ref().map_or(0, EarlyRows::bytes);
-            match (&mut rows, early.filter(|_| bytes <= bytes_max)) {
-                (Some(rows), Some(early)) => rows.push(early),
+            let decoded = self.add(result?)?;
+            bytes += decoded.as_ref().map_or(0, CachedRows::bytes);
+            match (&mut rows, decoded.filter(|_| bytes <= bytes_max)) {
+                (Some(rows), Some(decoded)) => rows.push(decoded),
                 _ => rows = None,
             }
             if self.records_left == 0 {
                 return Ok(());
             }
         }
-        let known = &mut self.summary.partitions[self.begun - 1];
-        known.last_record = last_record.or(known.last_record);
+        let summary = &mut self.summary.partitions[self.partitions_begun - 1];
+        summary.last_record = last_record.or(summary.last_record);
         self.summary.stored_bytes += piece.stored.bytes();
-        if self.records_left == records_left && self.scan.plan.keys.is_some() {
-            // The scan skips this piece, so the memory is left to those that have one of the keys.
-            self.kept.add_rows(piece.partition, piece.offsets.clone(), Vec::new());
+        let is_empty = self.records_left == records_left_before;
+        if is_empty && self.scan.plan.keys.is_some() {
+            // No record has a requested key. Caching zero rows lets the scan skip the piece, and takes no memory.
+            self.read_cache.add_rows(piece.partition, piece.offsets.clone(), Vec::new());
             return Ok(());
         }
         if let Stored::Loaded(raw) = &piece.stored
             && bytes + raw.bytes.len() <= bytes_max
-            && (rows.is_none() || self.kept.fetched_bytes < SPARE_FETCHED_BYTES)
+            && (rows.is_none() || self.read_cache.fetched_bytes < EXTRA_RAW_BYTES_MAX)
         {
-            self.kept.add_fetched(piece.partition, piece.offsets.start, raw);
+            self.read_cache.add_fetched(piece.partition, piece.offsets.start, raw);
         }
-        rows.into_iter().for_each(|rows| self.kept.add_rows(piece.partition, piece.offsets.clone(), rows));
-        self.are_workers_stale |= bytes > bytes_max && self.selection.take().is_some();
+        if let Some(rows) = rows {
+            self.read_cache.add_rows(piece.partition, piece.offsets.clone(), rows);
+        }
+        if bytes > bytes_max && self.selection.is_some() {
+            // The cache is full, so the workers can stop decoding rows.
+            self.selection = None;
+            self.are_workers_stale = true;
+        }
         Ok(())
     }
 
-    /// Adds the records of a batch. Returns its decoded rows, if they are right for the types that are known now.
+    /// Adds the records of a batch. Returns its decoded rows, if they match the current types.
     fn add(
         &mut self,
-        Finding { rows, first_tombstone, unusual, early }: Finding,
-    ) -> Result<Option<EarlyRows>, DecodeError> {
+        BatchResult { rows, first_tombstone, candidates, decoded }: BatchResult,
+    ) -> Result<Option<CachedRows>, DecodeError> {
         let count = rows.min(self.records_left);
         self.records_left -= count;
-        let (known, has_tombstones) =
-            (&mut self.summary.partitions[self.begun - 1], first_tombstone.is_some_and(|row| row < count));
-        (known.records, known.has_tombstones) =
-            (known.records + count as u64, known.has_tombstones || has_tombstones);
+        let has_tombstones = first_tombstone.is_some_and(|row| row < count);
+        let summary = &mut self.summary.partitions[self.partitions_begun - 1];
+        summary.records += count as u64;
+        summary.has_tombstones |= has_tombstones;
         self.inferrer.count(count as u64, has_tombstones);
-        let Some((batch, unusual)) = unusual else { return Ok(early) };
+        let Some((batch, candidates)) = candidates else { return Ok(decoded) };
         let bad_before = self.inferrer.inferred.bad;
         let changed_or_bad =
-            self.inferrer.add_rows(&batch, unusual.into_iter().take_while(|row| *row < count))?;
+            self.inferrer.add_rows(&batch, candidates.into_iter().take_while(|row| *row < count))?;
         let bad_count = self.inferrer.inferred.bad - bad_before;
-        // Only a decoder reports the values that do not fit a table.
+        // Values that do not fit an exported table must go through the scan's decoder, which reports them.
         let may_have_misfits = self.inferrer.is_published() && !changed_or_bad.is_empty();
         self.are_workers_stale |= !changed_or_bad.is_empty();
-        self.summary.add_examples(self.begun - 1, &batch, self.inferrer.columns().len(), changed_or_bad)?;
-        let is_current = |early: &EarlyRows| early.selection.fields(self.inferrer.inferred) == early.fields;
-        let has_all_bad_rows = |early: &EarlyRows| early.malformed.len() as u64 == bad_count;
-        Ok(early.filter(|early| has_all_bad_rows(early) && !may_have_misfits && is_current(early)))
+        self.summary.add_examples(
+            self.partitions_begun - 1,
+            &batch,
+            self.inferrer.columns().len(),
+            changed_or_bad,
+        )?;
+        let is_current =
+            |decoded: &CachedRows| decoded.selection.fields(self.inferrer.inferred) == decoded.fields;
+        let has_all_bad_rows = |decoded: &CachedRows| decoded.malformed.len() as u64 == bad_count;
+        Ok(decoded.filter(|decoded| has_all_bad_rows(decoded) && !may_have_misfits && is_current(decoded)))
     }
 }

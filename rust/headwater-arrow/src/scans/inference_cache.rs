@@ -1,10 +1,10 @@
-//! Remembers what the records of a topic have shown, so that the next inference only reads the new ones.
+//! Caches a summary of each inference, so that the next inference of a topic only reads the new records.
 //!
-//! The cache has no schemas, but the few records that have changed one or were bad. The next inference sees them again
-//! in their places, between the new records of each partition. Its result is therefore exactly that of reading
-//! everything: the same order of fields, and the versions that the schema registry has now.
+//! The cache stores no schemas. It stores *examples*: the few records that changed the schema or were bad. The next
+//! inference replays the examples of each partition before its new records. So it gets exactly the result of a full
+//! read: the same order of fields, and the versions that the schema registry has now.
 //!
-//! An entry only counts if the topic still has all its records: the partitions start at the same offsets, their last
+//! An entry is only valid if the topic still has all its records: the partitions start at the same offsets, their last
 //! known records are unchanged, and the topic is not compacted.
 
 use std::collections::VecDeque;
@@ -30,9 +30,9 @@ use crate::values::limit::DecodeLimit;
 
 /// The number of inferences that are remembered.
 const ENTRIES_MAX: usize = 16;
-/// The most memory for the records of one of them.
+/// The memory limit for the examples of one entry.
 const EXAMPLE_BYTES_MAX: usize = 2 << 20;
-/// Reading less than this again is as quick as checking an entry.
+/// Smaller topics are not cached, because reading them again is as fast as validating an entry.
 const TOPIC_BYTES_MIN: usize = 1 << 20;
 
 /// The latest inferences of a process. Clones share them.
@@ -44,13 +44,13 @@ pub struct InferenceCache(Arc<Mutex<VecDeque<(Key, Summary)>>>);
 pub struct SourceId {
     /// The cluster, the directory or the snapshot of a backup.
     pub place: String,
-    /// The schema registry, unless it is that of the place.
+    /// The schema registry, unless it is the one that belongs to `place`.
     pub registry: Option<String>,
     /// Whether records of open and aborted transactions are returned.
     pub isolation: IsolationLevel,
 }
 
-/// All that decides what inference makes of the records.
+/// Everything besides the records that affects the result of inference.
 #[derive(Clone, PartialEq)]
 pub(super) struct Key {
     source: SourceId,
@@ -65,7 +65,7 @@ pub(super) struct Key {
     first: Option<(i32, i64)>,
 }
 
-/// What the records of an inference have shown.
+/// The examples and the record counts of one inference.
 #[derive(Clone)]
 pub(super) struct Summary {
     pub(super) partitions: Vec<PartitionSummary>,
@@ -82,7 +82,7 @@ pub(super) struct PartitionSummary {
     pub(super) last_record: Option<RecordId>,
     pub(super) records: u64,
     pub(super) has_tombstones: bool,
-    /// The records that inference must see, with the columns that it reads.
+    /// The records that changed the schema or were bad, with only the columns that inference reads.
     pub(super) examples: Vec<RecordBatch>,
 }
 
@@ -100,7 +100,7 @@ impl Summary {
         Summary { partitions: partitions.collect(), stored_bytes: 0, example_bytes: 0, is_complete }
     }
 
-    /// Adds a copy of these rows and the first `columns` of a batch to the partition with this index.
+    /// Copies `rows` of the first `columns` columns of `batch` into the examples of the partition at `index`.
     pub(super) fn add_examples(
         &mut self,
         index: usize,
@@ -111,12 +111,14 @@ impl Summary {
         if rows.is_empty() || !self.is_complete {
             return Ok(());
         }
-        let (rows, mut copies) = (UInt32Array::from(rows), Vec::new());
+        let rows = UInt32Array::from(rows);
+        let mut copies = Vec::new();
         for column in &batch.columns()[..columns] {
             let taken = arrow_select::take::take(column, &rows, None)?;
             // A view would keep the whole piece in memory.
             let is_view = *taken.data_type() == DataType::BinaryView;
-            copies.push(("", if is_view { arrow_cast::cast(&taken, &DataType::Binary)? } else { taken }));
+            let copy = if is_view { arrow_cast::cast(&taken, &DataType::Binary)? } else { taken };
+            copies.push(("", copy));
         }
         let examples = RecordBatch::try_from_iter(copies)?;
         self.example_bytes += examples.get_array_memory_size();
@@ -134,7 +136,8 @@ impl Summary {
             })
     }
 
-    /// Returns whether `source` still has the last record of each partition. A log that was rolled back has others.
+    /// Returns whether `source` still has the last record of each partition. After a rollback, those offsets hold other
+    /// records.
     fn is_unchanged(
         &self,
         source: &mut dyn TopicSource,
@@ -186,7 +189,7 @@ impl InferenceCache {
         self.0.lock().clear();
     }
 
-    /// Returns what is known about the records at the start of `extent`, which may be nothing. Blocking.
+    /// Returns the cached summary of the first records of `extent`, or an empty one. Blocking.
     pub(super) fn get(
         &self,
         key: &Key,

@@ -3,7 +3,7 @@
 //! ```text
 //!  ScanPlan ─► Extent ─► Pieces ─► Pipeline ─► pool ─► results, in order ─► InferenceScan or Scan
 //!   bounds     offsets     ▲                                                     │
-//!                          └───────────────────── Kept ◄─────────────────────────┘
+//!                          └─────────────────── ReadCache ◄──────────────────────┘
 //! ```
 //!
 //! A [`table::Table`] runs the passes of one reader, each when it is first needed. [`pipeline`] explains why the results do
@@ -17,13 +17,13 @@ mod history;
 pub(crate) mod host;
 pub(crate) mod inference;
 pub(crate) mod inference_cache;
-pub(crate) mod kept;
 pub(crate) mod peek;
 pub(crate) mod pieces;
 pub(crate) mod pipeline;
 pub(crate) mod plan;
 pub(crate) mod planner;
 pub(crate) mod progress;
+pub(crate) mod read_cache;
 pub(crate) mod records;
 pub(crate) mod scan;
 pub(crate) mod stored_schemas;

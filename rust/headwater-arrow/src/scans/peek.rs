@@ -9,9 +9,9 @@ use headwater_client::FetchedPartition;
 
 use super::error::ScanError;
 use super::extent::{Extent, Ranges};
-use super::kept::Kept;
 use super::pieces::{Pieces, Step};
 use super::plan::ScanPlan;
+use super::read_cache::ReadCache;
 use crate::formats::framing::SchemaHeader;
 use crate::formats::options::{Decoding, Part};
 use crate::formats::reader::Reader;
@@ -23,31 +23,33 @@ use crate::tables::poll::decode_fetched;
 use crate::tables::projection::{Column, Projection};
 use crate::tables::value_decoder::schema_header;
 
-/// How many partitions [`Peek::read`] looks at, and how many offsets at each of their ends.
+/// How many partitions [`Peek::read`] samples, and how many offsets at the start and at the end of each.
 const PARTITIONS_MAX: usize = 8;
 const OFFSETS_PER_END: i64 = 10;
-/// If the ends of a topic disagree, [`sample_topic`] also reads this many evenly spaced stretches of this many offsets.
-const STRETCHES: i64 = 16;
-const OFFSETS_PER_STRETCH: i64 = 64;
+/// If the first and last records differ in format, [`sample_topic`] also reads this many evenly spaced windows of this
+/// size.
+const WINDOWS: i64 = 16;
+const OFFSETS_PER_WINDOW: i64 = 64;
 /// How many values [`first_record_type`] examines. Plain JSON has no type, and must not be read twice.
 const TYPE_SEARCH_VALUES: usize = 100;
-/// The most fetched bytes that are kept for the next pass.
-const KEPT_BYTES_MAX: usize = 16 << 20;
+/// The most fetched bytes that are cached for the next pass.
+const CACHED_BYTES_MAX: usize = 16 << 20;
 
 /// The first and the last records of the longest partitions.
 pub(super) struct Peek(Vec<RecordBatch>);
 
 impl Peek {
-    /// Reads the records within the offsets of `plan`, and adds what it fetches to `kept`. Blocking.
+    /// Reads the records within the offsets of `plan`, and adds what it fetches to `read_cache`. Blocking.
     pub(super) fn read(
         plan: &ScanPlan,
         source: &mut dyn TopicSource,
-        kept: &mut Kept,
+        read_cache: &mut ReadCache,
     ) -> Result<Peek, ScanError> {
-        let (extent, mut batches) = (plan.extent_in(source)?, Vec::new());
+        let extent = plan.extent_in(source)?;
+        let mut batches = Vec::new();
         // The fetch of the first records often brings the last ones too.
         for ranges in ends(extent.ranges(), |_| OFFSETS_PER_END) {
-            let result = read(&all_values(plan), &extent, &ranges, source, kept, &mut |_, batch| {
+            let result = read(&all_values(plan), &extent, &ranges, source, read_cache, &mut |_, batch| {
                 batches.push(batch);
                 Ok(true)
             });
@@ -66,8 +68,8 @@ impl Peek {
     }
 }
 
-/// Returns the first and the last offsets of the longest ranges. `length` gets the number of these ranges, and returns
-/// the offsets per end.
+/// Returns the first and the last offsets of the longest ranges. `length` maps the number of these ranges to the number
+/// of offsets to take at each end.
 pub(super) fn ends(mut ranges: Ranges, length: impl Fn(usize) -> i64) -> [Ranges; 2] {
     ranges.retain(|(_, range)| !range.is_empty());
     ranges.sort_by_key(|(_, range)| Reverse(range.end - range.start));
@@ -81,7 +83,7 @@ pub(super) fn ends(mut ranges: Ranges, length: impl Fn(usize) -> i64) -> [Ranges
     ends.unzip::<_, _, Vec<_>, Vec<_>>().into()
 }
 
-/// Shows `recognizer` the first and the last values within the offsets of `plan`. Blocking.
+/// Passes the first and the last values within the offsets of `plan` to `recognizer`. Blocking.
 ///
 /// Test messages are usually at the ends of a topic. So if those values disagree, a sample of all offsets decides.
 ///
@@ -91,30 +93,30 @@ pub fn sample_topic(
     recognizer: &mut Recognizer,
     plan: &ScanPlan,
     source: &mut dyn TopicSource,
-    kept: &mut Kept,
+    read_cache: &mut ReadCache,
 ) -> Result<(), ScanError> {
     if !recognizer.needs_values() {
         return Ok(());
     }
-    for batch in Peek::read(plan, source, kept)?.0 {
-        show(recognizer, &batch)?;
+    for batch in Peek::read(plan, source, read_cache)?.0 {
+        add_values(recognizer, &batch)?;
     }
     if !recognizer.needs_larger_sample() {
         return Ok(());
     }
     let extent = plan.extent_in(source)?;
-    // Not `kept`, whose batches of the first offsets are more useful to the next pass.
-    let mut fetched = Kept::default();
+    // A separate cache, because the next pass gains more from the first batches than from these.
+    let mut fetched = ReadCache::default();
     recognizer.count_again(|recognizer| {
-        stretches(&extent.ranges()).into_iter().try_for_each(|stretch| {
-            read(&all_values(plan), &extent, &[stretch], source, &mut fetched, &mut |_, batch| {
-                show(recognizer, &batch).map(|()| true)
-            })
-        })
+        for window in windows(&extent.ranges()) {
+            let mut visit = |_, batch: RecordBatch| add_values(recognizer, &batch).map(|()| true);
+            read(&all_values(plan), &extent, &[window], source, &mut fetched, &mut visit)?;
+        }
+        Ok(())
     })
 }
 
-/// Shows `recognizer` the values that a consumer has polled. Blocking.
+/// Passes the values of a consumer's poll to `recognizer`. Blocking.
 ///
 /// # Errors
 /// [`DecodeError`].
@@ -127,31 +129,31 @@ pub fn sample_poll(
         return Ok(());
     }
     let (batches, _) = decode_fetched(&value_columns(), limits, fetched)?;
-    batches.iter().try_for_each(|batch| show(recognizer, batch))
+    batches.iter().try_for_each(|batch| add_values(recognizer, batch))
 }
 
-fn show(recognizer: &mut Recognizer, batch: &RecordBatch) -> Result<(), DecodeError> {
+fn add_values(recognizer: &mut Recognizer, batch: &RecordBatch) -> Result<(), DecodeError> {
     values(batch).try_for_each(|(value, header)| recognizer.add(value, header)).map_err(DecodeError::Registry)
 }
 
 /// Returns a sample in which each offset has the same weight, whatever its partition is.
-fn stretches(ranges: &[(i32, Range<i64>)]) -> Vec<(i32, Range<i64>)> {
+fn windows(ranges: &[(i32, Range<i64>)]) -> Vec<(i32, Range<i64>)> {
     let total = ranges.iter().fold(0, |sum: i64, (_, range)| sum.saturating_add(range.end - range.start));
-    let step = (total / STRETCHES).max(OFFSETS_PER_STRETCH);
-    // Each stretch lies in the middle of its step. In a small topic, they cover all offsets.
-    let mut skipped = (step - OFFSETS_PER_STRETCH) / 2;
-    let mut stretches = Vec::new();
+    let step = (total / WINDOWS).max(OFFSETS_PER_WINDOW);
+    // Each window lies in the middle of its step. In a small topic, they cover all offsets.
+    let mut skipped = (step - OFFSETS_PER_WINDOW) / 2;
+    let mut windows = Vec::new();
     for (partition, range) in ranges {
         let mut start = range.start.saturating_add(skipped);
         while start < range.end {
-            stretches.push((*partition, start..range.end.min(start.saturating_add(OFFSETS_PER_STRETCH))));
+            windows.push((*partition, start..range.end.min(start.saturating_add(OFFSETS_PER_WINDOW))));
             start = start.saturating_add(step);
         }
-        if step > OFFSETS_PER_STRETCH {
+        if step > OFFSETS_PER_WINDOW {
             skipped = start - range.end;
         }
     }
-    stretches
+    windows
 }
 
 /// Returns a plan for the values and headers of all records, whatever their times and keys are.
@@ -159,7 +161,7 @@ fn all_values(plan: &ScanPlan) -> ScanPlan {
     ScanPlan { projection: value_columns(), ..plan.without_bounds() }
 }
 
-/// Copies, because a view would keep a whole decompressed batch in memory.
+/// Selects values and headers. They are copied, because a view would keep a whole decompressed batch in memory.
 fn value_columns() -> Projection {
     Projection::of_records(&[Column::Value, Column::Headers], Default::default())
 }
@@ -172,13 +174,15 @@ pub fn first_record_type(
     decoding: &Decoding,
     plan: &ScanPlan,
     source: &mut dyn TopicSource,
-    kept: &mut Kept,
+    read_cache: &mut ReadCache,
 ) -> Result<Option<String>, ScanError> {
-    let (extent, mut reader) = (plan.extent_in(source)?, Reader::skimming(decoding, Part::Value));
+    let extent = plan.extent_in(source)?;
+    let mut reader = Reader::skimming(decoding, Part::Value);
     let limits = BatchLimits { rows: TYPE_SEARCH_VALUES, ..plan.limits };
     let plan = ScanPlan { limits, projection: value_columns(), ..plan.clone() };
-    let (mut found, mut count) = (None, 0);
-    read(&plan, &extent, &extent.ranges(), source, kept, &mut |_, batch| {
+    let mut found = None;
+    let mut count = 0;
+    read(&plan, &extent, &extent.ranges(), source, read_cache, &mut |_, batch| {
         for (value, header) in values(&batch) {
             reader.prepare(value, header).map_err(DecodeError::Registry)?;
             found = reader.read(value, header).ok().and_then(|(_, writer)| writer?.only_type());
@@ -198,11 +202,11 @@ pub(super) fn read(
     extent: &Extent,
     ranges: &[(i32, Range<i64>)],
     source: &mut dyn TopicSource,
-    kept: &mut Kept,
+    read_cache: &mut ReadCache,
     visit: &mut dyn FnMut(i32, RecordBatch) -> Result<bool, DecodeError>,
 ) -> Result<(), ScanError> {
-    kept.begin(extent.topic_id, plan.filter());
-    let mut pieces = Pieces::new(&extent.topic, kept.parts(extent.topic_id, ranges, None), plan);
+    read_cache.begin(extent.topic_id, plan.filter());
+    let mut pieces = Pieces::new(&extent.topic, read_cache.parts(extent.topic_id, ranges, None), plan);
     let mut decoder = plan.decoder(plan.projection.clone(), plan.limits);
     while let Some(step) = pieces.next(source, &*plan.interrupt)? {
         let Step::Piece(piece) = step else { continue };
@@ -212,8 +216,8 @@ pub(super) fn read(
                 return Ok(());
             }
         }
-        if matches!(piece.stored, Stored::Loaded(_)) && kept.fetched_bytes < KEPT_BYTES_MAX {
-            kept.add_fetched(piece.partition, piece.offsets.start, &raw);
+        if matches!(piece.stored, Stored::Loaded(_)) && read_cache.fetched_bytes < CACHED_BYTES_MAX {
+            read_cache.add_fetched(piece.partition, piece.offsets.start, &raw);
         }
     }
     Ok(())
@@ -221,7 +225,8 @@ pub(super) fn read(
 
 /// Returns each value that is not null, with the header that has its schema id.
 fn values(batch: &RecordBatch) -> impl Iterator<Item = (&[u8], Option<SchemaHeader<'_>>)> {
-    let (values, headers) = (batch.column(0).as_binary::<i32>(), batch.column(1).as_list());
+    let values = batch.column(0).as_binary::<i32>();
+    let headers = batch.column(1).as_list();
     values
         .iter()
         .enumerate()

@@ -11,20 +11,20 @@ use headwater_client::checkpoint::{Loss, LossKind};
 use headwater_record::{BatchHeader, BatchView, Compression};
 
 use super::error::ScanError;
-use super::kept::{Content, Part};
 use super::plan::ScanPlan;
 use super::progress::Progress;
+use super::read_cache::{Content, Part};
 use crate::interrupt::Interrupt;
 use crate::sources::error::SourceError;
 use crate::sources::{RawBatches, Reading, Stored, TopicSource};
 use crate::tables::decoder::Decoder;
 use crate::tables::projection::BytesLayout;
-use crate::tables::selection::EarlyRows;
+use crate::tables::selection::CachedRows;
 
 /// The size of the first piece. Each of the next ones is twice as large, up to [`ScanPlan::piece_bytes`].
 const FIRST_PIECE_BYTES: usize = 256 << 10;
-/// No expansion makes a piece smaller than this.
-const LIMIT_BYTES_MIN: usize = 16 << 10;
+/// The smallest piece, however much its records expand.
+const PIECE_BYTES_MIN: usize = 16 << 10;
 /// How many times smaller a piece of compressed batches is.
 const COMPRESSION_RATIO: usize = 4;
 
@@ -47,11 +47,11 @@ impl Piece {
     }
 }
 
-/// The next thing that a pass meets.
+/// The next unit of work in a pass.
 pub(super) enum Step {
     Piece(Arc<Piece>),
-    /// An earlier pass has decoded these.
-    Rows(Vec<EarlyRows>),
+    /// Rows that an earlier pass has decoded.
+    Rows(Vec<CachedRows>),
     /// The source no longer has these records.
     Lost(Loss),
 }
@@ -63,7 +63,7 @@ pub(super) struct Pieces {
     bytes: usize,
     bytes_max: usize,
     is_compressed: bool,
-    /// The size whose result can wait in memory.
+    /// The largest piece whose result is expected to stay within the memory budget of a worker.
     fitting_bytes: usize,
     /// Announced at the first step, so that nothing is fetched for a pass that never begins.
     reading: Option<Reading>,
@@ -78,8 +78,11 @@ impl Pieces {
             time_max: plan.end.time_ms.map(|_| *plan.times().end()),
             maps_files: plan.projection.layout() == BytesLayout::View,
         };
-        let (topic, bytes_max) = (topic.clone(), plan.piece_bytes);
-        parts.iter().for_each(|part| plan.progress.expect(part.offsets.end.abs_diff(part.offsets.start)));
+        let topic = topic.clone();
+        let bytes_max = plan.piece_bytes;
+        for part in &parts {
+            plan.progress.expect(part.offsets.end.abs_diff(part.offsets.start));
+        }
         Pieces {
             topic,
             parts,
@@ -96,21 +99,24 @@ impl Pieces {
         self.bytes_max
     }
 
-    /// Sizes the next pieces for results of `wanted` bytes, given that `piece` had a result of `found` bytes.
-    pub(super) fn adapt(&mut self, piece: &Piece, found: usize, wanted: usize) {
-        let Some(fitting) = (piece.stored.bytes() as u64 * wanted as u64).checked_div(found as u64) else {
+    /// Adjusts the size of the next pieces, so that their results take about `target_bytes`. `piece` produced
+    /// `result_bytes`.
+    pub(super) fn adapt(&mut self, piece: &Piece, result_bytes: usize, target_bytes: usize) {
+        if result_bytes == 0 {
             return;
-        };
-        let fitting = usize::try_from(fitting).unwrap_or(usize::MAX).max(LIMIT_BYTES_MIN);
+        }
+        let fitting = piece.stored.bytes() as u64 * target_bytes as u64 / result_bytes as u64;
+        let fitting = usize::try_from(fitting).unwrap_or(usize::MAX).max(PIECE_BYTES_MIN);
         // A small result may be mostly spare capacity, so it is no reason for smaller pieces.
-        self.fitting_bytes = if found > wanted { fitting } else { fitting.max(self.fitting_bytes) };
+        self.fitting_bytes =
+            if result_bytes > target_bytes { fitting } else { fitting.max(self.fitting_bytes) };
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.parts.is_empty()
     }
 
-    /// Returns whether the next step does not wait for the network.
+    /// Returns whether the next step can be taken without waiting for the network.
     pub(super) fn has_arrived(&self, source: &mut dyn TopicSource) -> bool {
         let unread = self.parts.front().filter(|part| matches!(part.content, Content::Unread));
         unread.is_none_or(|part| source.has_arrived(part.partition, part.offsets.start))
@@ -145,7 +151,8 @@ impl Pieces {
     }
 
     fn piece_bytes(&self) -> usize {
-        self.fitting_bytes.min(if self.is_compressed { self.bytes / COMPRESSION_RATIO } else { self.bytes })
+        let bytes = if self.is_compressed { self.bytes / COMPRESSION_RATIO } else { self.bytes };
+        bytes.min(self.fitting_bytes)
     }
 
     /// Makes these offsets the next part, unless there are none.
@@ -170,10 +177,8 @@ impl Pieces {
             }
             Err(SourceError::Gap(gap)) => {
                 let reason = "deleted before the backup";
-                (
-                    gap.end,
-                    Step::Lost(Loss::of_offsets(LossKind::NotCopied, &self.topic, partition, &gap, reason)),
-                )
+                let loss = Loss::of_offsets(LossKind::NotCopied, &self.topic, partition, &gap, reason);
+                (gap.end, Step::Lost(loss))
             }
             Err(error) => return Err(error),
             Ok(Stored::InLog(batches)) if batches.last.next_offset() > start => {
@@ -182,16 +187,11 @@ impl Pieces {
             }
             Ok(stored) => {
                 let mut raw = stored.load()?;
-                let whole_end = || {
-                    Some(
-                        headwater_record::batches(&raw.bytes)
-                            .map_while(Result::ok)
-                            .last()?
-                            .header()
-                            .next_offset(),
-                    )
+                let end_of_whole_batches = || {
+                    let last = headwater_record::batches(&raw.bytes).map_while(Result::ok).last()?;
+                    Some(last.header().next_offset())
                 };
-                match raw.end_offset.or_else(whole_end).filter(|next| *next > start) {
+                match raw.end_offset.or_else(end_of_whole_batches).filter(|next| *next > start) {
                     Some(next) => {
                         raw.end_offset = Some(next);
                         self.continue_with(partition, next..end, Content::Unread);
@@ -230,7 +230,7 @@ impl Pieces {
         self.is_compressed =
             last.is_some_and(|last| last.compression().is_ok_and(|codec| codec != Compression::None));
         self.progress.advance(end.abs_diff(offsets.start), stored.bytes());
-        // Many short ranges do not make the pieces grow, because most of each would be read in vain.
+        // Pieces only grow within a long range. With many short ranges, most of a large read would be wasted.
         if end < offsets.end {
             self.bytes = (2 * self.bytes).min(self.bytes_max);
         }

@@ -1,9 +1,9 @@
 //! Runs the pieces of a pass on a pool, and returns them in order.
 //!
 //! **The result of another thread is only a shortcut.** The calling thread has the state of the pass: the schemas that
-//! it has met, and its warnings. A [`Worker`] is a copy of that state. It gives up if a piece has an error, would change
-//! the state, or is too large to wait in memory. The calling thread then does that piece itself, when its turn has
-//! come. So rows, warnings and the first error are those of one thread that reads everything in order.
+//! it has seen, and its warnings. A [`Worker`] is a copy of that state. It gives up if a piece has an error, would
+//! change the state, or is too large to wait in memory. The calling thread then processes that piece itself, in order.
+//! So rows, warnings and the first error are those of one thread that reads everything in order.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::pool::{PoolHandle, Task};
 use crate::sources::TopicSource;
 
 /// The calling thread does the first pieces itself, up to this size, so that a small read starts no threads.
-const ALONE_BYTES: usize = 128 << 10;
+const SINGLE_THREAD_BYTES: usize = 128 << 10;
 /// The most memory for the result of one piece that waits for its turn.
 const RESULT_BYTES_MAX: usize = 32 << 20;
 
@@ -35,15 +35,23 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    /// Returns `None` if the result has become too large.
+    /// Adds `bytes`. Returns `None` if that exceeds the budget.
     pub(super) fn charge(&mut self, bytes: usize) -> Option<()> {
         self.bytes += bytes;
         (self.bytes <= self.bytes_max).then_some(())
     }
 }
 
-/// The bytes that were charged, and the worker with its generation and its result.
-type Finished<W> = (usize, Option<(W, u64, <W as Worker>::Output)>);
+/// The result of a task on the pool.
+struct Finished<W: Worker> {
+    worker: W,
+    /// The [`Pipeline::generation`] in which the task was started.
+    generation: u64,
+    /// The memory that the worker has charged to its budget.
+    result_bytes: usize,
+    /// `None` if the worker has given up.
+    output: Option<W::Output>,
+}
 
 /// A step that was read ahead.
 struct Waiting<W: Worker> {
@@ -51,7 +59,7 @@ struct Waiting<W: Worker> {
     task: Option<Task<Finished<W>>>,
 }
 
-/// A step, and for a piece maybe its result.
+/// A step, with the result of a worker if the step is a piece that the pool has processed.
 pub(super) type Next<W> = Option<(Step, Option<<W as Worker>::Output>)>;
 
 pub(super) struct Pipeline<W: Worker> {
@@ -59,8 +67,10 @@ pub(super) struct Pipeline<W: Worker> {
     handle: PoolHandle,
     interrupt: Arc<dyn Interrupt>,
     waiting: VecDeque<Waiting<W>>,
-    /// Workers that can take another piece. They keep their buffers, and the order of the keys that they have met.
+    /// Workers that can take another piece. They keep their buffers, and the order of the JSON keys that they have
+    /// seen.
     idle: Vec<W>,
+    /// Incremented whenever the workers are replaced.
     generation: u64,
     result_bytes_max: usize,
     /// The stored bytes that were returned so far.
@@ -102,8 +112,8 @@ impl<W: Worker> Pipeline<W> {
         source: &mut dyn TopicSource,
         fork: &dyn Fn() -> W,
     ) -> Result<Next<W>, ScanError> {
-        let uses_pool =
-            self.handle.pool.threads() > 1 && self.taken_bytes >= ALONE_BYTES.min(self.pieces.bytes_max());
+        let uses_pool = self.handle.pool.threads() > 1
+            && self.taken_bytes >= SINGLE_THREAD_BYTES.min(self.pieces.bytes_max());
         // Waiting for the network would hold back the results that are ready.
         while self.waiting.is_empty()
             || uses_pool && self.waiting.len() < self.window && self.pieces.has_arrived(source)
@@ -120,16 +130,19 @@ impl<W: Worker> Pipeline<W> {
         }
         let Some(Waiting { step, task }) = self.waiting.pop_front() else { return Ok(None) };
         let finished = task.map(|task| task.wait(&*self.interrupt)).transpose()?;
-        let (result_bytes, finished) = finished.unwrap_or_default();
+        let result_bytes = finished.as_ref().map_or(0, |finished| finished.result_bytes);
         if let Ok(Step::Piece(piece)) = &step {
             self.taken_bytes += piece.stored.bytes();
-            // A third, because later records may expand more.
+            // Aim at a third of the budget, because later records may expand more.
             self.pieces.adapt(piece, result_bytes, self.result_bytes_max / 3);
         }
-        let output = finished.map(|(worker, generation, output)| {
-            self.idle.extend((generation == self.generation).then_some(worker));
-            output
-        });
+        let Some(Finished { worker, generation, output, .. }) = finished else {
+            return Ok(Some((step?, None)));
+        };
+        // A worker that has given up may be in the middle of a piece, so it is not reused.
+        if output.is_some() && generation == self.generation {
+            self.idle.push(worker);
+        }
         Ok(Some((step?, output)))
     }
 
@@ -139,12 +152,13 @@ impl<W: Worker> Pipeline<W> {
             if !self.handle.are_available() {
                 return;
             }
-            let (piece, mut worker) = (piece.clone(), self.idle.pop().unwrap_or_else(fork));
-            let (generation, mut budget) =
-                (self.generation, Budget { bytes: 0, bytes_max: self.result_bytes_max });
+            let piece = piece.clone();
+            let mut worker = self.idle.pop().unwrap_or_else(fork);
+            let generation = self.generation;
+            let mut budget = Budget { bytes: 0, bytes_max: self.result_bytes_max };
             let run = move || {
                 let output = worker.run(&piece, &mut budget);
-                (budget.bytes, output.map(|output| (worker, generation, output)))
+                Finished { worker, generation, result_bytes: budget.bytes, output }
             };
             waiting.task = Some(self.handle.spawn(run));
         }

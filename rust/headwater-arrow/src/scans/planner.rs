@@ -13,14 +13,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use headwater_client::checkpoint::{Checkpoint, Compaction, Loss, LossKind, Resumed, TopicState, resume};
+use headwater_client::checkpoint::{
+    Checkpoint, Compaction, Loss, LossKind, Outcome, Resumed, TopicState, resume,
+};
 
 use super::bound::OffsetBound::BeforeEnd;
 use super::bound::ScanBound;
 use super::compaction;
 use super::error::ScanError;
-use super::extent::{Extent, PartitionExtent, accept, check_partitions, firsts_at};
-use super::history::{records_at, signs_of_rollback};
+use super::extent::{Extent, PartitionExtent, accept, check_partitions, first_offsets_at_time};
+use super::history::{records_at, search_for_rollbacks};
 use super::plan::ScanPlan;
 use crate::sources::error::PartitionError;
 use crate::sources::{Bounds, Topic, TopicSource};
@@ -42,33 +44,38 @@ impl Extent {
     /// # Errors
     /// [`ScanError`], in particular [`ScanError::DataLoss`].
     pub fn of(plan: &ScanPlan, source: &mut dyn TopicSource) -> Result<Extent, ScanError> {
-        let (chosen, name) = (choose(plan, source.topic())?, source.topic().name.clone());
+        let chosen = partitions_to_read(plan, source.topic())?;
+        let name = source.topic().name.clone();
         let failed = |error| ScanError::source(&name, error);
         check_order(plan, chosen.iter().copied())?;
         plan.interrupt.check()?;
         let bounds = source.bounds(&chosen, &*plan.interrupt).map_err(failed)?;
         let found = Vec::from_iter(chosen.into_iter().zip(bounds));
         let mut planner = Planner::new(plan, source, &found);
-        let Resumed { offsets: firsts, last_records: earlier_records, losses } =
+        let Resumed { offsets: start_offsets, last_records: earlier_records, losses } =
             planner.resume_start(source, &found)?;
         planner.losses = losses;
-        let lasts = planner.resume_end(source, &found, &firsts)?;
+        let end_offsets = planner.resume_end(source, &found, &start_offsets)?;
         let range = |(partition, bounds)| {
-            let [first, last] = [&firsts, &lasts].map(|offsets| offsets.get(&partition).copied());
+            let [first, last] =
+                [&start_offsets, &end_offsets].map(|offsets| offsets.get(&partition).copied());
             (partition, planner.offsets(source, partition, bounds, first, last))
         };
         let ranges = found.into_iter().map(range).collect();
         let partitions = apply_times(plan, source, ranges).map_err(failed)?;
         accept(&planner.losses, plan.on_data_loss)?;
-        // A moment later, a scan without a particular start would not have had the deleted records either.
+        // Without an explicit start, deleted records are no loss: a slightly later scan would not have seen them
+        // either.
         let skips_deleted = plan.start == ScanBound::default() || plan.start == ScanBound::EARLIEST;
-        let (shortfalls, Planner { topic, losses, .. }) = (planner.shortfalls(), planner);
+        let shortfalls = planner.shortfalls();
+        let Planner { topic, losses, assumption, .. } = planner;
         let mut extent = Extent {
             topic: topic.name,
             topic_id: topic.id,
             partitions,
             earlier_records,
             losses,
+            assumption,
             shortfalls,
             skips_deleted,
         };
@@ -78,12 +85,16 @@ impl Extent {
 }
 
 /// Returns the partitions that the plan reads, in its order.
-fn choose(plan: &ScanPlan, topic: &Topic) -> Result<Vec<i32>, ScanError> {
-    // With a topic id, a missing partition is no typing error, and `resume` explains it.
-    let typed = |bound: &ScanBound| if bound.topic_id.is_none() { bound.partitions() } else { Vec::new() };
-    let (mut chosen, mut seen) =
-        (plan.partitions.as_ref().unwrap_or(&topic.partitions).clone(), BTreeSet::new());
-    check_partitions(topic, chosen.iter().copied().chain(typed(&plan.start)).chain(typed(&plan.end)))?;
+fn partitions_to_read(plan: &ScanPlan, topic: &Topic) -> Result<Vec<i32>, ScanError> {
+    // A bound with a topic id is a checkpoint, so a missing partition is not a typo, and `resume` reports it.
+    let named_partitions =
+        |bound: &ScanBound| if bound.topic_id.is_none() { bound.partitions() } else { Vec::new() };
+    let mut chosen = plan.partitions.as_ref().unwrap_or(&topic.partitions).clone();
+    let mut seen = BTreeSet::new();
+    check_partitions(
+        topic,
+        chosen.iter().copied().chain(named_partitions(&plan.start)).chain(named_partitions(&plan.end)),
+    )?;
     chosen.retain(|partition| seen.insert(*partition));
     Ok(chosen)
 }
@@ -92,7 +103,10 @@ fn check_order(plan: &ScanPlan, partitions: impl Iterator<Item = i32>) -> Result
     let ScanPlan { start, end, .. } = plan;
     let offsets = partitions.filter_map(|partition| start.offset_of(partition).zip(end.offset_of(partition)));
     let is_reversed = offsets.chain(start.time_ms.zip(end.time_ms)).any(|(start, end)| start > end);
-    let counts_are_reversed = matches!((&start.offsets, &end.offsets), (Some(BeforeEnd(start)), Some(BeforeEnd(end))) if start < end);
+    let counts_are_reversed = match (&start.offsets, &end.offsets) {
+        (Some(BeforeEnd(start)), Some(BeforeEnd(end))) => start < end,
+        _ => false,
+    };
     if is_reversed || counts_are_reversed { Err(ScanError::Reversed) } else { Ok(()) }
 }
 
@@ -101,6 +115,8 @@ struct Planner<'a> {
     plan: &'a ScanPlan,
     topic: TopicState,
     losses: Vec<Loss>,
+    assumption: Option<String>,
+    /// The partitions that end early because of an open transaction.
     held_back: Vec<String>,
     /// The partitions that may end early, by reason.
     shortfalls: BTreeMap<&'static str, Vec<String>>,
@@ -118,8 +134,14 @@ impl<'a> Planner<'a> {
                 .collect(),
             ..TopicState::default()
         };
-        let (losses, held_back, shortfalls) = Default::default();
-        Planner { plan, topic, losses, held_back, shortfalls }
+        Planner {
+            plan,
+            topic,
+            losses: Vec::new(),
+            assumption: None,
+            held_back: Vec::new(),
+            shortfalls: BTreeMap::new(),
+        }
     }
 
     /// Returns the checkpoint of a bound in the plan's partitions. Looks up the records to compare it with, and the
@@ -135,7 +157,8 @@ impl<'a> Planner<'a> {
             checkpoint.offsets.retain(|partition, _| self.topic.partitions.contains_key(partition));
         }
         if checkpoint.is_of_other_topic(self.topic.id) {
-            let (origins, first) = (source.origins(&*self.plan.interrupt), source.topic().partitions.first());
+            let origins = source.origins(&*self.plan.interrupt);
+            let first = source.topic().partitions.first();
             let failed =
                 |error| ScanError::source(&self.topic.name, (first.copied().unwrap_or_default(), error));
             self.topic.origins = origins.map_err(failed)?;
@@ -160,17 +183,24 @@ impl<'a> Planner<'a> {
         let compaction = self.compaction(&checkpoint, source, found)?.unwrap_or_default();
         let mut resumed = resume(&checkpoint, &TopicState { compaction, ..self.topic.clone() })?;
         let missing = BTreeMap::from_iter(found.iter().filter_map(|(partition, bounds)| {
-            let (last, log) = (*resumed.last_records.get(partition)?, bounds.start..bounds.end);
-            let is_there = self.topic.records.get(partition).is_some_and(|found| found.offset == last.offset);
-            (log.contains(&last.offset) && !is_there).then_some((*partition, (last, log)))
+            let last = *resumed.last_records.get(partition)?;
+            let log = bounds.start..bounds.end;
+            let is_present =
+                self.topic.records.get(partition).is_some_and(|found| found.offset == last.offset);
+            (log.contains(&last.offset) && !is_present).then_some((*partition, (last, log)))
         }));
-        resumed.losses.extend(signs_of_rollback(source, &missing, &*self.plan.interrupt)?);
+        for outcome in search_for_rollbacks(source, &missing, &*self.plan.interrupt)? {
+            match outcome {
+                Outcome::Assumption(text) => self.assumption = Some(text),
+                Outcome::Warning(loss) => resumed.losses.push(loss),
+            }
+        }
         // The next plan of this reader need not search again.
         resumed.last_records.retain(|partition, _| !missing.contains_key(partition));
         Ok(resumed)
     }
 
-    /// Searches the unread offsets for the traces of compaction, if the plan asks for that.
+    /// Searches the unread offsets for gaps left by compaction, if the plan asks for that.
     fn compaction(
         &self,
         checkpoint: &Checkpoint,
@@ -180,52 +210,64 @@ impl<'a> Planner<'a> {
         let Some(needs) = self.plan.needs.filter(|_| !checkpoint.topic_id.is_zero()) else { return Ok(None) };
         let unread =
             found.iter().map(|(partition, bounds)| (*partition, checkpoint.offset(*partition)..bounds.end));
-        let (unread, interrupt) =
-            (Vec::from_iter(unread.filter(|(_, range)| !range.is_empty())), &*self.plan.interrupt);
+        let unread = Vec::from_iter(unread.filter(|(_, range)| !range.is_empty()));
+        let interrupt = &*self.plan.interrupt;
         let Some(((first, _), cluster)) = unread.first().zip(source.cluster()) else { return Ok(None) };
         let failed = |partition, error| ScanError::source(&self.topic.name, (partition, error));
         let settings = cluster.compaction(&self.topic.name, needs, interrupt);
         let Some(mut compaction) = settings.map_err(|error| failed(*first, error))? else { return Ok(None) };
-        let searched =
-            unread.into_iter().filter_map(|(at, range)| Some((compaction.kept_ms(range.start)?, at, range)));
-        let (searched, now_ms) = (Vec::from_iter(searched), cluster.admin.client().env().wall_ms());
+        let searched = unread
+            .into_iter()
+            .filter_map(|(partition, range)| Some((compaction.kept_ms(range.start)?, partition, range)));
+        let searched = Vec::from_iter(searched);
+        let now_ms = cluster.admin.client().env().wall_ms();
         compaction::announce(source, searched.iter().map(|(_, partition, range)| (*partition, range)));
         for (kept_ms, partition, range) in searched {
             let age_ms = compaction::gap_age_ms(source, (partition, range), kept_ms, now_ms, interrupt);
             let age_ms = age_ms.map_err(|error| failed(partition, error))?;
-            compaction.gap_ages_ms.extend(age_ms.map(|age_ms| (partition, age_ms)));
+            if let Some(age_ms) = age_ms {
+                compaction.gap_ages_ms.insert(partition, age_ms);
+            }
         }
         Ok(Some(compaction))
     }
 
-    /// Returns the offsets of the end in this topic, and leaves only the losses that affect a read up to there.
+    /// Translates the end bound into offsets of this topic, and drops the losses that lie after them.
     fn resume_end(
         &mut self,
         source: &mut dyn TopicSource,
         found: &[(i32, Bounds)],
-        firsts: &BTreeMap<i32, i64>,
+        start_offsets: &BTreeMap<i32, i64>,
     ) -> Result<BTreeMap<i32, i64>, ScanError> {
         let Some(mut end) = self.checkpoint(&self.plan.end, source, found)? else {
             return Ok(BTreeMap::new());
         };
-        let mut named = self.topic.clone();
-        named.partitions.retain(|partition, _| end.offsets.contains_key(partition));
-        named.origins.iter_mut().for_each(|origin| origin.gaps.clear());
-        if self.plan.end.is_shared() {
-            end.offsets.iter_mut().for_each(|(at, offset)| *offset = named.partitions[at].end.min(*offset));
+        let mut topic = self.topic.clone();
+        topic.partitions.retain(|partition, _| end.offsets.contains_key(partition));
+        for origin in &mut topic.origins {
+            origin.gaps.clear();
         }
-        let Resumed { offsets, mut losses, .. } = resume(&end, &named)?;
+        if self.plan.end.is_shared() {
+            for (partition, offset) in &mut end.offsets {
+                *offset = topic.partitions[partition].end.min(*offset);
+            }
+        }
+        let Resumed { offsets, mut losses, .. } = resume(&end, &topic)?;
         if !losses.iter().any(|loss| loss.kind == LossKind::Recreated) {
-            end.offsets
-                .iter_mut()
-                .for_each(|(at, offset)| *offset = *offsets.get(at).unwrap_or(&0).min(offset));
-        } else if end.is_of_other_topic(named.id) {
+            for (partition, offset) in &mut end.offsets {
+                let resumed = offsets.get(partition).copied().unwrap_or(0);
+                *offset = resumed.min(*offset);
+            }
+        } else if end.is_of_other_topic(topic.id) {
             end.offsets.clear();
         }
         // If the start has offsets, they decide which deleted records are lost.
-        losses.retain(|loss| !self.losses.contains(loss) && (loss.deleted.is_none() || firsts.is_empty()));
-        let is_after_end =
-            |(at, deleted): &(i32, Range<i64>)| end.offsets.get(at).is_some_and(|end| *end <= deleted.start);
+        losses.retain(|loss| {
+            !self.losses.contains(loss) && (loss.deleted.is_none() || start_offsets.is_empty())
+        });
+        let is_after_end = |(partition, deleted): &(i32, Range<i64>)| {
+            end.offsets.get(partition).is_some_and(|end| *end <= deleted.start)
+        };
         self.losses.retain(|loss| !loss.deleted.as_ref().is_some_and(is_after_end));
         self.losses.extend(losses);
         Ok(end.offsets)
@@ -241,7 +283,8 @@ impl<'a> Planner<'a> {
         last: Option<i64>,
     ) -> Range<i64> {
         let ScanPlan { start, end, .. } = self.plan;
-        let (topic, visible) = (&source.topic().name, bounds.start..bounds.end);
+        let topic = &source.topic().name;
+        let visible = bounds.start..bounds.end;
         // A next scan must still notice the deleted records after the end.
         let first =
             first.map(|first| first.min(last.unwrap_or(first))).or(start.offset_in(partition, &visible));
@@ -291,11 +334,13 @@ fn apply_times(
     mut ranges: Vec<(i32, Range<i64>)>,
 ) -> Result<Vec<PartitionExtent>, PartitionError> {
     if let Some(time_ms) = plan.start.time_ms {
-        let firsts = firsts_at(source, time_ms, &ranges, &*plan.interrupt)?;
-        ranges.iter_mut().zip(firsts).for_each(|((_, range), first)| range.start = first);
+        let start_offsets = first_offsets_at_time(source, time_ms, &ranges, &*plan.interrupt)?;
+        for ((_, range), first) in ranges.iter_mut().zip(start_offsets) {
+            range.start = first;
+        }
     }
     let end_offsets = match plan.end.time_ms {
-        Some(time_ms) => firsts_at(source, time_ms, &ranges, &*plan.interrupt)?,
+        Some(time_ms) => first_offsets_at_time(source, time_ms, &ranges, &*plan.interrupt)?,
         None => ranges.iter().map(|(_, range)| range.end).collect(),
     };
     let extent = |((partition, range), end_offset)| PartitionExtent { partition, range, end_offset };

@@ -14,16 +14,17 @@ use super::bound::ScanBound;
 use super::error::ScanError;
 use super::extent::Extent;
 use super::host::{Host, Metadata};
-use super::kept::Kept;
 use super::plan::ScanPlan;
 use super::progress::{Activity, Progress};
+use super::read_cache::ReadCache;
 use super::scan::Scan;
 use crate::sources::{Source, TopicSource};
 use crate::tables::key_set::KeySet;
 use crate::tables::projection::Projection;
 
-/// How long the results of one pass wait for the next. Later, compaction may have changed the topic too much.
-const KEPT_FOR: Duration = Duration::from_secs(60);
+/// How long the [`ReadCache`] of one pass stays valid for the next. Later, compaction may have changed the topic too
+/// much.
+const READ_CACHE_TTL: Duration = Duration::from_secs(60);
 
 /// Some records of a topic. Their offsets are looked up once, when they are first needed.
 ///
@@ -35,8 +36,8 @@ pub struct Records {
     plan: ScanPlan,
     extent: OnceLock<Arc<Extent>>,
     last_records: OnceLock<LastRecords>,
-    /// What the last pass has left for the next, and since when. Subsets of the records share it.
-    kept: Arc<Mutex<Option<(Instant, Kept)>>>,
+    /// The cache of the last pass, and when it was stored. Subsets of the records share it.
+    read_cache: Arc<Mutex<Option<(Instant, ReadCache)>>>,
 }
 
 /// Selects some of the [`Records`]. All conditions must hold.
@@ -55,8 +56,14 @@ pub struct Subset {
 impl Records {
     /// Creates the records that `plan` selects. Reads nothing.
     pub fn new(topic: &str, host: Arc<dyn Host>, plan: ScanPlan) -> Records {
-        let (extent, last_records, kept) = Default::default();
-        Records { topic: topic.into(), host, plan, extent, last_records, kept }
+        Records {
+            topic: topic.into(),
+            host,
+            plan,
+            extent: OnceLock::new(),
+            last_records: OnceLock::new(),
+            read_cache: Arc::default(),
+        }
     }
 
     /// Returns the name of the topic.
@@ -130,10 +137,13 @@ impl Records {
             (own, wanted) => own.as_ref().or(wanted.as_ref()).cloned(),
         };
         if keys.as_ref().is_some_and(|keys| keys.keys().is_empty()) {
-            extent.partitions.iter_mut().for_each(|part| part.range.start = part.range.end);
+            for part in &mut extent.partitions {
+                part.range.start = part.range.end;
+            }
         }
         let (own_start, own_end) = self.times();
-        let (start, end) = (own_start.max(subset.times.0), own_end.into_iter().chain(subset.times.1).min());
+        let start = own_start.max(subset.times.0);
+        let end = own_end.into_iter().chain(subset.times.1).min();
         let stops_earlier = end != own_end && self.plan.grace_ms.is_some();
         if (start != own_start || stops_earlier) && !extent.partitions.is_empty() {
             let (mut source, _) = self.open()?;
@@ -156,13 +166,15 @@ impl Records {
 
     fn newest(&self, count: usize) -> Result<Records, ScanError> {
         let extent = self.extent()?;
-        let newest =
-            self.pass(Activity::Searching, |plan, source, kept| extent.newest(count, plan, source, kept))?;
+        let newest = self.pass(Activity::Searching, |plan, source, read_cache| {
+            extent.newest(count, plan, source, read_cache)
+        })?;
         if count > 0 && newest.time_min().is_none() {
             return Ok(self.clone());
         }
         let empty = extent.ranges().into_iter().map(|(partition, range)| (partition, range.end..range.end));
-        let (ranges, (start, end)) = (empty.chain(newest.ranges()).collect(), self.times());
+        let ranges = empty.chain(newest.ranges()).collect();
+        let (start, end) = self.times();
         Ok(self.with_extent(extent.within(&ranges), (newest.time_min().or(start), end)))
     }
 
@@ -179,45 +191,46 @@ impl Records {
         Some(Records::new(&self.topic, self.host.clone(), self.plan.whole_topic()?))
     }
 
-    /// Returns the same records without what earlier passes have kept.
-    pub(super) fn without_kept(&self) -> Records {
-        Records { kept: Arc::default(), ..self.clone() }
+    /// Returns the same records with an empty read cache.
+    pub(super) fn with_empty_cache(&self) -> Records {
+        Records { read_cache: Arc::default(), ..self.clone() }
     }
 
-    /// Returns the same records with a copy of what earlier passes have kept, which their passes then leave alone.
-    pub(super) fn aside(&self) -> Records {
-        let kept = self.kept.lock().clone();
-        Records { kept: Arc::new(Mutex::new(kept)), ..self.clone() }
+    /// Returns the same records with a copy of the read cache, so that their passes do not change the original.
+    pub(super) fn with_copied_cache(&self) -> Records {
+        let read_cache = self.read_cache.lock().clone();
+        Records { read_cache: Arc::new(Mutex::new(read_cache)), ..self.clone() }
     }
 
-    /// Runs a pass, and stores what it keeps for the next one.
+    /// Runs a pass, and stores its read cache for the next one.
     pub(super) fn pass<T>(
         &self,
         activity: Activity,
-        work: impl FnOnce(&ScanPlan, &mut dyn TopicSource, &mut Kept) -> Result<T, ScanError>,
+        work: impl FnOnce(&ScanPlan, &mut dyn TopicSource, &mut ReadCache) -> Result<T, ScanError>,
     ) -> Result<T, ScanError> {
-        let (plan, mut source, mut kept) = self.begin(activity)?;
-        let result = work(&plan, &mut *source, &mut kept)?;
+        let (plan, mut source, mut read_cache) = self.begin(activity)?;
+        let result = work(&plan, &mut *source, &mut read_cache)?;
         let now = self.host.env()?.now();
-        *self.kept.lock() = Some((now, kept));
+        *self.read_cache.lock() = Some((now, read_cache));
         Ok(result)
     }
 
     /// Begins to read these columns.
     pub fn scan(&self, projection: Projection) -> Result<Scan, ScanError> {
-        let (plan, source, kept) = self.begin(Activity::Reading)?;
-        Scan::after(ScanPlan { projection, ..plan }, source, &kept)
+        let (plan, source, read_cache) = self.begin(Activity::Reading)?;
+        Scan::after(ScanPlan { projection, ..plan }, source, &read_cache)
     }
 
-    /// Returns what a pass needs. It takes what the last one has kept.
-    fn begin(&self, activity: Activity) -> Result<(ScanPlan, Source, Kept), ScanError> {
+    /// Opens the source and prepares the plan for a pass. Takes over the read cache of the last pass, unless it has
+    /// expired.
+    fn begin(&self, activity: Activity) -> Result<(ScanPlan, Source, ReadCache), ScanError> {
         let (source, extent) = self.open()?;
         let progress = Progress::default();
         let interrupt = self.host.watch(&self.topic, activity, progress.clone());
         let plan = ScanPlan { extent: Some(extent.clone()), interrupt, progress, ..self.plan.clone() };
         let now = self.host.env()?.now();
-        let recent = self.kept.lock().take().filter(|(since, _)| now - *since < KEPT_FOR);
-        Ok((plan, source, recent.map(|(_, kept)| kept).unwrap_or_default()))
+        let recent = self.read_cache.lock().take().filter(|(since, _)| now - *since < READ_CACHE_TTL);
+        Ok((plan, source, recent.map(|(_, read_cache)| read_cache).unwrap_or_default()))
     }
 
     fn open(&self) -> Result<(Source, &Arc<Extent>), ScanError> {
@@ -226,6 +239,9 @@ impl Records {
         }
         let mut source = self.host.open(&self.topic, Metadata::Current)?;
         let extent = Extent::of(&self.plan, &mut *source)?;
+        if let Some(assumption) = &extent.assumption {
+            self.host.note(assumption)?;
+        }
         Ok((source, self.extent.get_or_init(|| Arc::new(extent))))
     }
 }

@@ -9,16 +9,16 @@ use headwater_client::checkpoint::{Loss, OnDataLoss};
 
 use super::error::ScanError;
 use super::extent::{Extent, accept};
-use super::kept::Kept;
 use super::pieces::{Piece, Pieces, Step};
 use super::pipeline::{Budget, Pipeline, Worker};
 use super::plan::ScanPlan;
+use super::read_cache::ReadCache;
 use crate::formats::options::Part;
 use crate::interrupt::Uninterrupted;
 use crate::sources::Source;
 use crate::tables::decoder::{Decoder, DecoderVersion};
 use crate::tables::error::DecodeError;
-use crate::tables::selection::EarlyRows;
+use crate::tables::selection::CachedRows;
 use crate::types::warnings::Warnings;
 
 /// Returns one partition after the other; each batch contains records of one partition.
@@ -36,7 +36,7 @@ struct Running {
     source: Source,
     pipeline: Pipeline<Decoder>,
     decoder: Decoder,
-    /// The version of the decoder that the workers have.
+    /// The version of `decoder` from which the workers were forked.
     version: DecoderVersion,
     current: Current,
 }
@@ -44,7 +44,7 @@ struct Running {
 /// The rest of the current step.
 enum Current {
     Batches(VecDeque<RecordBatch>),
-    Early(VecDeque<EarlyRows>),
+    Cached(VecDeque<CachedRows>),
     /// The calling thread decodes this piece itself.
     InDecoder,
 }
@@ -53,7 +53,8 @@ impl Worker for Decoder {
     type Output = VecDeque<RecordBatch>;
 
     fn run(&mut self, piece: &Piece, budget: &mut Budget) -> Option<Self::Output> {
-        let (version, mut batches) = (self.version(), VecDeque::new());
+        let version = self.version();
+        let mut batches = VecDeque::new();
         piece.open(self).ok()?;
         while let Some(batch) = self.next_rows().ok()? {
             budget.charge(batch.get_array_memory_size())?;
@@ -69,19 +70,21 @@ impl Scan {
     /// # Errors
     /// Those of [`Extent::of`].
     pub fn new(plan: ScanPlan, source: Source) -> Result<Scan, ScanError> {
-        Scan::after(plan, source, &Kept::default())
+        Scan::after(plan, source, &ReadCache::default())
     }
 
-    /// Like [`Scan::new`], but reads and decodes only the records that an earlier pass has not `kept`.
+    /// Like [`Scan::new`], but reads and decodes only the records that are not in `read_cache`.
     ///
     /// # Errors
     /// Those of [`Extent::of`].
-    pub fn after(plan: ScanPlan, mut source: Source, kept: &Kept) -> Result<Scan, ScanError> {
+    pub fn after(plan: ScanPlan, mut source: Source, read_cache: &ReadCache) -> Result<Scan, ScanError> {
         let extent = plan.extent_in(&mut *source)?;
-        let parts = kept.parts(extent.topic_id, &extent.ranges(), Some((&plan.projection, plan.filter())));
+        let parts =
+            read_cache.parts(extent.topic_id, &extent.ranges(), Some((&plan.projection, plan.filter())));
         let pipeline = Pipeline::new(Pieces::new(&extent.topic, parts, &plan), &plan);
         let decoder = plan.decoder(plan.projection.clone(), plan.limits);
-        let (version, current) = (decoder.version(), Current::Batches(VecDeque::new()));
+        let version = decoder.version();
+        let current = Current::Batches(VecDeque::new());
         let running = Some(Box::new(Running { source, pipeline, decoder, version, current }));
         Ok(Scan { plan, extent, losses: Warnings::default(), running })
     }
@@ -123,19 +126,21 @@ impl Scan {
             self.plan.interrupt.check()?;
             let batch = match current {
                 Current::Batches(batches) => batches.pop_front(),
-                Current::Early(rows) => rows.pop_front().map(|rows| self.complete(&rows)).transpose()?,
+                Current::Cached(rows) => rows.pop_front().map(|rows| self.cached_batch(&rows)).transpose()?,
                 Current::InDecoder => decoder.next_rows()?,
             };
             if batch.is_some() {
                 return Ok(batch);
             }
-            if std::mem::replace(version, decoder.version()) != *version {
+            let latest_version = decoder.version();
+            if *version != latest_version {
+                *version = latest_version;
                 pipeline.redo_waiting();
             }
             match pipeline.next(&mut **source, &|| decoder.fork())? {
                 None => return Ok(None),
                 Some((Step::Lost(loss), _)) => self.accept(loss)?,
-                Some((Step::Rows(rows), _)) => *current = Current::Early(rows.into()),
+                Some((Step::Rows(rows), _)) => *current = Current::Cached(rows.into()),
                 Some((Step::Piece(_), Some(batches))) => *current = Current::Batches(batches),
                 Some((Step::Piece(piece), None)) => {
                     piece.open(decoder)?;
@@ -145,7 +150,7 @@ impl Scan {
         }
     }
 
-    fn complete(&self, rows: &EarlyRows) -> Result<RecordBatch, DecodeError> {
+    fn cached_batch(&self, rows: &CachedRows) -> Result<RecordBatch, DecodeError> {
         let bug =
             || ArrowError::SchemaError("kept rows do not fit the columns of the scan".to_owned()).into();
         rows.to_batch(&self.plan.projection).ok_or_else(bug)
@@ -155,7 +160,9 @@ impl Scan {
     fn accept(&self, loss: Loss) -> Result<(), ScanError> {
         let is_expected = loss.deleted.is_some() && self.extent.skips_deleted;
         let on_data_loss = if is_expected { OnDataLoss::WARN } else { self.plan.on_data_loss };
-        accept(&[loss], on_data_loss)?.into_iter().for_each(|warning| self.losses.add(warning));
+        if let Some(warning) = accept(&[loss], on_data_loss)? {
+            self.losses.add(warning);
+        }
         Ok(())
     }
 }

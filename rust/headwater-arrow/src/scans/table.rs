@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use super::error::ScanError;
 use super::extent::Ranges;
-use super::inference::{InferenceScan, Keep};
+use super::inference::{CachePolicy, InferenceScan};
 use super::peek::{self, Peek, sample_topic};
 use super::progress::Activity;
 use super::records::{Records, Subset};
@@ -20,15 +20,15 @@ use crate::tables::inferred::{Coverage, Inference, Inferred};
 use crate::tables::options::{FieldSource, TableOptions};
 use crate::tables::projection::Projection;
 
-/// Records of the topic that give a scan without values its format and its columns.
+/// If the selected records have no values, this many records of the whole topic decide the format and the columns.
 const SAMPLE_IF_EMPTY: usize = 10_000;
-/// What inference keeps if no read is announced: enough for a small topic on a distant cluster.
-const FETCHED_ONLY: Keep = Keep { rows: false, columns: None, bytes_max: 16 << 20 };
-/// A look infers from all records if they have at most about this size.
+/// What inference caches if no read is known to follow: enough for a small topic on a distant cluster.
+const FETCHED_ONLY: CachePolicy = CachePolicy { rows: false, columns: None, bytes_max: 16 << 20 };
+/// [`Table::look`] infers from all records if they have at most about this size.
 const SMALL_BYTES: usize = 16 << 20;
 /// Otherwise it reads this much of the first and the last records.
 const SAMPLE_BYTES: usize = 2 << 20;
-/// What a record is assumed to take besides its value.
+/// The assumed size of a record without its value.
 const RECORD_BYTES: usize = 20;
 
 /// An immutable table. It infers its columns once, when they are first needed, and tables derived from it keep them.
@@ -81,7 +81,8 @@ impl Table {
         if let Some(known) = self.projection.get() {
             return Ok(known);
         }
-        let (inferred, host) = (self.inferred()?, &self.records.host);
+        let inferred = self.inferred()?;
+        let host = &self.records.host;
         let projection = self.options.inferred(inferred, self.coverage)?;
         if self.earlier.is_none() {
             host.note(&inferred.note(self.records.topic(), self.coverage))?;
@@ -90,9 +91,9 @@ impl Table {
         Ok(self.projection.get_or_init(|| projection))
     }
 
-    /// Returns what the records have shown.
+    /// Returns the result of inference, and runs it if necessary.
     pub fn inferred(&self) -> Result<&Arc<Inferred>, ScanError> {
-        self.inferred_keeping(FETCHED_ONLY)
+        self.infer_with(FETCHED_ONLY)
     }
 
     /// Returns the inference behind the columns; `None` if they need none.
@@ -104,25 +105,26 @@ impl Table {
             .map(|inferred| Inference { inferred: inferred.clone(), coverage: self.coverage }))
     }
 
-    /// Infers the columns, and decodes these on its way for the next read. It keeps as many rows as fit the limit of
-    /// decoding, unless the reader `keeps_all` of them anyway.
+    /// Infers the types, and meanwhile decodes and caches `columns` for the next read. The cache stays within the
+    /// decoding limit, unless `keeps_all` says that the reader will hold all rows in memory anyway.
     pub fn prepare(&self, columns: Option<Vec<String>>, keeps_all: bool) -> Result<(), ScanError> {
         if self.projection.get().is_none() {
             let bytes_max = if keeps_all { usize::MAX } else { self.options.decoding.limit.0 };
-            self.inferred_keeping(Keep { rows: true, columns, bytes_max })?;
+            self.infer_with(CachePolicy { rows: true, columns, bytes_max })?;
         }
         Ok(())
     }
 
-    /// Shows a sample to a recognizer, and returns it; `None` if the options leave nothing open.
+    /// Returns a recognizer that has examined a sample of the values; `None` if the options fix both format and
+    /// envelope.
     pub fn recognize(&self) -> Result<Option<Recognizer>, ScanError> {
         let Some(choices) = self.options.open_choices() else { return Ok(None) };
         let mut recognizer = Recognizer::new(&self.options.decoding, choices);
         let is_empty = self.records.extent()?.partitions.iter().all(|part| part.range.is_empty());
         let whole = self.records.whole_topic().unwrap_or_else(|| self.records.clone());
         let records = if is_empty { &whole } else { &self.records };
-        records.pass(Activity::Searching, |plan, source, kept| {
-            sample_topic(&mut recognizer, plan, source, kept)
+        records.pass(Activity::Searching, |plan, source, read_cache| {
+            sample_topic(&mut recognizer, plan, source, read_cache)
         })?;
         if recognizer.is_empty() {
             // The subject of an empty topic can have a schema, and values can lie between tombstones.
@@ -136,14 +138,14 @@ impl Table {
         Ok(Some(recognizer))
     }
 
-    /// Returns the record type of the first values if the fields are given. Otherwise inference has all types.
+    /// Returns the record type of the first values if the fields are given. Otherwise inference finds all record types.
     pub fn first_record_type(&self) -> Result<Option<String>, ScanError> {
         let decoding = &self.options.decoding;
         if self.options.infers(Part::Value) || !decoding.values_name_types() {
             return Ok(None);
         }
-        self.records.pass(Activity::Searching, |plan, source, kept| {
-            peek::first_record_type(decoding, plan, source, kept)
+        self.records.pass(Activity::Searching, |plan, source, read_cache| {
+            peek::first_record_type(decoding, plan, source, read_cache)
         })
     }
 
@@ -174,7 +176,8 @@ impl Table {
     }
 
     /// Returns at least the first `rows` rows, with types that fit them and a bounded sample of the others. Returns
-    /// `None` if this table is no more work: it is small, has no more rows, or has its types already.
+    /// `None` if that would save no work over reading this table: it is small, has no more rows, or has its types
+    /// already.
     pub fn look(&self, rows: usize) -> Result<Option<Table>, ScanError> {
         let has_types = self.projection.get().is_some() || self.inferred.get().is_some();
         if has_types || self.options.sample().is_some() {
@@ -188,12 +191,16 @@ impl Table {
             return Ok(None);
         }
 
-        let (mut inferred, aside) = (self.earlier(), self.records.aside());
-        let (wanted, mut length) = (inferred.records.saturating_add(rows as u64), rows as u64);
+        let mut inferred = self.earlier();
+        let sampled = self.records.with_copied_cache();
+        let wanted = inferred.records.saturating_add(rows as u64);
+        let mut length = rows as u64;
         // Transactions, compaction and conditions leave offsets without a row.
         while inferred.records < wanted && unread.iter().any(|(_, range)| !range.is_empty()) {
-            let keep = Keep { rows: true, columns: None, bytes_max: self.options.decoding.limit.0 };
-            self.add_part(&self.records.within(take_first(&mut unread, length))?, &mut inferred, keep)?;
+            let cache_policy =
+                CachePolicy { rows: true, columns: None, bytes_max: self.options.decoding.limit.0 };
+            let part = self.records.within(take_first(&mut unread, length))?;
+            self.add_part(&part, &mut inferred, cache_policy)?;
             length = length.saturating_mul(4);
         }
         if unread.iter().all(|(_, range)| range.is_empty()) {
@@ -203,7 +210,7 @@ impl Table {
             self.records.within(unread.iter().map(|(partition, range)| (*partition, 0..range.start)))?;
         let per_end = |partitions: usize| 1 + (SAMPLE_BYTES / record_bytes / (2 * partitions)) as i64;
         for ranges in peek::ends(unread, per_end) {
-            self.add_part(&aside.within(ranges)?, &mut inferred, Keep::default())?;
+            self.add_part(&sampled.within(ranges)?, &mut inferred, CachePolicy::default())?;
         }
         let table = Table { records: first_rows, ..self.clone() };
         table.finish_inference(inferred)?;
@@ -214,7 +221,7 @@ impl Table {
     /// Returns the table with columns that also fit the records of an `earlier` inference. It does not report them.
     pub fn after(&self, earlier: Inferred, nanoseconds: bool) -> Result<Table, ScanError> {
         Ok(Table {
-            records: self.records.without_kept(),
+            records: self.records.with_empty_cache(),
             earlier: Some(Arc::new(earlier)),
             nanoseconds,
             inferred: OnceLock::new(),
@@ -223,7 +230,7 @@ impl Table {
         })
     }
 
-    /// Returns what the table continues; nothing unless it is the result of [`Table::after`].
+    /// Returns the inference that was passed to [`Table::after`], or an empty one.
     pub fn earlier(&self) -> Inferred {
         self.earlier.as_deref().cloned().unwrap_or_default()
     }
@@ -234,24 +241,37 @@ impl Table {
         Ok(Table { coverage, inferred: inferred.into(), projection: projection.into(), ..self })
     }
 
-    fn inferred_keeping(&self, keep: Keep) -> Result<&Arc<Inferred>, ScanError> {
+    fn infer_with(&self, cache_policy: CachePolicy) -> Result<&Arc<Inferred>, ScanError> {
         if let Some(known) = self.inferred.get() {
             return Ok(known);
         }
-        let (mut inferred, sample) = (self.earlier(), self.options.sample());
+        let mut inferred = self.earlier();
+        let sample = self.options.sample();
         let (cache, id) = self.records.host.inference_cache()?;
         let activity = if sample.is_some() { Activity::Searching } else { Activity::Inferring };
-        self.records.pass(activity, |plan, source, kept| {
-            let scan = InferenceScan { table: &self.options, plan, sample, keep, cache: Some((&cache, &id)) };
-            scan.run(&mut inferred, source, kept)
+        self.records.pass(activity, |plan, source, read_cache| {
+            let scan = InferenceScan {
+                table: &self.options,
+                plan,
+                sample,
+                cache_policy,
+                cache: Some((&cache, &id)),
+            };
+            scan.run(&mut inferred, source, read_cache)
         })?;
         self.finish_inference(inferred)
     }
 
-    /// Adds a part of a sample.
-    fn add_part(&self, part: &Records, inferred: &mut Inferred, keep: Keep) -> Result<(), ScanError> {
-        part.pass(Activity::Searching, |plan, source, kept| {
-            InferenceScan { keep, ..InferenceScan::new(&self.options, plan) }.run(inferred, source, kept)
+    /// Adds the records of `part` to `inferred`.
+    fn add_part(
+        &self,
+        part: &Records,
+        inferred: &mut Inferred,
+        cache_policy: CachePolicy,
+    ) -> Result<(), ScanError> {
+        part.pass(Activity::Searching, |plan, source, read_cache| {
+            InferenceScan { cache_policy, ..InferenceScan::new(&self.options, plan) }
+                .run(inferred, source, read_cache)
         })
     }
 
@@ -260,12 +280,12 @@ impl Table {
         let lacks_fields =
             inferred.records == 0 || self.options.infers(Part::Value) && !inferred.has_values();
         if let Some(whole) = self.records.whole_topic().filter(|_| lacks_fields) {
-            whole.pass(Activity::Searching, |plan, source, kept| {
+            whole.pass(Activity::Searching, |plan, source, read_cache| {
                 let scan = InferenceScan {
                     sample: Some(SAMPLE_IF_EMPTY),
                     ..InferenceScan::new(&self.options, plan)
                 };
-                scan.run(&mut inferred, source, kept)
+                scan.run(&mut inferred, source, read_cache)
             })?;
         }
         if !self.nanoseconds {
@@ -277,7 +297,8 @@ impl Table {
 
     /// Returns the warnings of inference, without what the earlier scans have reported.
     fn new_warnings(&self, inferred: &Inferred) -> Vec<String> {
-        let (mut earlier, mut own) = (self.earlier(), inferred.clone());
+        let mut earlier = self.earlier();
+        let mut own = inferred.clone();
         own.bad -= std::mem::take(&mut earlier.bad);
         let reported = self.options.warnings(&earlier);
         self.options.warnings(&own).into_iter().filter(|warning| !reported.contains(warning)).collect()

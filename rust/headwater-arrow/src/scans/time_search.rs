@@ -11,10 +11,10 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::{Int64Type, TimestampMillisecondType};
 
 use super::error::ScanError;
-use super::extent::{Extent, Ranges, firsts_at};
-use super::kept::Kept;
+use super::extent::{Extent, Ranges, first_offsets_at_time};
 use super::peek;
 use super::plan::ScanPlan;
+use super::read_cache::ReadCache;
 use crate::sources::TopicSource;
 use crate::tables::projection::{Column, Projection};
 
@@ -28,18 +28,18 @@ const FIRST_PROBE_DISTANCE: i64 = 256;
 /// The newest records so far: `count` of them, and all that have the same timestamp as the oldest of these.
 pub(super) struct Newest {
     count: usize,
-    /// For each timestamp, the number of records, and the offsets around them in each partition.
+    /// For each timestamp, the number of records, and the offset range that contains them in each partition.
     by_time: BTreeMap<i64, (usize, Ranges)>,
     records: usize,
 }
 
 impl Newest {
-    /// Returns the timestamp that a record needs to belong to them; `None` while there are too few.
+    /// Returns the timestamp that a record needs to be among the newest; `None` while there are too few.
     pub(super) fn time_min(&self) -> Option<i64> {
         self.by_time.keys().next().copied().filter(|_| self.records >= self.count)
     }
 
-    /// Returns the offsets around them in each partition that has any.
+    /// Returns, for each partition, the smallest offset range that contains its newest records.
     pub(super) fn ranges(&self) -> BTreeMap<i32, Range<i64>> {
         let mut ranges = BTreeMap::new();
         for (partition, range) in self.by_time.values().flat_map(|(_, ranges)| ranges) {
@@ -52,7 +52,8 @@ impl Newest {
         if self.time_min().is_some_and(|time_min| time_ms < time_min) {
             return;
         }
-        let ((records, ranges), range) = (self.by_time.entry(time_ms).or_default(), offset..offset + 1);
+        let (records, ranges) = self.by_time.entry(time_ms).or_default();
+        let range = offset..offset + 1;
         match ranges.last_mut().filter(|(last, _)| *last == partition) {
             Some((_, known)) => widen(known, &range),
             None => ranges.push((partition, range)),
@@ -81,7 +82,7 @@ impl Extent {
         count: usize,
         plan: &ScanPlan,
         source: &mut dyn TopicSource,
-        kept: &mut Kept,
+        read_cache: &mut ReadCache,
     ) -> Result<Newest, ScanError> {
         self.check(source)?;
         let mut newest = Newest { count, by_time: BTreeMap::new(), records: 0 };
@@ -89,19 +90,21 @@ impl Extent {
         let share = count.saturating_mul(2) / unread.len().max(1);
         let mut length = i64::try_from(share.min(count).max(LAST_OFFSETS_MIN)).unwrap_or(i64::MAX);
         while unread.iter().any(|(_, range)| !range.is_empty()) {
-            let mut lasts = Vec::new();
+            let mut tails = Vec::new();
             for (partition, range) in &mut unread {
                 let start = range.start.max(range.end.saturating_sub(length));
-                lasts.push((*partition, start..range.end));
+                tails.push((*partition, start..range.end));
                 range.end = start;
             }
-            self.read_times(plan, &lasts, source, kept, &mut |partition, offset, time_ms| {
+            self.read_times(plan, &tails, source, read_cache, &mut |partition, offset, time_ms| {
                 newest.add(partition, offset, time_ms);
             })?;
             if let Some(time_min) = newest.time_min() {
-                let firsts = firsts_at(source, time_min, &unread, &*plan.interrupt);
+                let firsts = first_offsets_at_time(source, time_min, &unread, &*plan.interrupt);
                 let firsts = firsts.map_err(|error| ScanError::source(&self.topic, error))?;
-                unread.iter_mut().zip(firsts).for_each(|((_, range), first)| range.start = first);
+                for ((_, range), first) in unread.iter_mut().zip(firsts) {
+                    range.start = first;
+                }
             }
             length = length.saturating_mul(4);
         }
@@ -117,29 +120,42 @@ impl Extent {
         plan: &ScanPlan,
         source: &mut dyn TopicSource,
     ) -> Result<(), ScanError> {
-        // A backup knows the smallest timestamps too, so it skips later records without any promise.
+        // A backup knows the smallest timestamps too, so it can skip later records without a grace period.
         let times = plan.end.time_ms.zip(plan.grace_ms).filter(|_| !source.is_backup());
         let Some((end_ms, grace_ms)) = times else { return Ok(()) };
-        let (passed_ms, mut unsure) = (end_ms.saturating_add(grace_ms), self.ranges());
-        let firsts = firsts_at(source, passed_ms, &unsure, &*plan.interrupt);
+        let grace_end_ms = end_ms.saturating_add(grace_ms);
+        let mut unconfirmed = self.ranges();
+        let firsts = first_offsets_at_time(source, grace_end_ms, &unconfirmed, &*plan.interrupt);
         let firsts = firsts.map_err(|error| ScanError::source(&self.topic, error))?;
-        unsure.iter_mut().zip(firsts).for_each(|((_, range), first)| range.start = first);
+        for ((_, range), first) in unconfirmed.iter_mut().zip(firsts) {
+            range.start = first;
+        }
 
-        let (mut stops, mut distance, all) = (BTreeMap::new(), FIRST_PROBE_DISTANCE, plan.without_bounds());
-        while unsure.iter().any(|(_, range)| !range.is_empty()) {
+        let mut stops = BTreeMap::new();
+        let mut distance = FIRST_PROBE_DISTANCE;
+        let all = plan.without_bounds();
+        while unconfirmed.iter().any(|(_, range)| !range.is_empty()) {
             let probe =
                 |range: &Range<i64>| range.start..range.end.min(range.start.saturating_add(PROBE_OFFSETS));
-            let probes = Vec::from_iter(unsure.iter().map(|(partition, range)| (*partition, probe(range))));
+            let probes =
+                Vec::from_iter(unconfirmed.iter().map(|(partition, range)| (*partition, probe(range))));
             let mut seen = BTreeMap::new();
-            self.read_times(&all, &probes, source, &mut Kept::default(), &mut |partition, _, time_ms| {
-                let (oldest, newest) = seen.entry(partition).or_insert((time_ms, time_ms));
-                (*oldest, *newest) = (time_ms.min(*oldest), time_ms.max(*newest));
-            })?;
-            for (partition, range) in &mut unsure {
-                if seen
-                    .get(partition)
-                    .is_some_and(|(oldest, newest)| *oldest >= end_ms && *newest >= passed_ms)
-                {
+            self.read_times(
+                &all,
+                &probes,
+                source,
+                &mut ReadCache::default(),
+                &mut |partition, _, time_ms| {
+                    let (oldest, newest) = seen.entry(partition).or_insert((time_ms, time_ms));
+                    *oldest = time_ms.min(*oldest);
+                    *newest = time_ms.max(*newest);
+                },
+            )?;
+            for (partition, range) in &mut unconfirmed {
+                let times = seen.get(partition);
+                let is_confirmed =
+                    times.is_some_and(|(oldest, newest)| *oldest >= end_ms && *newest >= grace_end_ms);
+                if is_confirmed {
                     stops.insert(*partition, range.start);
                     range.start = range.end;
                 } else {
@@ -161,27 +177,19 @@ impl Extent {
         plan: &ScanPlan,
         ranges: &[(i32, Range<i64>)],
         source: &mut dyn TopicSource,
-        kept: &mut Kept,
+        read_cache: &mut ReadCache,
         visit: &mut dyn FnMut(i32, i64, i64),
     ) -> Result<(), ScanError> {
         let projection = Projection::of_records(&[Column::Offset, Column::Timestamp], Default::default());
-        peek::read(
-            &ScanPlan { projection, ..plan.clone() },
-            self,
-            ranges,
-            source,
-            kept,
-            &mut |partition, rows| {
-                let offsets = rows.column(0).as_primitive::<Int64Type>().values();
-                let times = rows.column(1).as_primitive::<TimestampMillisecondType>().values();
-                // Backwards, so that most records are too old at once.
-                offsets
-                    .iter()
-                    .zip(times.iter())
-                    .rev()
-                    .for_each(|(offset, time_ms)| visit(partition, *offset, *time_ms));
-                Ok(true)
-            },
-        )
+        let plan = ScanPlan { projection, ..plan.clone() };
+        peek::read(&plan, self, ranges, source, read_cache, &mut |partition, rows| {
+            let offsets = rows.column(0).as_primitive::<Int64Type>().values();
+            let times = rows.column(1).as_primitive::<TimestampMillisecondType>().values();
+            // Newest first, so that the visitor can reject most records with one comparison.
+            for (offset, time_ms) in offsets.iter().zip(times.iter()).rev() {
+                visit(partition, *offset, *time_ms);
+            }
+            Ok(true)
+        })
     }
 }

@@ -66,7 +66,7 @@ impl BytesColumn {
     }
 }
 
-/// Returns whether a name occurs twice. A reader would keep only one of the two values.
+/// Returns whether a name occurs twice, in which case a JSON parser would keep only one of the values.
 pub(super) fn has_duplicates<'a>(mut names: impl Iterator<Item = &'a [u8]>) -> bool {
     let mut seen = std::collections::HashSet::new();
     !names.all(|name| seen.insert(name))

@@ -1,6 +1,6 @@
 //! The encoded values of some rows.
 
-/// The most bytes that wait for their turn. Larger values are encoded one by one, when they are sent.
+/// The size limit of the buffer. Rows with larger values are encoded one at a time while they are sent.
 const BYTES_MAX: usize = 32 << 20;
 /// After this many rows, the space for the others is reserved.
 const SAMPLE_ROWS: usize = 64;
@@ -9,12 +9,12 @@ const SAMPLE_ROWS: usize = 64;
 #[derive(Default)]
 pub(super) struct EncodedValues {
     bytes: Vec<u8>,
-    /// Where each value ends, and whether it exists.
+    /// The end of each value in `bytes`, and false if the value is null.
     ends: Vec<(u32, bool)>,
 }
 
 impl EncodedValues {
-    /// Appends one of `count` values; `None` if they are too large.
+    /// Appends a value, of `count` in total. Returns `None` if the buffer would exceed [`BYTES_MAX`].
     #[inline]
     pub(super) fn push(&mut self, value: Option<&[u8]>, count: usize) -> Option<()> {
         if self.ends.len() == SAMPLE_ROWS {
@@ -30,8 +30,8 @@ impl EncodedValues {
 
     #[inline]
     pub(super) fn get(&self, row: usize) -> Option<&[u8]> {
-        let (start, (end, exists)) =
-            (row.checked_sub(1).map_or(0, |before| self.ends[before].0), self.ends[row]);
+        let start = row.checked_sub(1).map_or(0, |previous| self.ends[previous].0);
+        let (end, exists) = self.ends[row];
         exists.then(|| &self.bytes[start as usize..end as usize])
     }
 }

@@ -16,7 +16,7 @@ pub(super) struct HeadersColumn {
     offsets: OffsetBuffer<i64>,
     nulls: Option<NullBuffer>,
     /// The validity of the pairs themselves.
-    absent: Option<NullBuffer>,
+    pair_nulls: Option<NullBuffer>,
     keys: BytesColumn,
     values: BytesColumn,
 }
@@ -40,8 +40,9 @@ pub(super) fn is_headers(data_type: &DataType) -> bool {
 fn is_pair(pair: &Field) -> bool {
     // pandas gives the items the type `Null` if all lists are empty.
     let DataType::Struct(fields) = pair.data_type() else { return pair.data_type().is_null() };
-    let of = |name: &str| fields.iter().find(|field| field.name() == name).map(|field| field.data_type());
-    of("key").is_some_and(is_text) && of("value").is_some_and(is_bytes)
+    let type_of =
+        |name: &str| fields.iter().find(|field| field.name() == name).map(|field| field.data_type());
+    type_of("key").is_some_and(is_text) && type_of("value").is_some_and(is_bytes)
 }
 
 impl HeadersColumn {
@@ -51,47 +52,54 @@ impl HeadersColumn {
         Ok(match array.data_type() {
             DataType::Map(..) => {
                 let map = array.as_map();
-                Some(Self::of(widened(map.offsets()), nulls, map.entries(), map.keys(), map.values())?)
+                Some(Self::from_parts(
+                    widened(map.offsets()),
+                    nulls,
+                    map.entries(),
+                    map.keys(),
+                    map.values(),
+                )?)
             }
             DataType::List(_) => {
                 let list = array.as_list::<i32>();
-                Some(Self::of_pairs(widened(list.offsets()), nulls, list.values())?)
+                Some(Self::from_pairs(widened(list.offsets()), nulls, list.values())?)
             }
             DataType::LargeList(_) => {
                 let list = array.as_list::<i64>();
-                Some(Self::of_pairs(list.offsets().clone(), nulls, list.values())?)
+                Some(Self::from_pairs(list.offsets().clone(), nulls, list.values())?)
             }
             DataType::FixedSizeList(pair, _) => Self::new(&cast(array, &DataType::LargeList(pair.clone()))?)?,
             _ => None,
         })
     }
 
-    fn of_pairs(
+    fn from_pairs(
         offsets: OffsetBuffer<i64>,
         nulls: Option<NullBuffer>,
         pairs: &ArrayRef,
     ) -> Result<Self, ArrowError> {
         let Some(pairs) = pairs.as_struct_opt() else {
-            let absent = StructArray::new_null(header_fields(), pairs.len());
-            return Self::of(offsets, nulls, &absent, absent.column(0), absent.column(1));
+            let null_pairs = StructArray::new_null(header_fields(), pairs.len());
+            return Self::from_parts(offsets, nulls, &null_pairs, null_pairs.column(0), null_pairs.column(1));
         };
-        let of = |name: &str| {
+        let child = |name: &str| {
             pairs
                 .column_by_name(name)
                 .ok_or_else(|| ArrowError::SchemaError(format!("a header has no `{name}`")))
         };
-        Self::of(offsets, nulls, pairs, of("key")?, of("value")?)
+        Self::from_parts(offsets, nulls, pairs, child("key")?, child("value")?)
     }
 
-    fn of(
+    fn from_parts(
         offsets: OffsetBuffer<i64>,
         nulls: Option<NullBuffer>,
         pairs: &StructArray,
         keys: &ArrayRef,
         values: &ArrayRef,
     ) -> Result<Self, ArrowError> {
-        let (keys, values) = (BytesColumn::new(keys)?, BytesColumn::new(values)?);
-        Ok(Self { offsets, nulls, absent: pairs.nulls().cloned(), keys, values })
+        let keys = BytesColumn::new(keys)?;
+        let values = BytesColumn::new(values)?;
+        Ok(Self { offsets, nulls, pair_nulls: pairs.nulls().cloned(), keys, values })
     }
 
     /// Replaces the contents of `into` with a row's headers. A null list means no headers.
@@ -107,7 +115,7 @@ impl HeadersColumn {
             return Ok(());
         }
         for pair in self.offsets[row] as usize..self.offsets[row + 1] as usize {
-            let present = self.absent.as_ref().is_none_or(|absent| absent.is_valid(pair));
+            let present = self.pair_nulls.as_ref().is_none_or(|nulls| nulls.is_valid(pair));
             let key = if present { self.keys.get(pair) } else { None };
             let key = key.ok_or_else(|| RowProblem::HeaderWithoutKey { column: column.into() })?;
             into.push(RecordHeader { key, value: self.values.get(pair) });

@@ -88,14 +88,18 @@ pub(super) fn index_level(schema: &Schema, field: &Field) -> Option<usize> {
     level.filter(|_| schema.metadata().contains_key("pandas"))
 }
 
-/// Returns the name that `reset_index` would give such a level. Unnamed integers only number the rows, and get none.
+/// Returns the name that `reset_index` would give an index level. An unnamed integer index only numbers the rows, and
+/// gets none.
 fn index_name(schema: &Schema, field: &Field) -> Option<String> {
     let level = index_level(schema, field)?;
     let pandas: Value = serde_json::from_str(schema.metadata().get("pandas")?).unwrap_or_default();
-    // The name is also generated if a column has that of the index.
+    // pandas also generates a name for an index that has the same name as a column.
     let mut columns = pandas["columns"].as_array().into_iter().flatten();
     let has_name = columns.any(|column| column["field_name"] == **field.name() && !column["name"].is_null());
     let is_index = pandas["index_columns"][1].is_null() && schema.fields().find("index").is_none();
-    (has_name || !field.data_type().is_integer() || field.extension_type_name().is_some())
-        .then(|| if is_index { "index".to_owned() } else { format!("level_{level}") })
+    let is_row_number = !has_name && field.data_type().is_integer() && field.extension_type_name().is_none();
+    if is_row_number {
+        return None;
+    }
+    Some(if is_index { "index".to_owned() } else { format!("level_{level}") })
 }

@@ -54,12 +54,13 @@ impl Json {
         Self { options: options.with_encoder_factory(Arc::new(encoders)), writes_integers, first_error }
     }
 
-    /// Returns the format of records. Without `has_nulls`, objects omit their null fields; lists and maps never do.
+    /// Returns the format of record values. Unless `has_nulls` is set, objects omit their null fields; lists and maps
+    /// never do.
     pub(crate) fn of_records(has_nulls: bool) -> Self {
         Self::new(EncoderOptions::default().with_explicit_nulls(has_nulls), true, false)
     }
 
-    /// Returns the same format of records, in which a whole float or decimal has no fraction.
+    /// Returns the same format, except that a whole float or decimal is written without a fraction.
     pub(super) fn with_integers(&self) -> Self {
         Self::new(self.options.clone(), true, true)
     }
@@ -69,7 +70,7 @@ impl Json {
         Self::new(self.options.clone(), true, self.writes_integers)
     }
 
-    /// Returns the format of downloads, in which objects also have their null fields.
+    /// Returns the format of downloads, in which objects include their null fields.
     pub(crate) fn with_nulls() -> Self {
         Self::new(EncoderOptions::default().with_explicit_nulls(true), false, false)
     }
@@ -94,7 +95,7 @@ impl Json {
     }
 }
 
-/// Returns each value of a column as the JSON text that a download has; `None` for null.
+/// Returns each value of a column as JSON text, in the format of downloads; `None` for null.
 ///
 /// # Errors
 /// JSON has no form for the type, or for a value.
@@ -179,9 +180,8 @@ fn may_fail(field: &FieldRef, array: &ArrayRef) -> bool {
         DataType::Dictionary(..) => may_fail(field, array.as_any_dictionary().values()),
         time if time.is_temporal() => arrow_cast::cast(array, &DataType::Int64).map_or(true, |counts| {
             let counts = counts.as_primitive::<Int64Type>().iter().flatten();
-            let (least, most) =
-                counts.fold((0, 0), |(least, most), count| (count.min(least), count.max(most)));
-            !is_in_range(least, time) || !is_in_range(most, time)
+            let (min, max) = counts.fold((0, 0), |(min, max), count| (count.min(min), count.max(max)));
+            !is_in_range(min, time) || !is_in_range(max, time)
         }),
         other => {
             let data = array.to_data();
@@ -271,7 +271,7 @@ impl EncoderFactory for SparkEncoders {
             decimal if self.writes_integers && holds_fractions(decimal) => short_decimal(field, array)?,
             DataType::Dictionary(..) => return dictionary(field, array, options).map(Some),
             DataType::Map(..) => self.map(field, array, options)?,
-            other => match self.moment(other, field, array) {
+            other => match self.temporal(other, field, array) {
                 Some(encoder) => encoder,
                 None => return Ok(None),
             },
@@ -280,7 +280,7 @@ impl EncoderFactory for SparkEncoders {
     }
 }
 
-type Boxed<'a> = Box<dyn Encoder + 'a>;
+type BoxedEncoder<'a> = Box<dyn Encoder + 'a>;
 
 /// An encoder that is a closure.
 struct ClosureEncoder<F>(F);
@@ -291,11 +291,11 @@ impl<F: FnMut(usize, &mut Vec<u8>)> Encoder for ClosureEncoder<F> {
     }
 }
 
-fn encoder<'a>(write: impl FnMut(usize, &mut Vec<u8>) + 'a) -> Boxed<'a> {
+fn encoder<'a>(write: impl FnMut(usize, &mut Vec<u8>) + 'a) -> BoxedEncoder<'a> {
     Box::new(ClosureEncoder(write))
 }
 
-fn bytes<'a, A: ArrayAccessor<Item = &'a [u8]> + 'a>(array: A) -> Boxed<'a> {
+fn bytes<'a, A: ArrayAccessor<Item = &'a [u8]> + 'a>(array: A) -> BoxedEncoder<'a> {
     encoder(move |index, out| {
         let value = array.value(index);
         out.push(b'"');
@@ -308,7 +308,7 @@ fn bytes<'a, A: ArrayAccessor<Item = &'a [u8]> + 'a>(array: A) -> Boxed<'a> {
 }
 
 /// Returns an encoder for decimals that leaves out a fraction of zeros.
-fn short_decimal<'a>(field: &'a FieldRef, array: &'a dyn Array) -> Result<Boxed<'a>, ArrowError> {
+fn short_decimal<'a>(field: &'a FieldRef, array: &'a dyn Array) -> Result<BoxedEncoder<'a>, ArrowError> {
     let mut plain = make_encoder(field, array, &PLAIN)?;
     Ok(encoder(move |index, out| {
         plain.encode(index, out);
@@ -319,7 +319,7 @@ fn short_decimal<'a>(field: &'a FieldRef, array: &'a dyn Array) -> Result<Boxed<
 }
 
 /// Returns an encoder for durations in ISO 8601.
-fn duration<'a>(array: &dyn Array, unit: TimeUnit) -> Result<Boxed<'a>, ArrowError> {
+fn duration<'a>(array: &dyn Array, unit: TimeUnit) -> Result<BoxedEncoder<'a>, ArrowError> {
     let counts = arrow_cast::cast(array, &DataType::Int64)?.as_primitive::<Int64Type>().clone();
     let per_second = nanos_of(TimeUnit::Second) / nanos_of(unit);
     Ok(encoder(move |index, out| {
@@ -360,9 +360,10 @@ impl SparkEncoders {
         field: &'a FieldRef,
         array: &'a dyn Array,
         widened: fn(T::Native) -> f64,
-    ) -> Result<Boxed<'a>, ArrowError> {
+    ) -> Result<BoxedEncoder<'a>, ArrowError> {
         let mut plain = make_encoder(field, array, &PLAIN)?;
-        let (values, writes_integers) = (array.as_primitive::<T>(), self.writes_integers);
+        let values = array.as_primitive::<T>();
+        let writes_integers = self.writes_integers;
         Ok(encoder(move |index, out| match widened(values.value(index)) {
             value if value.is_nan() => out.extend_from_slice(b"\"NaN\""),
             f64::INFINITY => out.extend_from_slice(b"\"Infinity\""),
@@ -373,9 +374,10 @@ impl SparkEncoders {
     }
 
     /// Returns an encoder for strings that already are JSON.
-    fn json_text<'a>(&self, field: &'a FieldRef, array: &dyn Array) -> Result<Boxed<'a>, ArrowError> {
+    fn json_text<'a>(&self, field: &'a FieldRef, array: &dyn Array) -> Result<BoxedEncoder<'a>, ArrowError> {
         let texts = BytesColumn::new(&make_array(array.to_data()))?;
-        let (first_error, mut compact) = (Arc::clone(&self.first_error), String::new());
+        let first_error = Arc::clone(&self.first_error);
+        let mut compact = String::new();
         Ok(encoder(move |index, out| {
             compact.clear();
             match compact_json(texts.get(index).unwrap_or(b"null"), &mut compact) {
@@ -393,7 +395,7 @@ impl SparkEncoders {
         field: &'a FieldRef,
         array: &'a dyn Array,
         options: &'a EncoderOptions,
-    ) -> Result<Boxed<'a>, ArrowError> {
+    ) -> Result<BoxedEncoder<'a>, ArrowError> {
         let map = array.as_map();
         if !is_text(map.keys().data_type()) {
             let found = map.keys().data_type();
@@ -429,7 +431,12 @@ impl SparkEncoders {
 
     /// Returns an encoder for dates and times in ISO 8601, with UTC for timestamps with a time zone. `None` for other
     /// types.
-    fn moment<'a>(&self, data_type: &DataType, field: &FieldRef, array: &'a dyn Array) -> Option<Boxed<'a>> {
+    fn temporal<'a>(
+        &self,
+        data_type: &DataType,
+        field: &FieldRef,
+        array: &'a dyn Array,
+    ) -> Option<BoxedEncoder<'a>> {
         Some(match data_type {
             DataType::Date32 => self.text::<Date32Type, _>(field, array, "", as_date::<Date32Type>),
             DataType::Date64 => self.text::<Date64Type, _>(field, array, "", as_date::<Date64Type>),
@@ -463,7 +470,7 @@ impl SparkEncoders {
         field: &FieldRef,
         array: &'a dyn Array,
         zone: &'static str,
-    ) -> Boxed<'a> {
+    ) -> BoxedEncoder<'a> {
         self.text::<T, _>(field, array, zone, as_datetime::<T>)
     }
 
@@ -471,23 +478,23 @@ impl SparkEncoders {
         &self,
         field: &FieldRef,
         array: &'a dyn Array,
-        after: &'static str,
-        moment: fn(i64) -> Option<M>,
-    ) -> Boxed<'a>
+        suffix: &'static str,
+        convert: fn(i64) -> Option<M>,
+    ) -> BoxedEncoder<'a>
     where
         i64: From<T::Native>,
         T::Native: Display,
     {
         let values: &PrimitiveArray<T> = array.as_primitive::<T>();
         let first_error = Arc::clone(&self.first_error);
-        let (name, is_strict) = (field.name().clone(), self.is_strict);
+        let name = field.name().clone();
+        let is_strict = self.is_strict;
         encoder(move |index, out| {
             let value = values.value(index);
-            match moment(i64::from(value))
-                .filter(|_| !is_strict || is_in_range(value.into(), values.data_type()))
-            {
+            let is_allowed = !is_strict || is_in_range(value.into(), values.data_type());
+            match convert(i64::from(value)).filter(|_| is_allowed) {
                 // chrono's Debug format is ISO 8601 with only the necessary digits. Writing to a Vec cannot fail.
-                Some(moment) => drop(write!(out, "\"{moment:?}{after}\"")),
+                Some(time) => drop(write!(out, "\"{time:?}{suffix}\"")),
                 None => drop(
                     first_error.set(format!("column `{name}` is {value}, out of range for {}", T::DATA_TYPE)),
                 ),

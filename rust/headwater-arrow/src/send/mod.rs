@@ -51,8 +51,8 @@ const ROWS_BETWEEN_CHECKS: usize = 4_096;
 /// One task encodes about this many bytes of Arrow, and at most this many rows.
 const TASK_BYTES: usize = 1 << 20;
 const TASK_ROWS_MAX: usize = 8_192;
-/// Fewer rows than this are not worth other threads.
-const SHARED_ROWS_MIN: usize = 2_048;
+/// Fewer rows than this are encoded on the calling thread.
+const PARALLEL_ROWS_MIN: usize = 2_048;
 
 /// Accepts records, in order.
 pub trait RecordSink {
@@ -135,7 +135,9 @@ fn send_in_parts<S: RecordSink>(
         if batches.is_empty() {
             return Ok(sender.sent);
         }
-        batches.iter().for_each(|batch| sender.plan.check_rows(batch, &columns.warnings));
+        for batch in &batches {
+            sender.plan.check_rows(batch, &columns.warnings);
+        }
         sender.run(Pass::Check, &batches)?;
         sender.run(Pass::Send, &batches)?;
     }
@@ -149,17 +151,17 @@ enum Pass {
     Send,
 }
 
-/// Rows that wait for their turn.
-struct Rows {
+/// Rows that are queued for sending, while the pool may be encoding their values.
+struct QueuedRows {
     batch: RecordBatch,
-    /// The number of the first one.
-    first: u64,
+    /// The number of the first row in the whole input.
+    first_row: u64,
     needs_values: bool,
     task: Option<Task<Option<EncodedValues>>>,
 }
 
-/// Cuts a batch into the rows of tasks.
-fn slices(batch: &RecordBatch) -> Vec<RecordBatch> {
+/// Splits a batch into one slice for each encoding task.
+fn split_for_tasks(batch: &RecordBatch) -> Vec<RecordBatch> {
     let bytes: usize =
         batch.columns().iter().flat_map(|column| column.to_data().get_slice_memory_size()).sum();
     let rows = (TASK_BYTES.saturating_mul(batch.num_rows()) / bytes.max(1)).clamp(1, TASK_ROWS_MAX);
@@ -179,52 +181,60 @@ struct Sender<'a, S: RecordSink> {
 
 impl<S: RecordSink> Sender<'_, S> {
     fn run(&mut self, pass: Pass, batches: &[RecordBatch]) -> Result<(), SendError<S::Error>> {
-        let is_shared = self.plan.encodes()
-            && batches.iter().map(RecordBatch::num_rows).sum::<usize>() >= SHARED_ROWS_MIN
+        let is_parallel = self.plan.encodes()
+            && batches.iter().map(RecordBatch::num_rows).sum::<usize>() >= PARALLEL_ROWS_MIN
             && self.workers.are_available();
-        let (mut waiting, mut first) = (VecDeque::new(), self.sent);
+        let mut queue = VecDeque::new();
+        let mut first_row = self.sent;
         for batch in batches {
-            let unreadable = |source| SendError::Data { row: self.sent, source };
-            let needs_values = pass == Pass::Send || self.plan.value_may_fail(batch).map_err(unreadable)?;
-            let is_encoded_ahead = is_shared && needs_values;
-            for rows in if is_encoded_ahead { slices(batch) } else { vec![batch.clone()] } {
-                let (plan, encoded) = (self.plan.clone(), rows.clone());
-                let task = is_encoded_ahead.then(|| self.workers.spawn(move || plan.encode(&encoded)));
-                let count = rows.num_rows() as u64;
-                waiting.push_back(Rows { batch: rows, first, needs_values, task });
-                first += count;
-                if waiting.len() > self.workers.pool.tasks_max() {
-                    waiting.pop_front().map(|rows| self.build(pass, rows)).transpose()?;
+            let data_error = |source| SendError::Data { row: self.sent, source };
+            let needs_values = pass == Pass::Send || self.plan.value_may_fail(batch).map_err(data_error)?;
+            let is_encoded_ahead = is_parallel && needs_values;
+            let slices = if is_encoded_ahead { split_for_tasks(batch) } else { vec![batch.clone()] };
+            for slice in slices {
+                let task = is_encoded_ahead.then(|| {
+                    let plan = self.plan.clone();
+                    let slice = slice.clone();
+                    self.workers.spawn(move || plan.encode(&slice))
+                });
+                let count = slice.num_rows() as u64;
+                queue.push_back(QueuedRows { batch: slice, first_row, needs_values, task });
+                first_row += count;
+                if queue.len() > self.workers.pool.tasks_max()
+                    && let Some(oldest) = queue.pop_front()
+                {
+                    self.build(pass, oldest)?;
                 }
             }
         }
-        waiting.into_iter().try_for_each(|rows| self.build(pass, rows))
+        queue.into_iter().try_for_each(|rows| self.build(pass, rows))
     }
 
     /// Builds the records of some rows.
-    fn build(&mut self, pass: Pass, rows: Rows) -> Result<(), SendError<S::Error>> {
-        let (Sender { plan, topics, sink, sent, .. }, Rows { batch, first, needs_values, task }) =
-            (self, rows);
+    fn build(&mut self, pass: Pass, rows: QueuedRows) -> Result<(), SendError<S::Error>> {
+        let Sender { plan, topics, sink, sent, .. } = self;
+        let QueuedRows { batch, first_row, needs_values, task } = rows;
         let readers = plan.readers(&batch).map_err(|source| SendError::Data { row: *sent, source })?;
         let mut value = match task.and_then(|task| task.wait(&Uninterrupted).ok()?) {
             Some(encoded) => ValueRows::Encoded(encoded),
             None => readers.value().map_err(|source| SendError::Data { row: *sent, source })?,
         };
         let mut headers: Vec<RecordHeader<'_>> = Vec::new();
-        for (row, number) in (0..batch.num_rows()).zip(first..) {
+        for (row, number) in (0..batch.num_rows()).zip(first_row..) {
             if row % ROWS_BETWEEN_CHECKS == ROWS_BETWEEN_CHECKS - 1 {
                 sink.check().map_err(|source| SendError::Sink { row: *sent, source })?;
             }
-            let wrong = |problem| SendError::Row { row: number, sent: *sent, problem };
-            let topic = topics.of(readers.topic(row), *sink).map_err(|error| error.at(number, *sent))?;
+            let row_error = |problem| SendError::Row { row: number, sent: *sent, problem };
+            let topic =
+                topics.of(readers.topic(row), *sink).map_err(|error| error.into_send_error(number, *sent))?;
             let name = readers.topic(row).unwrap_or(plan.only_topic.as_bytes());
-            readers.headers(row, &mut headers).map_err(wrong)?;
+            readers.headers(row, &mut headers).map_err(row_error)?;
             let record = ProduceRecord {
-                partition: readers.partition(row).map_err(wrong)?,
-                timestamp: readers.timestamp(row).map_err(wrong)?,
+                partition: readers.partition(row).map_err(row_error)?,
+                timestamp: readers.timestamp(row).map_err(row_error)?,
                 key: readers.key(row),
                 value: match readers.bad_value(row) {
-                    None if needs_values => value.of(row, name).map_err(wrong)?,
+                    None if needs_values => value.of(row, name).map_err(row_error)?,
                     original => original,
                 },
                 headers: &headers,

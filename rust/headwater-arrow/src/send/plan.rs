@@ -127,7 +127,7 @@ pub(super) struct SendPlan {
     bad_keys: Option<SourceColumn>,
     bad_values: Option<SourceColumn>,
     is_from_scan: bool,
-    /// Whether the rows come from a scan, and nothing tells its tombstones from values without fields.
+    /// Whether the rows come from a scan, and no column distinguishes tombstones from values without fields.
     hides_tombstones: bool,
     json: Json,
     /// For the rows of topics that write whole numbers without a fraction.
@@ -140,12 +140,14 @@ pub(super) struct SendPlan {
 const BYTES: &str = "a string or binary type";
 const SCALAR: &str = "a string, binary, number, boolean, date or time type";
 const UNDECODED: &str = "a string or binary type, or the column `__key_bytes` beside it";
+const HEADERS: &str = "list<struct<key: string, value: binary>> or map<string, binary>";
+const TIMESTAMP: &str = "a timestamp type, or int64 (milliseconds since the epoch)";
 const KEEP_RECORDS: &str = r#"to send records unchanged, read them with `columns=["__fields", "__key", "__value", "__headers", "__timestamp"]`, and pass `value="__value"`"#;
 
 impl SendPlan {
     pub(super) fn new(schema: &Schema, columns: &SendColumns) -> Result<Self, PlanError> {
-        let of = |role, name: &Option<String>, fits: fn(&DataType) -> bool, expected| {
-            name.as_ref().map(|name| find_column(schema, role, name, fits, expected)).transpose()
+        let find = |role, name: &Option<String>, accepts: fn(&DataType) -> bool, expected| {
+            name.as_ref().map(|name| find_column(schema, role, name, accepts, expected)).transpose()
         };
         let columns = &columns.with_defaults(schema);
         let column = if columns.value.is_some() {
@@ -163,23 +165,22 @@ impl SendPlan {
         let is_decoded_key = columns.key.as_deref() == Some(Column::Key.prefixed_name());
         let key = if is_decoded_key {
             // As text, a key that was read from Avro would become another key.
-            of("key", &columns.key, is_bytes, UNDECODED)?
+            find("key", &columns.key, is_bytes, UNDECODED)?
         } else {
-            of("key", &columns.key, is_key, SCALAR)?
+            find("key", &columns.key, is_key, SCALAR)?
         };
-        let headers = "list<struct<key: string, value: binary>> or map<string, binary>";
-        let headers = of("headers", &columns.headers, is_headers, headers)?;
-        let partition = of("partition", &columns.partition, is_partition, "an integer type")?;
-        let moment = "a timestamp type, or int64 (milliseconds since the epoch)";
-        let timestamp = of("timestamp", &columns.timestamp, is_timestamp, moment)?;
-        let of_scan = |name: &str| {
+        let headers = find("headers", &columns.headers, is_headers, HEADERS)?;
+        let partition = find("partition", &columns.partition, is_partition, "an integer type")?;
+        let timestamp = find("timestamp", &columns.timestamp, is_timestamp, TIMESTAMP)?;
+        let scan_column = |name: &str| {
             (columns.value.is_none() && schema.fields().find(name).is_some()).then(|| name.to_owned())
         };
         let tombstone =
-            of("value", &of_scan(TOMBSTONE), |found| *found == DataType::Boolean, "a boolean type")?;
-        let tombstone = tombstone.or(of("value", &of_scan(ACTION), is_text, "a string type")?);
-        let bad_keys = of("key", &of_scan(KEY_RAW).filter(|_| is_decoded_key), is_bytes, BYTES)?;
-        let bad_values = of("value", &of_scan(VALUE_RAW), is_bytes, BYTES)?;
+            find("value", &scan_column(TOMBSTONE), |found| *found == DataType::Boolean, "a boolean type")?;
+        let action = find("value", &scan_column(ACTION), is_text, "a string type")?;
+        let tombstone = tombstone.or(action);
+        let bad_keys = find("key", &scan_column(KEY_RAW).filter(|_| is_decoded_key), is_bytes, BYTES)?;
+        let bad_values = find("value", &scan_column(VALUE_RAW), is_bytes, BYTES)?;
         // With its nulls, a table comes back with all its columns, in their order. The nulls in a table from a scan
         // mostly stand for fields that the records did not have.
         let is_from_scan =
@@ -192,7 +193,8 @@ impl SendPlan {
             avro::check(&new_empty_array(field.data_type())).map_err(PlanError::NoAvro)?;
         }
         let hides_tombstones = is_from_scan && key.is_some() && tombstone.is_none();
-        let (format, only_topic) = (columns.value_format.clone(), columns.topic.clone().unwrap_or_default());
+        let format = columns.value_format.clone();
+        let only_topic = columns.topic.clone().unwrap_or_default();
         Ok(Self {
             topic,
             key,
@@ -214,30 +216,34 @@ impl SendPlan {
 
     /// Returns the column readers for one batch.
     pub(super) fn readers<'a>(&'a self, batch: &RecordBatch) -> Result<Readers<'a>, ArrowError> {
-        fn of<T>(
+        fn reader<T>(
             column: &Option<SourceColumn>,
             batch: &RecordBatch,
             new: fn(&ArrayRef) -> Result<T, ArrowError>,
         ) -> Result<Option<(T, String)>, ArrowError> {
-            column.as_ref().map(|at| Ok((new(batch.column(at.index))?, at.name.clone()))).transpose()
+            column
+                .as_ref()
+                .map(|source| Ok((new(batch.column(source.index))?, source.name.clone())))
+                .transpose()
         }
-        let headers = of(&self.headers, batch, HeadersColumn::new)?;
+        let headers = reader(&self.headers, batch, HeadersColumn::new)?;
         Ok(Readers {
-            topic: of(&self.topic, batch, BytesColumn::new)?.map(|(column, _)| column),
-            key: of(&self.key, batch, key_column)?.map(|(column, _)| column),
+            topic: reader(&self.topic, batch, BytesColumn::new)?.map(|(column, _)| column),
+            key: reader(&self.key, batch, key_column)?.map(|(column, _)| column),
             value: self.value_column(batch, self.json_for(batch))?,
-            bad_keys: of(&self.bad_keys, batch, BytesColumn::new)?.map(|(column, _)| column),
-            bad_values: of(&self.bad_values, batch, BytesColumn::new)?.map(|(column, _)| column),
+            bad_keys: reader(&self.bad_keys, batch, BytesColumn::new)?.map(|(column, _)| column),
+            bad_values: reader(&self.bad_values, batch, BytesColumn::new)?.map(|(column, _)| column),
             headers: headers.and_then(|(column, name)| Some((column?, name))),
-            partition: of(&self.partition, batch, PartitionColumn::new)?,
-            timestamp: of(&self.timestamp, batch, TimestampColumn::new)?,
+            partition: reader(&self.partition, batch, PartitionColumn::new)?,
+            timestamp: reader(&self.timestamp, batch, TimestampColumn::new)?,
         })
     }
 
-    /// Warns if a batch has rows whose records differ from what their fields show.
+    /// Warns if the records of a batch will differ from its fields, or from the records that it was read from.
     pub(super) fn check_rows(&self, batch: &RecordBatch, warnings: &Warnings) {
         let ValuePlan::Object(fields, _) = &self.value else { return };
-        let has_values = |at: &SourceColumn| batch.column(at.index).logical_null_count() < batch.num_rows();
+        let has_values =
+            |source: &SourceColumn| batch.column(source.index).logical_null_count() < batch.num_rows();
         if self.bad_values.as_ref().is_some_and(has_values) {
             warnings.add(format!(
                 "bad rows are sent as the bytes in `{VALUE_RAW}`, without any changes to their fields; to send the \
@@ -271,7 +277,7 @@ impl SendPlan {
         if !self.hides_tombstones {
             return;
         }
-        let parts = fields.iter().copied().chain(self.bad_values.as_ref().map(|at| at.index));
+        let parts = fields.iter().copied().chain(self.bad_values.as_ref().map(|source| source.index));
         let nulls: Option<Vec<_>> = parts.map(|index| batch.column(index).logical_nulls()).collect();
         let Some(nulls) = nulls else { return };
         if (0..batch.num_rows()).any(|row| nulls.iter().all(|column| column.is_null(row))) {
@@ -298,9 +304,14 @@ impl SendPlan {
 
     /// Encodes the values of a batch on any thread. `None` if one of them fails, or needs a request to the registry.
     pub(super) fn encode(&self, batch: &RecordBatch) -> Option<EncodedValues> {
-        let (json, mut encoded) = (self.json_for(batch).fork(), EncodedValues::default());
-        let topics =
-            self.topic.as_ref().map(|at| BytesColumn::new(batch.column(at.index))).transpose().ok()?;
+        let json = self.json_for(batch).fork();
+        let mut encoded = EncodedValues::default();
+        let topics = self
+            .topic
+            .as_ref()
+            .map(|source| BytesColumn::new(batch.column(source.index)))
+            .transpose()
+            .ok()?;
         let column = self.value_column(batch, &json).ok()?;
         let mut values = column.rows(false).ok()?;
         for row in 0..batch.num_rows() {
@@ -331,15 +342,15 @@ impl SendPlan {
             _ => ValueColumn::Json(json.column(field, array)),
         };
         Ok(match &self.value {
-            ValuePlan::Bytes(at) => ValueColumn::Bytes(BytesColumn::new(batch.column(at.index))?),
-            ValuePlan::Column(at, field) => encoded(field, Arc::clone(batch.column(at.index))),
+            ValuePlan::Bytes(source) => ValueColumn::Bytes(BytesColumn::new(batch.column(source.index))?),
+            ValuePlan::Column(source, field) => encoded(field, Arc::clone(batch.column(source.index))),
             ValuePlan::Object(indices, field) => {
                 let DataType::Struct(fields) = field.data_type() else {
                     return Err(ArrowError::SchemaError("the value is not a struct".into()));
                 };
                 let columns = indices.iter().map(|index| Arc::clone(batch.column(*index))).collect();
-                let marks = self.tombstone.as_ref().map(|at| batch.column(at.index));
-                let nulls = marks.map(rows_with_values).transpose()?;
+                let markers = self.tombstone.as_ref().map(|source| batch.column(source.index));
+                let nulls = markers.map(rows_with_values).transpose()?;
                 let rows =
                     StructArray::try_new_with_length(fields.clone(), columns, nulls, batch.num_rows())?;
                 encoded(field, Arc::new(rows))
@@ -348,7 +359,7 @@ impl SendPlan {
     }
 }
 
-/// Returns what the records that these rows were read from had besides their columns.
+/// Returns the JSON notation of the records that these rows were read from.
 fn originals_of(batch: &RecordBatch) -> Originals {
     // Every exported table has `__action`, and another program may have read its files.
     if batch.column_by_name(ACTION).is_some() {
@@ -365,12 +376,12 @@ fn originals_of(batch: &RecordBatch) -> Originals {
 }
 
 /// Reads `__tombstone`, or the column `__action` of an exported table.
-fn rows_with_values(marks: &ArrayRef) -> Result<NullBuffer, ArrowError> {
-    if let Some(tombstones) = marks.as_boolean_opt() {
+fn rows_with_values(markers: &ArrayRef) -> Result<NullBuffer, ArrowError> {
+    if let Some(tombstones) = markers.as_boolean_opt() {
         return Ok(tombstones.iter().map(|is_tombstone| is_tombstone != Some(true)).collect());
     }
-    let actions = BytesColumn::new(marks)?;
-    Ok((0..marks.len()).map(|row| actions.get(row) != Some(&b"tombstone"[..])).collect())
+    let actions = BytesColumn::new(markers)?;
+    Ok((0..markers.len()).map(|row| actions.get(row) != Some(&b"tombstone"[..])).collect())
 }
 
 fn value_plan(schema: &Schema, columns: &SendColumns, json: &Json) -> Result<ValuePlan, PlanError> {
@@ -381,13 +392,13 @@ fn value_plan(schema: &Schema, columns: &SendColumns, json: &Json) -> Result<Val
         json.check(field).map_err(|reason| PlanError::NoJson { column: field.name().clone(), reason })
     };
     if let Some(name) = &columns.value {
-        let at = find_column(schema, "value", name, |_| true, "")?;
-        let field = &schema.fields()[at.index];
+        let source = find_column(schema, "value", name, |_| true, "")?;
+        let field = &schema.fields()[source.index];
         if matches!(columns.value_format, ValueFormat::ByType) && is_bytes(field.data_type()) {
-            return Ok(ValuePlan::Bytes(at));
+            return Ok(ValuePlan::Bytes(source));
         }
         check(field)?;
-        return Ok(ValuePlan::Column(at, Arc::clone(field)));
+        return Ok(ValuePlan::Column(source, Arc::clone(field)));
     }
     let is_sent = |index: &usize| {
         let field = schema.field(*index);
@@ -419,7 +430,7 @@ fn find_column(
     schema: &Schema,
     role: &'static str,
     name: &str,
-    fits: fn(&DataType) -> bool,
+    accepts: fn(&DataType) -> bool,
     expected: &'static str,
 ) -> Result<SourceColumn, PlanError> {
     let mut found = schema.fields().iter().enumerate().filter(|(_, field)| field.name() == name);
@@ -432,7 +443,7 @@ fn find_column(
     if let Some(extension) = unknown_extension(field) {
         return Err(PlanError::Extension { column: name.into(), extension: extension.into() });
     }
-    if !fits(field.data_type()) {
+    if !accepts(field.data_type()) {
         let found = field.data_type().clone();
         return Err(PlanError::WrongType { role, column: name.into(), found, expected });
     }

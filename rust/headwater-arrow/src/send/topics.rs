@@ -18,7 +18,7 @@ pub(super) enum NoTopic<E> {
 }
 
 impl<E> NoTopic<E> {
-    pub(super) fn at(self, row: u64, sent: u64) -> SendError<E> {
+    pub(super) fn into_send_error(self, row: u64, sent: u64) -> SendError<E> {
         match self {
             Self::Row(problem) => SendError::Row { row, sent, problem },
             Self::Sink(source) => SendError::Sink { row: sent, source },

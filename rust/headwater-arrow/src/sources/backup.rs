@@ -99,7 +99,8 @@ impl TopicSource for BackupSource {
     }
 
     fn announce(&mut self, reading: &Reading) {
-        (self.time_max, self.reader) = (reading.time_max, None);
+        self.time_max = reading.time_max;
+        self.reader = None;
     }
 
     fn read(
@@ -109,7 +110,8 @@ impl TopicSource for BackupSource {
         _: usize,
         interrupt: &dyn Interrupt,
     ) -> Result<Stored, SourceError> {
-        let (offset, Bounds { start, end, .. }) = (offsets.start, self.bounds_of(partition));
+        let offset = offsets.start;
+        let Bounds { start, end, .. } = self.bounds_of(partition);
         if offset < start {
             return Err(SourceError::OffsetOutOfRange { offset, start, end });
         }
@@ -117,7 +119,9 @@ impl TopicSource for BackupSource {
         if let Some(gap) = log.state.gaps.iter().find(|gap| gap.offsets.contains(&offset)) {
             return Err(SourceError::Gap(gap.offsets.clone()));
         }
-        self.reader.take_if(|reader| reader.log().partition.partition != partition);
+        if self.reader.as_ref().is_some_and(|reader| reader.log().partition.partition != partition) {
+            self.reader = None;
+        }
         let reader = self.reader.get_or_insert_with(|| self.backup.reader(log.clone()));
         reader.skip_after(self.time_max.unwrap_or(i64::MAX));
         let read = wait(&self.runtime, interrupt, reader.read(offsets))?;

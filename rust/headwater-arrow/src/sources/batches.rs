@@ -16,7 +16,7 @@ use headwater_record::{AbortedTransaction, BatchHeader, batches};
 
 use super::error::{FilePosition, SourceError};
 
-/// The most buffers that are watched for reuse. A reader that keeps its results keeps their buffers too.
+/// The maximum number of buffers that are tracked for reuse. A reader that keeps its results keeps their buffers too.
 const BUFFERS_MAX: usize = 64;
 
 /// Consecutive batches as in the log; the last one may be incomplete.
@@ -54,9 +54,11 @@ impl RawBatches {
 
     /// Removes the first whole batches, until they have `bytes_min` bytes, and returns them with the header of the last.
     pub(crate) fn split_off(&mut self, bytes_min: usize) -> Option<(RawBatches, BatchHeader)> {
-        let (mut walk, mut last, aborted) = (batches(&self.bytes), None, self.aborted.clone());
-        while (last.is_none() || walk.position() < bytes_min)
-            && let Some(Ok(batch)) = walk.next()
+        let mut iter = batches(&self.bytes);
+        let mut last = None;
+        let aborted = self.aborted.clone();
+        while (last.is_none() || iter.position() < bytes_min)
+            && let Some(Ok(batch)) = iter.next()
         {
             let header = last.insert(*batch.header());
             if header.is_control() {
@@ -66,9 +68,14 @@ impl RawBatches {
                 });
             }
         }
-        let (length, last, file) = (walk.position(), last?, self.file.clone());
-        self.file.iter_mut().for_each(|file| file.position += length as u64);
-        let (bytes, end_offset) = (self.bytes.split_to(length), Some(last.next_offset()));
+        let length = iter.position();
+        let last = last?;
+        let file = self.file.clone();
+        if let Some(file) = &mut self.file {
+            file.position += length as u64;
+        }
+        let bytes = self.bytes.split_to(length);
+        let end_offset = Some(last.next_offset());
         Some((RawBatches { bytes, aborted, file, verified: self.verified, end_offset }, last))
     }
 }
@@ -126,7 +133,8 @@ impl LogBatches {
             buffer = BytesMut::zeroed(self.length() + self.length() / 8);
         }
         self.slice.read_start(&mut buffer[..self.length()]).map_err(|error| failed(&self.slice, error))?;
-        let (buffer, mut buffers) = (buffer.freeze(), self.buffers.lock());
+        let buffer = buffer.freeze();
+        let mut buffers = self.buffers.lock();
         if buffers.len() < BUFFERS_MAX {
             buffers.push(buffer.clone());
         }

@@ -75,7 +75,8 @@ impl TopicSource for LogSource {
         bytes_max: usize,
         _: &dyn Interrupt,
     ) -> Result<Stored, SourceError> {
-        let (log, isolation) = (&self.logs[&partition], log_isolation(self.isolation));
+        let log = &self.logs[&partition];
+        let isolation = log_isolation(self.isolation);
         self.reader.read(log.read_whole_batches(offsets.start, bytes_max as u64, isolation)?)
     }
 

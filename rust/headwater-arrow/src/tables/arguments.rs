@@ -7,7 +7,7 @@ use super::options::{FieldSource, TableOptions};
 use super::value_schema::ValueSchema;
 use crate::formats::options::{Decoding, Definition, Encoding, Envelope, Format, Part, ReadAs};
 
-/// What the user has said about the columns of a table. The default leaves keys and values as bytes.
+/// The user's arguments for the columns of a table. The default leaves keys and values as bytes.
 #[derive(Default)]
 pub struct TableArguments {
     /// The names of the columns.
@@ -16,7 +16,7 @@ pub struct TableArguments {
     pub value: PartArguments<FieldSource>,
     /// `key_format` and `key_schema`.
     pub key: PartArguments<ValueSchema>,
-    /// What surrounds the rows. One that is opened implies the format `auto`.
+    /// The envelope around the rows. Any envelope but `none` implies the format `auto`.
     pub envelope: Option<Envelope>,
     /// How to handle bad values.
     pub bad_rows: Option<BadRows>,

@@ -135,7 +135,8 @@ impl Decoder {
     /// Returns a decoder for another thread. It fails at a schema that this one has not seen, and has its own warnings.
     /// If its [version](Decoder::version) stays the same, it has decoded exactly what this one would have.
     pub(crate) fn fork(&self) -> Decoder {
-        let (times, columns) = (self.times.clone(), self.columns.fork());
+        let times = self.times.clone();
+        let columns = self.columns.fork();
         Decoder {
             limits: self.limits,
             times,
@@ -148,7 +149,7 @@ impl Decoder {
         }
     }
 
-    /// Returns what changes when the decoder learns a schema or finds a warning.
+    /// Returns a value that changes whenever the decoder learns a schema or adds a warning.
     pub(crate) fn version(&self) -> DecoderVersion {
         self.columns.version()
     }
@@ -162,7 +163,9 @@ impl Decoder {
         range: Range<i64>,
     ) {
         self.begin(topic, partition, raw, range);
-        self.input.iter_mut().for_each(|input| input.is_whole = true);
+        if let Some(input) = &mut self.input {
+            input.is_whole = true;
+        }
     }
 
     /// Returns the next rows of the range; `None` once it is used up. Fails like [`Decoder::fill`] and [`Decoder::take`].
@@ -485,7 +488,8 @@ fn take_run<'a>(
     run: &mut Vec<RecordView<'a>>,
 ) -> Result<TakenRun, BatchError> {
     run.clear();
-    let (rows, bytes) = (columns.rows(), columns.bytes());
+    let rows = columns.rows();
+    let bytes = columns.bytes();
     let mut size = 0;
     while run.len() < RUN_LENGTH {
         let before = records.mark();

@@ -15,25 +15,25 @@ use crate::formats::options::Part;
 use crate::formats::recognize::Recognizer;
 use crate::types::guard::Guard;
 use crate::types::maps::{find_maps, has_data_keys};
-use crate::types::shape::{FIELDS_MAX, Objects, Shape};
+use crate::types::shape::{FIELDS_MAX, FieldShapes, Shape};
 use crate::types::warnings::listed;
 use crate::types::widening::Published;
 
 /// The maximum number of paths in [`Inferred::misfits`].
 const MISFITS_MAX: usize = 8;
 
-/// What a set of records has shown about their values. The default has seen no records.
+/// The shapes and the counts that inference has collected from a set of records. The default has seen no records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inferred {
-    pub(crate) fields: Objects,
+    pub(crate) fields: FieldShapes,
     /// Number of records seen.
     pub records: u64,
     /// Number of these whose value or key cannot be decoded; tombstones do not count.
     pub bad: u64,
     /// The one field `key`, if keys are decoded.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub(crate) key: Objects,
-    /// What the warning about bad records adds about the first one.
+    pub(crate) key: FieldShapes,
+    /// Describes the first bad record, for the warning.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) first_bad: String,
     /// The full names of the values' record types, up to a limit.
@@ -51,7 +51,7 @@ pub struct Inferred {
     /// The paths of the first fields with values that the columns of a table cannot take, see [`Inferred::publish`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub misfits: BTreeSet<String>,
-    /// The fields of the values and of the keys that a table has.
+    /// The fields of the values and of the keys that an exported table has already stored.
     #[serde(skip)]
     pub(super) published: Option<[Published; 2]>,
 }
@@ -60,10 +60,10 @@ pub struct Inferred {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Coverage {
-    /// They include all of them. A field that was always null is a `string`, as in Spark.
+    /// Inference has seen all records. A field that was always null is a `string`, as in Spark.
     All,
-    /// They include all of them, and later batches will get a wider schema. A field that was always null has Arrow's
-    /// null type, which other libraries combine with any type.
+    /// Inference has seen all records so far, and later batches will get a wider schema. A field that was always null
+    /// has Arrow's null type, which other libraries combine with any type.
     SoFar,
     /// Other records may follow. A value that would have changed the schema is a bad value.
     Sample,
@@ -82,10 +82,14 @@ impl Inference {
     /// Returns a copy that only tells whether there were bad records, so that it changes only when the columns do.
     #[must_use]
     pub fn without_counts(&self) -> Inference {
-        let (records, bad) = (1, self.inferred.bad.min(1));
-        let (first_bad, misfits, published) = Default::default();
-        let inferred =
-            Inferred { records, bad, first_bad, misfits, published, ..Inferred::clone(&self.inferred) };
+        let inferred = Inferred {
+            records: 1,
+            bad: self.inferred.bad.min(1),
+            first_bad: String::new(),
+            misfits: BTreeSet::new(),
+            published: None,
+            ..Inferred::clone(&self.inferred)
+        };
         Inference { inferred: Arc::new(inferred), coverage: self.coverage }
     }
 
@@ -112,7 +116,7 @@ impl Inferred {
     }
 
     /// Adds the fields of a record, and notes its misfits.
-    pub(super) fn merge_record(&mut self, part: Part, fields: Objects) -> Result<(), DecodeError> {
+    pub(super) fn merge_record(&mut self, part: Part, fields: FieldShapes) -> Result<(), DecodeError> {
         for path in self.merge(part, fields)? {
             if self.misfits.len() < MISFITS_MAX {
                 self.misfits.insert(if part == Part::Key { format!("__{path}") } else { path });
@@ -122,7 +126,7 @@ impl Inferred {
     }
 
     /// Adds fields, and returns the paths of those that a table cannot take.
-    pub(super) fn merge(&mut self, part: Part, fields: Objects) -> Result<Vec<String>, DecodeError> {
+    pub(super) fn merge(&mut self, part: Part, fields: FieldShapes) -> Result<Vec<String>, DecodeError> {
         let (known, published) = self.with_published(part);
         if let Some(published) = published {
             return Ok(published.merge(known, fields));
@@ -131,15 +135,15 @@ impl Inferred {
         if known.count() <= FIELDS_MAX {
             return Ok(Vec::new());
         }
-        find_maps(known, &Objects::default());
+        find_maps(known, &FieldShapes::default());
         if known.count() > FIELDS_MAX { Err(DecodeError::TooManyFields) } else { Ok(Vec::new()) }
     }
 
-    pub(super) fn of(&mut self, part: Part) -> &mut Objects {
+    pub(super) fn of(&mut self, part: Part) -> &mut FieldShapes {
         self.with_published(part).0
     }
 
-    pub(super) fn with_published(&mut self, part: Part) -> (&mut Objects, Option<&mut Published>) {
+    pub(super) fn with_published(&mut self, part: Part) -> (&mut FieldShapes, Option<&mut Published>) {
         let published = self.published.as_mut().map(|both| &mut both[usize::from(part == Part::Key)]);
         (if part == Part::Key { &mut self.key } else { &mut self.fields }, published)
     }
@@ -154,12 +158,13 @@ impl Inferred {
         !self.lineages.is_empty()
     }
 
-    /// Returns whether the top-level keys of plain JSON are on their way to the limit of fields.
+    /// Returns whether the top-level keys of plain JSON look like data, and are approaching the limit of fields.
     pub fn has_data_keys(&self) -> bool {
         self.has_untyped && has_data_keys(&self.fields)
     }
 
-    /// Gives the timestamps of plain JSON microseconds, for a target that has no more. The decoder reports lost digits.
+    /// Limits the timestamps of plain JSON to microseconds, for a target without nanoseconds. The decoder reports lost
+    /// digits.
     pub fn avoid_nanoseconds(&mut self) {
         for part in [Part::Value, Part::Key] {
             self.of(part).visit(&|shape| {
@@ -221,7 +226,7 @@ impl Inferred {
         !self.fields.0.is_empty() || self.bad > 0
     }
 
-    /// Shows `recognizer` the fields of a topic that has no values. They can come from its subject.
+    /// Passes the fields of a topic without values to `recognizer`. They can come from its subject.
     pub fn show_to(&self, recognizer: &mut Recognizer) {
         recognizer.add_fields(&self.fields, self.bad > 0);
     }
@@ -260,14 +265,14 @@ impl Inferred {
                 listed(&paths, ", ")
             )
         });
-        let crowded = self.has_data_keys().then(|| {
+        let too_many_fields = self.has_data_keys().then(|| {
             format!(
                 "the values have over {} different fields, and a table has at most {FIELDS_MAX}; if their keys \
                  are data, name the real fields in `value_schema`, and add `__value` to `columns` for the others",
                 FIELDS_MAX / 4
             )
         });
-        [text, json, rounded, encoded, crowded].into_iter().flatten()
+        [text, json, rounded, encoded, too_many_fields].into_iter().flatten()
     }
 
     /// Returns the text form, which [`Inferred::from_json`] reads.

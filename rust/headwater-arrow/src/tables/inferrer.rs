@@ -4,7 +4,7 @@
 //! the fields come from all versions of the subject. So inference counts a missing or unknown id as bad, but it does
 //! not see damage behind a valid id.
 //!
-//! Most records add nothing. In a scan, a [`Screen`] finds the others, and only those come here.
+//! Most records do not change the schema. A [`Prefilter`] removes those, so only the candidates come here.
 
 use std::sync::Arc;
 
@@ -15,19 +15,19 @@ use super::error::DecodeError;
 use super::inferred::Inferred;
 use super::options::{FieldSource, TableOptions};
 use super::poll::{RawRange, Unread, decode_fetched};
-use super::projection::{Column, Projection, Slot};
-use super::screen::{Examined, Screen, Sieve};
+use super::prefilter::{InputColumns, PartFilter, Prefilter};
+use super::projection::{Column, ColumnSource, Projection};
 use super::selection::Selection;
 use crate::formats::framing::{SchemaHeader, framing_hint};
 use crate::formats::lineage::is_default;
 use crate::formats::options::{Decoding, Part};
-use crate::formats::reader::Reader;
-use crate::formats::resolver::Resolver;
+use crate::formats::reader::{Reader, ReaderVersion};
+use crate::formats::resolver::{Resolver, ResolverVersion};
 use crate::formats::writer::{Content, Writer};
 use crate::types::comparison::Comparison;
 use crate::types::header;
 use crate::types::maps::find_maps;
-use crate::types::shape::{Objects, Shape, Survey};
+use crate::types::shape::{FieldShapes, Shape, ShapeReadState};
 use crate::values::datum::Datum;
 use crate::values::json::Json;
 use crate::values::limit::DecodeLimit;
@@ -35,40 +35,41 @@ use crate::values::limit::DecodeLimit;
 /// The maximum number of names in [`Inferred::record_types`].
 const RECORD_TYPES_MAX: usize = 64;
 
-/// Adds the records of one topic to what is known.
+/// Adds the records of one topic to an [`Inferred`].
 pub(crate) struct Inferrer<'a> {
     pub(crate) inferred: &'a mut Inferred,
-    examiners: Vec<Examiner>,
+    part_readers: Vec<PartReader>,
     uses_registry: bool,
     decoding: Decoding,
 }
 
-/// Reads the keys or the values.
-struct Examiner {
+/// The state for inferring either the keys or the values.
+struct PartReader {
     part: Part,
     reader: Reader,
     resolver: Resolver,
     comparison: Comparison,
     /// Whether a value outside the range of its type makes its column text. Otherwise the value is bad: the types of
     /// earlier polls must stay, and a user who sets `bad_rows` has said what to do.
-    widens: bool,
+    widens_to_text: bool,
     limit: DecodeLimit,
 }
 
-/// What a key or a value has shown.
-enum Finding {
-    Nothing,
+/// The effect of one key or value on the result.
+enum Effect {
+    Unchanged,
     /// It may have changed the fields.
-    New,
-    /// With a note for [`Inferred::first_bad`].
+    Changed,
+    /// It cannot be decoded. The text is for [`Inferred::first_bad`].
     Bad(String),
 }
 
 /// Changes whenever the readers may read a record differently.
-pub(crate) type ReaderVersion = [Option<((usize, Option<bool>), (usize, bool))>; 2];
+pub(crate) type InferrerVersion = [Option<(ReaderVersion, ResolverVersion)>; 2];
 
 impl<'a> Inferrer<'a> {
-    /// Adds the fields of given schemas. With `is_scan`, no rows have been returned yet, so all types may still change.
+    /// Starts an inference, and adds the fields of the schemas that the user has given. With `is_scan`, no rows have
+    /// been returned yet, so all types may still change.
     pub(crate) fn begin(
         inferred: &'a mut Inferred,
         table: &TableOptions,
@@ -78,38 +79,46 @@ impl<'a> Inferrer<'a> {
         let is_published = inferred.published.is_some();
         match &table.fields {
             Some(FieldSource::Partial { chosen, .. }) => inferred.fields.choose(&chosen.0, is_published),
-            _ => inferred.fields.choose(&Objects::default(), is_published),
+            _ => inferred.fields.choose(&FieldShapes::default(), is_published),
         }
-        let mut examiners = Vec::new();
+        let mut part_readers = Vec::new();
         for part in [Part::Value, Part::Key].into_iter().filter(|part| table.infers(*part)) {
             let may_change = is_scan && !is_published || inferred.of(part).0.values().all(Shape::is_unseen);
             let reader = Reader::skimming(&table.decoding, part);
             let mut resolver = Resolver::new(&table.decoding, (topic, part), &inferred.lineages, None, None);
-            reader.given().map(|writer| inferred.declare(part, writer, &mut resolver)).transpose()?;
-            let (widens, limit) = (table.bad_rows.is_none() && may_change, table.decoding.limit);
-            examiners.push(Examiner {
+            if let Some(writer) = reader.given() {
+                inferred.declare(part, writer, &mut resolver)?;
+            }
+            let widens_to_text = table.bad_rows.is_none() && may_change;
+            let limit = table.decoding.limit;
+            part_readers.push(PartReader {
                 part,
                 reader,
                 resolver,
                 comparison: Comparison::default(),
-                widens,
+                widens_to_text,
                 limit,
             });
         }
         let decoding = table.decoding.clone();
-        Ok(Inferrer { inferred, examiners, uses_registry: decoding.uses_registry(), decoding })
+        Ok(Inferrer { inferred, part_readers, uses_registry: decoding.uses_registry(), decoding })
     }
 
     /// Returns the columns that the batches must begin with.
     pub(crate) fn columns(&self) -> Vec<Column> {
-        let parts =
-            self.examiners.iter().map(|one| if one.part == Part::Key { Column::Key } else { Column::Value });
+        let parts = self
+            .part_readers
+            .iter()
+            .map(|part_reader| if part_reader.part == Part::Key { Column::Key } else { Column::Value });
         parts.chain([Column::Headers]).collect()
     }
 
-    pub(crate) fn version(&self) -> ReaderVersion {
-        [0, 1]
-            .map(|index| self.examiners.get(index).map(|one| (one.reader.version(), one.resolver.version())))
+    pub(crate) fn version(&self) -> InferrerVersion {
+        [0, 1].map(|index| {
+            self.part_readers
+                .get(index)
+                .map(|part_reader| (part_reader.reader.version(), part_reader.resolver.version()))
+        })
     }
 
     /// Returns whether a table has stored fields, so that a valid value may not fit.
@@ -117,23 +126,28 @@ impl<'a> Inferrer<'a> {
         self.inferred.published.is_some()
     }
 
-    /// Returns a screen for the records that add nothing to what is known now. It decodes the selected fields too.
-    pub(crate) fn screen(&self, selection: Option<&Arc<Selection>>) -> Screen {
-        let needs_actions = selection
-            .is_some_and(|selection| selection.records.iter().any(|(slot, _)| *slot == Slot::Action));
-        let sieve = |one: &Examiner| {
-            let selection = selection.filter(|_| one.part == Part::Value);
-            Sieve::new(
-                one.part,
-                &one.reader,
-                &one.resolver,
+    /// Returns a prefilter with a copy of the current shapes. It also decodes the fields in `selection`.
+    pub(crate) fn prefilter(&self, selection: Option<&Arc<Selection>>) -> Prefilter {
+        let needs_actions = selection.is_some_and(|selection| {
+            selection.records.iter().any(|(source, _)| *source == ColumnSource::Action)
+        });
+        let filter = |part_reader: &PartReader| {
+            let selection = selection.filter(|_| part_reader.part == Part::Value);
+            PartFilter::new(
+                part_reader.part,
+                &part_reader.reader,
+                &part_reader.resolver,
                 self.inferred,
                 selection,
                 needs_actions,
                 &self.decoding,
             )
         };
-        Screen::new(self.examiners.iter().map(sieve).collect(), self.uses_registry, self.inferred.has_untyped)
+        Prefilter::new(
+            self.part_readers.iter().map(filter).collect(),
+            self.uses_registry,
+            self.inferred.has_untyped,
+        )
     }
 
     /// Adds these rows of a batch, without counting them. Returns those that may have changed the result.
@@ -142,18 +156,19 @@ impl<'a> Inferrer<'a> {
         batch: &RecordBatch,
         rows: impl Iterator<Item = usize>,
     ) -> Result<Vec<u32>, DecodeError> {
-        let (mut examined, mut notable) =
-            (Examined::new(batch, self.examiners.len(), self.uses_registry), Vec::new());
-        let has_values = self.examiners.iter().any(|examiner| examiner.part == Part::Value);
+        let mut input = InputColumns::new(batch, self.part_readers.len(), self.uses_registry);
+        let mut changed_or_bad = Vec::new();
+        let has_values = self.part_readers.iter().any(|part_reader| part_reader.part == Part::Value);
         for row in rows {
-            let (before, mut is_new, mut is_bad) =
-                ((self.version(), self.inferred.has_untyped), false, false);
-            for (index, examiner) in self.examiners.iter_mut().enumerate() {
-                let Some((bytes, header)) = examined.get(index, examiner.part, row) else { continue };
-                match self.inferred.add(examiner, bytes, header)? {
-                    Finding::Nothing => {}
-                    Finding::New => is_new = true,
-                    Finding::Bad(note) => {
+            let state_before = (self.version(), self.inferred.has_untyped);
+            let mut is_new = false;
+            let mut is_bad = false;
+            for (index, part_reader) in self.part_readers.iter_mut().enumerate() {
+                let Some((bytes, header)) = input.get(index, part_reader.part, row) else { continue };
+                match self.inferred.add(part_reader, bytes, header)? {
+                    Effect::Unchanged => {}
+                    Effect::Changed => is_new = true,
+                    Effect::Bad(note) => {
                         is_bad = true;
                         if self.inferred.first_bad.is_empty() {
                             self.inferred.first_bad = note.replace('\0', "");
@@ -161,17 +176,17 @@ impl<'a> Inferrer<'a> {
                     }
                 }
             }
-            if has_values && let Some(types) = examined.new_types(row).and_then(header::shapes) {
+            if has_values && let Some(types) = input.new_types(row).and_then(header::shapes) {
                 let before = self.inferred.fields.clone();
                 self.inferred.merge(Part::Value, types)?;
                 is_new |= self.inferred.fields != before;
             }
             self.inferred.bad += u64::from(is_bad);
-            if is_new || is_bad || before != (self.version(), self.inferred.has_untyped) {
-                notable.push(row as u32);
+            if is_new || is_bad || state_before != (self.version(), self.inferred.has_untyped) {
+                changed_or_bad.push(row as u32);
             }
         }
-        Ok(notable)
+        Ok(changed_or_bad)
     }
 
     /// Counts records, of which some may have no value.
@@ -180,24 +195,25 @@ impl<'a> Inferrer<'a> {
         self.inferred.has_tombstones |= has_tombstones;
     }
 
-    /// Adds the subject of each part whose records have shown no fields. See [`Resolver::add_subject`] for `may_guess`.
+    /// Adds the subject of each part for which no record had any fields. See [`Resolver::add_subject`] for `may_guess`.
     pub(crate) fn add_subjects(&mut self, may_guess: bool) -> Result<(), DecodeError> {
-        for examiner in &mut self.examiners {
-            if self.inferred.of(examiner.part).0.values().all(Shape::is_unseen) {
-                examiner.resolver.add_subject(may_guess).map_err(DecodeError::Registry)?;
-                self.inferred.merge(examiner.part, std::mem::take(&mut examiner.resolver.declared))?;
+        for part_reader in &mut self.part_readers {
+            if self.inferred.of(part_reader.part).0.values().all(Shape::is_unseen) {
+                part_reader.resolver.add_subject(may_guess).map_err(DecodeError::Registry)?;
+                self.inferred.merge(part_reader.part, std::mem::take(&mut part_reader.resolver.declared))?;
             }
         }
         Ok(())
     }
 
-    /// Makes the decisions that wait for the last record.
+    /// Ends the inference: decides which objects are maps, and stores the lineages.
     pub(crate) fn end(self) {
-        for examiner in &self.examiners {
-            let (known, published) = self.inferred.with_published(examiner.part);
-            find_maps(known, published.map_or(&Objects::default(), |published| &published.fields));
+        for part_reader in &self.part_readers {
+            let (known, published) = self.inferred.with_published(part_reader.part);
+            find_maps(known, published.map_or(&FieldShapes::default(), |published| &published.fields));
         }
-        let lineages = self.examiners.into_iter().map(|part| (part.resolver.subject, part.resolver.lineage));
+        let lineages =
+            self.part_readers.into_iter().map(|part| (part.resolver.subject, part.resolver.lineage));
         self.inferred.lineages.extend(lineages.filter(|(_, lineage)| !is_default(lineage)));
     }
 }
@@ -218,10 +234,10 @@ impl Inferred {
         }
         let limits = BatchLimits { decompressed: table.decoding.limit.0, ..BatchLimits::default() };
         let mut index = 0;
-        for ranges in fetched.chunk_by(|one, next| one.topic == next.topic) {
+        for ranges in fetched.chunk_by(|range, next| range.topic == next.topic) {
             let mut inferrer = Inferrer::begin(self, table, &ranges[0].topic, false)?;
-            let (projection, mut screen) =
-                (Projection::viewing(&inferrer.columns(), []), inferrer.screen(None));
+            let projection = Projection::viewing(&inferrer.columns(), []);
+            let mut prefilter = inferrer.prefilter(None);
             let (batches, unread) = match decode_fetched(&projection, limits, ranges.iter().cloned()) {
                 Err(DecodeError::TooLarge(_)) if index > 0 => {
                     return Ok(Some(Unread { index, offset: ranges[0].range.start }));
@@ -229,9 +245,9 @@ impl Inferred {
                 decoded => decoded?,
             };
             for batch in &batches {
-                let screened = screen.read(batch)?;
-                inferrer.count(batch.num_rows() as u64, screened.first_tombstone.is_some());
-                inferrer.add_rows(batch, screened.unusual.into_iter())?;
+                let filtered = prefilter.read(batch)?;
+                inferrer.count(batch.num_rows() as u64, filtered.first_tombstone.is_some());
+                inferrer.add_rows(batch, filtered.candidates.into_iter())?;
             }
             inferrer.end();
             if let Some(unread) = unread {
@@ -245,15 +261,15 @@ impl Inferred {
     /// Adds a key or a value.
     fn add(
         &mut self,
-        examiner: &mut Examiner,
+        part_reader: &mut PartReader,
         bytes: &[u8],
         header: Option<SchemaHeader<'_>>,
-    ) -> Result<Finding, DecodeError> {
-        let Examiner { part, reader, resolver, comparison, widens, limit } = examiner;
+    ) -> Result<Effect, DecodeError> {
+        let PartReader { part, reader, resolver, comparison, widens_to_text, limit } = part_reader;
         if reader.has_skimmed(bytes, header) {
-            return Ok(Finding::Nothing);
+            return Ok(Effect::Unchanged);
         }
-        let bad = |reason: &str| Finding::Bad(format!("; the first bad {}: {reason}", part.name()));
+        let bad = |reason: &str| Effect::Bad(format!("; the first bad {}: {reason}", part.name()));
         reader.prepare(bytes, header).map_err(DecodeError::Registry)?;
         if let Some(reason) = resolver.ambiguity(reader, bytes, header).map_err(DecodeError::Registry)? {
             return Ok(bad(&reason.to_string()));
@@ -264,10 +280,10 @@ impl Inferred {
         };
         if let (Part::Value, Content::Datum { datum: Datum::Null, .. }, None) = (*part, &content, writer) {
             let is_known = std::mem::replace(&mut self.has_tombstones, true);
-            return Ok(if is_known { Finding::Nothing } else { Finding::New });
+            return Ok(if is_known { Effect::Unchanged } else { Effect::Changed });
         }
         let index = writer.map(|writer| self.declare(*part, writer, resolver)).transpose()?;
-        let finding = match (content, index) {
+        let effect = match (content, index) {
             (Content::Json(text), _) => self.add_json(*part, &text, comparison, *limit)?,
             (Content::Datum { mut datum, has_invalid }, Some(index))
                 if has_invalid || writer.is_some_and(|writer| writer.has_open_decimals) =>
@@ -278,22 +294,22 @@ impl Inferred {
                         let wider = self.of(*part).wider_decimals(&datum);
                         let is_new = has_invalid || wider.is_some();
                         self.merge_record(*part, wider.unwrap_or_default())?;
-                        let finding = if is_new { Finding::New } else { Finding::Nothing };
-                        self.of(*part).admit(&datum, *widens).map_or(finding, bad)
+                        let effect = if is_new { Effect::Changed } else { Effect::Unchanged };
+                        self.of(*part).check_invalid_values(&datum, *widens_to_text).map_or(effect, bad)
                     }
                 }
             }
-            _ => Finding::Nothing,
+            _ => Effect::Unchanged,
         };
         let has_invalid_text = std::mem::take(&mut comparison.has_invalid_text);
-        if matches!(finding, Finding::Bad(_)) {
-            return Ok(finding);
+        if matches!(effect, Effect::Bad(_)) {
+            return Ok(effect);
         }
         self.has_untyped |= *part == Part::Value && writer.is_none_or(|writer| writer.is_untyped());
         Ok(if has_invalid_text {
             bad("the text of bytes, a date or a timestamp is not valid")
         } else {
-            finding
+            effect
         })
     }
 
@@ -303,20 +319,22 @@ impl Inferred {
         text: &[u8],
         comparison: &mut Comparison,
         limit: DecodeLimit,
-    ) -> Result<Finding, DecodeError> {
+    ) -> Result<Effect, DecodeError> {
         self.of(part).compare_value(text, true, comparison);
         if !comparison.is_new {
-            return Ok(Finding::Nothing);
+            return Ok(Effect::Unchanged);
         }
-        let (mut json, mut survey) = (Json::new(text), Survey::new(limit));
-        let is_valid =
-            match Objects::read(&mut json, 0, &mut survey).and_then(|fields| json.end().map(|()| fields)) {
-                _ if survey.is_full() => return Err(DecodeError::TooManyFields),
-                Ok(fields) => self.merge_record(part, fields).map(|()| !survey.is_bad)?,
-                Err(_) => false,
-            };
+        let mut json = Json::new(text);
+        let mut read_state = ShapeReadState::new(limit);
+        let fields =
+            FieldShapes::read(&mut json, 0, &mut read_state).and_then(|fields| json.end().map(|()| fields));
+        let is_valid = match fields {
+            _ if read_state.is_full() => return Err(DecodeError::TooManyFields),
+            Ok(fields) => self.merge_record(part, fields).map(|()| !read_state.is_bad)?,
+            Err(_) => false,
+        };
         let hint = || framing_hint(text).map(|hint| format!("; {hint}")).unwrap_or_default();
-        Ok(if is_valid { Finding::New } else { Finding::Bad(hint()) })
+        Ok(if is_valid { Effect::Changed } else { Effect::Bad(hint()) })
     }
 
     /// Adds the fields of a writer and of its other versions. Returns its index in the resolver.

@@ -3,7 +3,7 @@
 //! ```text
 //!  "carrier string, delay long" ─┐
 //!  an Arrow schema ──────────────┼─► ValueSchema ─► Projection ─► Decoder ─► record columns ─► ValueDecoder ─► fields
-//!  records ─► Screen ─► Inferrer ┘
+//!  Prefilter ─► Inferrer ────────┘
 //! ```
 //!
 //! Each value is read once, from JSON text into the columns of its [`fields`]. The reader can find the end of any value,
@@ -24,11 +24,11 @@ pub(crate) mod names;
 pub(crate) mod options;
 pub(crate) mod originals;
 pub(crate) mod poll;
+pub(crate) mod prefilter;
 pub(crate) mod projection;
 pub(crate) mod records;
 pub(crate) mod requested_types;
 pub(crate) mod schema_rows;
-pub(crate) mod screen;
 pub(crate) mod selection;
 pub(crate) mod value_decoder;
 pub(crate) mod value_schema;
@@ -70,7 +70,7 @@ pub(crate) struct TypedValues {
     pub(crate) fields: Fields,
     pub(crate) bad_rows: BadRows,
     pub(crate) guard: Option<Guard>,
-    /// `None` if the user has chosen the fields.
+    /// The lineages that inference has built; `None` if the user has chosen the fields.
     pub(crate) lineages: Option<Arc<Lineages>>,
     pub(crate) decoding: Decoding,
     /// Whether the default columns include `__type`.

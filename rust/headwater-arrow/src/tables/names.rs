@@ -47,12 +47,15 @@ pub(crate) fn field_of_column(column: &str) -> &str {
 /// `earlier` has the names that the first fields already have in a table, and `taken` those of other columns.
 pub(crate) fn distinct_fields(fields: &Fields, earlier: &[FieldRef], taken: &[String]) -> Fields {
     let mut counts = HashMap::<_, usize>::new();
-    fields.iter().for_each(|field| *counts.entry(folded(field.name())).or_default() += 1);
+    for field in fields {
+        *counts.entry(folded(field.name())).or_default() += 1;
+    }
     let known = earlier.iter().map(|field| field.name()).chain(taken);
     let mut taken: HashSet<_> = known.map(|name| folded(name)).collect();
     let mut numbers = HashMap::<_, usize>::new();
     let distinct = fields.iter().enumerate().map(|(index, field)| {
-        let (key, earlier) = (folded(field.name()), earlier.get(index));
+        let key = folded(field.name());
+        let earlier = earlier.get(index);
         let number = numbers.entry(key.clone()).or_default();
         *number += 1;
         let name = match earlier {

@@ -74,7 +74,7 @@ impl FieldSource {
 }
 
 impl TableOptions {
-    /// Returns what these options say about the values; `None` if they leave nothing to recognize.
+    /// Returns the user's choices about the values; `None` if they leave nothing to recognize.
     pub fn open_choices(&self) -> Option<Choices> {
         let Encoding { format, definition } = &self.decoding.value;
         let has_fields = !matches!(self.fields.as_ref()?, FieldSource::Records { .. });
@@ -171,17 +171,18 @@ impl TableOptions {
             .selects(Part::Key)
             .then(|| self.key_type.clone().unwrap_or_else(|| inferred.of_keys().schema(coverage)));
         let has_seen_bad = values.iter().chain(&key).any(|schema| schema.has_seen_bad);
-        let by_records = if has_seen_bad { BadRows::Column } else { BadRows::Fail };
-        let (bad_rows, mut names) = (self.bad_rows.unwrap_or(by_records), self.names());
+        let default_bad_rows = if has_seen_bad { BadRows::Column } else { BadRows::Fail };
+        let bad_rows = self.bad_rows.unwrap_or(default_bad_rows);
+        let mut names = self.names();
         // A bad field is null, so a table that has fields must also show which rows are bad.
         if let Some(names) = names.as_mut().filter(|_| bad_rows == BadRows::Column) {
-            for (part, reports) in
+            for (part, error_columns) in
                 [(Part::Value, [VALUE_ERROR, VALUE_RAW]), (Part::Key, [KEY_ERROR, KEY_RAW])]
             {
-                let shows =
-                    |name: &&str| reports.contains(name) || part == Part::Value && *name == ALL_FIELDS;
-                if self.selects(part) && !names.iter().any(shows) {
-                    names.extend(reports);
+                let shows_errors =
+                    |name: &&str| error_columns.contains(name) || part == Part::Value && *name == ALL_FIELDS;
+                if self.selects(part) && !names.iter().any(shows_errors) {
+                    names.extend(error_columns);
                 }
             }
         }

@@ -1,4 +1,5 @@
-//! Remembers what the JSON of a topic had that its columns do not show, for when its rows are sent on.
+//! Remembers details of a topic's JSON notation that its columns do not show, so that its rows can be sent on
+//! unchanged.
 //!
 //! A null in a column may have been `null` or an absent field, a timestamp may have had any offset from UTC, and a whole
 //! number among fractions may have been `1` or `1.0`. Only the decoder sees which. The table cannot carry that to the
@@ -20,12 +21,13 @@ const INTEGERS: u64 = 4;
 const WHOLE_FRACTIONS: u64 = 8;
 const FLAGS: u64 = NULLS | OFFSETS | INTEGERS | WHOLE_FRACTIONS;
 
-/// Each slot is zero, or has the hash of a topic and its flags for good. A lock would stay taken after a fork.
+/// A hash table without a lock, because a lock could stay held after a fork. Each slot is zero, or holds the hash of a
+/// topic and its flags. Slots are never freed.
 static TOPICS: [AtomicU64; SLOTS] = [const { AtomicU64::new(0) }; SLOTS];
 /// Whether any topic has had `has_integers`.
 static HAS_INTEGERS: AtomicBool = AtomicBool::new(false);
 
-/// What some records had that their rows do not show.
+/// The notations that occurred in the JSON of some records, and that their rows do not show.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Originals {
     /// A field whose value was `null`.
@@ -39,22 +41,23 @@ pub(crate) struct Originals {
 }
 
 impl Originals {
-    /// Records that this process has not decoded may have had all of these.
+    /// Records that this process has not decoded may contain every notation.
     pub(crate) const UNKNOWN: Originals = Originals::from_bits(FLAGS);
 
-    /// Returns what all reads of a topic have found.
+    /// Returns the notations that reads of a topic have found so far.
     pub(crate) fn of(topic: &[u8]) -> Originals {
         let (slots, hash) = slots_of(topic);
         let mut taken = slots.map(|slot| slot.load(Relaxed)).take_while(|stored| *stored != 0);
         taken.find(|stored| stored & !FLAGS == hash).map_or(Originals::UNKNOWN, Originals::from_bits)
     }
 
-    /// Returns what rows without a topic may have had. Most tables have whole numbers, and many were never in a topic.
+    /// Returns the notations to assume for rows that do not name their topic. Most tables have whole numbers, and many
+    /// were never in a topic.
     pub(crate) fn of_any_topic() -> Originals {
         Originals { has_integers: HAS_INTEGERS.load(Relaxed), ..Originals::UNKNOWN }
     }
 
-    /// Adds this to what is known about a topic.
+    /// Adds these notations to those that are known for a topic.
     pub(crate) fn remember(self, topic: &str) {
         HAS_INTEGERS.fetch_or(self.has_integers, Relaxed);
         let (slots, hash) = slots_of(topic.as_bytes());
@@ -67,7 +70,7 @@ impl Originals {
         }
     }
 
-    /// Takes a number for a column that holds fractions, and whether it is written without a point or an exponent.
+    /// Records the notation of a number in a column that holds fractions. `is_integer` means no point and no exponent.
     #[inline(always)]
     pub(crate) fn note_number(&mut self, value: f64, is_integer: bool) {
         self.has_integers |= is_integer;
@@ -111,7 +114,7 @@ pub(crate) fn holds_fractions(data_type: &DataType) -> bool {
         )
 }
 
-/// Returns whether a 64-bit integer holds a number. `fract` would call the math library on older processors.
+/// Returns whether a number is whole and fits into an `i64`. `fract` would call the math library on older processors.
 #[inline(always)]
 pub(crate) fn is_whole(value: f64) -> bool {
     (value as i64 as f64).to_bits() << 1 == value.to_bits() << 1

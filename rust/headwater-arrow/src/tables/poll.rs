@@ -49,7 +49,8 @@ impl Unread {
     pub fn split_off(self, fetched: &mut Vec<FetchedPartition>) -> Vec<FetchedPartition> {
         let mut unread = fetched[self.index..].to_vec();
         fetched.truncate(self.index + 1);
-        (fetched[self.index].end_offset, unread[0].start_offset) = (self.offset, self.offset);
+        fetched[self.index].end_offset = self.offset;
+        unread[0].start_offset = self.offset;
         unread
     }
 }
@@ -115,14 +116,19 @@ impl Poll {
 
     /// Takes one batch. Returns where the poll ends if its memory is used up.
     fn take(&mut self) -> Result<Option<Unread>, DecodeError> {
-        let (expanded, batch) = (self.decoder.expanded(), self.decoder.take()?);
+        let expanded = self.decoder.expanded();
+        let batch = self.decoder.take()?;
         self.bytes_left = self.bytes_left.saturating_sub(expanded.max(batch.get_array_memory_size()));
-        self.batches.extend((batch.num_rows() > 0).then_some(batch));
-        Ok(self.decoder.first_untaken().filter(|_| self.bytes_left == 0).and_then(|(name, offset)| {
-            let contains = |one: &RawRange| {
-                one.topic == name.topic && one.partition == name.partition && offset <= one.range.end
-            };
-            Some(Unread { index: self.ranges.iter().position(contains)?, offset })
-        }))
+        if batch.num_rows() > 0 {
+            self.batches.push(batch);
+        }
+        if self.bytes_left > 0 {
+            return Ok(None);
+        }
+        let Some((name, offset)) = self.decoder.first_untaken() else { return Ok(None) };
+        let contains_offset = |fetched: &RawRange| {
+            fetched.topic == name.topic && fetched.partition == name.partition && offset <= fetched.range.end
+        };
+        Ok(self.ranges.iter().position(contains_offset).map(|index| Unread { index, offset }))
     }
 }

@@ -120,9 +120,9 @@ impl BytesLayout {
     }
 }
 
-/// One column of the batches.
+/// Where the values of an output column come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Slot {
+pub(crate) enum ColumnSource {
     /// A column that every record has.
     Record(Column),
     /// A decoded field by index, and the indexes that lead to a field nested in it.
@@ -148,27 +148,27 @@ pub(crate) const ACTION: &str = "__action";
 pub(crate) const KEY_BYTES: &str = "__key_bytes";
 
 /// The columns that a table has only if they are selected by name.
-static OPTIONAL_COLUMNS: [(&str, Slot, DataType); 5] = [
-    (KEY_BYTES, Slot::Record(Column::Key), DataType::Binary),
-    (TOMBSTONE, Slot::Tombstone, DataType::Boolean),
-    (ACTION, Slot::Action, DataType::Utf8),
-    ("__schema_id", Slot::SchemaId, DataType::Int32),
-    (TYPE, Slot::Type, DataType::Utf8),
+static OPTIONAL_COLUMNS: [(&str, ColumnSource, DataType); 5] = [
+    (KEY_BYTES, ColumnSource::Record(Column::Key), DataType::Binary),
+    (TOMBSTONE, ColumnSource::Tombstone, DataType::Boolean),
+    (ACTION, ColumnSource::Action, DataType::Utf8),
+    ("__schema_id", ColumnSource::SchemaId, DataType::Int32),
+    (TYPE, ColumnSource::Type, DataType::Utf8),
 ];
 
 /// Returns a column that can be selected in any table: an optional one, or one of the record by its prefixed name.
-pub(crate) fn optional_column(name: &str) -> Option<(Slot, Field)> {
+pub(crate) fn optional_column(name: &str) -> Option<(ColumnSource, Field)> {
     if let Some(column) = Column::from_prefixed_name(name) {
-        return Some((Slot::Record(column), column.field(BytesLayout::Binary).with_name(name)));
+        return Some((ColumnSource::Record(column), column.field(BytesLayout::Binary).with_name(name)));
     }
-    let (_, slot, data_type) = OPTIONAL_COLUMNS.iter().find(|(known, ..)| *known == name)?;
-    Some((slot.clone(), Field::new(name, data_type.clone(), *slot != Slot::Tombstone)))
+    let (_, source, data_type) = OPTIONAL_COLUMNS.iter().find(|(known, ..)| *known == name)?;
+    Some((source.clone(), Field::new(name, data_type.clone(), *source != ColumnSource::Tombstone)))
 }
 
 /// The selected columns, in order.
 #[derive(Clone, Debug)]
 pub struct Projection {
-    slots: Arc<[Slot]>,
+    sources: Arc<[ColumnSource]>,
     layout: BytesLayout,
     typed: Option<Arc<TypedValues>>,
     key: Option<Arc<TypedValues>>,
@@ -184,14 +184,18 @@ impl Projection {
     /// Selects distinct columns.
     pub(crate) fn of_records(columns: &[Column], layout: BytesLayout) -> Projection {
         let empty =
-            Projection { slots: [].into(), layout, typed: None, key: None, schema: Schema::empty().into() };
-        empty.with_slots(columns.iter().map(|column| (Slot::Record(*column), column.field(layout))))
+            Projection { sources: [].into(), layout, typed: None, key: None, schema: Schema::empty().into() };
+        empty.with_sources(columns.iter().map(|column| (ColumnSource::Record(*column), column.field(layout))))
     }
 
     /// Selects views of the columns `viewed`, and then `others`. Unlike with [`BytesLayout::View`], no file is mapped.
-    pub(crate) fn viewing(viewed: &[Column], others: impl IntoIterator<Item = (Slot, Field)>) -> Projection {
-        let views = viewed.iter().map(|column| (Slot::Record(*column), column.field(BytesLayout::View)));
-        Projection::of_records(&[], BytesLayout::Binary).with_slots(views.chain(others))
+    pub(crate) fn viewing(
+        viewed: &[Column],
+        others: impl IntoIterator<Item = (ColumnSource, Field)>,
+    ) -> Projection {
+        let views =
+            viewed.iter().map(|column| (ColumnSource::Record(*column), column.field(BytesLayout::View)));
+        Projection::of_records(&[], BytesLayout::Binary).with_sources(views.chain(others))
     }
 
     /// Selects these columns.
@@ -242,48 +246,50 @@ impl Projection {
         values: Option<TypedValues>,
         layout: BytesLayout,
     ) -> Result<Projection, ProjectionError> {
-        let slots_of = |column| match (column, &key, &values) {
-            (Column::Key, Some(typed), _) => decoded_slots(Part::Key, typed),
-            (Column::Value, _, Some(typed)) => decoded_slots(Part::Value, typed),
-            (_, None, None) => vec![(Slot::Record(column), column.field(layout))],
-            _ => vec![(Slot::Record(column), column.field(layout).with_name(column.prefixed_name()))],
+        let sources_of = |column| match (column, &key, &values) {
+            (Column::Key, Some(typed), _) => decoded_sources(Part::Key, typed),
+            (Column::Value, _, Some(typed)) => decoded_sources(Part::Value, typed),
+            (_, None, None) => vec![(ColumnSource::Record(column), column.field(layout))],
+            _ => vec![(ColumnSource::Record(column), column.field(layout).with_name(column.prefixed_name()))],
         };
-        let mut in_place = slots_of(Column::Value);
-        in_place.retain(|(slot, _)| *slot != Slot::Type || !names.is_some_and(|names| names.contains(&TYPE)));
+        let mut value_columns = sources_of(Column::Value);
+        value_columns.retain(|(source, _)| {
+            *source != ColumnSource::Type || !names.is_some_and(|names| names.contains(&TYPE))
+        });
         let mut columns = Column::ALL;
         // The user's fields come first.
         columns.sort_by_key(|column| values.is_none() || *column != Column::Value);
-        let all = Projection::all(layout).with_slots(columns.into_iter().flat_map(slots_of));
+        let all = Projection::all(layout).with_sources(columns.into_iter().flat_map(sources_of));
         let all = Projection { key: key.map(Arc::new), typed: values.map(Arc::new), ..all };
         let Some(names) = names else { return Ok(all) };
         let chosen = all.choose(names.iter().copied(), |name| match name {
-            ALL_FIELDS => in_place.iter().map(|(_, field)| field.name().as_str()).collect(),
+            ALL_FIELDS => value_columns.iter().map(|(_, field)| field.name().as_str()).collect(),
             _ => vec![name],
         })?;
         Ok(if names.contains(&ALL_FIELDS) { chosen } else { chosen.without_unused_fields() })
     }
 
     /// Returns the column with this name, or the nested field with this path, such as `address.city`.
-    fn find(&self, name: &str) -> Option<(Slot, Field)> {
+    fn find(&self, name: &str) -> Option<(ColumnSource, Field)> {
         let Some((path, field)) = find_nested(self.schema.fields(), name) else {
             return optional_column(name);
         };
-        let mut slot = self.slots[path[0]].clone();
-        if let Slot::Field(_, _, nested) = &mut slot {
+        let mut source = self.sources[path[0]].clone();
+        if let ColumnSource::Field(_, _, nested) = &mut source {
             nested.extend(&path[1..]);
         }
-        Some((slot, field.clone().with_name(name)))
+        Some((source, field.clone().with_name(name)))
     }
 
-    /// Selects columns of this projection by name. `meaning` maps a name to the columns it stands for.
+    /// Selects columns of this projection by name. `expand` maps a name to the columns it stands for.
     fn choose<'a>(
         &self,
         names: impl IntoIterator<Item = &'a str>,
-        meaning: impl Fn(&'a str) -> Vec<&'a str>,
+        expand: impl Fn(&'a str) -> Vec<&'a str>,
     ) -> Result<Projection, ProjectionError> {
         let mut chosen = Vec::new();
         let mut seen = HashSet::new();
-        for name in names.into_iter().flat_map(meaning) {
+        for name in names.into_iter().flat_map(expand) {
             let Some(found) = self.find(name) else {
                 let expected: Vec<&str> = self.names().collect();
                 return Err(ProjectionError::Unknown {
@@ -294,44 +300,46 @@ impl Projection {
             if !seen.insert(name) {
                 return Err(ProjectionError::Twice { name: name.to_owned() });
             }
-            if matches!(found.0, Slot::SchemaId | Slot::Type) && self.typed.is_none() {
+            if matches!(found.0, ColumnSource::SchemaId | ColumnSource::Type) && self.typed.is_none() {
                 return Err(ProjectionError::NeedsFormat { name: name.to_owned() });
             }
             chosen.push(found);
         }
-        Ok(self.with_slots(chosen).laid_out(self.layout))
+        Ok(self.with_sources(chosen).with_layout(self.layout))
     }
 
     /// Removes the fields that no column contains, unless only their errors are selected.
     fn without_unused_fields(self) -> Projection {
         let Some(typed) = &self.typed else { return self };
-        let shown = |slot: &Slot| matches!(slot, Slot::Field(Part::Value, ..));
-        let has_errors =
-            self.slots.iter().any(|slot| matches!(slot, Slot::Error(Part::Value) | Slot::Raw(Part::Value)));
-        if !self.slots.iter().any(shown) {
+        let shown = |source: &ColumnSource| matches!(source, ColumnSource::Field(Part::Value, ..));
+        let has_errors = self.sources.iter().any(|source| {
+            matches!(source, ColumnSource::Error(Part::Value) | ColumnSource::Raw(Part::Value))
+        });
+        if !self.sources.iter().any(shown) {
             if has_errors {
                 return self;
             }
             // Without fields, a bad value is no reason to fail, unless it hides its action.
             let bad_rows = if self.has_actions() { typed.bad_rows } else { BadRows::Column };
             let needs_decoder =
-                self.names_schemas() || self.has_actions() || self.slots.contains(&Slot::Tombstone);
+                self.names_schemas() || self.has_actions() || self.sources.contains(&ColumnSource::Tombstone);
             let typed = needs_decoder.then(|| {
                 let fields = Fields::empty();
                 Arc::new(TypedValues { fields, bad_rows, guard: None, ..TypedValues::clone(typed) })
             });
             return Projection { typed, ..self };
         }
-        let (mut slots, mut used) = (self.slots.to_vec(), indexmap::IndexSet::new());
-        for slot in &mut slots {
-            if let Slot::Field(Part::Value, index, _) = slot {
+        let mut sources = self.sources.to_vec();
+        let mut used = indexmap::IndexSet::new();
+        for source in &mut sources {
+            if let ColumnSource::Field(Part::Value, index, _) = source {
                 *index = used.insert_full(*index).0;
             }
         }
         let fields: Fields = used.into_iter().map(|index| typed.fields[index].clone()).collect();
         let guard = typed.guard.as_ref().map(|guard| guard.only(&fields));
         let typed = TypedValues { fields, guard, ..TypedValues::clone(typed) };
-        Projection { slots: slots.into(), typed: Some(Arc::new(typed)), ..self }
+        Projection { sources: sources.into(), typed: Some(Arc::new(typed)), ..self }
     }
 
     /// Returns this projection with the types of `requested`: views if its key or value is a `BinaryView`, then the
@@ -340,22 +348,22 @@ impl Projection {
         let wants_views = |field: &FieldRef| {
             field.data_type() == &DataType::BinaryView
                 && self.schema.fields().find(field.name()).is_some_and(|(index, _)| {
-                    matches!(self.slots[index], Slot::Record(Column::Key | Column::Value))
+                    matches!(self.sources[index], ColumnSource::Record(Column::Key | Column::Value))
                 })
         };
         let views = requested.fields().iter().any(wants_views);
         let layout = if views { BytesLayout::View } else { BytesLayout::Binary };
-        let natural = self.laid_out(layout);
+        let natural = self.with_layout(layout);
         Projection { schema: as_requested(&natural.schema, requested), ..natural }
     }
 
     /// Returns the same columns in another layout.
-    fn laid_out(&self, layout: BytesLayout) -> Projection {
-        let slots = self.slots.iter().zip(self.schema.fields()).map(|(slot, field)| match slot {
-            Slot::Record(column) => (slot.clone(), column.field(layout).with_name(field.name())),
-            _ => (slot.clone(), field.as_ref().clone()),
+    fn with_layout(&self, layout: BytesLayout) -> Projection {
+        let sources = self.sources.iter().zip(self.schema.fields()).map(|(source, field)| match source {
+            ColumnSource::Record(column) => (source.clone(), column.field(layout).with_name(field.name())),
+            _ => (source.clone(), field.as_ref().clone()),
         });
-        Projection { layout, ..self.with_slots(slots) }
+        Projection { layout, ..self.with_sources(sources) }
     }
 
     /// Adds the columns from which a record can be copied, under their prefixed names.
@@ -364,19 +372,19 @@ impl Projection {
         let added =
             names.filter(|name| self.schema.fields().find(name).is_none()).filter_map(optional_column);
         let own =
-            self.slots.iter().cloned().zip(self.schema.fields().iter().map(|field| Field::clone(field)));
-        self.with_slots(own.chain(added))
+            self.sources.iter().cloned().zip(self.schema.fields().iter().map(|field| Field::clone(field)));
+        self.with_sources(own.chain(added))
     }
 
-    fn with_slots(&self, slots: impl IntoIterator<Item = (Slot, Field)>) -> Projection {
-        let (slots, fields): (Vec<Slot>, Vec<Field>) = slots.into_iter().unzip();
-        Projection { slots: slots.into(), schema: Arc::new(Schema::new(fields)), ..self.clone() }
+    fn with_sources(&self, sources: impl IntoIterator<Item = (ColumnSource, Field)>) -> Projection {
+        let (sources, fields): (Vec<ColumnSource>, Vec<Field>) = sources.into_iter().unzip();
+        Projection { sources: sources.into(), schema: Arc::new(Schema::new(fields)), ..self.clone() }
     }
 
     /// Returns these columns, followed by `__tombstone`.
     pub(super) fn with_tombstones(&self) -> Projection {
         let fields = self.schema.fields().iter().map(|field| Field::clone(field));
-        self.with_slots(self.slots.iter().cloned().zip(fields).chain(optional_column(TOMBSTONE)))
+        self.with_sources(self.sources.iter().cloned().zip(fields).chain(optional_column(TOMBSTONE)))
     }
 
     /// Returns the column names, in order.
@@ -384,23 +392,23 @@ impl Projection {
         self.schema.fields().iter().map(|field| field.name().as_str())
     }
 
-    pub(crate) fn slots(&self) -> &[Slot] {
-        &self.slots
+    pub(crate) fn sources(&self) -> &[ColumnSource] {
+        &self.sources
     }
 
     /// Returns whether `column` is selected as it is in the record.
     pub fn contains(&self, column: Column) -> bool {
-        self.slots.contains(&Slot::Record(column))
+        self.sources.contains(&ColumnSource::Record(column))
     }
 
     /// Returns whether `__schema_id` or `__type` is selected.
     pub(crate) fn names_schemas(&self) -> bool {
-        self.slots.iter().any(|slot| matches!(slot, Slot::SchemaId | Slot::Type))
+        self.sources.iter().any(|source| matches!(source, ColumnSource::SchemaId | ColumnSource::Type))
     }
 
     /// Returns whether `__action` is selected.
     pub(crate) fn has_actions(&self) -> bool {
-        self.slots.contains(&Slot::Action)
+        self.sources.contains(&ColumnSource::Action)
     }
 
     /// Returns how to decode the keys or values, if a column needs it.
@@ -415,8 +423,11 @@ impl Projection {
 
     /// Returns how to collect the keys or the values. Bytes that are only decoded are not copied.
     pub(crate) fn layout_of(&self, column: Column) -> BytesLayout {
-        let mut own =
-            self.slots.iter().zip(self.schema.fields()).filter(|(slot, _)| **slot == Slot::Record(column));
+        let mut own = self
+            .sources
+            .iter()
+            .zip(self.schema.fields())
+            .filter(|(source, _)| **source == ColumnSource::Record(column));
         if own.all(|(_, field)| *field.data_type() == DataType::BinaryView) {
             BytesLayout::View
         } else {
@@ -431,24 +442,26 @@ impl Projection {
 }
 
 /// Returns the columns that replace the bytes of the keys or values.
-fn decoded_slots(part: Part, typed: &TypedValues) -> Vec<(Slot, Field)> {
+fn decoded_sources(part: Part, typed: &TypedValues) -> Vec<(ColumnSource, Field)> {
     let (names, error, raw) = match part {
         Part::Key => (vec![Column::Key.prefixed_name().to_owned()], KEY_ERROR, KEY_RAW),
         Part::Value => {
             (typed.fields.iter().map(|field| column_of_field(field.name())).collect(), VALUE_ERROR, VALUE_RAW)
         }
     };
-    let mut slots = Vec::new();
+    let mut sources = Vec::new();
     for (index, (field, name)) in typed.fields.iter().zip(names).enumerate() {
         let field = Field::clone(field).with_name(name);
-        slots.push((Slot::Field(part, index, Vec::new()), field));
+        sources.push((ColumnSource::Field(part, index, Vec::new()), field));
     }
-    slots.extend(optional_column(TYPE).filter(|_| typed.has_several_types));
+    if typed.has_several_types {
+        sources.extend(optional_column(TYPE));
+    }
     if typed.bad_rows == BadRows::Column {
-        slots.push((Slot::Error(part), Field::new(error, DataType::Utf8, true)));
-        slots.push((Slot::Raw(part), Field::new(raw, DataType::Binary, true)));
+        sources.push((ColumnSource::Error(part), Field::new(error, DataType::Utf8, true)));
+        sources.push((ColumnSource::Raw(part), Field::new(raw, DataType::Binary, true)));
     }
-    slots
+    sources
 }
 
 /// Returns the field at `path` and the indexes that lead to it. A name that contains a dot wins over a nested field.

@@ -13,7 +13,7 @@ use crate::formats::options::Envelope;
 use crate::formats::protobuf::Scratch;
 use crate::formats::resolver::Resolver;
 use crate::formats::writer::{Content, Writer};
-use crate::types::shape::Objects;
+use crate::types::shape::FieldShapes;
 use crate::values::datum::Datum;
 
 /// The name of a subject, and its lineage at some time.
@@ -21,7 +21,7 @@ pub(crate) type SubjectLineage = Arc<(String, Lineage)>;
 
 /// Fills columns as the decoder of a scan will, unless later records change the lineage.
 pub(super) struct SchemaRows {
-    /// A later version can bring defaults for these rows, so they only count if this is still the lineage in the end.
+    /// A later version can bring defaults for these rows, so they are only usable if the lineage does not change.
     pub(super) lineage: SubjectLineage,
     resolver: Resolver,
     scratch: Scratch,
@@ -34,7 +34,7 @@ impl SchemaRows {
     pub(super) fn new(
         resolver: &Resolver,
         fields: &Fields,
-        shapes: &Objects,
+        shapes: &FieldShapes,
         envelope: Option<Envelope>,
     ) -> SchemaRows {
         SchemaRows {
@@ -45,9 +45,10 @@ impl SchemaRows {
         }
     }
 
-    /// Adds a record like those before it, if it goes straight into the columns. Returns whether inference must see it.
+    /// Decodes a record of a known writer directly into the columns. Returns whether inference must examine it, or
+    /// `None` if it needs [`SchemaRows::add`].
     #[inline(always)]
-    pub(super) fn add_usual(
+    pub(super) fn add_directly(
         &mut self,
         writer: &Arc<Writer>,
         (bytes, length): (&[u8], usize),
@@ -76,7 +77,7 @@ impl SchemaRows {
         state: &mut RowState,
     ) -> Option<Content<'static>> {
         let (index, _) = self.resolver.resolve(writer).ok()?;
-        if let Some(has_invalid) = self.add_usual(writer, (bytes, length), row, state) {
+        if let Some(has_invalid) = self.add_directly(writer, (bytes, length), row, state) {
             return Some(Content::Consumed { has_invalid });
         }
         // Inference must see the digits of open decimals.

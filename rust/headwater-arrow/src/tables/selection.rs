@@ -1,4 +1,4 @@
-//! The columns that inference decodes on its way, and how they become those of the final schema.
+//! The rows that inference decodes for the following scan, and their conversion to the final schema.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,15 +14,16 @@ use super::fields::row_state::width;
 use super::inferred::Inferred;
 use super::names::{ALL_FIELDS, column_of_field};
 use super::options::TableOptions;
-use super::projection::{Column, Projection, Slot, optional_column};
+use super::projection::{Column, ColumnSource, Projection, optional_column};
 use super::requested_types::cast_column;
 use super::schema_rows::SubjectLineage;
 use super::{BadRows, TypedValues};
 use crate::formats::options::Part;
 use crate::types::maps::find_maps;
-use crate::types::shape::Objects;
+use crate::types::shape::FieldShapes;
 
-/// Only a decoder can tell whether rows with wider elements are too large for their records.
+/// Rows with wider list elements are decoded again, because only the decoder checks the size of a row against its
+/// record.
 const ELEMENT_BYTES_MAX: usize = 4 << 10;
 
 /// The columns that a reader will probably ask for. Their names may be unknown so far, and their case is ignored.
@@ -31,7 +32,7 @@ pub(crate) struct Selection {
     /// In lower case; `None` for all fields.
     names: Option<BTreeSet<String>>,
     /// The columns that do not come from the value.
-    pub(crate) records: Vec<(Slot, Field)>,
+    pub(crate) records: Vec<(ColumnSource, Field)>,
 }
 
 impl Selection {
@@ -45,7 +46,9 @@ impl Selection {
         let records = Vec::from_iter(names.iter().filter_map(|name| optional_column(name)));
         let needs_decoder = table.decoding.key.is_some()
             && names.iter().any(|name| table.part_of(name) == Some(Part::Key))
-            || records.iter().any(|(slot, _)| matches!(slot, Slot::SchemaId | Slot::Type));
+            || records
+                .iter()
+                .any(|(source, _)| matches!(source, ColumnSource::SchemaId | ColumnSource::Type));
         let names = (!names.contains(ALL_FIELDS)).then_some(names);
         (table.infers(Part::Value) && !needs_decoder).then_some(Selection { names, records })
     }
@@ -61,12 +64,12 @@ impl Selection {
     /// Returns the selected fields, with the types that they would get if inference ended now.
     pub(crate) fn fields(&self, inferred: &Inferred) -> Fields {
         let published = inferred.published.as_ref().map(|[values, _]| &values.fields);
-        self.fields_of(&inferred.fields, published.unwrap_or(&Objects::default()))
+        self.fields_of(&inferred.fields, published.unwrap_or(&FieldShapes::default()))
     }
 
-    pub(super) fn fields_of(&self, shapes: &Objects, published: &Objects) -> Fields {
+    pub(super) fn fields_of(&self, shapes: &FieldShapes, published: &FieldShapes) -> Fields {
         let selected = shapes.0.iter().filter(|(name, _)| self.has_field(name));
-        let mut selected = Objects(selected.map(|(name, shape)| (name.clone(), shape.clone())).collect());
+        let mut selected = FieldShapes(selected.map(|(name, shape)| (name.clone(), shape.clone())).collect());
         find_maps(&mut selected, published);
         selected.fields(&DataType::Null)
     }
@@ -74,7 +77,7 @@ impl Selection {
 
 /// Rows that inference has decoded with the types that it knew at the time.
 #[derive(Clone, Debug)]
-pub(crate) struct EarlyRows {
+pub(crate) struct CachedRows {
     pub(crate) selection: Arc<Selection>,
     pub(crate) rows: usize,
     /// The columns of [`Selection::records`].
@@ -84,11 +87,11 @@ pub(crate) struct EarlyRows {
     pub(crate) columns: Vec<ArrayRef>,
     /// In order. All other rows are valid.
     pub(crate) malformed: Vec<MalformedRow>,
-    /// The lineage that has given them their names and defaults, if records had a schema.
+    /// The lineage from which the rows got their names and defaults, if the records had a schema.
     pub(crate) lineage: Option<SubjectLineage>,
 }
 
-/// A bad row whose value is no JSON object, so that all its fields are null.
+/// A bad row whose value is not a JSON object, so that all its fields are null.
 #[derive(Clone, Debug)]
 pub(crate) struct MalformedRow {
     pub(super) row: usize,
@@ -96,20 +99,20 @@ pub(crate) struct MalformedRow {
     pub(super) value: Vec<u8>,
 }
 
-impl EarlyRows {
+impl CachedRows {
     pub(crate) fn bytes(&self) -> usize {
         let malformed =
             self.malformed.iter().map(|bad| size_of_val(bad) + bad.reason.len() + bad.value.len());
         self.records.iter().chain(&self.columns).map(Array::get_array_memory_size).chain(malformed).sum()
     }
 
-    /// Returns `None` for each valid row.
+    /// Yields one item per row: its [`MalformedRow`], or `None` if it is valid.
     fn malformed_by_row(&self) -> impl Iterator<Item = Option<&MalformedRow>> {
         let mut malformed = self.malformed.iter().peekable();
         (0..self.rows).map(move |row| malformed.next_if(|bad| bad.row == row))
     }
 
-    /// Returns whether [`EarlyRows::to_batch`] gives what a decoder with this projection would.
+    /// Returns whether [`CachedRows::to_batch`] gives what a decoder with this projection would.
     pub(crate) fn fit(&self, projection: &Projection) -> bool {
         let fits_limit = projection.typed(Part::Value).is_none_or(|typed| {
             self.rows * typed.fields.iter().map(width).sum::<usize>() <= typed.decoding.limit.columns()
@@ -119,67 +122,76 @@ impl EarlyRows {
         if !self.malformed.is_empty() && !projection.typed(Part::Value).is_some_and(takes_bad_rows) {
             return false;
         }
+        // Converting zero rows checks the types without doing the work.
         let empty = |columns: &[ArrayRef]| columns.iter().map(|column| column.slice(0, 0)).collect();
-        let sample = EarlyRows {
+        let no_rows = CachedRows {
             rows: 0,
             records: empty(&self.records),
             columns: empty(&self.columns),
             ..self.clone()
         };
-        let has_lineage = self.lineage.as_deref().zip(projection.typed(Part::Value)).is_none_or(
-            |((subject, own), typed)| {
-                typed.lineages.as_ref().and_then(|lineages| lineages.get(subject)) == Some(own)
-            },
-        );
+        let has_same_lineage = match (self.lineage.as_deref(), projection.typed(Part::Value)) {
+            (Some((subject, lineage)), Some(typed)) => {
+                typed.lineages.as_ref().and_then(|lineages| lineages.get(subject)) == Some(lineage)
+            }
+            _ => true,
+        };
         fits_limit
-            && has_lineage
+            && has_same_lineage
             && projection.typed(Part::Key).is_none()
-            && sample.to_batch(projection).is_some()
+            && no_rows.to_batch(projection).is_some()
     }
 
     /// Returns the rows with the columns of `projection`; `None` if one is missing, or its type has widened.
     pub(crate) fn to_batch(&self, projection: &Projection) -> Option<RecordBatch> {
         let limit = projection.typed(Part::Value).map_or(0, |typed| typed.decoding.limit.columns());
-        let mut completion = Completion { element_bytes_left: limit / 2 };
-        let column = |(slot, field): (&Slot, &Arc<Field>)| match slot {
-            Slot::Field(Part::Value, index, nested) => {
+        let mut padding = NullPadding { element_bytes_left: limit / 2 };
+        let column = |(source, field): (&ColumnSource, &Arc<Field>)| match source {
+            ColumnSource::Field(Part::Value, index, nested) => {
                 let whole = &projection.typed(Part::Value)?.fields[*index];
-                let is_known = self.selection.has_field(whole.name());
-                let column =
-                    is_known.then(|| completion.field(&self.fields, &self.columns, whole, self.rows))??;
+                if !self.selection.has_field(whole.name()) {
+                    return None;
+                }
+                let column = padding.field(&self.fields, &self.columns, whole, self.rows)?;
                 let column = nested.iter().fold(&column, |column, index| column.as_struct().column(*index));
                 cast_column(column.clone(), field.data_type()).ok()
             }
-            Slot::Error(Part::Value) | Slot::Raw(Part::Value) if self.malformed.is_empty() => {
+            ColumnSource::Error(Part::Value) | ColumnSource::Raw(Part::Value)
+                if self.malformed.is_empty() =>
+            {
                 Some(new_null_array(field.data_type(), self.rows))
             }
-            Slot::Error(Part::Value) => {
+            ColumnSource::Error(Part::Value) => {
                 let reasons = StringArray::from_iter(self.malformed_by_row().map(|bad| Some(&bad?.reason)));
                 cast_column(Arc::new(reasons), field.data_type()).ok()
             }
-            Slot::Raw(Part::Value) => {
+            ColumnSource::Raw(Part::Value) => {
                 let values = BinaryArray::from_iter(self.malformed_by_row().map(|bad| Some(&bad?.value)));
                 cast_column(Arc::new(values), field.data_type()).ok()
             }
             other => {
-                let index = self.selection.records.iter().position(|(slot, _)| slot == other)?;
+                let index = self.selection.records.iter().position(|(source, _)| source == other)?;
                 cast_column(self.records[index].clone(), field.data_type()).ok()
             }
         };
-        let columns =
-            projection.slots().iter().zip(projection.schema().fields()).map(column).collect::<Option<_>>()?;
+        let columns = projection
+            .sources()
+            .iter()
+            .zip(projection.schema().fields())
+            .map(column)
+            .collect::<Option<_>>()?;
         let options = RecordBatchOptions::new().with_row_count(Some(self.rows));
         RecordBatch::try_new_with_options(projection.schema().clone(), columns, &options).ok()
     }
 }
 
-/// Gives columns the fields that their rows did not have.
-struct Completion {
+/// Extends cached columns to their final types, with nulls for the fields that appeared later.
+struct NullPadding {
     /// The memory for the elements of the lists and maps that change.
     element_bytes_left: usize,
 }
 
-impl Completion {
+impl NullPadding {
     /// Returns the column of `wanted` among these, with nulls for the fields that had no values.
     fn field(
         &mut self,
@@ -195,13 +207,14 @@ impl Completion {
     }
 
     fn column(&mut self, field: &Field, column: &ArrayRef, wanted: &Field) -> Option<ArrayRef> {
-        let (rows, nulls) = (column.len(), column.nulls().cloned());
+        let rows = column.len();
+        let nulls = column.nulls().cloned();
         Some(match (field.data_type(), wanted.data_type()) {
             _ if field == wanted => column.clone(),
             (DataType::Null, data_type) => new_null_array(data_type, rows),
-            (DataType::Struct(own), DataType::Struct(all)) => {
+            (DataType::Struct(cached), DataType::Struct(all)) => {
                 let inner =
-                    all.iter().map(|field| self.field(own, column.as_struct().columns(), field, rows));
+                    all.iter().map(|field| self.field(cached, column.as_struct().columns(), field, rows));
                 Arc::new(StructArray::try_new(all.clone(), inner.collect::<Option<_>>()?, nulls).ok()?)
             }
             // So far there was only `{}`.
@@ -209,14 +222,15 @@ impl Completion {
                 let inner = all.iter().map(|field| new_null_array(field.data_type(), rows));
                 Arc::new(StructArray::try_new(all.clone(), inner.collect(), nulls).ok()?)
             }
-            (DataType::List(own), DataType::List(item)) => {
+            (DataType::List(cached), DataType::List(item)) => {
                 let lists = column.as_list::<i32>();
-                let elements = self.elements(own, lists.values(), item)?;
+                let elements = self.elements(cached, lists.values(), item)?;
                 Arc::new(ListArray::try_new(item.clone(), lists.offsets().clone(), elements, nulls).ok()?)
             }
-            (DataType::Map(own, _), DataType::Map(pair, _)) => {
-                let (maps, offsets) = (column.as_map(), column.as_map().offsets().clone());
-                let entries = self.elements(own, &(Arc::new(maps.entries().clone()) as ArrayRef), pair)?;
+            (DataType::Map(cached, _), DataType::Map(pair, _)) => {
+                let maps = column.as_map();
+                let offsets = column.as_map().offsets().clone();
+                let entries = self.elements(cached, &(Arc::new(maps.entries().clone()) as ArrayRef), pair)?;
                 Arc::new(
                     MapArray::try_new(pair.clone(), offsets, entries.as_struct().clone(), nulls, false)
                         .ok()?,

@@ -21,13 +21,13 @@ use crate::formats::debezium::ADDED_FIELDS;
 use crate::formats::framing::{SchemaHeader, framing_hint};
 use crate::formats::options::{Decoding, Envelope, Part};
 use crate::formats::protobuf::Scratch;
-use crate::formats::reader::Reader;
-use crate::formats::resolver::Resolver;
+use crate::formats::reader::{Reader, ReaderVersion};
+use crate::formats::resolver::{Resolver, ResolverVersion};
 use crate::formats::schemas::RegistryFailure;
 use crate::formats::writer::Content;
 use crate::types::comparison::Comparison;
 use crate::types::guard::Guard;
-use crate::types::shape::{FIELDS_MAX, Objects, Survey};
+use crate::types::shape::{FIELDS_MAX, FieldShapes, ShapeReadState};
 use crate::types::warnings::{SAMPLE_RECORDS, encoded_decimals};
 use crate::types::widening::clear_misfits;
 use crate::values::datum::Datum;
@@ -95,7 +95,11 @@ impl<T: Into<Explanation>> From<T> for Undecodable {
 
 /// Changes whenever a decoder may decode a record differently, or report something else about it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Version((usize, Option<bool>), (usize, bool), usize);
+pub(crate) struct Version {
+    reader: ReaderVersion,
+    resolver: ResolverVersion,
+    warnings: usize,
+}
 
 /// A sequence of nullable values.
 pub(super) trait Values {
@@ -124,8 +128,8 @@ pub(super) fn values_of(column: &dyn Array) -> &dyn Values {
 
 impl ValueDecoder {
     pub(crate) fn new(typed: &TypedValues, part: Part, extras: Extras) -> ValueDecoder {
-        let (reader, known) =
-            (Reader::new(&typed.decoding, part, true), typed.lineages.clone().unwrap_or_default());
+        let reader = Reader::new(&typed.decoding, part, true);
+        let known = typed.lineages.clone().unwrap_or_default();
         let place = (&Arc::default(), part);
         let resolver =
             Resolver::new(&typed.decoding, place, &known, Some(&typed.fields), typed.guard.clone());
@@ -170,7 +174,11 @@ impl ValueDecoder {
     }
 
     pub(crate) fn version(&self) -> Version {
-        Version(self.reader.version(), self.resolver.version(), self.typed.decoding.warnings.version())
+        Version {
+            reader: self.reader.version(),
+            resolver: self.resolver.version(),
+            warnings: self.typed.decoding.warnings.version(),
+        }
     }
 
     /// Begins a batch with some of `values`, which are bytes.
@@ -194,7 +202,7 @@ impl ValueDecoder {
         })
     }
 
-    /// Adds a value that has the schema of one before it, if it goes straight into the columns. Returns its action.
+    /// Decodes a value directly into the columns if its schema is already known. Returns its action.
     #[inline(always)]
     fn read_recognized(
         &mut self,
@@ -236,13 +244,15 @@ impl ValueDecoder {
         {
             return Err(Undecodable::Row(reason));
         }
-        let (mut failure, envelope) = (None, self.envelope_of_actions());
+        let mut registry_failure = None;
+        let envelope = self.envelope_of_actions();
         let found = self.reader.read_with(value, header, &mut |writer, bytes| {
-            let index = match writer.skippable_fields() {
-                Some(_) => Some(
-                    self.resolver.resolve(writer).map_err(|reason| failure.insert(reason).to_string())?.0,
-                ),
-                None => self.resolver.find(writer),
+            let index = if writer.skippable_fields().is_some() {
+                let resolved = self.resolver.resolve(writer);
+                let (index, _) = resolved.map_err(|reason| registry_failure.insert(reason).to_string())?;
+                Some(index)
+            } else {
+                self.resolver.find(writer)
             };
             let Some(resolved) = index.map(|index| self.resolver.get(index)) else {
                 return writer.decode(bytes);
@@ -256,8 +266,8 @@ impl ValueDecoder {
                 None => writer.decode_only(bytes, &resolved.skipped),
             }
         });
-        let found =
-            found.map_err(|reason| failure.map_or(Undecodable::Row(reason), Undecodable::Registry))?;
+        let found = found
+            .map_err(|reason| registry_failure.map_or(Undecodable::Row(reason), Undecodable::Registry))?;
         if let (Some(types), (content, Some(writer))) = (types, &found) {
             let name = writer.record_type(content);
             state.add_bytes(name.map_or(0, str::len))?;
@@ -277,7 +287,7 @@ impl ValueDecoder {
         }
         let action = Action::of(&found.0, found.1.map(Arc::as_ref), envelope);
         if let Content::Json(text) = &found.0 {
-            // Its strings do not count, so this must if the record was compressed.
+            // JSON strings are normally covered by the size of the record, so add what decompression has gained.
             state.add_bytes(text.len().saturating_sub(value.len()))?;
         }
         let is_rewritten = matches!(found.0, Content::Json(Cow::Owned(_)));
@@ -292,11 +302,11 @@ impl ValueDecoder {
                     guard.compare(&text, &columns.found, &mut self.comparison);
                     state.problems.add_others(&mut self.comparison.problems);
                     // A column converts some values that do not fit, such as a number to a time.
-                    if let Some(fitting) = self.comparison.without_misfits(&text) {
+                    if let Some(without_misfits) = self.comparison.without_misfits(&text) {
                         columns.truncate(rows);
-                        let again = &mut RowState::default();
-                        again.begin(value.len(), self.typed.decoding.limit);
-                        columns.read(&mut Json::new(&fitting), again).map_err(String::from)?;
+                        let retry_state = &mut RowState::default();
+                        retry_state.begin(value.len(), self.typed.decoding.limit);
+                        columns.read(&mut Json::new(&without_misfits), retry_state).map_err(String::from)?;
                     }
                 }
             }
@@ -316,7 +326,7 @@ impl ValueDecoder {
                         None => state.problems.add(name, reason.clone()),
                     }
                 }
-                // A record with a schema has all its fields, so each null is its own.
+                // A record with a schema has no absent fields, so every null was written explicitly.
                 state.originals.has_nulls = true;
                 columns.put(names, fields, state);
             }
@@ -417,7 +427,7 @@ impl RowsInProgress<'_> {
         let reason: Explanation = match action {
             Ok(_) if state.problems.is_empty() => return Ok(self.width + state.bytes),
             Ok(_) => state.problems.to_string().into(),
-            Err(failure @ Undecodable::Registry(_)) => return Err(failure),
+            Err(registry_failure @ Undecodable::Registry(_)) => return Err(registry_failure),
             Err(Undecodable::Row(reason)) => {
                 if columns.rows() > row {
                     columns.truncate(row);
@@ -430,7 +440,8 @@ impl RowsInProgress<'_> {
         if decoder.typed.bad_rows == BadRows::Fail {
             return Err(Undecodable::Row(reason));
         }
-        let (reason, good_rows) = (String::from(reason), row - self.errors.len());
+        let reason = String::from(reason);
+        let good_rows = row - self.errors.len();
         self.errors.append_nulls(good_rows);
         self.errors.append_value(&reason);
         self.raw.append_nulls(good_rows);
@@ -441,23 +452,23 @@ impl RowsInProgress<'_> {
     /// Warns of chosen fields that have no values in `columns`, and that the records in `rows` do not have.
     fn check_spelling(&mut self, columns: &[ArrayRef], rows: Range<usize>) {
         let ValueDecoder { typed, reader, resolver, part, .. } = &mut *self.decoder;
-        let mut suspects = typed.decoding.warnings.suspects(&typed.fields, columns, &[]);
+        let mut empty_fields = typed.decoding.warnings.empty_fields(&typed.fields, columns, &[]);
         let may_lack_events = typed.decoding.envelope == Some(Envelope::Changes);
-        suspects.retain(|(path, _)| {
+        empty_fields.retain(|(path, _)| {
             !(resolver.has_column(path) || may_lack_events && ADDED_FIELDS.contains(&path[0]))
         });
-        if suspects.is_empty() {
+        if empty_fields.is_empty() {
             return;
         }
-        let (mut seen, mut count) = (resolver.declared.clone(), 0);
+        let mut seen = resolver.declared.clone();
+        let mut count = 0;
         for (row, value) in rows.filter_map(|row| Some((row, self.values.get(row)?))).take(SAMPLE_RECORDS) {
             match reader.read(value, self.headers.and_then(|headers| schema_header(headers, row, *part))) {
                 Ok((Content::Json(text), writer)) if seen.count() <= FIELDS_MAX => {
                     seen.merge(writer.and_then(|writer| writer.fields.clone()).unwrap_or_default());
-                    seen.merge(
-                        Objects::read(&mut Json::new(&text), 0, &mut Survey::new(typed.decoding.limit))
-                            .unwrap_or_default(),
-                    );
+                    let mut read_state = ShapeReadState::new(typed.decoding.limit);
+                    let fields = FieldShapes::read(&mut Json::new(&text), 0, &mut read_state);
+                    seen.merge(fields.unwrap_or_default());
                     count += 1;
                 }
                 // A schema lists all fields, so one record is enough.
@@ -465,7 +476,9 @@ impl RowsInProgress<'_> {
                 Err(_) => {}
             }
         }
-        suspects.iter().for_each(|suspect| typed.decoding.warnings.check(part.name(), suspect, &seen, count));
+        for empty_field in &empty_fields {
+            typed.decoding.warnings.check(part.name(), empty_field, &seen, count);
+        }
     }
 
     /// Warns if a value has none of the chosen fields because they are inside an envelope. Recognition only sees a
@@ -492,7 +505,8 @@ impl RowsInProgress<'_> {
     /// Ends the batch, whose values were those with the indexes `rows`.
     pub(crate) fn finish(mut self, rows: Range<usize>) -> Result<Decoded, ArrowError> {
         self.leave_topic();
-        let (count, columns) = (rows.len(), self.columns.finish()?);
+        let count = rows.len();
+        let columns = self.columns.finish()?;
         if self.decoder.typed.bad_rows == BadRows::Column {
             self.raw.append_nulls(count - self.errors.len());
             self.errors.append_nulls(count - self.errors.len());
@@ -536,7 +550,8 @@ impl RowsInProgress<'_> {
 
 /// Adds a row with the general path. The error says why the text is no object, and does not depend on the columns.
 pub(super) fn read_object(text: &[u8], columns: &mut Row, state: &mut RowState) -> Result<(), Explanation> {
-    let (mut json, rows) = (Json::new(text), columns.rows());
+    let mut json = Json::new(text);
+    let rows = columns.rows();
     let read =
         columns.read(&mut json, state).and_then(|()| json.end().inspect_err(|_| columns.truncate(rows)));
     read.map_err(|malformed| Explanation::new(format!("not a JSON object: {malformed}"), framing_hint(text)))

@@ -17,9 +17,9 @@ use crate::types::{ddl, type_names};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValueSchema {
     pub(crate) fields: Fields,
-    /// Only for inferred fields.
+    /// Checks records that inference has not seen. Only inferred schemas have one.
     pub(crate) guard: Option<Guard>,
-    /// Only for inferred fields.
+    /// Maps the fields of schema versions to columns. Only inferred schemas have lineages.
     pub(crate) lineages: Option<Arc<Lineages>>,
     /// Whether inference has seen a bad record.
     pub(crate) has_seen_bad: bool,
@@ -52,7 +52,9 @@ impl ValueSchema {
 
     /// Returns an inferred schema that leaves out new fields with a warning, instead of making their records bad.
     pub(crate) fn allowing_new_fields(mut self) -> ValueSchema {
-        self.guard.iter_mut().for_each(|guard| guard.allows_new_fields = true);
+        if let Some(guard) = &mut self.guard {
+            guard.allows_new_fields = true;
+        }
         self
     }
 

@@ -7,7 +7,7 @@ use arrow_schema::DataType;
 use base64::prelude::{BASE64_STANDARD, Engine};
 
 use super::problems::Problems;
-use super::shape::{Objects, Shape};
+use super::shape::{FieldShapes, Shape};
 use super::warnings::Warnings;
 use crate::values::decimal::Decimal;
 use crate::values::iso_times::{Times, date};
@@ -55,15 +55,18 @@ impl Comparison {
 
     /// Returns the compared text with nulls for the values that do not fit; `None` if all fit.
     pub(crate) fn without_misfits(&self, text: &[u8]) -> Option<Vec<u8>> {
-        self.misfits.first()?;
-        let (mut kept, mut start) = (Vec::with_capacity(text.len()), 0);
+        if self.misfits.is_empty() {
+            return None;
+        }
+        let mut cleared = Vec::with_capacity(text.len());
+        let mut start = 0;
         for misfit in &self.misfits {
-            kept.extend_from_slice(&text[start..misfit.start]);
-            kept.extend_from_slice(b"null");
+            cleared.extend_from_slice(&text[start..misfit.start]);
+            cleared.extend_from_slice(b"null");
             start = misfit.end;
         }
-        kept.extend_from_slice(&text[start..]);
-        Some(kept)
+        cleared.extend_from_slice(&text[start..]);
+        Some(cleared)
     }
 
     /// Compares the value of a known field.
@@ -73,8 +76,10 @@ impl Comparison {
         shape: &Shape,
         json: &mut Json<'_>,
     ) -> Result<(), Malformed> {
-        let (known, parent) = (self.problems.len(), self.path.len());
-        let (enclosing, start) = (self.misfits.len(), json.position());
+        let known = self.problems.len();
+        let parent = self.path.len();
+        let enclosing = self.misfits.len();
+        let start = json.position();
         if self.new_fields.is_some() {
             self.path.extend([".", name]);
         }
@@ -101,7 +106,7 @@ impl Comparison {
         self.path.truncate(parent);
     }
 
-    /// Notes if a name occurs twice in the object whose fields begin at `start` in `found`.
+    /// Sets `is_new` if a name occurs twice in the object whose fields begin at `start` in `found`.
     fn check_unique(&mut self, start: usize) {
         let found = &mut self.found[start..];
         if !found.is_sorted_by(|one, next| one.0 < next.0) {
@@ -111,10 +116,11 @@ impl Comparison {
     }
 }
 
-impl Objects {
+impl FieldShapes {
     /// Compares a value with the shape. With `is_partial`, fields that the shape does not have are no problem.
     pub(crate) fn compare_value(&self, value: &[u8], is_partial: bool, result: &mut Comparison) {
-        (result.is_new, result.has_invalid_text) = (false, false);
+        result.is_new = false;
+        result.has_invalid_text = false;
         result.clear();
         let mut json = Json::new(value);
         result.is_new |= self.compare(&mut json, is_partial, result).and_then(|()| json.end()).is_err();
@@ -134,7 +140,7 @@ impl Objects {
             if let Some((index, name, shape)) = self.find(name, guess) {
                 guess = index + 1;
                 result.found.push((index, json.position()));
-                if !shape.skip_usual(json) {
+                if !shape.skip_if_covered(json) {
                     result.compare_field(name, shape, json)?;
                 }
             } else {
@@ -169,14 +175,15 @@ impl Objects {
 impl Shape {
     /// Reads the next value. Returns whether it is valid and adds nothing to the shape.
     pub(crate) fn covers(&self, json: &mut Json<'_>, result: &mut Comparison) -> bool {
-        (result.is_new, result.has_invalid_text) = (false, false);
+        result.is_new = false;
+        result.has_invalid_text = false;
         result.clear();
         self.compare(json, result) == Ok(None) && result.is_covered()
     }
 
     /// Skips the next value if it has a common form and adds nothing to the shape. Returns whether it did.
     #[inline]
-    fn skip_usual(&self, json: &mut Json<'_>) -> bool {
+    fn skip_if_covered(&self, json: &mut Json<'_>) -> bool {
         match self {
             Shape::Number(numbers) => json.skip_with(|rest| {
                 let (number, end) = Decimal::parse(rest, 0)?;
@@ -217,9 +224,10 @@ impl Shape {
                 result.is_new |= objects.fields.compare_nested(json, result)? > objects.keys_max;
                 return Ok(None);
             }
-            _ if self.skip_usual(json) => return Ok(None),
+            _ if self.skip_if_covered(json) => return Ok(None),
             Shape::Map(value) if let Some(mut more) = json.open_object() => {
-                let (mut misfit, enclosing) = (None, result.found.len());
+                let mut misfit = None;
+                let enclosing = result.found.len();
                 while more {
                     let key = json.name()?.resolve();
                     result.is_new |= key.is_err();

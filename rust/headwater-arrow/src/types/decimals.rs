@@ -2,20 +2,20 @@
 
 use arrow_schema::DataType;
 
-use super::shape::{Objects, Shape};
+use super::shape::{FieldShapes, Shape};
 use crate::values::datum::Datum;
 use crate::values::numbers::Numbers;
 use crate::values::scalar::Scalar;
 
-impl Objects {
+impl FieldShapes {
     /// Returns the shapes of those decimals in a record that would change their field; `None` if there are none.
-    pub(crate) fn wider_decimals(&self, record: &Datum<'_>) -> Option<Objects> {
+    pub(crate) fn wider_decimals(&self, record: &Datum<'_>) -> Option<FieldShapes> {
         let Datum::Record(names, values) = record else { return None };
         let wider = names.iter().zip(values).filter_map(|(name, value)| {
             let shape = self.0.get(name)?.wider_decimals(value)?;
             Some((name.clone(), shape))
         });
-        Some(Objects(wider.collect())).filter(|fields| !fields.0.is_empty())
+        Some(FieldShapes(wider.collect())).filter(|fields| !fields.0.is_empty())
     }
 }
 
@@ -64,7 +64,7 @@ impl Shape {
     }
 
     /// Returns the shape of a field that has both a `declared` type and `numbers`.
-    pub(super) fn of_numbers_beside(declared: Scalar, numbers: Numbers) -> Shape {
+    pub(super) fn of_declared_and_numbers(declared: Scalar, numbers: Numbers) -> Shape {
         use Scalar::{Decimal, Double, Float, Int, Long};
         let found = match (declared, numbers.data_type()) {
             // A declared type would hide that digits are lost.

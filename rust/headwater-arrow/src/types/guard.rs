@@ -5,15 +5,15 @@ use std::sync::Arc;
 use arrow_schema::{DataType, Fields};
 
 use super::comparison::Comparison;
-use super::shape::{Objects, Shape, Undeclared};
+use super::shape::{FieldShapes, Shape, Undeclared};
 use super::type_names;
 use super::warnings::Warnings;
 use crate::values::json::Json;
 
-/// The check that an inferred schema holds a value that the inference has not seen.
+/// Checks that an inferred schema can hold the values that inference has not seen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Guard {
-    fields: Arc<Objects>,
+    fields: Arc<FieldShapes>,
     /// Whether the user has selected some fields, so that the values of the others do not matter.
     pub(crate) is_partial: bool,
     /// Whether these are the columns of a table, which also take the values of another declared type that fit them.
@@ -23,13 +23,13 @@ pub(crate) struct Guard {
 }
 
 impl Guard {
-    pub(crate) fn new(fields: Objects) -> Guard {
+    pub(crate) fn new(fields: FieldShapes) -> Guard {
         Guard { fields: Arc::new(fields), is_partial: false, is_table: false, allows_new_fields: false }
     }
 
     /// Returns the widest shapes that have the guarded types. A value that adds nothing to them passes the guard.
-    pub(crate) fn widest(&self) -> Objects {
-        let mut fields = Objects::clone(&self.fields);
+    pub(crate) fn widest(&self) -> FieldShapes {
+        let mut fields = FieldShapes::clone(&self.fields);
         fields.visit(&|shape| match shape {
             Shape::Number(numbers) => *numbers = numbers.of_same_type(),
             Shape::Undeclared(objects) => objects.keys_max = usize::MAX,
@@ -47,22 +47,22 @@ impl Guard {
     /// Returns a guard that only checks `selected`, which are some of its fields. It has them in this order.
     pub(crate) fn only(&self, selected: &Fields) -> Guard {
         let shape = |name: &String| (name.clone(), self.fields.0.get(name).cloned().unwrap_or(Shape::Json));
-        let fields = Objects(selected.iter().map(|field| shape(field.name())).collect());
+        let fields = FieldShapes(selected.iter().map(|field| shape(field.name())).collect());
         Guard { fields: Arc::new(fields), is_partial: true, ..self.clone() }
     }
 
     /// Returns the names of the fields of a schema that the inferred types cannot hold, with the reasons.
-    pub(crate) fn misfits(&self, declared: &Objects, warnings: &Warnings) -> Vec<(String, String)> {
+    pub(crate) fn misfits(&self, declared: &FieldShapes, warnings: &Warnings) -> Vec<(String, String)> {
         let reason = |(name, shape): (&String, &Shape)| {
             let known = self.fields.0.get(name);
             if known.is_none() && self.is_partial {
                 return None;
             }
-            let kept = self.allows_new_fields.then(|| shape.without_new_fields(known, name, warnings));
+            let known_part = self.allows_new_fields.then(|| shape.without_new_fields(known, name, warnings));
             let Some(known) = known else {
-                return kept.is_none().then(|| " is not in the inferred schema".to_owned());
+                return known_part.is_none().then(|| " is not in the inferred schema".to_owned());
             };
-            let shape = kept.as_ref().unwrap_or(shape);
+            let shape = known_part.as_ref().unwrap_or(shape);
             let [own, inferred, both] = [shape, known, &known.clone().merge(shape.clone())]
                 .map(|shape| type_names::of_field(&shape.field(name, &DataType::Null)));
             (inferred != both).then(|| format!(": expected {inferred}, got {own}"))
@@ -107,12 +107,12 @@ impl Shape {
                 Shape::Object(own),
                 Some(Shape::Object(fields) | Shape::Undeclared(Undeclared { fields, .. })),
             ) => {
-                let kept = own.0.iter().filter_map(|(name, shape)| {
+                let known_part = own.0.iter().filter_map(|(name, shape)| {
                     let known = fields.0.get(name);
                     let shape = shape.without_new_fields(known, &format!("{path}.{name}"), warnings);
                     known.map(|_| (name.clone(), shape))
                 });
-                Shape::Object(Objects(kept.collect()))
+                Shape::Object(FieldShapes(known_part.collect()))
             }
             _ => self.clone(),
         }

@@ -8,7 +8,7 @@
 use arrow_schema::{DataType, Field, Fields};
 
 use super::ddl;
-use super::shape::{DEPTH_MAX, LIST_DEPTH, Objects, Shape};
+use super::shape::{DEPTH_MAX, FieldShapes, LIST_DEPTH, Shape};
 use crate::values::encoding::is_json;
 use crate::values::iso_times::Times;
 use crate::values::numbers::Numbers;
@@ -20,18 +20,19 @@ pub(crate) const TYPES_HEADER: &str = "headwater.types";
 const HEADER_BYTES_MAX: usize = 64 << 10;
 
 /// Returns the fields that a header names; `None` if it is invalid.
-pub(crate) fn shapes(header: &[u8]) -> Option<Objects> {
+pub(crate) fn shapes(header: &[u8]) -> Option<FieldShapes> {
     let is_usable = header.len() <= HEADER_BYTES_MAX && !header.contains(&0);
     let text = str::from_utf8(header).ok().filter(|_| is_usable)?;
     Some(objects(&ddl::schema(text).ok()?, 1))
 }
 
-fn objects(fields: &Fields, depth: usize) -> Objects {
+fn objects(fields: &Fields, depth: usize) -> FieldShapes {
     let named = fields.iter().filter(|field| !ddl::is_rest(field));
-    Objects(named.map(|field| (field.name().clone(), shape(field, depth))).collect())
+    FieldShapes(named.map(|field| (field.name().clone(), shape(field, depth))).collect())
 }
 
-/// Returns the shape of an example for the types that JSON shows, so that records without the header get the same.
+/// Returns the shape of a field. Types that JSON can express get the shape of an example value, so that records without
+/// the header lead to the same shape.
 fn shape(field: &Field, depth: usize) -> Shape {
     let number = |example: &[u8]| Numbers::of(example).map_or(Shape::Null, Shape::Number);
     let time = |example: &[u8]| Times::of(example).map_or(Shape::Null, Shape::Time);

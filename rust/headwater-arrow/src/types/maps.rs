@@ -1,11 +1,11 @@
 //! Decides which JSON objects are maps, because their keys are data and not the names of fields.
 //!
-//! There are three signs, of which an object needs two: it has many different keys, each record has only a small part
+//! An object is a map if it meets two of three criteria: it has many different keys, each record has only a small part
 //! of them, and one type holds all their values. The decision waits for the end of an inference, so that the order of
 //! the records does not matter, unless the fields exceed their limit before. A map stays a map. A struct of an exported
 //! table stays a struct, but gets no further fields once its keys turn out to be data.
 
-use super::shape::{FIELDS_MAX, Objects, Shape, Undeclared};
+use super::shape::{FIELDS_MAX, FieldShapes, Shape, Undeclared};
 
 /// More different keys than this are many. DuckDB has the same threshold.
 const MANY_KEYS: usize = 200;
@@ -39,7 +39,7 @@ impl Undeclared {
 
 /// Returns whether the keys of whole records take so many columns that they are probably data. A record is never a map,
 /// because its few real fields would lose their columns.
-pub(crate) fn has_data_keys(fields: &Objects) -> bool {
+pub(crate) fn has_data_keys(fields: &FieldShapes) -> bool {
     fields.0.len() > MANY_KEYS && fields.count() > FIELDS_MAX / 4
 }
 
@@ -47,7 +47,7 @@ fn is_sparse(keys: usize, keys_max: usize) -> bool {
     keys > keys_max.saturating_mul(SPARSE_FACTOR)
 }
 
-/// Returns whether two of the three signs hold.
+/// Returns whether two of the three criteria for a map are met.
 fn is_data(are_many: bool, is_sparse: bool, values: impl FnOnce() -> Shape) -> bool {
     match (are_many, is_sparse) {
         (true, true) => true,
@@ -60,9 +60,9 @@ fn has_mixed(shape: &Shape) -> bool {
     shape.is_mixed() || shape.inner().is_some_and(|fields| fields.0.values().any(has_mixed))
 }
 
-/// Turns the objects whose keys are data into maps, except for the `published` ones. While there are too many fields,
-/// those with the most keys follow.
-pub(crate) fn find_maps(fields: &mut Objects, published: &Objects) {
+/// Turns the objects whose keys are data into maps, except for the `published` ones. If there are still too many
+/// fields, the objects with the most keys become maps too.
+pub(crate) fn find_maps(fields: &mut FieldShapes, published: &FieldShapes) {
     convert(fields, published, &Undeclared::is_map);
     let mut keys_max = FIELDS_MAX;
     while keys_max > SPARSE_FACTOR && fields.count() > FIELDS_MAX {
@@ -71,7 +71,7 @@ pub(crate) fn find_maps(fields: &mut Objects, published: &Objects) {
     }
 }
 
-fn convert(fields: &mut Objects, published: &Objects, is_map: &dyn Fn(&Undeclared) -> bool) {
+fn convert(fields: &mut FieldShapes, published: &FieldShapes, is_map: &dyn Fn(&Undeclared) -> bool) {
     for (name, shape) in &mut fields.0 {
         let stored = published.0.get(name).and_then(Shape::inner).filter(|stored| !stored.0.is_empty());
         match (stored, shape.inner_mut()) {

@@ -8,12 +8,12 @@ use arrow_schema::{DataType, Field, Fields};
 use super::ddl::{is_rest, rest};
 use super::fields::ValueSchemaError;
 use super::retype::map_types;
-use super::shape::{Chosen, DEPTH_MAX, LIST_DEPTH, Objects, Shape, Undeclared};
+use super::shape::{Chosen, DEPTH_MAX, FieldShapes, LIST_DEPTH, Shape, Undeclared};
 use super::warnings::is_similar;
 
 /// The fields that the user has fixed, if the others are inferred.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PartialSchema(pub(crate) Objects);
+pub struct PartialSchema(pub(crate) FieldShapes);
 
 impl PartialSchema {
     /// Returns the field that stands for all others.
@@ -27,11 +27,11 @@ impl PartialSchema {
     }
 }
 
-fn objects(fields: &Fields, depth: usize) -> Result<Option<Objects>, ValueSchemaError> {
+fn objects(fields: &Fields, depth: usize) -> Result<Option<FieldShapes>, ValueSchemaError> {
     if !fields.iter().any(is_rest) {
         return Ok(None);
     }
-    let mut objects = Objects::default();
+    let mut objects = FieldShapes::default();
     for field in fields.iter().filter(|field| !is_rest(field)) {
         if objects.0.contains_key(field.name()) {
             return Err(ValueSchemaError::Twice { name: field.name().clone() });
@@ -64,10 +64,10 @@ fn partial_shape(data_type: &DataType, depth: usize) -> Result<Option<Shape>, Va
     })
 }
 
-impl Objects {
+impl FieldShapes {
     /// Fixes the fields that `other` has fixed. An earlier read may have fixed others: they are inferred again, unless
     /// a table has stored them (`is_published`).
-    pub(crate) fn choose(&mut self, other: &Objects, is_published: bool) {
+    pub(crate) fn choose(&mut self, other: &FieldShapes, is_published: bool) {
         self.0.retain(|name, shape| {
             if other.0.get(name).is_some_and(Shape::has_chosen) {
                 return true;

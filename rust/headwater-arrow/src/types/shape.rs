@@ -57,7 +57,8 @@ pub(crate) enum Shape {
     Json,
     List(Box<Shape>),
     /// A record that a schema declares.
-    Object(Objects),
+    Object(FieldShapes),
+    /// A JSON object that no schema declares.
     Undeclared(Undeclared),
     /// A type that a schema declares.
     Declared(Scalar),
@@ -69,16 +70,16 @@ pub(crate) enum Shape {
 /// The fields of objects, in the order in which they first appear.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<(String, Shape)>", into = "Vec<(String, Shape)>")]
-pub(crate) struct Objects(pub(crate) IndexMap<String, Shape>);
+pub(crate) struct FieldShapes(pub(crate) IndexMap<String, Shape>);
 
-impl From<Vec<(String, Shape)>> for Objects {
-    fn from(fields: Vec<(String, Shape)>) -> Objects {
-        Objects(fields.into_iter().collect())
+impl From<Vec<(String, Shape)>> for FieldShapes {
+    fn from(fields: Vec<(String, Shape)>) -> FieldShapes {
+        FieldShapes(fields.into_iter().collect())
     }
 }
 
-impl From<Objects> for Vec<(String, Shape)> {
-    fn from(objects: Objects) -> Vec<(String, Shape)> {
+impl From<FieldShapes> for Vec<(String, Shape)> {
+    fn from(objects: FieldShapes) -> Vec<(String, Shape)> {
         objects.0.into_iter().collect()
     }
 }
@@ -87,17 +88,18 @@ impl From<Objects> for Vec<(String, Shape)> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Stored", into = "Stored")]
 pub(crate) struct Undeclared {
-    pub(crate) fields: Objects,
+    pub(crate) fields: FieldShapes,
     /// The largest number of keys in one object.
     pub(crate) keys_max: usize,
 }
 
-/// Pairs of name and shape would nest the deepest shapes beyond the limit of `serde_json`.
+/// The serialized form of [`Undeclared`]. Pairs of name and shape would nest deep shapes beyond the limit of
+/// `serde_json`.
 type Stored = (usize, Vec<String>, Vec<Shape>);
 
 impl From<Stored> for Undeclared {
     fn from((keys_max, names, shapes): Stored) -> Undeclared {
-        Undeclared { fields: Objects(names.into_iter().zip(shapes).collect()), keys_max }
+        Undeclared { fields: FieldShapes(names.into_iter().zip(shapes).collect()), keys_max }
     }
 }
 
@@ -139,15 +141,15 @@ impl From<Chosen> for (String, bool) {
 }
 
 /// The state of reading the shape of one record.
-pub(crate) struct Survey {
+pub(crate) struct ShapeReadState {
     /// Whether a field was invalid.
     pub(crate) is_bad: bool,
     fields_left: usize,
 }
 
-impl Survey {
-    pub(crate) fn new(limit: DecodeLimit) -> Survey {
-        Survey { is_bad: false, fields_left: (limit.values() / FIELD_BYTES).max(4 * FIELDS_MAX) }
+impl ShapeReadState {
+    pub(crate) fn new(limit: DecodeLimit) -> ShapeReadState {
+        ShapeReadState { is_bad: false, fields_left: (limit.values() / FIELD_BYTES).max(4 * FIELDS_MAX) }
     }
 
     /// Returns whether the shape is incomplete, because the record has too many different fields.
@@ -156,23 +158,27 @@ impl Survey {
     }
 }
 
-impl Objects {
-    /// Reads the shape of an object. Leaves out invalid fields, and notes them in `survey`.
-    pub(crate) fn read(json: &mut Json<'_>, depth: usize, survey: &mut Survey) -> Result<Objects, Malformed> {
-        let mut fields = Objects::default();
+impl FieldShapes {
+    /// Reads the shape of an object. Leaves out invalid fields, and notes them in `read_state`.
+    pub(crate) fn read(
+        json: &mut Json<'_>,
+        depth: usize,
+        read_state: &mut ShapeReadState,
+    ) -> Result<FieldShapes, Malformed> {
+        let mut fields = FieldShapes::default();
         let mut more = json.open_object().ok_or_else(|| json.malformed("expected a JSON object"))?;
         while more {
-            survey.fields_left =
-                survey.fields_left.checked_sub(1).ok_or_else(|| json.malformed("too many fields"))?;
+            read_state.fields_left =
+                read_state.fields_left.checked_sub(1).ok_or_else(|| json.malformed("too many fields"))?;
             // Arrow's C interface cannot pass a name with a NUL character.
             let name = json.name()?.resolve().ok().filter(|name| !name.contains('\0'));
             let start = json.position();
-            let shape = Shape::read(json, depth + 1, survey).or_else(|_| {
-                survey.is_bad = true;
+            let shape = Shape::read(json, depth + 1, read_state).or_else(|_| {
+                read_state.is_bad = true;
                 json.rewind(start);
                 json.value().map(|_| Shape::Null)
             })?;
-            survey.is_bad |= name.as_ref().is_none_or(|name| fields.0.contains_key(&**name));
+            read_state.is_bad |= name.as_ref().is_none_or(|name| fields.0.contains_key(&**name));
             if let Some(name) = name {
                 fields.add(name.into_owned(), shape);
             }
@@ -186,14 +192,18 @@ impl Objects {
         *known = std::mem::replace(known, Shape::Null).merge(shape);
     }
 
-    pub(crate) fn merge(&mut self, other: Objects) {
-        other.0.into_iter().for_each(|(name, shape)| self.add(name, shape));
+    pub(crate) fn merge(&mut self, other: FieldShapes) {
+        for (name, shape) in other.0 {
+            self.add(name, shape);
+        }
     }
 
     /// Merges only the numbers of `other` that have more digits before the point, and change no type.
-    pub(crate) fn merge_digits(&mut self, other: &Objects) {
+    pub(crate) fn merge_digits(&mut self, other: &FieldShapes) {
         for (name, shape) in &other.0 {
-            self.0.get_mut(name).into_iter().for_each(|known| known.merge_digits(shape));
+            if let Some(known) = self.0.get_mut(name) {
+                known.merge_digits(shape);
+            }
         }
     }
 
@@ -204,10 +214,16 @@ impl Objects {
 
     /// Returns the reason of the first invalid value in a record that its column cannot hold. With `widens`, the column
     /// of a time that is only out of range becomes text instead.
-    pub(crate) fn admit<'a>(&mut self, record: &'a Datum<'_>, widens: bool) -> Option<&'a str> {
+    pub(crate) fn check_invalid_values<'a>(
+        &mut self,
+        record: &'a Datum<'_>,
+        widens: bool,
+    ) -> Option<&'a str> {
         let Datum::Record(names, fields) = record else { return record.invalid() };
-        let reasons =
-            names.iter().zip(fields).map(|(name, field)| self.0.get_mut(name)?.admit(field, widens));
+        let reasons = names
+            .iter()
+            .zip(fields)
+            .map(|(name, field)| self.0.get_mut(name)?.check_invalid_values(field, widens));
         reasons.fold(None, Option::or)
     }
 
@@ -215,7 +231,7 @@ impl Objects {
     pub(crate) fn count(&self) -> usize {
         self.0
             .iter()
-            .map(|(name, shape)| 1 + name.len() / FIELD_BYTES + shape.inner().map_or(0, Objects::count))
+            .map(|(name, shape)| 1 + name.len() / FIELD_BYTES + shape.inner().map_or(0, FieldShapes::count))
             .sum()
     }
 
@@ -238,22 +254,24 @@ impl Objects {
 
 impl Shape {
     /// Reads the shape of the next value.
-    fn read(json: &mut Json<'_>, depth: usize, survey: &mut Survey) -> Result<Shape, Malformed> {
+    fn read(json: &mut Json<'_>, depth: usize, read_state: &mut ShapeReadState) -> Result<Shape, Malformed> {
         if depth > DEPTH_MAX {
             return json.copy_to(&mut String::new()).map(|()| Shape::Json);
         }
         if json.at_object() {
-            let fields = Objects::read(json, depth, survey)?;
+            let fields = FieldShapes::read(json, depth, read_state)?;
             return Ok(Shape::Undeclared(Undeclared { keys_max: fields.0.len(), fields }));
         }
         if let Some(mut more) = json.open_array() {
-            let (mut item, before, mut kept) = (Shape::Null, survey.fields_left, 0);
+            let mut item = Shape::Null;
+            let before = read_state.fields_left;
+            let mut retained_fields = 0;
             while more {
-                item = item.merge(Shape::read(json, depth + LIST_DEPTH, survey)?);
+                item = item.merge(Shape::read(json, depth + LIST_DEPTH, read_state)?);
                 // Merging frees the fields that elements share. Counting after each element would be quadratic.
-                if before - survey.fields_left > 2 * kept && !survey.is_full() {
-                    kept = item.inner().map_or(0, Objects::count);
-                    survey.fields_left = before.saturating_sub(kept);
+                if before - read_state.fields_left > 2 * retained_fields && !read_state.is_full() {
+                    retained_fields = item.inner().map_or(0, FieldShapes::count);
+                    read_state.fields_left = before.saturating_sub(retained_fields);
                 }
                 more = json.more_elements()?;
             }
@@ -319,9 +337,11 @@ impl Shape {
             (json @ Shape::Declared(Scalar::Json), _) | (_, json @ Shape::Declared(Scalar::Json)) => json,
             (one, other) if one.is_nested() || other.is_nested() => Shape::Json,
             (Shape::Declared(scalar), Shape::Number(numbers))
-            | (Shape::Number(numbers), Shape::Declared(scalar)) => Shape::of_numbers_beside(scalar, numbers),
+            | (Shape::Number(numbers), Shape::Declared(scalar)) => {
+                Shape::of_declared_and_numbers(scalar, numbers)
+            }
             (Shape::Declared(scalar), other) | (other, Shape::Declared(scalar)) => other
-                .beside(scalar)
+                .as_declared(scalar)
                 .and_then(|other| scalar.merge(other))
                 .map_or(Shape::Mixed, Shape::Declared),
             _ => Shape::Mixed,
@@ -347,16 +367,17 @@ impl Shape {
         }
     }
 
-    fn admit<'a>(&mut self, datum: &'a Datum<'_>, widens: bool) -> Option<&'a str> {
+    fn check_invalid_values<'a>(&mut self, datum: &'a Datum<'_>, widens: bool) -> Option<&'a str> {
         match (&mut *self, datum) {
-            (Shape::Object(fields), _) => fields.admit(datum, widens),
+            (Shape::Object(fields), _) => fields.check_invalid_values(datum, widens),
             (Shape::Chosen(_), _) => None,
             (Shape::List(item), Datum::List(items)) => {
-                items.iter().map(|value| item.admit(value, widens)).fold(None, Option::or)
+                items.iter().map(|value| item.check_invalid_values(value, widens)).fold(None, Option::or)
             }
-            (Shape::Map(item), Datum::Map(entries)) => {
-                entries.iter().map(|(_, value)| item.admit(value, widens)).fold(None, Option::or)
-            }
+            (Shape::Map(item), Datum::Map(entries)) => entries
+                .iter()
+                .map(|(_, value)| item.check_invalid_values(value, widens))
+                .fold(None, Option::or),
             (_, Datum::Invalid(invalid)) if invalid.text.is_none() => datum.invalid(),
             (Shape::Mixed | Shape::Json | Shape::Declared(Scalar::Text | Scalar::Json), _) => None,
             (Shape::Number(_) | Shape::Declared(Scalar::Decimal(..)), _) => datum.invalid(),
@@ -368,8 +389,8 @@ impl Shape {
         }
     }
 
-    /// Returns the type of these values in a field that a schema has `declared`.
-    fn beside(&self, declared: Scalar) -> Option<Scalar> {
+    /// Returns the type that these values get in a field whose type a schema has `declared`.
+    fn as_declared(&self, declared: Scalar) -> Option<Scalar> {
         match (self, declared) {
             (Shape::Declared(scalar), _) => Some(*scalar),
             (Shape::Text | Shape::Time(_), Scalar::Date | Scalar::Time | Scalar::Timestamp { .. })
@@ -435,7 +456,7 @@ impl Shape {
         }
     }
 
-    pub(crate) fn as_object(&self) -> Option<&Objects> {
+    pub(crate) fn as_object(&self) -> Option<&FieldShapes> {
         match self {
             Shape::Object(fields) | Shape::Undeclared(Undeclared { fields, .. }) => Some(fields),
             _ => None,
@@ -443,11 +464,11 @@ impl Shape {
     }
 
     /// Returns the fields of the objects, also if these are the elements of lists or maps.
-    pub(crate) fn inner(&self) -> Option<&Objects> {
+    pub(crate) fn inner(&self) -> Option<&FieldShapes> {
         self.element().as_object()
     }
 
-    pub(crate) fn inner_mut(&mut self) -> Option<&mut Objects> {
+    pub(crate) fn inner_mut(&mut self) -> Option<&mut FieldShapes> {
         match self {
             Shape::List(item) | Shape::Map(item) => item.inner_mut(),
             Shape::Object(fields) | Shape::Undeclared(Undeclared { fields, .. }) => Some(fields),

@@ -11,7 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use headwater_env::sync::Mutex;
 
-use super::shape::Objects;
+use super::shape::FieldShapes;
 
 /// The maximum number of different warnings of one read.
 const WARNINGS_MAX: usize = 32;
@@ -44,7 +44,7 @@ struct State {
 }
 
 /// The path of a chosen field without values, and the chosen fields on its level.
-pub(crate) type Suspect<'a> = (Vec<&'a str>, &'a Fields);
+pub(crate) type EmptyField<'a> = (Vec<&'a str>, &'a Fields);
 
 impl Warnings {
     /// Returns the warnings since the last call, as sentences.
@@ -52,7 +52,7 @@ impl Warnings {
         std::mem::take(&mut self.0.lock().pending)
     }
 
-    /// Returns warnings that know the same, but share nothing with these.
+    /// Returns an independent copy.
     pub(crate) fn fork(&self) -> Warnings {
         Warnings(Arc::new(Mutex::new(self.0.lock().clone())))
     }
@@ -73,7 +73,8 @@ impl Warnings {
     }
 
     pub(crate) fn add(&self, warning: String) {
-        let (mut state, warning) = (self.0.lock(), warning.replace('\0', ""));
+        let mut state = self.0.lock();
+        let warning = warning.replace('\0', "");
         if state.seen.len() < WARNINGS_MAX && state.seen.insert(warning.clone()) {
             state.pending.push(warning);
         }
@@ -81,7 +82,8 @@ impl Warnings {
 
     /// Warns of a field in which inference has seen no values. With `is_text`, it has a column nonetheless.
     pub(crate) fn add_new_field(&self, path: &str, is_text: bool) {
-        let (mut state, path) = (self.0.lock(), &path[..path.floor_char_boundary(PATH_BYTES_MAX)]);
+        let mut state = self.0.lock();
+        let path = &path[..path.floor_char_boundary(PATH_BYTES_MAX)];
         if state.new_fields.len() > NEW_FIELDS_MAX || state.new_fields.contains(path) {
             return;
         }
@@ -113,12 +115,12 @@ impl Warnings {
     }
 
     /// Returns the fields, also nested ones, that have had no value so far and are still searched for.
-    pub(crate) fn suspects<'a>(
+    pub(crate) fn empty_fields<'a>(
         &self,
         fields: &'a Fields,
         columns: &'a [ArrayRef],
         parent: &[&'a str],
-    ) -> Vec<Suspect<'a>> {
+    ) -> Vec<EmptyField<'a>> {
         let mut found = Vec::new();
         for (field, column) in fields.iter().zip(columns) {
             let path = [parent, &[field.name()]].concat();
@@ -127,7 +129,7 @@ impl Warnings {
                 if let Some(inner) =
                     elements(column).as_struct_opt().filter(|inner| inner.null_count() < inner.len())
                 {
-                    found.extend(self.suspects(inner.fields(), inner.columns(), &path));
+                    found.extend(self.empty_fields(inner.fields(), inner.columns(), &path));
                 }
             } else if self.count(&path, 0) < SAMPLE_RECORDS {
                 found.push((path, fields));
@@ -143,10 +145,16 @@ impl Warnings {
         *count
     }
 
-    /// Warns if `records` records, which have the fields `seen`, lack the suspect but have a field that is not chosen.
-    /// An optional field may come later, so a few records only suffice if the two names are similar. `part`
-    /// is `key` or `value`.
-    pub(crate) fn check(&self, part: &str, (path, chosen): &Suspect<'_>, seen: &Objects, records: usize) {
+    /// Warns if `records` records, which have the fields `seen`, lack this chosen field but have a field that is not
+    /// chosen. An optional field may come later, so a few records only suffice if the two names are similar. `part` is
+    /// `key` or `value`.
+    pub(crate) fn check(
+        &self,
+        part: &str,
+        (path, chosen): &EmptyField<'_>,
+        seen: &FieldShapes,
+        records: usize,
+    ) {
         let is_complete = self.count(path, records) >= SAMPLE_RECORDS;
         let Some((name, parents)) = path.split_last() else { return };
         let Some(level) = parents.iter().try_fold(seen, |level, name| level.0.get(*name)?.inner()) else {
@@ -192,7 +200,7 @@ pub(crate) fn encoded_decimals<'a>(fields: &'a Fields, columns: &[ArrayRef]) -> 
 }
 
 fn are_encoded_decimals<'a>(texts: impl Iterator<Item = Option<&'a str>>) -> bool {
-    let mut is_telling = false;
+    let mut has_evidence = false;
     for text in texts.flatten() {
         if text.is_empty() || text.len() > DECIMAL_CHARS_MAX || STANDARD.decode(text).is_err() {
             return false;
@@ -208,9 +216,9 @@ fn are_encoded_decimals<'a>(texts: impl Iterator<Item = Option<&'a str>>) -> boo
             && !is_name
             && text.bytes().any(|byte| byte.is_ascii_lowercase())
             && text.bytes().skip(1).any(|byte| byte.is_ascii_uppercase());
-        is_telling |= text.ends_with('=') || mixes_cases;
+        has_evidence |= text.ends_with('=') || mixes_cases;
     }
-    is_telling
+    has_evidence
 }
 
 /// Returns the innermost elements of lists and maps, or else the column itself.

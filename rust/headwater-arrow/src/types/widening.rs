@@ -2,7 +2,7 @@
 //!
 //! A scan can give a field any type that holds all its values. A table has published its columns, so it only accepts
 //! the types that keep each stored value and its meaning. [`Published`] applies this rule during inference, record by
-//! record, so a stray value does not keep the others from widening a column.
+//! record, so one outlier does not prevent other values from widening a column.
 //!
 //! A value that fits no such type is a *misfit*. The decoder makes its field null, and its row a bad row.
 
@@ -10,7 +10,7 @@ use arrow_schema::{DataType, TimeUnit};
 
 use super::maps::find_maps;
 use super::problems::Problems;
-use super::shape::{FIELDS_MAX, Objects, Shape, Undeclared};
+use super::shape::{FIELDS_MAX, FieldShapes, Shape, Undeclared};
 use crate::values::datum::Datum;
 use crate::values::numbers::Numbers;
 use crate::values::scalar::Scalar;
@@ -108,7 +108,7 @@ fn decimal(whole: i8, scale: i8) -> DataType {
 /// The fields of the keys or the values that an exported table already has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Published {
-    pub(crate) fields: Objects,
+    pub(crate) fields: FieldShapes,
     /// The fields with stored numbers that a wider type would round.
     fixed: Vec<String>,
     /// Whether the number of fields has reached its limit, so that further ones are misfits.
@@ -118,7 +118,7 @@ pub(crate) struct Published {
 impl Published {
     /// Selects the `known` fields that fill one of the `columns`. `column_of` names the column of a field.
     pub(crate) fn new(
-        known: &Objects,
+        known: &FieldShapes,
         column_of: &dyn Fn(&str) -> String,
         columns: &[String],
         fixed: &[String],
@@ -128,16 +128,17 @@ impl Published {
     }
 
     /// Adds new shapes to the `known` ones, as far as the table allows it. Returns the paths of the misfits.
-    pub(crate) fn merge(&mut self, known: &mut Objects, new: Objects) -> Vec<String> {
+    pub(crate) fn merge(&mut self, known: &mut FieldShapes, new: FieldShapes) -> Vec<String> {
         let may_overflow = !self.is_full && known.count() + new.count() > FIELDS_MAX;
         let before = may_overflow.then(|| (known.clone(), new.clone()));
-        let mut walk = Walk { table: self, path: Vec::new(), misfits: Vec::new() };
-        walk.fields(known, &self.fields, new);
-        let misfits = walk.misfits;
+        let mut merger = Merger { table: self, path: Vec::new(), misfits: Vec::new() };
+        merger.fields(known, &self.fields, new);
+        let misfits = merger.misfits;
         if let Some((before, new)) = before.filter(|_| known.count() > FIELDS_MAX) {
             find_maps(known, &self.fields);
             if known.count() > FIELDS_MAX {
-                (*known, self.is_full) = (before, true);
+                *known = before;
+                self.is_full = true;
                 return self.merge(known, new);
             }
         }
@@ -146,7 +147,7 @@ impl Published {
 }
 
 /// Returns the fields that are columns, or that contain a selected nested field such as `address.city`.
-fn selected(fields: &Objects, column_of: &dyn Fn(&str) -> String, columns: &[String]) -> Objects {
+fn selected(fields: &FieldShapes, column_of: &dyn Fn(&str) -> String, columns: &[String]) -> FieldShapes {
     let selected = fields.0.iter().filter_map(|(name, shape)| {
         let column = column_of(name);
         if columns.contains(&column) {
@@ -155,7 +156,7 @@ fn selected(fields: &Objects, column_of: &dyn Fn(&str) -> String, columns: &[Str
         let inner = selected(shape.as_object()?, &|inner| format!("{column}.{inner}"), columns);
         (!inner.0.is_empty()).then(|| (name.clone(), Shape::Object(inner)))
     });
-    Objects(selected.collect())
+    FieldShapes(selected.collect())
 }
 
 /// Returns whether merging these shapes can add fields. Objects beside plain values become JSON, which has none.
@@ -164,15 +165,15 @@ fn may_add_fields(known: &Shape, new: &Shape) -> bool {
 }
 
 /// The state of [`Published::merge`].
-struct Walk<'a> {
+struct Merger<'a> {
     table: &'a Published,
     /// The names that lead to the current field.
     path: Vec<String>,
     misfits: Vec<String>,
 }
 
-impl Walk<'_> {
-    fn fields(&mut self, known: &mut Objects, published: &Objects, new: Objects) {
+impl Merger<'_> {
+    fn fields(&mut self, known: &mut FieldShapes, published: &FieldShapes, new: FieldShapes) {
         for (name, new) in new.0 {
             let published = published.0.get(&name).unwrap_or(&Shape::Null);
             if !self.table.is_full && !known.0.contains_key(&name) {
@@ -209,8 +210,12 @@ impl Walk<'_> {
                 return self.value(known, item, *new);
             }
             (Shape::Map(known), Shape::Object(fields) | Shape::Undeclared(Undeclared { fields, .. })) => {
-                let misfits = fields.0.into_values().map(|new| !self.value(known, item, new));
-                return misfits.filter(|is_misfit| *is_misfit).count() == 0;
+                // No early exit, because the later values may still widen the shape.
+                let mut all_fit = true;
+                for new in fields.0.into_values() {
+                    all_fit &= self.value(known, item, new);
+                }
+                return all_fit;
             }
             (Shape::Undeclared(known), Shape::Undeclared(mut new)) => {
                 // If the table has only selected fields of the object, its other keys take no columns.
@@ -219,12 +224,16 @@ impl Walk<'_> {
                     self.misfits.push(format!("{:.100}", self.path.join(".")));
                 }
                 known.keys_max = known.keys_max.max(new.keys_max);
-                self.fields(&mut known.fields, published.inner().unwrap_or(&Objects::default()), new.fields);
+                self.fields(
+                    &mut known.fields,
+                    published.inner().unwrap_or(&FieldShapes::default()),
+                    new.fields,
+                );
             }
             (
                 Shape::Object(known) | Shape::Undeclared(Undeclared { fields: known, .. }),
                 Shape::Object(new) | Shape::Undeclared(Undeclared { fields: new, .. }),
-            ) => self.fields(known, published.inner().unwrap_or(&Objects::default()), new),
+            ) => self.fields(known, published.inner().unwrap_or(&FieldShapes::default()), new),
             (known, new) => return !known.is_nested() && !new.is_nested() && self.leaf(known, new),
         }
         true
@@ -244,7 +253,7 @@ impl Walk<'_> {
         match wider(&old, &new).filter(|wider| !is_fixed || *wider == old) {
             Some(wider) if wider == stored(&new) => *shape = merged,
             Some(DataType::Utf8) => *shape = Shape::Mixed,
-            // No table holds all values of the new type, but this holds the most.
+            // No table holds all values of the new type, so take the decimal that holds the most.
             Some(DataType::Decimal128(digits, scale)) => {
                 *shape = Shape::Declared(Scalar::Decimal(digits, scale as u8));
                 return false;

@@ -5,11 +5,12 @@ use super::search::{POWERS_OF_TEN, append_digits};
 
 /// The most digits that always fit into 64 bits.
 const DIGITS_MAX: usize = 19;
-/// Numbers with fewer digits than this one survive a `double`.
+/// Digits below this value survive a round trip through a `double`.
 const SURVIVING_END: u64 = POWERS_OF_TEN[f64::DIGITS as usize];
 /// The powers of ten that a `double` holds exactly.
 const DIVISORS: [(f64, i128); 23] = {
-    let (mut powers, mut exponent) = ([(1.0, 1); 23], 1);
+    let mut powers = [(1.0, 1); 23];
+    let mut exponent = 1;
     while exponent < powers.len() {
         powers[exponent] = (10.0 * powers[exponent - 1].0, 10 * powers[exponent - 1].1);
         exponent += 1;
@@ -142,7 +143,8 @@ impl WideDecimal<'_> {
             return None;
         }
         let is_below_one = whole == b"0" && fraction.iter().any(|digit| *digit != b'0');
-        let (whole_digits, places) = (whole.len() - usize::from(is_below_one), fraction.len());
+        let whole_digits = whole.len() - usize::from(is_below_one);
+        let places = fraction.len();
         Some((WideDecimal { is_negative, whole, fraction, whole_digits, places }, end))
     }
 

@@ -117,7 +117,8 @@ impl Condition {
     fn holds(&self, value: Value<'_>, path: &[String]) -> Option<bool> {
         let mut json = Json::new(value.source());
         let Some(mut has_more) = json.open_array() else { return self.holds_for_one(value, path) };
-        let (wanted, mut index) = (path.first().and_then(|name| name.parse::<usize>().ok()), 0);
+        let wanted = path.first().and_then(|name| name.parse::<usize>().ok());
+        let mut index = 0;
         while has_more {
             let element = json.value().ok()?;
             if wanted == Some(index) {
@@ -126,7 +127,8 @@ impl Condition {
             if wanted.is_none() && self.holds_for_one(element, path)? {
                 return Some(true);
             }
-            (has_more, index) = (json.more_elements().ok()?, index + 1);
+            has_more = json.more_elements().ok()?;
+            index = index + 1;
         }
         if wanted.is_some() { self.holds_for_one(NULL, &[]) } else { Some(false) }
     }
@@ -141,10 +143,12 @@ impl Condition {
                 }
             });
         };
-        let (mut json, mut found) = (Json::new(value.source()), NULL);
+        let mut json = Json::new(value.source());
+        let mut found = NULL;
         let mut has_more = json.open_object().unwrap_or(false);
         while has_more {
-            let (name, field) = (json.name().ok()?, json.value().ok()?);
+            let name = json.name().ok()?;
+            let field = json.value().ok()?;
             if name.resolve() == Ok(Cow::Borrowed(wanted)) {
                 found = field;
             }
@@ -154,7 +158,8 @@ impl Condition {
     }
 
     fn compare(&self, own: &str, is_string: bool) -> bool {
-        let (operand, is_equality) = (self.operand.as_str(), matches!(self.operator, "=" | "==" | "!="));
+        let operand = self.operand.as_str();
+        let is_equality = matches!(self.operator, "=" | "==" | "!=");
         if self.operator == "~" {
             return (is_string || own != "null") && own.to_lowercase().contains(operand);
         }
@@ -187,7 +192,9 @@ fn compare_times(one: &str, other: &str) -> Option<Ordering> {
 
 /// Compares integers exactly, because ids often have more digits than a double holds.
 fn compare_numbers(one: &str, other: &str) -> Option<Ordering> {
-    is_number(one.as_bytes()).then_some(())?;
+    if !is_number(one.as_bytes()) {
+        return None;
+    }
     match (integer::<i128>(one.as_bytes()), integer::<i128>(other.as_bytes())) {
         (Some(one), Some(other)) => Some(one.cmp(&other)),
         _ => one.parse::<f64>().ok()?.partial_cmp(&other.parse().ok()?),

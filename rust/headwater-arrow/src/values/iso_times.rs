@@ -17,7 +17,7 @@ use super::search::{POWERS_OF_TEN, append_digits};
 /// The years that 64 bits of nanoseconds cover in every time zone.
 const NANOSECOND_YEARS: RangeInclusive<i32> = 1678..=2261;
 
-/// What the strings of a field name.
+/// Whether the strings of a field are dates, or timestamps with or without a zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Kind {
@@ -61,7 +61,7 @@ impl Moment {
             [b'T' | b' ', time @ ..] => time_of_day(time)?,
             _ => return None,
         };
-        let (kind, ahead) = match (zone, (day.year(), day.ordinal())) {
+        let (kind, offset) = match (zone, (day.year(), day.ordinal())) {
             ([], _) => (if rest.is_empty() { Kind::Date } else { Kind::Local }, 0),
             (b"Z" | b"+00:00", _) => (Kind::Zoned, 0),
             // In UTC, these can lie outside the years 1 to 9999.
@@ -70,12 +70,13 @@ impl Moment {
             ([b'-', offset @ ..], _) => (Kind::Zoned, -offset_seconds(offset)?),
             _ => return None,
         };
-        let (needs_nanos, allows_nanos) = (nanos % 1000 != 0, NANOSECOND_YEARS.contains(&day.year()));
+        let needs_nanos = nanos % 1000 != 0;
+        let allows_nanos = NANOSECOND_YEARS.contains(&day.year());
         Some(Moment {
             times: Times { kind, needs_nanos, allows_nanos },
-            has_offset: ahead != 0,
+            has_offset: offset != 0,
             day,
-            seconds: seconds - ahead,
+            seconds: seconds - offset,
             nanos,
         })
     }

@@ -268,7 +268,8 @@ impl<'a> Json<'a> {
                 at = found;
                 break;
             }
-            (escaped, at) = (true, found + 2);
+            escaped = true;
+            at = found + 2;
         }
         self.at = at + 1;
         Ok(Text { quoted: &self.text[start..self.at], escaped })
@@ -463,7 +464,9 @@ fn checked(bytes: &[u8]) -> Result<&str, &'static str> {
 #[inline(always)]
 pub(crate) fn escape(text: &[u8]) -> Result<(char, usize), &'static str> {
     const CHARS: [u8; 256] = {
-        let (mut chars, letters, mut at) = ([0; 256], br#""\/bfnrt"#, 0);
+        let mut chars = [0; 256];
+        let letters = br#""\/bfnrt"#;
+        let mut at = 0;
         while at < letters.len() {
             chars[letters[at] as usize] = b"\"\\/\x08\x0c\n\r\t"[at];
             at += 1;
@@ -494,7 +497,8 @@ fn unicode_escape(text: &[u8]) -> Result<(char, usize), &'static str> {
 fn code_unit(text: &[u8]) -> Option<u32> {
     // A table, because a branch between digits and letters would be hard to predict.
     const VALUES: [i8; 256] = {
-        let (mut values, mut byte) = ([-1; 256], 0);
+        let mut values = [-1; 256];
+        let mut byte = 0;
         while byte < values.len() {
             if let Some(value) = (byte as u8 as char).to_digit(16) {
                 values[byte] = value as i8;

@@ -4,7 +4,8 @@ const HIGH_BITS: u64 = each(0x80);
 
 /// The powers of ten that fit into 64 bits.
 pub(crate) const POWERS_OF_TEN: [u64; 20] = {
-    let (mut powers, mut exponent) = ([1; 20], 1);
+    let mut powers = [1; 20];
+    let mut exponent = 1;
     while exponent < powers.len() {
         powers[exponent] = 10 * powers[exponent - 1];
         exponent += 1;
@@ -104,7 +105,8 @@ pub(crate) fn utf8(bytes: &[u8]) -> Option<&str> {
             (after_f0, 0x90, 0xbf, two_more),
             (after_f4, 0x80, 0x8f, two_more),
         ];
-        let (mut steps, mut rule) = ([0; 256], 0);
+        let mut steps = [0; 256];
+        let mut rule = 0;
         while rule < rules.len() {
             let (state, mut byte, last, next) = rules[rule];
             while byte <= last {

@@ -69,8 +69,10 @@ const TOO_LARGE: &str = "the values of one batch exceed 2 GiB";
 /// # Errors
 /// A text is not JSON, or exceeds a limit.
 pub fn variants_from_json(texts: &StringArray) -> Result<(BinaryArray, BinaryArray), String> {
-    let (mut values, mut metadata) = (BinaryBuilder::new(), BinaryBuilder::new());
-    let (mut encoder, mut names) = (Encoder::default(), Vec::new());
+    let mut values = BinaryBuilder::new();
+    let mut metadata = BinaryBuilder::new();
+    let mut encoder = Encoder::default();
+    let mut names = Vec::new();
     for text in texts {
         encoder.value.clear();
         encoder.names.clear();
@@ -96,7 +98,8 @@ pub fn variants_from_json(texts: &StringArray) -> Result<(BinaryArray, BinaryArr
 /// # Errors
 /// A variant is damaged, or exceeds a limit.
 pub fn variants_to_json(values: &BinaryArray, metadata: &BinaryArray) -> Result<StringArray, String> {
-    let (mut texts, mut text) = (StringBuilder::new(), String::new());
+    let mut texts = StringBuilder::new();
+    let mut text = String::new();
     for (value, metadata) in values.iter().zip(metadata) {
         let Some((value, metadata)) = value.zip(metadata) else {
             texts.append_null();
@@ -168,7 +171,8 @@ impl<'a> Encoder<'a> {
         let is_large = offsets.len() > usize::from(u8::MAX);
         let offset_width = width_of(bytes);
         let id_width = width_of(ids.into_iter().flatten().copied().max().unwrap_or(0));
-        let (offset_bits, id_bits) = (offset_width as u8 - 1, id_width as u8 - 1);
+        let offset_bits = offset_width as u8 - 1;
+        let id_bits = id_width as u8 - 1;
         let mut header = vec![match ids {
             Some(_) => (u8::from(is_large) << 6) | (id_bits << 4) | (offset_bits << 2) | OBJECT,
             None => (u8::from(is_large) << 4) | (offset_bits << 2) | ARRAY,
@@ -312,7 +316,9 @@ impl<'a> Decoder<'a> {
     fn name(&self, id: usize) -> Decoded<&'a [u8]> {
         let width = usize::from(self.metadata.first().ok_or(DAMAGED)? >> 6) + 1;
         let number = |index: usize| unsigned(self.metadata, 1 + index * width, width);
-        let (count, start, end) = (number(0)?, number(id + 1)?, number(id + 2)?);
+        let count = number(0)?;
+        let start = number(id + 1)?;
+        let end = number(id + 2)?;
         let length = end.checked_sub(start).filter(|_| id < count).ok_or(DAMAGED)?;
         part(self.metadata, 1 + (count + 2) * width + start, length)
     }

@@ -9,8 +9,8 @@ use arrow_array::{Array, ArrayRef};
 use bytes::Bytes;
 use headwater_arrow::sources::{MemorySource, Source};
 use headwater_arrow::{
-    BadRows, FieldSource, InferenceCache, InferenceScan, Inferred, Keep, Kept, Pool, Scan, ScanPlan,
-    SourceId, TableOptions,
+    BadRows, CachePolicy, FieldSource, InferenceCache, InferenceScan, Inferred, Pool, ReadCache, Scan,
+    ScanPlan, SourceId, TableOptions,
 };
 use headwater_record::{BatchBuilder, Compression};
 
@@ -78,20 +78,21 @@ impl Engine<'_> {
         // Each batch of a short topic is a piece.
         let piece_bytes = if self.cache.is_some() { 64 << 10 } else { 1 };
         let plan = ScanPlan { pool: Pool::new(self.threads), piece_bytes, ..ScanPlan::default() };
-        let (mut inferred, mut kept) = (Inferred::default(), Kept::default());
+        let (mut inferred, mut read_cache) = (Inferred::default(), ReadCache::default());
         if table.known()?.is_none() {
-            let keep = Keep { rows: self.kept_bytes > 0, columns: None, bytes_max: self.kept_bytes };
+            let cache_policy =
+                CachePolicy { rows: self.kept_bytes > 0, columns: None, bytes_max: self.kept_bytes };
             let id = SourceId::default();
             let cache = self.cache.map(|cache| (cache, &id));
-            InferenceScan { keep, cache, ..InferenceScan::new(table, &plan) }.run(
+            InferenceScan { cache_policy, cache, ..InferenceScan::new(table, &plan) }.run(
                 &mut inferred,
                 &mut *source,
-                &mut kept,
+                &mut read_cache,
             )?;
         }
         (outcome.schema, outcome.warnings) = (inferred.summary(table.coverage()), table.warnings(&inferred));
         let projection = table.inferred(&inferred, table.coverage())?;
-        let mut scan = Scan::after(ScanPlan { projection, ..plan }, source, &kept)?;
+        let mut scan = Scan::after(ScanPlan { projection, ..plan }, source, &read_cache)?;
         while let Some(batch) = scan.next_batch()? {
             let named = || batch.schema_ref().fields().iter().zip(batch.columns());
             let cells =

@@ -124,7 +124,7 @@ fn a_named_format_leaves_the_envelope_open() {
 fn sampled(runs: &[(&[u8], usize)], expected: Result<Option<Format>, Ambiguity>) {
     let values = Vec::from_iter(runs.iter().flat_map(|(value, count)| vec![Some(value.to_vec()); *count]));
     let (mut source, mut recognizer) = (sources_of(&values, Compression::None), recognizer(&[]));
-    sample_topic(&mut recognizer, &ScanPlan::default(), &mut *source, &mut Kept::default()).unwrap();
+    sample_topic(&mut recognizer, &ScanPlan::default(), &mut *source, &mut ReadCache::default()).unwrap();
     assert_eq!(recognizer.finish().map(|found| found.format), expected);
 }
 
@@ -148,7 +148,7 @@ fn the_search_for_a_record_type_skips_tombstones_but_ends_in_plain_json() {
     let after = |filler: Option<&[u8]>| {
         let values = [vec![filler.map(<[u8]>::to_vec); 300], vec![Some(AVRO_ROW.to_vec())]].concat();
         let mut source = sources_of(&values, Compression::None);
-        first_record_type(&registry(), &ScanPlan::default(), &mut *source, &mut Kept::default()).unwrap()
+        first_record_type(&registry(), &ScanPlan::default(), &mut *source, &mut ReadCache::default()).unwrap()
     };
     assert_eq!((after(None).as_deref(), after(Some(ROW))), (Some("R"), None));
 }

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use headwater_arrow::sources::{Bounds, Source, Stored, Topic, TopicSource};
 use headwater_arrow::{
-    BadRows, BatchLimits, InferenceCache, InferenceScan, Inferred, Interrupt, Keep, Kept, PartitionError,
-    Pool, Scan, ScanPlan, SourceError,
+    BadRows, BatchLimits, CachePolicy, InferenceCache, InferenceScan, Inferred, Interrupt, PartitionError,
+    Pool, ReadCache, Scan, ScanPlan, SourceError,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -228,14 +228,18 @@ fn count_decoded_again(values: &[Vec<u8>], column: &str) -> usize {
         options("", &["__offset", column], None).unwrap(),
         ScanPlan { piece_bytes: 1, ..ScanPlan::default() },
     );
-    let (mut inferred, mut kept, keep) =
-        (Inferred::default(), Kept::default(), Keep { rows: true, columns: None, bytes_max: ALL });
-    InferenceScan { keep, ..InferenceScan::new(&table, &plan) }
-        .run(&mut inferred, &mut *topic(&[values]), &mut kept)
+    let (mut inferred, mut read_cache, cache_policy) = (
+        Inferred::default(),
+        ReadCache::default(),
+        CachePolicy { rows: true, columns: None, bytes_max: ALL },
+    );
+    InferenceScan { cache_policy, ..InferenceScan::new(&table, &plan) }
+        .run(&mut inferred, &mut *topic(&[values]), &mut read_cache)
         .unwrap();
     let plan = ScanPlan { projection: table.inferred(&inferred, table.coverage()).unwrap(), ..plan };
-    let [one, other] = [(); 2]
-        .map(|()| Vec::from_iter(Scan::after(plan.clone(), topic(&[values]), &kept).unwrap().flatten()));
+    let [one, other] = [(); 2].map(|()| {
+        Vec::from_iter(Scan::after(plan.clone(), topic(&[values]), &read_cache).unwrap().flatten())
+    });
     // Two scans share the columns that inference has kept.
     let new = one
         .iter()
@@ -260,13 +264,13 @@ fn kept_rows_have_their_malformed_values() {
     let values = lines(9, |at| [r#"{"a":1}"#, r#"{"a":1"#][usize::from(at == 7)].into());
     let (table, plan) =
         (options("", &["__fields"], None).unwrap(), ScanPlan { piece_bytes: 1, ..ScanPlan::default() });
-    let (mut inferred, mut kept) = (Inferred::default(), Kept::default());
-    let keep = Keep { rows: true, columns: None, bytes_max: ALL };
-    let inference = InferenceScan { keep, ..InferenceScan::new(&table, &plan) };
-    inference.run(&mut inferred, &mut *topic(&[&values]), &mut kept).unwrap();
+    let (mut inferred, mut read_cache) = (Inferred::default(), ReadCache::default());
+    let cache_policy = CachePolicy { rows: true, columns: None, bytes_max: ALL };
+    let inference = InferenceScan { cache_policy, ..InferenceScan::new(&table, &plan) };
+    inference.run(&mut inferred, &mut *topic(&[&values]), &mut read_cache).unwrap();
     let plan = ScanPlan { projection: table.inferred(&inferred, table.coverage()).unwrap(), ..plan };
-    let [found, expected] = [kept, Kept::default()]
-        .map(|kept| Scan::after(plan.clone(), topic(&[&values]), &kept).unwrap().last());
+    let [found, expected] = [read_cache, ReadCache::default()]
+        .map(|read_cache| Scan::after(plan.clone(), topic(&[&values]), &read_cache).unwrap().last());
     let (found, expected) = (found.unwrap().unwrap(), expected.unwrap().unwrap());
     assert_eq!((&found, found["__value_raw"].null_count()), (&expected, 2));
 }

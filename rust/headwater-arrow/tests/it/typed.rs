@@ -70,7 +70,7 @@ pub(crate) fn add_records(
     table: &TableOptions,
     mut source: Source,
 ) -> Result<(), ScanError> {
-    InferenceScan::new(table, &ScanPlan::default()).run(inferred, &mut *source, &mut Kept::default())
+    InferenceScan::new(table, &ScanPlan::default()).run(inferred, &mut *source, &mut ReadCache::default())
 }
 
 /// Returns a cell as JSON.

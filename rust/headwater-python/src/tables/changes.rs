@@ -16,7 +16,8 @@ fn compute(
     rows: &Bound<'_, PyAny>,
     work: impl FnOnce(&RecordBatch) -> Result<Vec<(String, ArrayRef)>, ArrowError> + Send,
 ) -> PyResult<Option<TableRows>> {
-    let (py, TableRows(rows)) = (rows.py(), TableRows::new(rows)?);
+    let py = rows.py();
+    let TableRows(rows) = TableRows::new(rows)?;
     let batch = without_gil(py, || {
         let columns = work(&rows)?;
         (!columns.is_empty()).then(|| RecordBatch::try_from_iter(columns)).transpose()
@@ -69,9 +70,9 @@ pub(crate) fn unchanged_fields(rows: &Bound<'_, PyAny>) -> PyResult<Option<Table
     compute(rows, |rows| {
         let mut found = Vec::new();
         for (field, column) in rows.schema().fields().iter().zip(rows.columns()) {
-            found.extend(
-                changes::unchanged(column)?.map(|flags| (field.name().clone(), Arc::new(flags) as _)),
-            );
+            if let Some(flags) = changes::unchanged(column)? {
+                found.push((field.name().clone(), Arc::new(flags) as _));
+            }
         }
         Ok(found)
     })

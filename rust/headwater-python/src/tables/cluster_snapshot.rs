@@ -24,7 +24,7 @@ type Described = (Option<String>, BTreeMap<i32, (i64, i64)>);
 #[pyclass(frozen, module = "headwater._headwater")]
 pub(crate) struct ClusterSnapshot {
     pub(crate) connections: Py<Connections>,
-    /// The one that has taken the snapshot.
+    /// The connection that took the snapshot.
     connection: Arc<Owned<Connection>>,
     snapshot: Owned<sources::ClusterSnapshot>,
 }
@@ -62,7 +62,8 @@ impl ClusterSnapshot {
         times: HashMap<Partition, i64>,
     ) -> PyResult<BTreeMap<Partition, Option<i64>>> {
         let times = times.into_iter().map(|((topic, number), ms)| (TopicPartition::new(topic, number), ms));
-        let (times, snapshot) = (times.collect(), self.snapshot.checked(NAME)?);
+        let times = times.collect();
+        let snapshot = self.snapshot.checked(NAME)?;
         let found = self.connection.checked(NAME)?.style.block(py, snapshot.offsets_for_times(&times))?;
         Ok(found
             .into_iter()
@@ -74,7 +75,8 @@ impl ClusterSnapshot {
         let ranges = ranges
             .into_iter()
             .map(|((topic, number), (start, end))| (TopicPartition::new(topic, number), start..end));
-        let (ranges, snapshot) = (ranges.collect(), self.snapshot.checked(NAME)?);
+        let ranges = ranges.collect();
+        let snapshot = self.snapshot.checked(NAME)?;
         self.connection.checked(NAME)?.style.block(py, async {
             snapshot.fetch_ahead(&ranges).await;
             Ok::<_, ClientError>(())

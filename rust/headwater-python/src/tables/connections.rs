@@ -77,7 +77,8 @@ impl Connections {
 impl Connection {
     /// Creates clients for a `Broker` or an address. They connect at their first request.
     pub(crate) fn new(cluster: &Bound<'_, PyAny>, config: &ConsumerConfig) -> PyResult<Connection> {
-        let (py, runtime) = (cluster.py(), runtime()?.handle().clone());
+        let py = cluster.py();
+        let runtime = runtime()?.handle().clone();
         let consumer = ClusterSources::consumer(env()?, cluster::bootstrap(cluster)?, config.clone());
         let sources = ClusterSources::new(consumer.map_err(|error| error.into_py_err(py))?, runtime.clone());
         warn(py, sources.client().warnings())?;

@@ -1,4 +1,4 @@
-//! What all scans, exports and sends of a process share: the threads, and what inference has seen.
+//! What all scans, exports and sends of a process share: the threads, and the inference cache.
 
 use std::collections::BTreeMap;
 
@@ -21,13 +21,10 @@ static ENGINE: Mutex<Option<Owned<Engine>>> = Mutex::new(None);
 
 fn with_engine<T>(_: Python<'_>, work: impl FnOnce(&Engine) -> T) -> T {
     let mut engine = ENGINE.lock();
+    // A forked child cannot use the engine of its parent.
     engine.take_if(|engine| engine.get().is_none());
-    work(
-        engine
-            .get_or_insert_with(|| Owned::new(Engine::default()))
-            .get()
-            .expect("this process has created it"),
-    )
+    let engine = engine.get_or_insert_with(|| Owned::new(Engine::default()));
+    work(engine.get().expect("this process has created it"))
 }
 
 /// Returns the pool for the argument `threads`. The default is one thread for each core that the process may use.

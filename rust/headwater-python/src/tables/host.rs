@@ -16,7 +16,7 @@ use crate::tables::sources::Origin;
 use crate::tables::{engine, values};
 
 /// A shorter pass does not call Python to show its progress.
-const UNREPORTED: Duration = Duration::from_millis(200);
+const PROGRESS_DELAY: Duration = Duration::from_millis(200);
 
 /// The host of a `Plan`, and of those that are derived from it.
 pub(crate) struct PythonHost {
@@ -61,7 +61,13 @@ impl Host for PythonHost {
         }
         #[expect(clippy::disallowed_methods, reason = "a time on the caller's own thread")]
         let began = Instant::now();
-        Arc::new(Watch { topic: topic.to_owned(), activity, progress, began, meter: OnceLock::new() })
+        Arc::new(ProgressReporter {
+            topic: topic.to_owned(),
+            activity,
+            progress,
+            began,
+            meter: OnceLock::new(),
+        })
     }
 
     fn note(&self, text: &str) -> Result<(), ScanError> {
@@ -74,7 +80,7 @@ impl Host for PythonHost {
 }
 
 /// Passes the progress of a pass on to a `Meter` of `headwater._progress`.
-struct Watch {
+struct ProgressReporter {
     topic: String,
     activity: Activity,
     progress: Progress,
@@ -82,10 +88,10 @@ struct Watch {
     meter: OnceLock<Owned<Py<PyAny>>>,
 }
 
-impl Watch {
+impl ProgressReporter {
     fn show(&self, py: Python<'_>) -> PyResult<()> {
         let elapsed = self.began.elapsed();
-        if elapsed < UNREPORTED {
+        if elapsed < PROGRESS_DELAY {
             return Ok(());
         }
         if self.meter.get().is_none() {
@@ -104,21 +110,26 @@ impl Watch {
     }
 }
 
-impl Interrupt for Watch {
+impl Interrupt for ProgressReporter {
     fn check(&self) -> Result<(), Interruption> {
         signals::check_and_call(&|py| self.show(py))
     }
 }
 
-impl Drop for Watch {
+impl Drop for ProgressReporter {
     fn drop(&mut self) {
         let Some(meter) = self.meter.get().and_then(Owned::get) else { return };
         Python::try_attach(|py| {
             // An exception may be on its way, and Python code must neither see nor swallow it.
-            let (current, interruption) = (PyErr::take(py), signals::take_raised());
+            let current = PyErr::take(py);
+            let interruption = signals::take_raised();
             let closed = meter.call_method0(py, "close");
-            interruption.or(closed.err()).into_iter().for_each(signals::raise_later);
-            current.into_iter().for_each(|error| error.restore(py));
+            if let Some(error) = interruption.or(closed.err()) {
+                signals::raise_later(error);
+            }
+            if let Some(error) = current {
+                error.restore(py);
+            }
         });
     }
 }

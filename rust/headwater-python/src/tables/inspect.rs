@@ -33,7 +33,8 @@ pub(crate) fn partition_bounds(
     cluster: &Bound<'_, PyAny>,
     config: Option<&Bound<'_, PyAny>>,
 ) -> PyResult<Vec<(i32, i64, i64)>> {
-    let (py, interrupt) = (cluster.py(), python_interrupt());
+    let py = cluster.py();
+    let interrupt = python_interrupt();
     let origin = Origin::read(cluster, config, Some("read_uncommitted"))?;
     let mut source = origin.open(py, topic, Metadata::Current)?;
     let partitions = source.topic().partitions.clone();
@@ -54,7 +55,8 @@ pub(crate) fn topic_names(
     config: Option<&Bound<'_, PyAny>>,
     isolation_level: Option<&str>,
 ) -> PyResult<Vec<String>> {
-    let (py, origin) = (cluster.py(), Origin::read(cluster, config, isolation_level)?);
+    let py = cluster.py();
+    let origin = Origin::read(cluster, config, isolation_level)?;
     if let Some(directory) = directory(cluster)? {
         let env = env()?;
         let topics = without_gil(py, || ReadOnlySources::open(env, &directory)?.topics());
@@ -92,7 +94,9 @@ pub(crate) fn read_records(
     limit: usize,
     config: Option<&Bound<'_, PyAny>>,
 ) -> PyResult<BTreeMap<i32, Vec<Py<Record>>>> {
-    let (py, interrupt, origin) = (cluster.py(), python_interrupt(), Origin::read(cluster, config, None)?);
+    let py = cluster.py();
+    let interrupt = python_interrupt();
+    let origin = Origin::read(cluster, config, None)?;
     let mut source = origin.open(py, topic, Metadata::Current)?;
     let partitions =
         Vec::from_iter(source.topic().partitions.iter().copied().filter(|at| ranges.contains_key(at)));
@@ -102,7 +106,8 @@ pub(crate) fn read_records(
         .into_iter()
         .zip(bounds)
         .map(|(at, bounds)| (at, ranges[&at].0..ranges[&at].1.min(bounds.end)));
-    let (visible, room) = (Vec::from_iter(visible), i64::try_from(limit).unwrap_or(i64::MAX));
+    let visible = Vec::from_iter(visible);
+    let room = i64::try_from(limit).unwrap_or(i64::MAX);
     let firsts =
         visible.iter().map(|(at, all)| (*at, all.start..all.end.min(all.start.saturating_add(room))));
     source.announce(&Reading { ranges: firsts.collect(), ..Reading::default() });

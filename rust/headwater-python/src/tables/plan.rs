@@ -235,7 +235,9 @@ impl Plan {
         fixed: Vec<String>,
     ) -> PyResult<Plan> {
         let mut earlier = inference.map(|inference| Inferred::clone(&inference.0.inferred));
-        earlier.iter_mut().for_each(|earlier| earlier.publish(&columns, &fixed));
+        if let Some(earlier) = &mut earlier {
+            earlier.publish(&columns, &fixed);
+        }
         self.derive(py, |table| table.after(earlier.unwrap_or_default(), false))
     }
 
@@ -260,7 +262,8 @@ impl Plan {
         hidden: Vec<String>,
         is_current: bool,
     ) -> PyResult<Retyping> {
-        let (topic, projection) = (self.topic().into(), self.projection(py)?.clone());
+        let topic = self.topic().into();
+        let projection = self.projection(py)?.clone();
         let retyping = exports::Retyping::new(topic, projection, &stored.0, &hidden, is_current);
         retyping.map(Retyping).map_err(|error| error.into_py_err(py))
     }
@@ -349,7 +352,8 @@ impl Plan {
         times: Times,
         inference: Option<&Inference>,
     ) -> PyResult<Plan> {
-        let (py, (topic_id, skips_deleted, ranges)) = (cluster.py(), extent);
+        let py = cluster.py();
+        let (topic_id, skips_deleted, ranges) = extent;
         let part = |(partition, start, end, end_offset)| PartitionExtent {
             partition,
             range: start..end,
@@ -361,6 +365,7 @@ impl Plan {
             partitions: ranges.into_iter().map(part).collect(),
             earlier_records: LastRecords::new(),
             losses: Vec::new(),
+            assumption: None,
             shortfalls: Vec::new(),
             skips_deleted,
         };
@@ -409,7 +414,8 @@ impl Plan {
         Plan { table, arguments: self.arguments.clone(), owner: self.owner }
     }
 
-    /// Keeps the GIL if it can, because taking it again is slow beside a busy thread.
+    /// Returns the extent. Only releases the GIL to look it up, because taking the GIL again is slow while another
+    /// thread is busy.
     fn extent(&self, py: Python<'_>) -> PyResult<&Extent> {
         self.table.records().known_extent().map_or_else(|| self.run(py, |table| table.records().extent()), Ok)
     }

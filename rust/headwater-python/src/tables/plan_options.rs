@@ -25,12 +25,17 @@ pub(super) fn read<'py>(
     cluster: &Bound<'py, PyAny>,
     options: &Bound<'py, PyDict>,
 ) -> PyResult<(PythonHost, ScanPlan, TableOptions)> {
-    let (py, left) = (cluster.py(), Options(options.copy()?));
-    let origin =
-        Origin::read(cluster, left.object("config")?.as_ref(), left.text("isolation_level")?.as_deref())?;
-    let registry = left.object("schema_registry")?;
-    let (records, table) = (left.records(topic, &origin)?, left.table(&origin, registry.as_ref())?);
-    if let Some((name, _)) = left.0.iter().next() {
+    let py = cluster.py();
+    let remaining = Options(options.copy()?);
+    let origin = Origin::read(
+        cluster,
+        remaining.object("config")?.as_ref(),
+        remaining.text("isolation_level")?.as_deref(),
+    )?;
+    let registry = remaining.object("schema_registry")?;
+    let records = remaining.records(topic, &origin)?;
+    let table = remaining.table(&origin, registry.as_ref())?;
+    if let Some((name, _)) = remaining.0.iter().next() {
         return Err(misuse(py, &format!("unknown option `{name}`")));
     }
     Ok((PythonHost::new(py, origin, registry.map(Bound::unbind))?, records, table))

@@ -11,7 +11,9 @@ use crate::tables::capsule;
 /// Returns the first rows of a table by column: bytes as they are, and other values as JSON text.
 #[pyfunction]
 pub(crate) fn first_rows(data: &Bound<'_, PyAny>, count: usize) -> PyResult<Vec<(String, Vec<Py<PyAny>>)>> {
-    let (py, mut reader, mut left) = (data.py(), capsule::reader(data)?, count);
+    let py = data.py();
+    let mut reader = capsule::reader(data)?;
+    let mut left = count;
     let fields = reader.schema().fields().clone();
     let mut columns = Vec::from_iter(fields.iter().map(|field| (field.name().clone(), Vec::new())));
     while left > 0

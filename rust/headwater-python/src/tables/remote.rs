@@ -44,7 +44,8 @@ fn run<T: Send>(py: Python<'_>, answer: Answer<'_, T>) -> PyResult<T> {
 /// Reads `storage_options`. No message quotes a value.
 pub(crate) fn storage_options(given: Option<&Bound<'_, PyAny>>) -> PyResult<Vec<(String, String)>> {
     let Some(given) = given.filter(|given| !given.is_none()) else { return Ok(Vec::new()) };
-    let (py, mut options) = (given.py(), Vec::new());
+    let py = given.py();
+    let mut options = Vec::new();
     let wrong = |problem: &str, hint| invalid_argument(py, "storage_options", &problem.with_hint(hint));
     let mapping =
         given.cast::<PyMapping>().map_err(|_| wrong("expects a dict", r#"write `{"NAME": "VALUE"}`"#))?;

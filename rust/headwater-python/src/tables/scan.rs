@@ -56,7 +56,7 @@ pub(crate) struct Stream {
     scan: RunningScan,
     /// Receives the exception if the scan fails.
     failures: Py<PyList>,
-    /// That of the thread which has created the stream. Other threads may read it.
+    /// The stop check of the thread that created the stream. Other threads may read the stream.
     stop_check: Option<StopCheck>,
 }
 

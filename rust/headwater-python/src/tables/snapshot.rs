@@ -81,7 +81,8 @@ impl BackupSnapshot {
         storage_options: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<BackupSnapshot> {
         let at = at.map_or(Ok(At::Latest), read_at)?;
-        let (location, options) = (absolute(&location)?, remote::storage_options(storage_options)?);
+        let location = absolute(&location)?;
+        let options = remote::storage_options(storage_options)?;
         let bucket = bucket(py, &location, &options)?;
         let state = wait(py, Backup::new(&env()?, Arc::clone(&bucket), FIRST_RETRIES_FOR).state(at))?;
         let backup = Backup::new(&env()?, bucket, headwater_bucket::RETRY_FOR);

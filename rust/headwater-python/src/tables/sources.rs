@@ -39,7 +39,8 @@ impl Origin {
         config: Option<&Bound<'_, PyAny>>,
         isolation_level: Option<&str>,
     ) -> PyResult<Origin> {
-        let (py, cluster) = (cluster.py(), pinned(cluster, None)?);
+        let py = cluster.py();
+        let cluster = pinned(cluster, None)?;
         let given = merged(py, config, None)?;
         let settings =
             ClientSettings::read(&cluster, Some(&given.copy()?), &AdminConfig::keys())?.for_reading();
@@ -107,7 +108,8 @@ impl Origin {
 
     /// Opens the source of a topic.
     pub(crate) fn open(&self, py: Python<'_>, topic: &str, metadata: Metadata) -> PyResult<Source> {
-        let (cluster, isolation) = (self.cluster.bind(py), self.config.isolation_level);
+        let cluster = self.cluster.bind(py);
+        let isolation = self.config.isolation_level;
         if let Ok(broker) = cluster.cast::<Broker>()
             && let Some(logs) = broker.get().local_logs(py, topic)?
         {
@@ -181,9 +183,10 @@ impl Origin {
 
 /// Returns the path if `cluster` is the directory of a stopped broker.
 pub(super) fn directory(cluster: &Bound<'_, PyAny>) -> PyResult<Option<PathBuf>> {
-    (!cluster.is_instance_of::<PyString>() && cluster.hasattr("__fspath__")?)
-        .then(|| cluster.extract())
-        .transpose()
+    if cluster.is_instance_of::<PyString>() || !cluster.hasattr("__fspath__")? {
+        return Ok(None);
+    }
+    cluster.extract().map(Some)
 }
 
 impl IntoPyErr for headwater_arrow::SourceError {

@@ -17,7 +17,8 @@ fn rows_of(columns: Vec<(&str, ArrayRef)>) -> PyResult<TableRows> {
 
 #[pyfunction]
 pub(crate) fn variants_from_json(rows: &Bound<'_, PyAny>) -> PyResult<TableRows> {
-    let (py, TableRows(rows)) = (rows.py(), TableRows::new(rows)?);
+    let py = rows.py();
+    let TableRows(rows) = TableRows::new(rows)?;
     let texts = rows.column_by_name("json").and_then(|column| column.as_string_opt());
     let texts = texts.ok_or_else(|| misuse(py, "expected the string column `json`"))?;
     let converted = without_gil(py, || headwater_arrow::variants_from_json(texts));
@@ -27,12 +28,14 @@ pub(crate) fn variants_from_json(rows: &Bound<'_, PyAny>) -> PyResult<TableRows>
 
 #[pyfunction]
 pub(crate) fn variants_to_json(rows: &Bound<'_, PyAny>) -> PyResult<TableRows> {
-    let (py, TableRows(rows)) = (rows.py(), TableRows::new(rows)?);
+    let py = rows.py();
+    let TableRows(rows) = TableRows::new(rows)?;
     let column = |name: &str| {
         let found = rows.column_by_name(name).and_then(|column| column.as_binary_opt());
         found.ok_or_else(|| misuse(py, &format!("expected the binary column `{name}`")))
     };
-    let (values, metadata) = (column("value")?, column("metadata")?);
+    let values = column("value")?;
+    let metadata = column("metadata")?;
     let texts = without_gil(py, || headwater_arrow::variants_to_json(values, metadata));
     rows_of(vec![("json", Arc::new(texts.map_err(|reason| misuse(py, &reason))?))])
 }

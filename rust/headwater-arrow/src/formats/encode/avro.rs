@@ -108,7 +108,8 @@ impl TextEncoder {
         out: &mut Vec<u8>,
     ) -> Outcome {
         self.spend(branches.iter().map(|branch| VALUE_STEPS + schema.type_name(branch).len()).sum(), depth)?;
-        let (names, mut set) = (branch_names(schema, branches), fields(value).unwrap_or_default());
+        let names = branch_names(schema, branches);
+        let mut set = fields(value).unwrap_or_default();
         set.retain(|_, value| value.source() != b"null");
         let named = set.pop_first().filter(|_| set.is_empty()).and_then(|(name, inner)| {
             let is_named =
@@ -118,7 +119,8 @@ impl TextEncoder {
         // If both forms fit, prefer the one that decoding shows. It only names a branch if there are several.
         let is_optional = branches.iter().filter(|branch| branch.kind != Kind::Null).count() == 1;
         let (first, last) = if is_optional { (None, named) } else { (named, None) };
-        let (start, mut reason) = (out.len(), None);
+        let start = out.len();
+        let mut reason = None;
         for (index, value) in
             first.into_iter().chain((0..branches.len()).map(|index| (index, value))).chain(last)
         {

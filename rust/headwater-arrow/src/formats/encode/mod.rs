@@ -78,7 +78,8 @@ impl TextEncoder {
         if text.matches([',', '{', '[']).count() > VALUES_MAX {
             return Err(format!("more than {VALUES_MAX} values").with_hint("send it with a Kafka client"));
         }
-        let (mut json, mut out) = (String::new(), [&[0], &id.to_be_bytes()[..]].concat());
+        let mut json = String::new();
+        let mut out = [&[0], &id.to_be_bytes()[..]].concat();
         compact_json(text.as_bytes(), &mut json)?;
         match schema {
             Schema::Avro(schema) => self.avro(schema, &schema.root, parse(&json)?, 0, &mut out)?,
@@ -117,7 +118,8 @@ fn within(name: &str) -> impl Fn(Explanation) -> Explanation {
 }
 
 fn fields(value: Value<'_>) -> Outcome<BTreeMap<Cow<'_, str>, Value<'_>>> {
-    let (mut json, mut fields) = (Json::new(value.source()), BTreeMap::new());
+    let mut json = Json::new(value.source());
+    let mut fields = BTreeMap::new();
     let mut has_more = json.open_object().ok_or_else(|| expected("an object", value))?;
     while has_more {
         let name = json.name().map_err(|error| error.to_string())?.resolve()?;
@@ -130,7 +132,8 @@ fn fields(value: Value<'_>) -> Outcome<BTreeMap<Cow<'_, str>, Value<'_>>> {
 }
 
 fn elements(value: Value<'_>) -> Outcome<Vec<Value<'_>>> {
-    let (mut json, mut elements) = (Json::new(value.source()), Vec::new());
+    let mut json = Json::new(value.source());
+    let mut elements = Vec::new();
     let mut has_more = json.open_array().ok_or_else(|| expected("a list", value))?;
     while has_more {
         elements.push(json.value().map_err(|error| error.to_string())?);
@@ -170,7 +173,8 @@ fn decimal(value: Value<'_>, precision: u64, scale: i64) -> Option<Vec<u8>> {
     let text = Some(unquoted(value))
         .filter(|text| numbers::is_number(text.as_bytes()) && !text.contains(['e', 'E']))?;
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let (fraction, scale) = (fraction.trim_end_matches('0'), usize::from(u8::try_from(scale).ok()?));
+    let fraction = fraction.trim_end_matches('0');
+    let scale = usize::from(u8::try_from(scale).ok()?);
     let digits = format!("{whole}{fraction:0<scale$}");
     if fraction.len() > scale || digits.trim_start_matches(['-', '0']).len() as u64 > precision.min(76) {
         return None;

@@ -28,7 +28,8 @@ impl TextEncoder {
     /// Writes the index of a top-level message, and the message.
     pub(super) fn protobuf(&mut self, file: &FileDescriptor, value: Value<'_>, out: &mut Vec<u8>) -> Outcome {
         let chosen = fields(value)?.remove(TYPE_FIELD).map(unquoted);
-        let (mut found, mut reasons) = (None, Vec::new());
+        let mut found = None;
+        let mut reasons = Vec::new();
         for (message, index) in file.messages().zip(0..) {
             self.spend(0, 0)?;
             if chosen.is_some_and(|name| name != message.name() && name != message.full_name()) {
@@ -43,12 +44,15 @@ impl TextEncoder {
                     )
                     .into());
                 }
-                (Err(reason), _) => {
-                    reasons.extend((reasons.len() < 5).then(|| within(message.name())(reason).to_string()))
+                (Err(reason), _) if reasons.len() < 5 => {
+                    reasons.push(within(message.name())(reason).to_string())
                 }
+                (Err(_), _) => {}
             }
         }
-        reasons.extend(reasons.is_empty().then(|| "it has no such message".to_owned()));
+        if reasons.is_empty() {
+            reasons.push("it has no such message".to_owned());
+        }
         let (index, body) = found.ok_or_else(|| reasons.join(", "))?;
         // The first message is written as an empty list of indexes.
         if index > 0 {
@@ -63,7 +67,8 @@ impl TextEncoder {
         self.spend(value.source().len() + message.fields().len() * VALUE_STEPS, depth)?;
         let spelled = well_known(message, value);
         let mut given = fields(spelled.as_deref().map_or(Ok(value), parse)?)?;
-        let (mut out, mut oneofs) = (Vec::new(), BTreeSet::new());
+        let mut out = Vec::new();
+        let mut oneofs = BTreeSet::new();
         for field in message.fields() {
             let name = field.name();
             let value = given.remove(name).or_else(|| given.remove(field.json_name()));
@@ -96,11 +101,13 @@ impl TextEncoder {
         out: &mut Vec<u8>,
     ) -> Outcome {
         const LENGTH: u64 = 2;
-        let (kind, mut bodies) = (field.kind(), Vec::new());
+        let kind = field.kind();
+        let mut bodies = Vec::new();
         let mut wire_type = if field.is_group() { GROUP } else { kind.wire_type() as u64 };
         if let Some(entry) = kind.as_message().filter(|_| field.is_map()) {
             for (key, value) in fields(value)? {
-                let (key, mut body) = (serde_json::Value::from(key).to_string(), Vec::new());
+                let key = serde_json::Value::from(key).to_string();
+                let mut body = Vec::new();
                 for (field, part) in entry.fields().zip([parse(&key)?, value]) {
                     self.field(&field, part, depth + 1, &mut body)?;
                 }
@@ -116,7 +123,8 @@ impl TextEncoder {
             }
         }
         if field.is_list() && field.is_packed() && !bodies.is_empty() {
-            (wire_type, bodies) = (LENGTH, vec![bodies.concat()]);
+            wire_type = LENGTH;
+            bodies = vec![bodies.concat()];
         }
         if !(field.is_list()
             || field.is_map()
@@ -142,7 +150,8 @@ impl TextEncoder {
 
 /// Encodes a value without parts. Integers and booleans may have quotes, as the keys of maps do.
 fn scalar(kind: &Kind, value: Value<'_>) -> Option<Vec<u8>> {
-    let (word, mut out) = (unquoted(value).as_bytes(), Vec::new());
+    let word = unquoted(value).as_bytes();
+    let mut out = Vec::new();
     match kind {
         Kind::Bool => out.push(unquoted(value).parse::<bool>().ok()?.into()),
         Kind::Int32 => encode_varint(integer::<i32>(word)? as u64, &mut out),
@@ -192,11 +201,14 @@ fn well_known(message: &MessageDescriptor, value: Value<'_>) -> Option<String> {
         }
         logical => {
             let all = nanos(logical, value)?;
-            let (seconds, nanos) = (all.div_euclid(SECOND), all.rem_euclid(SECOND));
+            let seconds = all.div_euclid(SECOND);
+            let nanos = all.rem_euclid(SECOND);
             if !matches!(logical, Logical::Time(_)) {
                 return Some(format!(r#"{{"seconds":{seconds},"nanos":{nanos}}}"#));
             }
-            let (hours, minutes, seconds) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+            let hours = seconds / 3600;
+            let minutes = seconds / 60 % 60;
+            let seconds = seconds % 60;
             Some(format!(r#"{{"hours":{hours},"minutes":{minutes},"seconds":{seconds},"nanos":{nanos}}}"#))
         }
     }

@@ -34,8 +34,8 @@ type Earlier<'a> = Option<(&'a Schema, &'a Type)>;
 fn type_of(array: &ArrayRef, path: &str, earlier: Earlier<'_>) -> Result<Value, Explanation> {
     use DataType as T;
     let array = &plain(array)?;
-    if let Some(kept) = earlier.and_then(|(schema, ty)| kept(schema, ty, array, path)) {
-        return Ok(kept);
+    if let Some(reused) = earlier.and_then(|(schema, ty)| reusable_type(schema, ty, array, path)) {
+        return Ok(reused);
     }
     if let Some(expected) = earlier.and_then(|(schema, ty)| lost_meaning(schema, ty, array.data_type())) {
         return Err(format!("the registered field holds {expected}")
@@ -80,9 +80,9 @@ fn type_of(array: &ArrayRef, path: &str, earlier: Earlier<'_>) -> Result<Value, 
     })
 }
 
-/// Returns an earlier type without nested fields if it holds all values. A time type stays even if it does not: the
+/// Returns the earlier type if it has no nested fields and can hold all values. A time type is always reused: the
 /// registry would accept another unit, but other readers would then misread the records of one of the two versions.
-fn kept(schema: &Schema, ty: &Type, array: &ArrayRef, path: &str) -> Option<Value> {
+fn reusable_type(schema: &Schema, ty: &Type, array: &ArrayRef, path: &str) -> Option<Value> {
     let name = simple_name(schema, ty);
     let mut json = match ty.kind {
         Kind::Array(_) | Kind::Map(_) | Kind::Union(_) | Kind::Null => return None,
@@ -98,7 +98,9 @@ fn kept(schema: &Schema, ty: &Type, array: &ArrayRef, path: &str) -> Option<Valu
         _ => json!({"type": name}),
     };
     json.as_object_mut()?.extend(schema.properties(ty).clone());
-    let (write, nulls, mut out) = (encoder(schema, ty, array).ok()?, array.logical_nulls(), Vec::new());
+    let write = encoder(schema, ty, array).ok()?;
+    let nulls = array.logical_nulls();
+    let mut out = Vec::new();
     let fits = |row| {
         out.clear();
         nulls.as_ref().is_some_and(|nulls| nulls.is_null(row)) || write(row, &mut out).is_ok()
@@ -106,8 +108,8 @@ fn kept(schema: &Schema, ty: &Type, array: &ArrayRef, path: &str) -> Option<Valu
     (array.data_type().is_temporal() || (0..array.len()).all(fits)).then_some(json)
 }
 
-/// Describes an earlier type that is not kept, if a column would give its stored numbers another meaning. The registry
-/// ignores logical types and would accept that version, but no type would hold the old and the new values.
+/// Describes an earlier type that is not reused, if a column would give its stored numbers another meaning. The
+/// registry ignores logical types and would accept that version, but no type would hold the old and the new values.
 fn lost_meaning(schema: &Schema, ty: &Type, column: &DataType) -> Option<&'static str> {
     match avro_logical(schema, ty) {
         Some(Logical::Decimal { .. }) if !column.is_decimal() => Some("decimals"),
@@ -160,26 +162,29 @@ fn record(array: &StructArray, path: &str, earlier: Earlier<'_>) -> Result<Value
             )
             .into());
         }
-        let before = earlier
+        let old_field = earlier
             .and_then(|(schema, _, fields)| Some((schema, fields.iter().find(|old| old.name == *name)?)));
-        let is_new = earlier.is_some() && before.is_none();
+        let is_new = earlier.is_some() && old_field.is_none();
         let field = Field::clone(field).with_nullable(field.is_nullable() || is_new);
         let ty = nullable(
             &field,
             column,
             &format!("{path}.{name}"),
-            before.map(|(schema, old)| (schema, &old.ty)),
+            old_field.map(|(schema, old)| (schema, &old.ty)),
         )
         .map_err(|reason| reason.context(&format!("`{name}`")))?;
         let mut json = json!({"name": name, "type": ty});
-        if let Some(default) = before.and_then(|(_, old)| old.default.clone()).filter(|old| !old.is_null()) {
+        if let Some(default) = old_field.and_then(|(_, old)| old.default.clone()).filter(|old| !old.is_null())
+        {
             // A default has the type of a union's first branch.
-            json["type"].as_array_mut().into_iter().for_each(|branches| branches.reverse());
+            if let Some(branches) = json["type"].as_array_mut() {
+                branches.reverse();
+            }
             json["default"] = default;
         } else if ty.is_array() || ty == "null" {
             json["default"] = Value::Null;
         }
-        if let Some((_, old)) = before.filter(|(_, old)| !old.aliases.is_empty()) {
+        if let Some((_, old)) = old_field.filter(|(_, old)| !old.aliases.is_empty()) {
             json["aliases"] = json!(old.aliases);
         }
         fields.push(json);

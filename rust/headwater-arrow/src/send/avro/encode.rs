@@ -22,15 +22,15 @@ const OUT_OF_RANGE: &str = "the value is out of range";
 const INEXACT: &str = "the value has more digits than its Avro type holds";
 
 /// Appends the encoding of a row, or says why the type does not hold its value.
-pub(super) type Write = Box<dyn Fn(usize, &mut Vec<u8>) -> Result<(), String>>;
-type Encoder = Result<Write, String>;
+pub(super) type WriteRow = Box<dyn Fn(usize, &mut Vec<u8>) -> Result<(), String>>;
+type Encoder = Result<WriteRow, String>;
 
 /// Returns the encoder of a column, or why no value of its type fits `ty`.
 pub(super) fn encoder(schema: &Schema, ty: &Type, array: &ArrayRef) -> Encoder {
     Encoders { schema, defaults: Defaults::new(schema), steps_left: STEPS_MAX }.nullable(ty, array)
 }
 
-/// Converts a column to the one layout that its kind of values is encoded from.
+/// Converts a column to the canonical layout of its type, so that the encoders need to support only that one.
 pub(super) fn plain(array: &ArrayRef) -> Result<ArrayRef, String> {
     use DataType as T;
     let to = match array.data_type() {
@@ -53,7 +53,7 @@ fn cast(array: &ArrayRef, to: DataType) -> Result<ArrayRef, String> {
     arrow_cast::cast(array, &to).map_err(|error| error.to_string())
 }
 
-fn with(write: impl Fn(usize, &mut Vec<u8>) -> Result<(), String> + 'static) -> Encoder {
+fn boxed(write: impl Fn(usize, &mut Vec<u8>) -> Result<(), String> + 'static) -> Encoder {
     Ok(Box::new(write))
 }
 
@@ -77,12 +77,12 @@ impl Encoders<'_> {
         let array = &plain(array)?;
         let write = match self.values(ty, array) {
             // A column of nulls fits every optional field.
-            Err(reason) if array.data_type().is_null() => with(move |_, _| Err(reason.clone())),
+            Err(reason) if array.data_type().is_null() => boxed(move |_, _| Err(reason.clone())),
             other => other,
         }?;
         let Some(nulls) = array.logical_nulls() else { return Ok(write) };
         let null = self.defaults.encode(&Value::Null, ty);
-        with(move |row, out| {
+        boxed(move |row, out| {
             if nulls.is_valid(row) {
                 return write(row, out);
             }
@@ -105,32 +105,38 @@ impl Encoders<'_> {
             (Kind::Union(branches), ..) => self.union(branches, array),
             (Kind::Boolean, None, T::Boolean) => {
                 let values = array.as_boolean().clone();
-                with(move |row, out| {
+                boxed(move |row, out| {
                     out.push(values.value(row).into());
                     Ok(())
                 })
             }
-            (Kind::Int | Kind::Long, None, own) if own.is_integer() => integers(array, &ty.kind, Ok),
+            (Kind::Int | Kind::Long, None, data_type) if data_type.is_integer() => {
+                integers(array, &ty.kind, Ok)
+            }
             (Kind::Int | Kind::Long, Some(logical), _) => times(array, &ty.kind, logical),
-            (Kind::Float | Kind::Double, None, own) if own.is_integer() || own.is_floating() => {
+            (Kind::Float | Kind::Double, None, data_type)
+                if data_type.is_integer() || data_type.is_floating() =>
+            {
                 floats(array, ty.kind == Kind::Double)
             }
-            (_, Some(Logical::Decimal { precision, scale }), own)
-                if is_binary && (own.is_integer() || own.is_decimal()) =>
+            (_, Some(Logical::Decimal { precision, scale }), data_type)
+                if is_binary && (data_type.is_integer() || data_type.is_decimal()) =>
             {
                 decimals(array, precision, scale, size)
             }
-            (Kind::String, None, own) if is_text(own) => bytes(array, None),
-            (_, Some(Logical::Uuid), own)
-                if is_text(own) && (ty.kind == Kind::String || size == Some(16)) =>
+            (Kind::String, None, data_type) if is_text(data_type) => bytes(array, None),
+            (_, Some(Logical::Uuid), data_type)
+                if is_text(data_type) && (ty.kind == Kind::String || size == Some(16)) =>
             {
                 uuids(array, is_binary)
             }
-            (_, None | Some(Logical::Uuid), own) if is_binary && is_bytes(own) && !is_text(own) => {
+            (_, None | Some(Logical::Uuid), data_type)
+                if is_binary && is_bytes(data_type) && !is_text(data_type) =>
+            {
                 bytes(array, size)
             }
-            (_, None, own)
-                if is_text(own)
+            (_, None, data_type)
+                if is_text(data_type)
                     && let Some(Definition::Enum { symbols, .. }) = named =>
             {
                 self.spend(symbols.len()).and_then(|()| enums(array, symbols))
@@ -164,7 +170,7 @@ impl Encoders<'_> {
             return self
                 .named_branches(branches, array.as_struct_opt().ok_or("no branch of the union fits")?);
         };
-        with(move |row, out| {
+        boxed(move |row, out| {
             let start = out.len();
             for (index, write) in &writes {
                 write_long(*index, out);
@@ -184,13 +190,14 @@ impl Encoders<'_> {
             branches.iter().filter(|branch| branch.kind != Kind::Null).count() > 1,
             "the struct does not fit",
         )?;
-        let (names, mut writes) = (branch_names(self.schema, branches), Vec::new());
+        let names = branch_names(self.schema, branches);
+        let mut writes = Vec::new();
         for (field, column) in array.fields().iter().zip(array.columns()) {
             let index =
                 names.iter().position(|name| name == field.name()).ok_or("the union lacks a branch")?;
             writes.push((index as i64, column.logical_nulls(), self.nullable(&branches[index], column)?));
         }
-        with(move |row, out| {
+        boxed(move |row, out| {
             let mut set =
                 writes.iter().filter(|(_, nulls, _)| nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)));
             let (Some((index, _, write)), None) = (set.next(), set.next()) else {
@@ -217,7 +224,7 @@ impl Encoders<'_> {
                     let default =
                         self.defaults.encode(field.default.as_ref().unwrap_or(&Value::Null), &field.ty);
                     let default = default.ok_or("a required field has no column")?;
-                    with(move |_, out| {
+                    boxed(move |_, out| {
                         out.extend_from_slice(&default);
                         Ok(())
                     })?
@@ -226,7 +233,7 @@ impl Encoders<'_> {
             writes.push((field.name.clone(), write));
         }
         require(columns.is_empty(), "a column has no field")?;
-        with(move |row, out| {
+        boxed(move |row, out| {
             writes
                 .iter()
                 .try_for_each(|(name, write)| write(row, out).map_err(|reason| format!("`{name}`: {reason}")))
@@ -239,9 +246,9 @@ fn integers(
     kind: &Kind,
     convert: impl Fn(i64) -> Result<i64, String> + 'static,
 ) -> Encoder {
-    let (values, is_long) =
-        (cast(array, DataType::Int64)?.as_primitive::<Int64Type>().clone(), *kind == Kind::Long);
-    with(move |row, out| {
+    let values = cast(array, DataType::Int64)?.as_primitive::<Int64Type>().clone();
+    let is_long = *kind == Kind::Long;
+    boxed(move |row, out| {
         let number = convert(values.value(row))?;
         require(values.is_valid(row) && (is_long || i32::try_from(number).is_ok()), OUT_OF_RANGE)?;
         write_long(number, out);
@@ -275,7 +282,7 @@ fn times(array: &ArrayRef, kind: &Kind, logical: Logical) -> Encoder {
 fn floats(array: &ArrayRef, is_double: bool) -> Encoder {
     let values = cast(array, DataType::Float64)?.as_primitive::<Float64Type>().clone();
     let is_integer = array.data_type().is_integer();
-    with(move |row, out| {
+    boxed(move |row, out| {
         let number = values.value(row);
         require(!is_integer || number.abs() < (1u64 << f64::MANTISSA_DIGITS) as f64, INEXACT)?;
         if is_double {
@@ -293,13 +300,15 @@ fn decimals(array: &ArrayRef, precision: u64, scale: i64, size: Option<usize>) -
         if array.data_type().is_integer() { &cast(array, DataType::Decimal256(20, 0))? } else { array };
     let values = array.as_primitive::<Decimal256Type>().clone();
     let power = |exponent: u64| i256::from(10).checked_pow(exponent.try_into().ok()?);
-    let own_scale = i64::from(values.scale());
-    let (factor, limit) = (power(scale.abs_diff(own_scale)).ok_or(INEXACT)?, power(precision));
-    with(move |row, out| {
-        let own = values.value(row);
-        let number = match scale >= own_scale {
-            true => own.checked_mul(factor),
-            false => (own % factor == i256::ZERO).then(|| own / factor),
+    let column_scale = i64::from(values.scale());
+    let factor = power(scale.abs_diff(column_scale)).ok_or(INEXACT)?;
+    let limit = power(precision);
+    boxed(move |row, out| {
+        let value = values.value(row);
+        let number = if scale >= column_scale {
+            value.checked_mul(factor)
+        } else {
+            (value % factor == i256::ZERO).then(|| value / factor)
         };
         let number = number.filter(|number| limit.is_none_or(|limit| number.wrapping_abs() < limit));
         let bytes = number.ok_or(INEXACT)?.to_be_bytes();
@@ -320,7 +329,7 @@ fn bytes_of(array: &ArrayRef) -> Result<BytesColumn, String> {
 /// Encodes strings or bytes with their length, or as a `fixed` of `size` bytes.
 fn bytes(array: &ArrayRef, size: Option<usize>) -> Encoder {
     let values = bytes_of(array)?;
-    with(move |row, out| {
+    boxed(move |row, out| {
         let value = values.get(row).unwrap_or_default();
         match size {
             Some(_) => out.extend_from_slice(value),
@@ -336,7 +345,7 @@ fn bytes(array: &ArrayRef, size: Option<usize>) -> Encoder {
 /// Encodes the text of UUIDs as a string, or as a `fixed` of 16 bytes.
 fn uuids(array: &ArrayRef, is_fixed: bool) -> Encoder {
     let values = bytes_of(array)?;
-    with(move |row, out| {
+    boxed(move |row, out| {
         let text = values.get(row).unwrap_or_default();
         let bytes = uuid_bytes(text).ok_or("the value is not a UUID")?;
         if is_fixed {
@@ -351,7 +360,7 @@ fn uuids(array: &ArrayRef, is_fixed: bool) -> Encoder {
 fn enums(array: &ArrayRef, symbols: &[String]) -> Encoder {
     let values = bytes_of(array)?;
     let indexes: HashMap<_, _> = symbols.iter().map(|symbol| symbol.clone().into_bytes()).zip(0..).collect();
-    with(move |row, out| {
+    boxed(move |row, out| {
         write_long(
             *indexes.get(values.get(row).unwrap_or_default()).ok_or("the enum has no such symbol")?,
             out,
@@ -361,8 +370,8 @@ fn enums(array: &ArrayRef, symbols: &[String]) -> Encoder {
 }
 
 /// Encodes lists, or maps with these `keys`.
-fn blocks(offsets: OffsetBuffer<i32>, keys: Option<BytesColumn>, write: Write) -> Encoder {
-    with(move |row, out| {
+fn blocks(offsets: OffsetBuffer<i32>, keys: Option<BytesColumn>, write: WriteRow) -> Encoder {
+    boxed(move |row, out| {
         let items = offsets[row] as usize..offsets[row + 1] as usize;
         if let Some(keys) = &keys {
             require(

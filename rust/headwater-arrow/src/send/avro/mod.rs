@@ -1,4 +1,4 @@
-//! Encodes rows as Avro behind the id of a schema of the subject `TOPIC-value`.
+//! Encodes rows as Avro, prefixed with the id of a schema of the subject `TOPIC-value`.
 //!
 //! A row is written with the newest version that holds its values exactly. Only if there is none, a schema is derived
 //! from the columns and registered.
@@ -10,7 +10,7 @@ use std::collections::HashMap;
 
 use arrow_array::{Array, ArrayRef};
 use arrow_buffer::NullBuffer;
-use encode::Write;
+use encode::WriteRow;
 use headwater_error::Explanation;
 use headwater_schema::Schema;
 
@@ -25,7 +25,7 @@ pub(super) fn check(array: &ArrayRef) -> Result<(), Explanation> {
 /// The values of one batch.
 pub(super) struct AvroRows<'a> {
     registry: &'a Schemas,
-    /// Whether it may ask the registry. Otherwise a row that no known version holds is an error.
+    /// Whether requests to the registry are allowed. Otherwise a row that no known version holds is an error.
     may_register: bool,
     array: ArrayRef,
     nulls: Option<NullBuffer>,
@@ -39,16 +39,16 @@ pub(super) struct AvroRows<'a> {
 #[derive(Default)]
 struct Subject {
     topic: Vec<u8>,
-    /// The ids and encoders of those whose types fit the columns, newest first.
-    encoders: Vec<(i32, Write)>,
-    /// Those that no row has needed yet, oldest first.
+    /// The ids and encoders of the versions whose types fit the columns, newest first.
+    encoders: Vec<(i32, WriteRow)>,
+    /// The versions that no row has needed yet, oldest first.
     untried: Vec<Version>,
 }
 
 impl Subject {
     /// Writes a row with the first version that holds it, and returns whether there is one.
     fn write(&mut self, array: &ArrayRef, row: usize, out: &mut Vec<u8>) -> bool {
-        let mut attempt = |(id, write): &(i32, Write)| {
+        let mut attempt = |(id, write): &(i32, WriteRow)| {
             out.clear();
             out.push(0);
             out.extend(id.to_be_bytes());
@@ -69,15 +69,14 @@ impl Subject {
 
 impl<'a> AvroRows<'a> {
     pub(super) fn new(registry: &'a Schemas, array: &ArrayRef, may_register: bool) -> Self {
-        let (current, others, buffer) = Default::default();
         Self {
             registry,
             may_register,
             array: array.clone(),
             nulls: array.logical_nulls(),
-            current,
-            others,
-            buffer,
+            current: Subject::default(),
+            others: HashMap::new(),
+            buffer: Vec::new(),
         }
     }
 
@@ -107,7 +106,8 @@ impl<'a> AvroRows<'a> {
             return Err(RowProblem::NoAvro("no known version holds it".to_owned()));
         }
         let versions = self.registry.refresh(subject)?;
-        (self.current.encoders, self.current.untried) = (Vec::new(), versions.clone());
+        self.current.encoders = Vec::new();
+        self.current.untried = versions.clone();
         if self.current.write(&self.array, row, &mut self.buffer) {
             return Ok(());
         }

@@ -19,7 +19,7 @@ use headwater_record::{AbortedTransaction, TopicPartition, Uuid, batches};
 use tokio::sync::Notify;
 
 use super::lookup;
-use super::queue::{Asked, Fetched, Outcome, Queue, Request};
+use super::queue::{Fetched, Outcome, PartitionRequest, Queue, Request};
 use crate::sources::batches::RawBatches;
 use crate::sources::error::SourceError;
 use crate::sources::source::{Bounds, Topic};
@@ -62,20 +62,19 @@ impl Drop for Fetcher {
 
 impl Fetcher {
     pub(super) fn start(consumer: Consumer, topic: &Topic) -> Fetcher {
-        let (config, env) = (consumer.config(), consumer.client().env().clone());
+        let config = consumer.config();
+        let env = consumer.client().env().clone();
         let request_bytes_max = config.fetch_max_bytes.min(config.headwater_queued_bytes_max / 2).max(1);
         let queue = Mutex::new(Queue::new(request_bytes_max, config.max_partition_fetch_bytes));
-        let (wanted, arrived, has_checked_id, unknown_topic_answers) = Default::default();
-        let (topic, topic_id) = (topic.name.clone(), topic.id);
         let shared = Arc::new(Shared {
             consumer,
-            topic,
-            topic_id,
+            topic: topic.name.clone(),
+            topic_id: topic.id,
             queue,
-            wanted,
-            arrived,
-            has_checked_id,
-            unknown_topic_answers,
+            wanted: Notify::new(),
+            arrived: Notify::new(),
+            has_checked_id: AtomicBool::new(false),
+            unknown_topic_answers: AtomicU32::new(0),
         });
         Fetcher { task: env.spawn("scan fetcher", shared.clone().run()), shared }
     }
@@ -112,7 +111,8 @@ impl Fetcher {
 
 impl Shared {
     async fn run(self: Arc<Self>) {
-        let (client, mut pending) = (self.consumer.client(), FuturesUnordered::new());
+        let client = self.consumer.client();
+        let mut pending = FuturesUnordered::new();
         loop {
             let image = client.metadata();
             let node_of = |partition, replica: Option<i32>| {
@@ -131,31 +131,30 @@ impl Shared {
         }
     }
 
-    /// Sends a request, and gives its outcomes to the queue. If it has brought nothing, this first finds out why.
+    /// Sends a request, and gives its outcomes to the queue. If the response has no records, checks the topic and the
+    /// offsets first.
     async fn answer(&self, request: Request) {
         let env = self.consumer.client().env();
         let began = env.now();
-        let (mut outcomes, doubts) = match self.fetch(&request).await {
+        let (mut outcomes, rechecks) = match self.fetch(&request).await {
             Ok(answered) => answered,
             Err(error) => {
-                let names = Vec::from_iter(request.partitions.iter().map(|asked| self.name(asked)));
+                let names = Vec::from_iter(request.partitions.iter().map(|requested| self.name(requested)));
                 let error = error.in_fetch_of(&mut names.iter());
                 let failed = || {
                     if error.retriable() { Outcome::Nothing } else { Outcome::Failed(error.clone().into()) }
                 };
-                (
-                    request.partitions.iter().map(|_| failed()).collect(),
-                    Doubts { metadata: error.retriable(), ..Doubts::default() },
-                )
+                let outcomes = request.partitions.iter().map(|_| failed()).collect();
+                (outcomes, Rechecks { metadata: error.retriable(), ..Rechecks::default() })
             }
         };
         let duration = env.now() - began;
-        if doubts.metadata
+        if rechecks.metadata
             && let Some(failure) = self.check_topic().await
         {
             outcomes.fill_with(|| Outcome::Failed(failure()));
-        } else if !doubts.offsets.is_empty() {
-            self.check_offsets(&request, &doubts.offsets, &mut outcomes).await;
+        } else if !rechecks.offsets.is_empty() {
+            self.check_offsets(&request, &rechecks.offsets, &mut outcomes).await;
         }
         if outcomes.iter().all(|outcome| matches!(outcome, Outcome::Nothing | Outcome::Redirect(None))) {
             tokio::time::sleep(Duration::from_millis(self.consumer.client().config().retry_backoff_ms)).await;
@@ -163,7 +162,7 @@ impl Shared {
         self.queue.lock().answered(request, outcomes, duration);
     }
 
-    async fn fetch(&self, request: &Request) -> Result<(Vec<Outcome>, Doubts), ClientError> {
+    async fn fetch(&self, request: &Request) -> Result<(Vec<Outcome>, Rechecks), ClientError> {
         if request.node == NO_NODE {
             return Err(ClientError::rejected(ErrorCode::LeaderNotAvailable, &*self.topic));
         }
@@ -173,20 +172,26 @@ impl Shared {
         let (version, response, _) = self.consumer.client().fetch(request.node, newest, wait, &build).await?;
         ClientError::check(response.error_code, || format!("fetch from broker {}", request.node))?;
         let metadata = version < newest && !self.has_checked_id.swap(true, Ordering::Relaxed);
-        let mut doubts = Doubts { metadata, ..Doubts::default() };
+        let mut rechecks = Rechecks { metadata, ..Rechecks::default() };
         let answers = response.responses.into_iter().flat_map(|topic| topic.partitions);
         let mut answers: HashMap<_, _> = answers.map(|data| (data.partition_index, data)).collect();
-        let outcome = |(index, asked): (usize, &Asked)| match answers.remove(&asked.partition) {
-            Some(data) => self.outcome(index, asked, data, &mut doubts),
-            None => Outcome::Nothing,
-        };
-        Ok((request.partitions.iter().enumerate().map(outcome).collect(), doubts))
+        let outcome =
+            |(index, requested): (usize, &PartitionRequest)| match answers.remove(&requested.partition) {
+                Some(data) => self.outcome(index, requested, data, &mut rechecks),
+                None => Outcome::Nothing,
+            };
+        Ok((request.partitions.iter().enumerate().map(outcome).collect(), rechecks))
     }
 
     fn request(&self, request: &Request, version: i16) -> FetchRequest {
-        let partitions = request.partitions.iter().map(|asked| FetchPartition {
-            last_fetched_epoch: asked.last_epoch.filter(|_| version >= EPOCHS_SINCE).unwrap_or(-1),
-            ..fetch_partition(&self.consumer, &self.name(asked), asked.offsets.start, asked.bytes_max)
+        let partitions = request.partitions.iter().map(|requested| FetchPartition {
+            last_fetched_epoch: requested.last_epoch.filter(|_| version >= EPOCHS_SINCE).unwrap_or(-1),
+            ..fetch_partition(
+                &self.consumer,
+                &self.name(requested),
+                requested.offsets.start,
+                requested.bytes_max,
+            )
         });
         let topic = FetchTopic {
             topic: (&*self.topic).into(),
@@ -199,43 +204,53 @@ impl Shared {
     }
 
     /// Interprets the answer about the partition with this index in its request.
-    fn outcome(&self, index: usize, asked: &Asked, data: PartitionData, doubts: &mut Doubts) -> Outcome {
-        let (config, Range { start: offset, end }) = (self.consumer.config(), asked.offsets.clone());
+    fn outcome(
+        &self,
+        index: usize,
+        requested: &PartitionRequest,
+        data: PartitionData,
+        rechecks: &mut Rechecks,
+    ) -> Outcome {
+        let config = self.consumer.config();
+        let Range { start: offset, end } = requested.offsets.clone();
         let corrupt = |reason: String| {
-            let (topic, partition) = (self.topic.clone(), asked.partition);
+            let topic = self.topic.clone();
+            let partition = requested.partition;
             Outcome::Failed(ClientError::CorruptBatch { topic, partition, offset, reason }.into())
         };
-        let (code, has_diverged) =
-            (ErrorCode::from_wire(data.error_code), data.diverging_epoch.end_offset >= 0);
+        let code = ErrorCode::from_wire(data.error_code);
+        let has_diverged = data.diverging_epoch.end_offset >= 0;
         match code {
             ErrorCode::None if data.preferred_read_replica >= 0 => {
                 // The leader names that replica again until the metadata has it.
-                doubts.metadata |=
+                rechecks.metadata |=
                     !self.consumer.client().metadata().nodes.contains_key(&data.preferred_read_replica);
                 return Outcome::Redirect(Some(data.preferred_read_replica));
             }
             ErrorCode::None if !has_diverged && has_records_from(config, offset, &data) => {}
             // A follower may lag behind.
-            _ if asked.is_at_replica => return Outcome::Redirect(None),
+            _ if requested.is_at_replica => return Outcome::Redirect(None),
             ErrorCode::None if has_diverged => return Outcome::Failed(SourceError::Missing { offset, end }),
             ErrorCode::None | ErrorCode::OffsetOutOfRange => {
-                doubts.offsets.push(index);
+                rechecks.offsets.push(index);
                 return Outcome::Nothing;
             }
             ErrorCode::CorruptMessage => {
                 return corrupt("the broker cannot read it and has no intact copy".to_owned());
             }
             code if code.is_retriable() => {
-                doubts.metadata = true;
+                rechecks.metadata = true;
                 return Outcome::Nothing;
             }
-            code => return Outcome::Failed(ClientError::rejected(code, self.name(asked).to_string()).into()),
+            code => {
+                return Outcome::Failed(ClientError::rejected(code, self.name(requested).to_string()).into());
+            }
         }
         // Only the first partition always gets a whole batch (KIP-74).
-        let is_due = index == 0 && data.records.as_ref().is_some_and(|bytes| !bytes.is_empty());
+        let must_have_batch = index == 0 && data.records.as_ref().is_some_and(|bytes| !bytes.is_empty());
         match whole_batches(config, offset, data) {
             Ok(Some(fetched)) => Outcome::Batches(fetched),
-            Ok(None) if is_due => corrupt("the response contains no complete batch".to_owned()),
+            Ok(None) if must_have_batch => corrupt("the response contains no complete batch".to_owned()),
             Ok(None) => Outcome::Nothing,
             Err(reason) => corrupt(reason),
         }
@@ -277,8 +292,8 @@ impl Shared {
         }
     }
 
-    fn name(&self, asked: &Asked) -> TopicPartition {
-        TopicPartition::new(self.topic.clone(), asked.partition)
+    fn name(&self, requested: &PartitionRequest) -> TopicPartition {
+        TopicPartition::new(self.topic.clone(), requested.partition)
     }
 }
 
@@ -333,8 +348,10 @@ pub(super) fn whole_batches(
     data: PartitionData,
 ) -> Result<Option<Fetched>, String> {
     let bytes = data.records.unwrap_or_default();
-    let (mut walk, mut last, mut largest) = (batches(&bytes), None, 0);
-    for batch in walk.by_ref() {
+    let mut iter = batches(&bytes);
+    let mut last = None;
+    let mut largest = 0;
+    for batch in iter.by_ref() {
         match batch {
             Ok(batch) => (last, largest) = (Some(*batch.header()), largest.max(batch.bytes().len())),
             Err(error) if last.is_none() => return Err(error.to_string()),
@@ -345,7 +362,7 @@ pub(super) fn whole_batches(
     let is_committed = config.isolation_level == IsolationLevel::ReadCommitted;
     let aborted = data.aborted_transactions.into_iter().flatten().filter(|_| is_committed);
     let raw = RawBatches {
-        bytes: bytes.slice(..walk.position()),
+        bytes: bytes.slice(..iter.position()),
         aborted: aborted
             .map(|one| AbortedTransaction { producer_id: one.producer_id, first_offset: one.first_offset })
             .collect(),
@@ -356,11 +373,11 @@ pub(super) fn whole_batches(
     Ok(Some(Fetched { raw, last_epoch: last.leader_epoch(), batch_bytes_max: largest }))
 }
 
-/// What a response has called into question.
+/// What must be checked again after a response.
 #[derive(Default)]
-struct Doubts {
-    /// The leaders, or the topic itself.
+struct Rechecks {
+    /// Whether to refresh the leaders, and to check that the topic still exists.
     metadata: bool,
-    /// Whether the partitions with these indexes in the request still have the requested offsets.
+    /// The indexes in the request of the partitions whose offsets may be out of range.
     offsets: Vec<usize>,
 }

@@ -30,17 +30,24 @@ pub(super) async fn bounds_of_all(
         let is_committed = consumer.config().isolation_level == IsolationLevel::ReadCommitted;
         consumer.end_offsets(if is_committed { names } else { &[] }).await
     };
-    let (starts, high_watermarks, mut ends) = tokio::try_join!(biased; consumer.beginning_offsets(names), consumer.high_watermarks(names), stable_ends())?;
+    let (starts, high_watermarks, mut ends) = tokio::try_join!(
+    biased;
+    consumer.beginning_offsets(names),
+    consumer.high_watermarks(names),
+    stable_ends(),
+    )?;
     if ends
         .iter()
         .any(|(name, end)| high_watermarks.get(name).is_some_and(|high_watermark| end < high_watermark))
     {
-        // Requested afterwards, so that only an open transaction, and no new record, leaves an end below them.
+        // Ask again, now that the high watermarks are known. Then only an open transaction can leave an end below its
+        // high watermark, and not a record that was appended between the two requests.
         ends = stable_ends().await?;
     }
     // The client returns every requested partition.
     let bounds = |name| {
-        let (start, high_watermark) = (starts[name], high_watermarks[name]);
+        let start = starts[name];
+        let high_watermark = high_watermarks[name];
         let end = ends.get(name).map_or(high_watermark, |end| *end).max(start);
         Bounds { start, end, high_watermark: high_watermark.max(end) }
     };

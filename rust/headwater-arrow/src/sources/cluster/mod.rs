@@ -143,7 +143,8 @@ impl ClusterSource {
         interrupt: &dyn Interrupt,
     ) -> Result<Option<i64>, SourceError> {
         // Another source leaves the ranges that this one has announced alone.
-        let (cluster, topic) = (self.cluster.clone(), self.topic.clone());
+        let cluster = self.cluster.clone();
+        let topic = self.topic.clone();
         let mut source = ClusterSource { cluster, topic, snapshot: None, fetcher: None };
         while !offsets.is_empty() {
             let raw = source.read(partition, offsets.clone(), usize::MAX, interrupt)?.load()?;
@@ -237,7 +238,9 @@ impl TopicSource for ClusterSource {
         _: usize,
         interrupt: &dyn Interrupt,
     ) -> Result<Stored, SourceError> {
-        let (cluster, limit, offset) = (self.cluster.clone(), self.cluster.api_timeout(), offsets.start);
+        let cluster = self.cluster.clone();
+        let limit = self.cluster.api_timeout();
+        let offset = offsets.start;
         let name = TopicPartition::new(self.topic.name.clone(), partition);
         let read = self.fetcher().read(partition, offsets);
         wait(&cluster.runtime, interrupt, async {

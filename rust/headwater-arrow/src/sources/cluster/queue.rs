@@ -28,7 +28,7 @@ pub(super) const PARTITION_BYTES_MIN: usize = 64 << 10;
 
 /// One partition of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Asked {
+pub(super) struct PartitionRequest {
     range_id: u64,
     pub(super) partition: i32,
     pub(super) offsets: Range<i64>,
@@ -43,7 +43,7 @@ pub(super) struct Asked {
 pub(super) struct Request {
     pub(super) node: i32,
     pub(super) bytes_max: usize,
-    pub(super) partitions: Vec<Asked>,
+    pub(super) partitions: Vec<PartitionRequest>,
 }
 
 /// The whole batches in the answer about one partition.
@@ -68,7 +68,7 @@ pub(super) enum Outcome {
 }
 
 /// A range to read.
-struct Wanted {
+struct QueuedRange {
     id: u64,
     partition: i32,
     /// The first offset that the reader has not got yet.
@@ -79,10 +79,10 @@ struct Wanted {
     /// The results, each with the offset after it.
     arrived: VecDeque<(i64, Result<RawBatches, SourceError>)>,
     /// The node that was last asked for `unfetched`, until it has answered.
-    asked_at: Option<i32>,
+    pending_node: Option<i32>,
 }
 
-impl Wanted {
+impl QueuedRange {
     fn arrived_bytes(&self) -> usize {
         self.arrived.iter().flat_map(|(_, result)| result).map(|raw| raw.bytes.len()).sum()
     }
@@ -94,7 +94,7 @@ impl Wanted {
 
 /// The ranges of a pass.
 pub(super) struct Queue {
-    ranges: VecDeque<Wanted>,
+    ranges: VecDeque<QueuedRange>,
     next_id: u64,
     /// The size of the request that each node is answering.
     in_flight: BTreeMap<i32, usize>,
@@ -102,7 +102,8 @@ pub(super) struct Queue {
     request_bytes_max: usize,
     partition_bytes_max: usize,
     /// The bytes and the offsets that have arrived so far, for the average size of a record.
-    seen: (usize, usize),
+    fetched_bytes: usize,
+    fetched_offsets: usize,
     batch_bytes_max: usize,
 }
 
@@ -115,7 +116,8 @@ impl Queue {
             request_bytes: FIRST_REQUEST_BYTES.min(request_bytes_max),
             request_bytes_max,
             partition_bytes_max,
-            seen: (FIRST_RECORD_BYTES, 1),
+            fetched_bytes: FIRST_RECORD_BYTES,
+            fetched_offsets: 1,
             batch_bytes_max: 0,
         }
     }
@@ -123,7 +125,8 @@ impl Queue {
     /// Replaces all ranges.
     pub(super) fn announce(&mut self, ranges: &[(i32, Range<i64>)]) {
         let ranges = ranges.iter().filter(|(_, offsets)| !offsets.is_empty());
-        self.ranges = ranges.map(|(partition, offsets)| self.wanted(*partition, offsets.clone())).collect();
+        self.ranges =
+            ranges.map(|(partition, offsets)| self.new_range(*partition, offsets.clone())).collect();
     }
 
     /// Gives the announced ranges the batches that were fetched from their starts earlier.
@@ -136,18 +139,17 @@ impl Queue {
         }
     }
 
-    fn wanted(&mut self, partition: i32, unfetched: Range<i64>) -> Wanted {
+    fn new_range(&mut self, partition: i32, unfetched: Range<i64>) -> QueuedRange {
         self.next_id += 1;
-        let (last_epoch, replica, arrived, asked_at) = Default::default();
-        Wanted {
+        QueuedRange {
             id: self.next_id,
             partition,
             unread: unfetched.start,
             unfetched,
-            last_epoch,
-            replica,
-            arrived,
-            asked_at,
+            last_epoch: None,
+            replica: None,
+            arrived: VecDeque::new(),
+            pending_node: None,
         }
     }
 
@@ -157,7 +159,7 @@ impl Queue {
         range.is_some_and(|range| range.arrived.back().is_some_and(|(end, _)| *end > offset))
     }
 
-    /// Returns the result for the start of `offsets`, if it has arrived. Gives up the ranges before it.
+    /// Returns the result for the start of `offsets`, if it has arrived. Drops the ranges before it.
     pub(super) fn take(
         &mut self,
         partition: i32,
@@ -167,7 +169,7 @@ impl Queue {
             Some(index) => drop(self.ranges.drain(..index)),
             None => {
                 self.ranges.pop_front_if(|first| first.partition == partition);
-                let unannounced = self.wanted(partition, offsets.clone());
+                let unannounced = self.new_range(partition, offsets.clone());
                 self.ranges.push_front(unannounced);
             }
         }
@@ -180,18 +182,23 @@ impl Queue {
             }
         }
         if range.unfetched.start < offsets.start {
-            (range.unread, range.unfetched.start, range.last_epoch, range.asked_at) =
-                (offsets.start, offsets.start, None, None);
+            range.unread = offsets.start;
+            range.unfetched.start = offsets.start;
+            range.last_epoch = None;
+            range.pending_node = None;
         }
         None
     }
 
     /// Returns the requests to send now. `node_of` returns a partition's leader, or the given replica if it exists.
     pub(super) fn requests(&mut self, node_of: &dyn Fn(i32, Option<i32>) -> i32) -> Vec<Request> {
-        let (window, record_bytes) = (2 * self.request_bytes, self.seen.0.div_ceil(self.seen.1));
-        let used = self.ranges.iter().map(Wanted::arrived_bytes).chain(self.in_flight.values().copied());
+        let window = 2 * self.request_bytes;
+        let record_bytes = self.fetched_bytes.div_ceil(self.fetched_offsets);
+        let used = self.ranges.iter().map(QueuedRange::arrived_bytes).chain(self.in_flight.values().copied());
         let room = window.saturating_sub(used.sum());
-        let (mut by_node, mut included, mut before) = (BTreeMap::<_, Vec<_>>::new(), HashSet::new(), 0usize);
+        let mut by_node = BTreeMap::<_, Vec<_>>::new();
+        let mut included = HashSet::new();
+        let mut before = 0usize;
         let mut urgent_node = None;
         for (index, range) in self.ranges.iter_mut().enumerate() {
             before += range.arrived_bytes();
@@ -204,14 +211,17 @@ impl Queue {
             let expected = offsets.saturating_mul(record_bytes).min(window);
             before += expected;
             let node = node_of(range.partition, range.replica);
-            let is_due = offsets > 0 && range.asked_at != Some(node) && !self.in_flight.contains_key(&node);
+            let is_due =
+                offsets > 0 && range.pending_node != Some(node) && !self.in_flight.contains_key(&node);
             // A request can name a partition only once.
             if !is_due || !included.insert(range.partition) {
                 continue;
             }
-            range.asked_at = Some(node);
-            urgent_node = urgent_node.or(is_urgent.then_some(node));
-            by_node.entry(node).or_default().push(Asked {
+            range.pending_node = Some(node);
+            if is_urgent {
+                urgent_node = Some(node);
+            }
+            by_node.entry(node).or_default().push(PartitionRequest {
                 range_id: range.id,
                 partition: range.partition,
                 offsets: range.unfetched.clone(),
@@ -224,9 +234,10 @@ impl Queue {
             });
         }
         let share = (room / by_node.len().max(1)).clamp(1, self.request_bytes);
-        let request = |(node, partitions): (i32, Vec<Asked>)| {
+        let request = |(node, partitions): (i32, Vec<PartitionRequest>)| {
             let allowed = if urgent_node == Some(node) { self.request_bytes } else { share };
-            let bytes_max = partitions.iter().map(|asked| asked.bytes_max).sum::<usize>().min(allowed);
+            let bytes_max =
+                partitions.iter().map(|requested| requested.bytes_max).sum::<usize>().min(allowed);
             self.in_flight.insert(node, bytes_max);
             Request { node, bytes_max, partitions }
         };
@@ -236,14 +247,15 @@ impl Queue {
     /// Stores the outcome of each partition of a request, which has taken `duration`.
     pub(super) fn answered(&mut self, request: Request, outcomes: Vec<Outcome>, duration: Duration) {
         self.in_flight.remove(&request.node);
-        let bytes_before = self.seen.0;
-        for (asked, outcome) in request.partitions.into_iter().zip(outcomes) {
-            let is_asked = |range: &Wanted| range.id == asked.range_id && range.unfetched == asked.offsets;
+        let bytes_before = self.fetched_bytes;
+        for (requested, outcome) in request.partitions.into_iter().zip(outcomes) {
+            let is_asked =
+                |range: &QueuedRange| range.id == requested.range_id && range.unfetched == requested.offsets;
             let Some(index) = self.ranges.iter().position(is_asked) else { continue };
-            self.ranges[index].asked_at.take_if(|node| *node == request.node);
+            self.ranges[index].pending_node.take_if(|node| *node == request.node);
             self.store(index, outcome);
         }
-        let is_full = 2 * (self.seen.0 - bytes_before) >= self.request_bytes;
+        let is_full = 2 * (self.fetched_bytes - bytes_before) >= self.request_bytes;
         if is_full && (self.request_bytes < NEAR_REQUEST_BYTES || DISTANT.contains(&duration)) {
             self.request_bytes = (2 * self.request_bytes).min(self.request_bytes_max);
         }
@@ -260,8 +272,8 @@ impl Queue {
             }
             Outcome::Batches(Fetched { raw, last_epoch, batch_bytes_max }) => {
                 let end = raw.end_offset.unwrap_or(range.unfetched.end);
-                self.seen.0 += raw.bytes.len();
-                self.seen.1 += end.abs_diff(range.unfetched.start) as usize;
+                self.fetched_bytes += raw.bytes.len();
+                self.fetched_offsets += end.abs_diff(range.unfetched.start) as usize;
                 self.batch_bytes_max = self.batch_bytes_max.max(batch_bytes_max);
                 range.last_epoch = last_epoch;
                 (end, Ok(raw))
@@ -273,7 +285,8 @@ impl Queue {
             }
             Outcome::Failed(error) => (range.unfetched.end, Err(error)),
         };
-        (range.unfetched.start, range.asked_at) = (end, None);
+        range.unfetched.start = end;
+        range.pending_node = None;
         range.arrived.push_back((end, result));
     }
 }
@@ -288,7 +301,9 @@ mod tests {
 
     /// Reads the ranges from a cluster of three nodes. Returns the round trips, and the most bytes that were held.
     fn read(ranges: &[(i32, Range<i64>)]) -> (usize, usize) {
-        let (mut queue, mut rounds, mut held) = (Queue::new(16 << 20, 16 << 20), 0, 0);
+        let mut queue = Queue::new(16 << 20, 16 << 20);
+        let mut rounds = 0;
+        let mut held = 0;
         queue.announce(ranges);
         for (partition, mut offsets) in ranges.iter().cloned() {
             while !offsets.is_empty() {
@@ -299,11 +314,11 @@ mod tests {
                 rounds += 1;
                 for request in queue.requests(&|partition, _| partition % 3) {
                     let mut left = request.bytes_max;
-                    let answer = |asked: &Asked| {
-                        let count =
-                            (asked.bytes_max.min(left) / RECORD_BYTES).min(asked.offsets.clone().count());
+                    let answer = |requested: &PartitionRequest| {
+                        let count = (requested.bytes_max.min(left) / RECORD_BYTES)
+                            .min(requested.offsets.clone().count());
                         left -= count * RECORD_BYTES;
-                        let end_offset = Some(asked.offsets.start + count as i64);
+                        let end_offset = Some(requested.offsets.start + count as i64);
                         let raw = RawBatches {
                             end_offset,
                             ..RawBatches::new(Bytes::from(vec![0; count * RECORD_BYTES]))
@@ -314,7 +329,7 @@ mod tests {
                     let outcomes = request.partitions.iter().map(answer).collect();
                     queue.answered(request, outcomes, Duration::from_millis(120));
                 }
-                held = held.max(queue.ranges.iter().map(Wanted::arrived_bytes).sum());
+                held = held.max(queue.ranges.iter().map(QueuedRange::arrived_bytes).sum());
             }
         }
         (rounds, held)
@@ -328,7 +343,8 @@ mod tests {
     fn round_trips_depend_on_the_bytes_and_not_on_the_partitions() {
         assert_eq!(read(&partitions(1, 100)).0, 1);
         assert_eq!(read(&partitions(960, 10)).0, 1);
-        let (few, many) = (read(&partitions(1, 960_000)).0, read(&partitions(960, 1000)).0);
+        let few = read(&partitions(1, 960_000)).0;
+        let many = read(&partitions(960, 1000)).0;
         assert!(few <= 10 && many <= few, "{few}, {many}");
     }
 

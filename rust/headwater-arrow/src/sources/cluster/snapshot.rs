@@ -106,7 +106,7 @@ impl Found {
 }
 
 /// A range to fetch.
-struct Wanted<'a> {
+struct FetchRange<'a> {
     topic: &'a TopicSnapshot,
     partition: i32,
     offsets: Range<i64>,
@@ -123,12 +123,12 @@ impl ClusterSnapshot {
         cluster: &ClusterSources,
         topics: &BTreeMap<String, Option<Vec<i32>>>,
     ) -> Result<ClusterSnapshot, ClientError> {
-        let may_pass = |error: &ClientError| {
+        let is_temporary = |error: &ClientError| {
             error.is(ErrorCode::UnknownTopicOrPartition) || error.is(ErrorCode::LeaderNotAvailable)
         };
         for _ in 1..ATTEMPTS {
             match ClusterSnapshot::attempt(cluster, topics).await {
-                Err(error) if may_pass(&error) => {
+                Err(error) if is_temporary(&error) => {
                     tokio::time::sleep(Duration::from_millis(cluster.client().config().retry_backoff_ms))
                         .await;
                 }
@@ -147,12 +147,12 @@ impl ClusterSnapshot {
         let mut known_bounds = pin!(lookup::bounds_of_all(&cluster.consumer, &known.partitions));
         let names = Vec::from_iter(topics.keys().map(String::as_str));
         let refresh = pin!(cluster.client().refresh_metadata(&names, cluster.api_timeout()));
-        let (image, early) = match select(refresh, known_bounds.as_mut()).await {
+        let (image, bounds_before_refresh) = match select(refresh, known_bounds.as_mut()).await {
             Either::Left((image, _)) => (image?, None),
             Either::Right((bounds, refresh)) => (refresh.await?, Some(bounds)),
         };
         let found = Found::in_image(&image, topics)?;
-        let bounds = match (found.is_same(&known), early) {
+        let bounds = match (found.is_same(&known), bounds_before_refresh) {
             (true, Some(bounds)) => bounds,
             (true, None) => known_bounds.await,
             (false, _) => lookup::bounds_of_all(&cluster.consumer, &found.partitions).await,
@@ -224,7 +224,7 @@ impl ClusterSnapshot {
             if bytes_max < partition_bytes_min {
                 break;
             }
-            let fetch = |(node, wanted): (&i32, &Vec<Wanted<'_>>)| {
+            let fetch = |(node, wanted): (&i32, &Vec<FetchRange<'_>>)| {
                 self.request(*node, wanted, partition_bytes_min, bytes_max)
             };
             let requests = Vec::from_iter(by_node.iter().map(fetch));
@@ -233,7 +233,7 @@ impl ClusterSnapshot {
                 for wanted in all {
                     if let Some(data) = answers.remove(&(wanted.topic.topic.name.clone(), wanted.partition)) {
                         room = room.saturating_sub(data.records.as_ref().map_or(0, |bytes| bytes.len()));
-                        open.extend(self.keep(wanted, data));
+                        open.extend(self.store(wanted, data));
                     }
                 }
             }
@@ -241,23 +241,24 @@ impl ClusterSnapshot {
     }
 
     /// Returns the part of a range that the partition holds.
-    fn wanted(&self, name: &TopicPartition, offsets: &Range<i64>) -> Option<Wanted<'_>> {
+    fn wanted(&self, name: &TopicPartition, offsets: &Range<i64>) -> Option<FetchRange<'_>> {
         let topic = self.topics.get(&name.topic)?;
         let bounds = topic.bounds.get(&name.partition)?;
         let offsets = offsets.start.max(bounds.start)..offsets.end.min(bounds.end);
         let node = self.cluster.client().metadata().leader(&name.topic, name.partition)?;
-        (!offsets.is_empty()).then_some(Wanted { topic, partition: name.partition, offsets, node })
+        (!offsets.is_empty()).then_some(FetchRange { topic, partition: name.partition, offsets, node })
     }
 
     fn request(
         &self,
         node: i32,
-        wanted: &[Wanted<'_>],
+        wanted: &[FetchRange<'_>],
         partition_bytes_min: usize,
         bytes_max: usize,
     ) -> (i32, FetchRequest) {
-        let (consumer, config) = (&self.cluster.consumer, self.cluster.consumer.config());
-        let partition = |wanted: &Wanted<'_>| {
+        let consumer = &self.cluster.consumer;
+        let config = self.cluster.consumer.config();
+        let partition = |wanted: &FetchRange<'_>| {
             let records = usize::try_from(wanted.offsets.end - wanted.offsets.start).unwrap_or(usize::MAX);
             let bytes = records.saturating_mul(RECORD_BYTES).max(partition_bytes_min);
             let name = TopicPartition::new(wanted.topic.topic.name.clone(), wanted.partition);
@@ -295,11 +296,11 @@ impl ClusterSnapshot {
         }
         let mut answers = HashMap::new();
         for answer in response.responses {
-            let is_meant = |topic: &&&Topic| match version >= TOPIC_IDS_SINCE {
+            let matches_answer = |topic: &&&Topic| match version >= TOPIC_IDS_SINCE {
                 true => topic.id == answer.topic_id,
                 false => *topic.name == *answer.topic,
             };
-            let Some(topic) = topics.iter().find(is_meant) else { continue };
+            let Some(topic) = topics.iter().find(matches_answer) else { continue };
             let named = |data: PartitionData| ((topic.name.clone(), data.partition_index), data);
             answers.extend(answer.partitions.into_iter().map(named));
         }
@@ -307,13 +308,14 @@ impl ClusterSnapshot {
     }
 
     /// Stores the batches of an answer. Returns the range if another round may get them.
-    fn keep<'a>(&self, wanted: Wanted<'a>, data: PartitionData) -> Option<Wanted<'a>> {
-        let (config, offset) = (self.cluster.consumer.config(), wanted.offsets.start);
+    fn store<'a>(&self, wanted: FetchRange<'a>, data: PartitionData) -> Option<FetchRange<'a>> {
+        let config = self.cluster.consumer.config();
+        let offset = wanted.offsets.start;
         if ErrorCode::from_wire(data.error_code) != ErrorCode::None {
             return None;
         }
         if data.preferred_read_replica >= 0 {
-            return Some(Wanted { node: data.preferred_read_replica, ..wanted });
+            return Some(FetchRange { node: data.preferred_read_replica, ..wanted });
         }
         if !has_records_from(config, offset, &data) {
             return None;

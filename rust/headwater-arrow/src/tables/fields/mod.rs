@@ -1,8 +1,8 @@
 //! Columns under construction, filled from JSON text or from decoded values.
 //!
-//! JSON takes one of two paths. The [`fast_path`] reads the usual record, and gives up on anything else. The general
-//! path, [`row::Row::read`], defines the rules: it reads every record, and explains what is wrong with a bad one.
-//! Avro and Protobuf likewise go through [`slots`], or else through [`row::Row::put`].
+//! JSON takes one of two paths. The [`fast_path`] reads valid records that match the known shapes, and gives up on
+//! anything else. The general path, [`row::Row::read`], defines the rules: it reads every record, and explains what is
+//! wrong with a bad one. Avro and Protobuf likewise go through [`slots`], or else through [`row::Row::put`].
 
 pub(crate) mod fast_path;
 mod nested;

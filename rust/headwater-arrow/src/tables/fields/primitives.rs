@@ -118,7 +118,8 @@ fn primitive<P: ArrowPrimitiveType>(
     data_type: &DataType,
     read: impl Fn(&Value<'_>) -> Option<P::Native> + Send + 'static,
 ) -> Primitive<P> {
-    let (data_type, read) = (data_type.clone(), Box::new(read));
+    let data_type = data_type.clone();
+    let read = Box::new(read);
     Primitive { data_type, read, advice: |_| None, number_unit: None, is_base64: false, values: Vec::new() }
 }
 
@@ -198,7 +199,7 @@ fn duration(value: &Value<'_>, unit: TimeUnit) -> Option<i64> {
     (nanos % length == 0).then(|| (nanos / length).try_into().ok())?
 }
 
-/// Returns a decoded value in the type of the column, if that needs no detour through text.
+/// Returns a decoded value in the type of the column, if it can be converted without formatting it as text.
 #[inline]
 fn native<P: ArrowPrimitiveType>(
     datum: &Datum<'_>,
@@ -225,7 +226,9 @@ fn native<P: ArrowPrimitiveType>(
 
 /// Converts a count, which has further `nanos`, to another unit.
 fn in_unit(count: i64, nanos: u16, from: TimeUnit, to: TimeUnit, state: &mut RowState) -> Option<i64> {
-    let (from, to, nanos) = (encoding::nanos_of(from), encoding::nanos_of(to), i64::from(nanos));
+    let from = encoding::nanos_of(from);
+    let to = encoding::nanos_of(to);
+    let nanos = i64::from(nanos);
     if from >= to {
         state.is_rounded |= nanos % to != 0;
         return count.checked_mul(from / to)?.checked_add(nanos / to);
@@ -238,7 +241,8 @@ fn in_unit(count: i64, nanos: u16, from: TimeUnit, to: TimeUnit, state: &mut Row
 fn stored(datum: &Datum<'_>, data_type: &DataType) -> Option<Datum<'static>> {
     match datum {
         Datum::Invalid(invalid) if data_type.is_numeric() || matches!(data_type, DataType::Duration(_)) => {
-            let (json, text) = (str::from_utf8(&invalid.json).ok()?, invalid.text.as_deref()?);
+            let json = str::from_utf8(&invalid.json).ok()?;
+            let text = invalid.text.as_deref()?;
             if !data_type.is_numeric() {
                 return Some(Datum::Text(text.to_owned().into()));
             }
@@ -284,7 +288,9 @@ impl Primitive<Decimal128Type> {
             let number = unscaled.checked_mul(10i128.checked_pow(zeros.into())?)?;
             Decimal128Type::is_valid_decimal_precision(number, precision).then_some(number)
         };
-        rescaled().map(|number| self.values.push(number)).is_some()
+        let Some(number) = rescaled() else { return false };
+        self.values.push(number);
+        true
     }
 }
 

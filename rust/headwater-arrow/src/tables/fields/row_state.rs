@@ -8,7 +8,7 @@ use crate::tables::originals::Originals;
 use crate::types::problems::Problems;
 use crate::values::limit::{DecodeLimit, TOO_LARGE};
 
-/// How many bytes of a row each byte of a record may always become. A list of single digits needs this many.
+/// A row may always take this many bytes for each byte of its record. A list of single digits needs that much.
 const GROWTH_USUAL: usize = 8;
 /// The further growth per byte, and its limit per row. A null needs one byte in a record, but space in every field of
 /// a struct column.
@@ -43,7 +43,7 @@ pub(crate) struct RowState {
     pub(crate) rounded: BTreeSet<String>,
     /// Whether the batch has a change event in plain JSON, which does not say how its values are encoded.
     pub(crate) has_plain_events: bool,
-    /// What the records of the batch have that their columns do not show.
+    /// Details of the batch's JSON that the columns do not preserve.
     pub(crate) originals: Originals,
 }
 
@@ -59,7 +59,8 @@ impl RowState {
         self.problems.clear();
         self.bytes = 0;
         let by_length = GROWTH_USUAL * length + (GROWTH_MAX * (length + 8)).min(EXTRA_BYTES_MAX);
-        (self.bytes_max, self.is_limited) = (by_length.min(limit.values()), by_length > limit.values());
+        self.bytes_max = by_length.min(limit.values());
+        self.is_limited = by_length > limit.values();
     }
 
     /// Records the name of the current field if it has lost digits.

@@ -21,8 +21,8 @@ use crate::formats::slot::{Entries, Fields, Items, Slot, Unused};
 use crate::formats::writer::Writer;
 use crate::values::datum::{Datum, Names};
 
-/// Stops the decoder. No user sees this.
-const UNUSUAL: &str = "the record does not go straight into the columns";
+/// The error that makes the caller decode the record to a [`Datum`] instead. Users never see it.
+const NEEDS_GENERAL_PATH: &str = "the record does not go straight into the columns";
 /// Up to this many keys of a map are compared with each other, which is faster than hashing them.
 const FEW_KEYS: usize = 16;
 
@@ -36,7 +36,8 @@ pub(crate) struct Encoded<'a> {
 }
 
 impl Row {
-    /// Adds a record, and returns what [`Writer::fill`] does. Returns `None`, and adds nothing, if it is unusual.
+    /// Adds a record, and returns what [`Writer::fill`] does. Returns `None`, and adds nothing, if the record needs the
+    /// general path.
     #[inline(always)]
     pub(crate) fn decode(
         &mut self,
@@ -44,7 +45,8 @@ impl Row {
         scratch: &mut Scratch,
         state: &mut RowState,
     ) -> Option<bool> {
-        let (rows, size) = (self.rows, state.bytes);
+        let rows = self.rows;
+        let size = state.bytes;
         state.added_bytes = 0;
         let decoded = if writer.is_rearranged() {
             // A key is the only field of its row.
@@ -52,16 +54,17 @@ impl Row {
         } else {
             writer.fill(bytes, skipped, scratch, RowSlot { row: self, route, state })
         };
-        let is_usual =
+        let is_valid =
             state.problems.is_empty() && state.added_bytes <= added_bytes_max(bytes.len(), writer.limit());
-        if let (Ok(has_invalid), true) = (decoded, is_usual) {
-            // A record with a schema has all its fields, so each null is its own.
+        if let (Ok(has_invalid), true) = (decoded, is_valid) {
+            // A record with a schema has no absent fields, so every null was written explicitly.
             state.originals.has_nulls = true;
             return Some(has_invalid);
         }
         self.truncate(rows);
         state.problems.clear();
-        (state.bytes, state.is_rounded) = (size, false);
+        state.bytes = size;
+        state.is_rounded = false;
         None
     }
 }
@@ -75,7 +78,7 @@ struct RowSlot<'s> {
 
 impl<'a> Slot<'a> for RowSlot<'_> {
     fn put(self, _: Datum<'a>) -> Read<()> {
-        Err(UNUSUAL)
+        Err(NEEDS_GENERAL_PATH)
     }
 
     #[inline(always)]
@@ -84,11 +87,11 @@ impl<'a> Slot<'a> for RowSlot<'_> {
     }
 
     fn list(self) -> Read<impl Items<'a>> {
-        Err::<Unused, _>(UNUSUAL)
+        Err::<Unused, _>(NEEDS_GENERAL_PATH)
     }
 
     fn map(self) -> Read<impl Entries<'a>> {
-        Err::<Unused, _>(UNUSUAL)
+        Err::<Unused, _>(NEEDS_GENERAL_PATH)
     }
 }
 
@@ -103,11 +106,11 @@ impl ColumnSlot<'_> {
     /// Appends any value, which the column may have to convert.
     #[inline(never)]
     fn append(self, datum: &Datum<'_>) -> Read<()> {
-        let Route::Whole(name) = self.route else { return Err(UNUSUAL) };
-        self.column.put(datum, self.state).map_err(|_| UNUSUAL)?;
+        let Route::Whole(name) = self.route else { return Err(NEEDS_GENERAL_PATH) };
+        self.column.put(datum, self.state).map_err(|_| NEEDS_GENERAL_PATH)?;
         // A warning cannot be undone, so only a record that is known to be readable may be the first to cause one.
         if std::mem::take(&mut self.state.is_rounded) && !self.state.rounded.contains(name) {
-            return Err(UNUSUAL);
+            return Err(NEEDS_GENERAL_PATH);
         }
         Ok(())
     }
@@ -170,8 +173,8 @@ impl<'a> Slot<'a> for ColumnSlot<'_> {
     fn text(self, text: &'a str) -> Read<()> {
         match &mut self.column.content {
             Content::Leaf(Leaf::Strings(strings)) if !strings.is_json => {
-                self.state.add_bytes(text.len()).map_err(|_| UNUSUAL)?;
-                strings.push_str(text).map_err(|_| UNUSUAL)?;
+                self.state.add_bytes(text.len()).map_err(|_| NEEDS_GENERAL_PATH)?;
+                strings.push_str(text).map_err(|_| NEEDS_GENERAL_PATH)?;
                 self.appended()
             }
             _ => self.put(Datum::Text(text.into())),
@@ -211,7 +214,7 @@ impl<'a> Slot<'a> for ColumnSlot<'_> {
     #[inline(always)]
     fn record(self, _: &'a Names) -> Read<impl Fields<'a>> {
         let (Content::Structs(structs), Route::Record(route)) = (&mut self.column.content, self.route) else {
-            return Err(UNUSUAL);
+            return Err(NEEDS_GENERAL_PATH);
         };
         self.column.nulls.append_non_null();
         Ok(OpenRecord::new(&mut structs.row, route, self.state))
@@ -220,7 +223,7 @@ impl<'a> Slot<'a> for ColumnSlot<'_> {
     #[inline(always)]
     fn list(self) -> Read<impl Items<'a>> {
         let (Content::Lists(lists), Route::List(route)) = (&mut self.column.content, self.route) else {
-            return Err(UNUSUAL);
+            return Err(NEEDS_GENERAL_PATH);
         };
         self.column.nulls.append_non_null();
         Ok(OpenList { lists, route, state: self.state })
@@ -228,7 +231,7 @@ impl<'a> Slot<'a> for ColumnSlot<'_> {
 
     fn map(self) -> Read<impl Entries<'a>> {
         let (Content::Maps(maps), Route::Map(route)) = (&mut self.column.content, self.route) else {
-            return Err(UNUSUAL);
+            return Err(NEEDS_GENERAL_PATH);
         };
         self.column.nulls.append_non_null();
         Ok(OpenMap { start: maps.keys.len(), maps, route, state: self.state })
@@ -255,7 +258,7 @@ impl<'s> OpenRecord<'s> {
     }
 
     fn fill_only_field(mut self, writer: &Writer, bytes: &[u8], scratch: &mut Scratch) -> Read<bool> {
-        let has_invalid = writer.fill(bytes, &[], scratch, self.field(0).ok_or(UNUSUAL)?)?;
+        let has_invalid = writer.fill(bytes, &[], scratch, self.field(0).ok_or(NEEDS_GENERAL_PATH)?)?;
         self.end().map(|()| has_invalid)
     }
 }
@@ -300,13 +303,13 @@ struct OpenList<'s> {
 impl<'a> Items<'a> for OpenList<'_> {
     #[inline(always)]
     fn item(&mut self) -> Read<impl Slot<'a>> {
-        self.state.add_bytes(self.lists.width).map_err(|_| UNUSUAL)?;
+        self.state.add_bytes(self.lists.width).map_err(|_| NEEDS_GENERAL_PATH)?;
         Ok(ColumnSlot { column: &mut self.lists.elements, route: self.route, state: self.state })
     }
 
     #[inline(always)]
     fn end(self) -> Read<()> {
-        self.lists.offsets.add(self.lists.elements.len()).map_err(|_| UNUSUAL)
+        self.lists.offsets.add(self.lists.elements.len()).map_err(|_| NEEDS_GENERAL_PATH)
     }
 }
 
@@ -322,8 +325,8 @@ impl<'a> Entries<'a> for OpenMap<'_> {
     #[inline]
     fn entry(&mut self, key: Datum<'a>) -> Read<impl Slot<'a>> {
         let key = key.into_key();
-        self.state.add_bytes(key.len() + self.maps.width).map_err(|_| UNUSUAL)?;
-        self.maps.keys.push_str(&key).map_err(|_| UNUSUAL)?;
+        self.state.add_bytes(key.len() + self.maps.width).map_err(|_| NEEDS_GENERAL_PATH)?;
+        self.maps.keys.push_str(&key).map_err(|_| NEEDS_GENERAL_PATH)?;
         Ok(ColumnSlot { column: &mut self.maps.values, route: self.route, state: self.state })
     }
 
@@ -335,10 +338,10 @@ impl<'a> Entries<'a> for OpenMap<'_> {
             let mut seen = HashSet::with_capacity(self.maps.keys.len() - self.start);
             !keys().all(|key| seen.insert(key))
         };
-        // Of equal keys the last one counts, and a column cannot take back the first.
+        // The last of several equal keys wins, but a column cannot remove the earlier entry.
         if has_duplicates {
-            return Err(UNUSUAL);
+            return Err(NEEDS_GENERAL_PATH);
         }
-        self.maps.offsets.add(self.maps.keys.len()).map_err(|_| UNUSUAL)
+        self.maps.offsets.add(self.maps.keys.len()).map_err(|_| NEEDS_GENERAL_PATH)
     }
 }

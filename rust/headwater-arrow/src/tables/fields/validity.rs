@@ -61,7 +61,9 @@ impl Validity {
     /// Returns the buffer, if any value is null, and starts again.
     pub(super) fn finish(&mut self) -> Option<NullBuffer> {
         let Validity { len, nulls: mut bits } = std::mem::take(self);
-        bits.iter().any(|byte| *byte != 0).then_some(())?;
+        if bits.iter().all(|byte| *byte == 0) {
+            return None;
+        }
         bits.resize(len.div_ceil(8), 0);
         bits.iter_mut().for_each(|byte| *byte = !*byte);
         Some(NullBuffer::new(BooleanBuffer::new(Buffer::from(bits), 0, len)))
@@ -76,19 +78,20 @@ mod tests {
     use super::*;
 
     proptest! {
-        #[test]
-        fn agrees_with_a_list_of_flags(steps in vec((0..3, 0usize..30), 0..12)) {
-            let (mut validity, mut flags) = (Validity::default(), Vec::new());
-            for (step, count) in steps {
-                match step {
-                    0 => (0..count).for_each(|_| validity.append_non_null()),
-                    1 => validity.append_n_nulls(count),
-                    _ => validity.truncate(count),
+            #[test]
+            fn agrees_with_a_list_of_flags(steps in vec((0..3, 0usize..30), 0..12)) {
+    let mut validity = Validity::default();
+    let mut flags = Vec::new();
+                for (step, count) in steps {
+                    match step {
+                        0 => (0..count).for_each(|_| validity.append_non_null()),
+                        1 => validity.append_n_nulls(count),
+                        _ => validity.truncate(count),
+                    }
+                    if step < 2 { flags.extend(vec![step == 0; count]) } else { flags.truncate(count) }
                 }
-                if step < 2 { flags.extend(vec![step == 0; count]) } else { flags.truncate(count) }
+                prop_assert!(flags.iter().enumerate().all(|(index, flag)| validity.is_valid(index) == *flag));
+                prop_assert_eq!(validity.finish(), flags.contains(&false).then(|| NullBuffer::from(flags)));
             }
-            prop_assert!(flags.iter().enumerate().all(|(index, flag)| validity.is_valid(index) == *flag));
-            prop_assert_eq!(validity.finish(), flags.contains(&false).then(|| NullBuffer::from(flags)));
         }
-    }
 }

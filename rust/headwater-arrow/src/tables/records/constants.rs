@@ -74,7 +74,9 @@ fn cached<T: PartialEq>(
     {
         return array.slice(0, rows);
     }
-    let (topic, partition, timestamp_type) = (first.topic.clone(), first.partition, first.timestamp_type);
+    let topic = first.topic.clone();
+    let partition = first.partition;
+    let timestamp_type = first.timestamp_type;
     let array = build(&[Run { topic, partition, timestamp_type, rows }]);
     *cache = Some((constant, array.clone()));
     array

@@ -20,13 +20,13 @@ use headers::HeadersColumn;
 use headwater_record::{RecordView, TopicPartition};
 
 use super::error::DecodeError;
-use super::projection::{Column, Projection, Slot};
+use super::projection::{Column, ColumnSource, Projection};
 use super::requested_types::cast_column;
 use super::value_decoder::{Decoded, Extras, Undecodable, ValueDecoder, Version};
 use crate::formats::changes::Action;
 use crate::formats::options::Part;
 
-/// A block of copies takes no further ones at this size.
+/// A block of copied batches is closed when it reaches this size.
 const COPIES_BYTES_MAX: usize = 1 << 20;
 
 /// The buffer that contains a record's bytes, for columns that point into it.
@@ -56,7 +56,7 @@ pub(crate) struct Columns {
     /// The index of the block that collects small batches, and its bytes so far.
     copies: Option<(usize, Vec<u8>)>,
     constants: Constants,
-    /// Its last `rows` records are not taken yet.
+    /// The collected records of which [`Columns::take`] has only returned a part. The last `rows` of them remain.
     rest: Option<Collected>,
 }
 
@@ -91,8 +91,9 @@ impl Columns {
             .iter()
             .filter_map(|part| projection.typed(*part))
             .any(|typed| typed.decoding.uses_registry());
-        let needs_values =
-            typed.is_some() || projection.has_actions() || projection.slots().contains(&Slot::Tombstone);
+        let needs_values = typed.is_some()
+            || projection.has_actions()
+            || projection.sources().contains(&ColumnSource::Tombstone);
         Columns {
             rows: 0,
             bytes: 0,
@@ -251,33 +252,35 @@ impl Columns {
         let start = all.rows - left;
         let (rows, [keys, values]) = self.decode(&all, start)?;
         let decoded =
-            |part: &Part| if *part == Part::Key { &keys } else { &values }.as_ref().ok_or_else(absent);
+            |part: &Part| if *part == Part::Key { &keys } else { &values }.as_ref().ok_or_else(not_collected);
         let actions = || match &values {
             Some(decoded) => Ok(decoded.actions.clone()),
             None => all.actions(start..start + rows),
         };
         let schema = self.projection.schema();
         let mut arrays: Vec<ArrayRef> = Vec::with_capacity(schema.fields().len());
-        for (slot, field) in self.projection.slots().iter().zip(schema.fields()) {
-            let array = match slot {
-                Slot::Record(column) => {
-                    all.column(*column, &mut self.constants).ok_or_else(absent)?.slice(start, rows)
+        for (source, field) in self.projection.sources().iter().zip(schema.fields()) {
+            let array = match source {
+                ColumnSource::Record(column) => {
+                    all.column(*column, &mut self.constants).ok_or_else(not_collected)?.slice(start, rows)
                 }
-                Slot::Field(part, index, nested) => {
+                ColumnSource::Field(part, index, nested) => {
                     // The fields of a null struct are null themselves.
                     let column = &decoded(part)?.columns[*index];
                     nested.iter().fold(column, |column, index| column.as_struct().column(*index)).clone()
                 }
-                Slot::Error(part) => decoded(part)?.errors.clone(),
-                Slot::Raw(part) => decoded(part)?.raw.clone(),
-                Slot::Tombstone => {
+                ColumnSource::Error(part) => decoded(part)?.errors.clone(),
+                ColumnSource::Raw(part) => decoded(part)?.raw.clone(),
+                ColumnSource::Tombstone => {
                     let flags =
                         Vec::from_iter(actions()?.into_iter().map(|action| action == Action::Tombstone));
                     Arc::new(BooleanArray::from(flags))
                 }
-                Slot::Action => Arc::new(StringArray::from_iter(actions()?.into_iter().map(Action::name))),
-                Slot::SchemaId => decoded(&Part::Value)?.schemas.clone().ok_or_else(absent)?.0,
-                Slot::Type => decoded(&Part::Value)?.schemas.clone().ok_or_else(absent)?.1,
+                ColumnSource::Action => {
+                    Arc::new(StringArray::from_iter(actions()?.into_iter().map(Action::name)))
+                }
+                ColumnSource::SchemaId => decoded(&Part::Value)?.schemas.clone().ok_or_else(not_collected)?.0,
+                ColumnSource::Type => decoded(&Part::Value)?.schemas.clone().ok_or_else(not_collected)?.1,
             };
             arrays.push(cast_column(array, field.data_type())?);
         }
@@ -316,12 +319,16 @@ impl Columns {
         let [keys, values] = [(&mut self.typed_key, &all.key), (&mut self.typed, &all.value)]
             .map(|(decoder, bytes)| Some(decoder.as_mut()?.begin(bytes.as_ref()?, headers)));
         let mut parts = [keys.transpose()?, values.transpose()?];
-        let (mut end, mut bytes) = (if matches!(parts, [None, None]) { all.rows } else { start }, 0);
+        // Without typed columns, the batch takes all rows.
+        let mut end = if matches!(parts, [None, None]) { all.rows } else { start };
+        let mut bytes = 0;
         let mut run_end = 0;
         for run in &all.runs {
             run_end += run.rows;
             if end < run_end && bytes < bytes_max {
-                parts.iter_mut().flatten().for_each(|rows| rows.enter(&run.topic));
+                for rows in parts.iter_mut().flatten() {
+                    rows.enter(&run.topic);
+                }
             }
             while end < run_end && bytes < bytes_max {
                 for rows in parts.iter_mut().flatten() {
@@ -362,7 +369,7 @@ impl Collected {
 
     /// Returns the actions of records whose values are not decoded.
     fn actions(&self, rows: Range<usize>) -> Result<Vec<Action>, ArrowError> {
-        let values = self.value.as_ref().ok_or_else(absent)?;
+        let values = self.value.as_ref().ok_or_else(not_collected)?;
         Ok(rows.map(|row| if values.is_null(row) { Action::Tombstone } else { Action::Upsert }).collect())
     }
 
@@ -397,6 +404,6 @@ fn take_numbers(numbers: &mut Option<Vec<i64>>) -> Vec<i64> {
     std::mem::replace(numbers, next)
 }
 
-fn absent() -> ArrowError {
+fn not_collected() -> ArrowError {
     ArrowError::InvalidArgumentError("a projected column was not collected".to_owned())
 }

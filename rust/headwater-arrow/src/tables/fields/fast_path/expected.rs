@@ -1,4 +1,4 @@
-//! What the values of a field usually are, and how each of these forms is read.
+//! The expected form of a field's values, and the code that reads each form.
 
 use arrow_schema::{DataType, Field, TimeUnit};
 
@@ -19,14 +19,14 @@ use crate::values::time_zone::Zone;
 /// The keys of a larger map are sorted to find one that occurs twice.
 const COMPARED_KEYS_MAX: usize = 16;
 
-/// What a value usually is.
+/// Reads the values of one field.
 pub(super) struct Expected {
     form: Form,
-    /// For the values that do not have the form. Nested forms have none, and only accept null instead.
+    /// Checks values that do not have the expected form. Nested forms have no shape here, and only accept null instead.
     shape: Option<Shape>,
 }
 
-/// The form of a value, with what it must not exceed.
+/// The form of a value, with the known range of its numbers or times.
 enum Form {
     Number(Option<Numbers>),
     /// With the precision and the scale of the column.
@@ -134,7 +134,8 @@ impl Expected {
         at: usize,
         mut column: Option<&mut Column>,
     ) -> Option<usize> {
-        let (text, content) = (record.text, column.as_deref_mut().map(|column| &mut column.content));
+        let text = record.text;
+        let content = column.as_deref_mut().map(|column| &mut column.content);
         let end = match &mut self.form {
             Form::Number(numbers) => number(record, at, *numbers, content),
             Form::Decimal(numbers, column) => decimal(record, at, *numbers, *column, content),
@@ -213,7 +214,8 @@ fn nested(
     content: Option<&mut Content>,
 ) -> Option<usize> {
     let Some(Content::Structs(structs)) = content else { return object.read(record, at, None) };
-    let (rows, end) = (structs.row.rows, object.read(record, at, Some(&mut structs.row)));
+    let rows = structs.row.rows;
+    let end = object.read(record, at, Some(&mut structs.row));
     if end.is_none() {
         structs.row.truncate(rows);
     }
@@ -256,7 +258,8 @@ fn map(
     value: &mut Expected,
     content: Option<&mut Content>,
 ) -> Option<usize> {
-    let (text, enclosing) = (record.text, record.scratch.hashes.len());
+    let text = record.text;
+    let enclosing = record.scratch.hashes.len();
     let mut maps = if let Some(Content::Maps(maps)) = content { Some(maps) } else { None };
     let mut at = after_space(text, at + 1);
     if text.get(at) != Some(&b'}') {

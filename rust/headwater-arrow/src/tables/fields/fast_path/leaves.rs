@@ -143,7 +143,8 @@ pub(super) fn time(
 #[inline(always)]
 pub(super) fn boolean(text: &[u8], at: usize, content: Option<&mut Content>) -> Option<usize> {
     let bytes = eight_bytes(text, at).to_le_bytes();
-    let (is_true, is_false) = (bytes.starts_with(b"true"), bytes.starts_with(b"false"));
+    let is_true = bytes.starts_with(b"true");
+    let is_false = bytes.starts_with(b"false");
     // Not `||`: a branch on the value itself would be hard to predict.
     if !(is_true | is_false) {
         return None;

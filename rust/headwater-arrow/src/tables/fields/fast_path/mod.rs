@@ -20,14 +20,14 @@ use super::row::Row;
 use super::row_state::RowState;
 use crate::formats::debezium::event_keys;
 use crate::types::comparison::Comparison;
-use crate::types::shape::Objects;
+use crate::types::shape::FieldShapes;
 use crate::values::json::after_space;
 
-/// Reads the usual records of one schema.
+/// Reads the records that match one schema.
 pub(crate) struct FastPath {
     root: Object,
     scratch: Scratch,
-    /// The members of each set of [`event_keys`] that the root has completely.
+    /// For each set of [`event_keys`] whose keys the root all knows, the indexes of their members.
     event_members: Vec<Vec<usize>>,
     /// How many members the root had when these were looked up.
     examined_members: usize,
@@ -52,32 +52,35 @@ struct Record<'a> {
 impl FastPath {
     /// Creates the path into the columns of `fields`, for values that add nothing to `shapes`. With `ignores_others`,
     /// a record may have further fields.
-    pub(crate) fn new(fields: &Fields, shapes: Option<&Objects>, ignores_others: bool) -> FastPath {
+    pub(crate) fn new(fields: &Fields, shapes: Option<&FieldShapes>, ignores_others: bool) -> FastPath {
         let mut root = Object::new(Some(fields), shapes, usize::MAX);
         root.ignores_others = ignores_others;
         FastPath { root, scratch: Scratch::default(), event_members: Vec::new(), examined_members: 0 }
     }
 
-    /// Adds a record to `row`, which has the columns of the fields. Returns false, and adds nothing, if it is unusual.
+    /// Adds a record to `row`, which has the columns of the fields. Returns false, and adds nothing, if the general
+    /// path is needed.
     #[inline]
     pub(crate) fn read(&mut self, text: &[u8], row: &mut Row, state: &mut RowState) -> bool {
-        let (rows, bytes) = (row.rows, state.bytes);
-        let is_usual = self.read_root(text, Some(row), state);
-        if !is_usual {
+        let rows = row.rows;
+        let bytes = state.bytes;
+        let is_accepted = self.read_root(text, Some(row), state);
+        if !is_accepted {
             row.truncate(rows);
             state.problems.clear();
-            (state.bytes, state.is_rounded) = (bytes, false);
+            state.bytes = bytes;
+            state.is_rounded = false;
         }
-        is_usual
+        is_accepted
     }
 
-    /// Returns whether a record is usual, without converting its values.
+    /// Returns whether a record is valid and matches the shapes, without converting its values.
     #[inline]
     pub(crate) fn check(&mut self, text: &[u8], state: &mut RowState) -> bool {
         self.read_root(text, None, state)
     }
 
-    /// Returns whether the last record, which was usual, has the keys of a change event.
+    /// Returns whether the last record, which this path has accepted, has the keys of a change event.
     #[inline]
     pub(crate) fn may_be_event(&mut self) -> bool {
         let root = &self.root;

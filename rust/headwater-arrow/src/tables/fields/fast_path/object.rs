@@ -8,7 +8,7 @@ use super::Record;
 use super::expected::Expected;
 use super::text::hash_of;
 use crate::tables::fields::row::Row;
-use crate::types::shape::{Objects, Shape};
+use crate::types::shape::{FieldShapes, Shape};
 use crate::values::json::{Json, after_space, ascii_text};
 use crate::values::search::eight_bytes;
 
@@ -27,7 +27,7 @@ pub(super) struct Object {
     members: Vec<Member>,
     /// A hash table of their indexes, with linear probing. Its length is a power of two.
     slots: Vec<u32>,
-    /// The member that came first.
+    /// The member that came first in the previous object.
     first: usize,
     /// Whether keys without a column or a shape are allowed.
     pub(super) ignores_others: bool,
@@ -53,8 +53,8 @@ enum Search {
     Found(usize),
     /// No member has the name. It would take this slot.
     Free(usize),
-    /// A member may have the name, but no slot.
-    Crowded,
+    /// The probe limit was reached, so a member without a slot may have the name.
+    TooManyProbes,
 }
 
 /// The text from the comma or the brace before a key up to its value.
@@ -89,8 +89,9 @@ impl Key {
 }
 
 impl Object {
-    pub(super) fn new(fields: Option<&Fields>, shapes: Option<&Objects>, keys_max: usize) -> Object {
-        let (members, slots) = (Vec::new(), vec![FREE]);
+    pub(super) fn new(fields: Option<&Fields>, shapes: Option<&FieldShapes>, keys_max: usize) -> Object {
+        let members = Vec::new();
+        let slots = vec![FREE];
         let mut object =
             Object { members, slots, first: 0, ignores_others: shapes.is_none(), keys_max, count: 0 };
         let columns = fields.into_iter().flat_map(|fields| fields.iter().enumerate());
@@ -146,7 +147,7 @@ impl Object {
                 Some(_) => {}
             }
         }
-        Search::Crowded
+        Search::TooManyProbes
     }
 
     fn search_name(&self, name: &str) -> Search {
@@ -162,7 +163,7 @@ impl Object {
         match self.search_name(name) {
             Search::Found(index) => Some(index),
             Search::Free(_) => None,
-            Search::Crowded => self.members.iter().position(|member| *member.name == *name),
+            Search::TooManyProbes => self.members.iter().position(|member| *member.name == *name),
         }
     }
 
@@ -184,8 +185,11 @@ impl Object {
             return None;
         }
         self.count += 1;
-        let (mut at, mut previous, mut expected) = (at + 1, None, self.first);
-        let (mut keys, mut filled) = (0, 0);
+        let mut at = at + 1;
+        let mut previous = None;
+        let mut expected = self.first;
+        let mut keys = 0;
+        let mut filled = 0;
         let end = loop {
             let (index, start) = match self.members.get(expected) {
                 Some(member) if member.key.is_at(text, at) => (expected, at + member.key.text.len()),
@@ -207,7 +211,9 @@ impl Object {
                 }
                 None => member.value.read(record, start, None)?,
             };
-            (previous, expected, keys) = (Some(index), member.next, keys + 1);
+            previous = Some(index);
+            expected = member.next;
+            keys = keys + 1;
             if text.get(end) != Some(&b',') {
                 end = after_space(text, end);
                 match text.get(end)? {
@@ -235,13 +241,17 @@ impl Object {
         at: usize,
         previous: Option<usize>,
     ) -> Option<(usize, usize)> {
-        let (text, quote) = (record.text, after_space(record.text, at));
+        let text = record.text;
+        let quote = after_space(record.text, at);
         let hash = ascii_text(text, quote).map(|name| hash_of(text, quote + 1..quote + 1 + name.len()));
         let (index, start) = match hash.map(|hash| self.search(hash, |member| member.key.is_at(text, at))) {
             Some(Search::Found(index)) => (index, at + self.members[index].key.text.len()),
             _ => self.learn_key(record, at)?,
         };
-        *previous.map_or(&mut self.first, |previous| &mut self.members[previous].next) = index;
+        match previous {
+            Some(previous) => self.members[previous].next = index,
+            None => self.first = index,
+        }
         Some((index, start))
     }
 
@@ -281,7 +291,8 @@ mod tests {
         let collides = |name: &String| hash_of(name.as_bytes(), 0..name.len()).is_multiple_of(128);
         let names = Vec::from_iter((0..).map(|at| format!("f{at}")).filter(collides).take(PROBES_MAX + 1));
         let fields = Fields::from_iter(names.iter().map(|name| Field::new(name, DataType::Int64, true)));
-        let (mut path, mut row) = (FastPath::new(&fields, None, true), Row::new(&fields).unwrap());
+        let mut path = FastPath::new(&fields, None, true);
+        let mut row = Row::new(&fields).unwrap();
         let mut read = |name: &str| {
             path.read(format!("{{{name:?}:1}}").as_bytes(), &mut row, &mut RowState::unlimited())
         };

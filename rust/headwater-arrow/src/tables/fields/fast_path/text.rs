@@ -149,7 +149,8 @@ impl Copier<'_> {
         self.flush()?;
         let mut json = Json::at(self.text, self.at);
         json.copy_to(self.out.as_deref_mut().unwrap_or(&mut String::new())).ok()?;
-        (self.at, self.copied) = (json.position(), json.position());
+        self.at = json.position();
+        self.copied = json.position();
         Some(())
     }
 }
@@ -187,19 +188,21 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(1000))]
-        #[test]
-        fn text_is_read_as_by_the_general_code(text in texts()) {
-            let (mut json, mut expected, mut found) = (Json::new(&text), String::new(), String::new());
-            let is_valid = json.copy_to(&mut expected).is_ok() && json.position() == text.len();
-            prop_assert_eq!(read_json(&text, 0, None) == Some(text.len()), is_valid);
-            prop_assert_eq!(read_json(&text, 0, Some(&mut found)) == Some(text.len()), is_valid);
-            prop_assert!(!is_valid || found == expected, "{found} for {expected}");
-            if let (Some(b'"'), Ok(Value::Text(string))) = (text.first(), Json::new(&text).value()) {
-                found.clear();
-                let found = read_string(&text, 0, Some(&mut found)).map(|_| found);
-                prop_assert_eq!(found, string.resolve().ok().map(String::from));
+            #![proptest_config(ProptestConfig::with_cases(1000))]
+            #[test]
+            fn text_is_read_as_by_the_general_code(text in texts()) {
+    let mut json = Json::new(&text);
+    let mut expected = String::new();
+    let mut found = String::new();
+                let is_valid = json.copy_to(&mut expected).is_ok() && json.position() == text.len();
+                prop_assert_eq!(read_json(&text, 0, None) == Some(text.len()), is_valid);
+                prop_assert_eq!(read_json(&text, 0, Some(&mut found)) == Some(text.len()), is_valid);
+                prop_assert!(!is_valid || found == expected, "{found} for {expected}");
+                if let (Some(b'"'), Ok(Value::Text(string))) = (text.first(), Json::new(&text).value()) {
+                    found.clear();
+                    let found = read_string(&text, 0, Some(&mut found)).map(|_| found);
+                    prop_assert_eq!(found, string.resolve().ok().map(String::from));
+                }
             }
         }
-    }
 }

@@ -1,4 +1,5 @@
-//! What one pass over a topic leaves for the next, so that records are neither fetched nor decoded twice.
+//! Caches the fetched batches and decoded rows of one pass for the next, so that records are not fetched or decoded
+//! twice.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -8,26 +9,26 @@ use headwater_record::Uuid;
 use super::plan::RecordFilter;
 use crate::sources::RawBatches;
 use crate::tables::projection::Projection;
-use crate::tables::selection::EarlyRows;
+use crate::tables::selection::CachedRows;
 
 /// Fetched batches and decoded rows of one topic. The next pass must have the same `isolation.level`.
 #[derive(Clone, Debug, Default)]
-pub struct Kept {
+pub struct ReadCache {
     topic_id: Uuid,
-    /// What the rows were selected by.
+    /// The time range and the keys that selected the cached rows.
     filter: Option<RecordFilter>,
     parts: BTreeMap<i32, Vec<(Range<i64>, Content)>>,
     pub(super) fetched_bytes: usize,
     pub(super) row_bytes: usize,
 }
 
-/// Where the records of some offsets are.
+/// What the cache holds for a range of offsets.
 #[derive(Clone, Debug)]
 pub(super) enum Content {
-    /// Only in the source.
+    /// Nothing: the records must be read from the source.
     Unread,
     Fetched(RawBatches),
-    Rows(Vec<EarlyRows>),
+    Rows(Vec<CachedRows>),
 }
 
 /// Consecutive offsets of a partition.
@@ -37,23 +38,26 @@ pub(super) struct Part {
     pub(super) content: Content,
 }
 
-impl Kept {
-    /// Prepares for the results of a new pass. Only the fetched batches of the same topic stay.
+impl ReadCache {
+    /// Prepares for the results of a new pass. Drops the decoded rows, and also the fetched batches if the topic has
+    /// changed.
     pub(super) fn begin(&mut self, topic_id: Uuid, filter: RecordFilter) {
         if self.topic_id != topic_id {
-            *self = Kept { topic_id, ..Kept::default() };
+            *self = ReadCache { topic_id, ..ReadCache::default() };
         }
-        self.parts
-            .values_mut()
-            .for_each(|parts| parts.retain(|(_, content)| matches!(content, Content::Fetched(_))));
-        (self.filter, self.row_bytes) = (Some(filter), 0);
+        for parts in self.parts.values_mut() {
+            parts.retain(|(_, content)| matches!(content, Content::Fetched(_)));
+        }
+        self.filter = Some(filter);
+        self.row_bytes = 0;
     }
 
-    /// Adds whole batches, which have all records from `start` up to their `end_offset`.
+    /// Adds whole batches, which contain all records from `start` up to their `end_offset`.
     pub(super) fn add_fetched(&mut self, partition: i32, start: i64, raw: &RawBatches) {
-        let (parts, end) = (self.parts.entry(partition).or_default(), raw.end_offset.unwrap_or(start));
-        let covers = |(known, content): &(Range<i64>, Content)| {
-            matches!(content, Content::Fetched(_)) && known.start <= start && end <= known.end
+        let parts = self.parts.entry(partition).or_default();
+        let end = raw.end_offset.unwrap_or(start);
+        let covers = |(cached, content): &(Range<i64>, Content)| {
+            matches!(content, Content::Fetched(_)) && cached.start <= start && end <= cached.end
         };
         if !parts.iter().any(covers) {
             self.fetched_bytes += raw.bytes.len();
@@ -61,12 +65,13 @@ impl Kept {
         }
     }
 
-    pub(super) fn add_rows(&mut self, partition: i32, offsets: Range<i64>, rows: Vec<EarlyRows>) {
-        self.row_bytes += rows.iter().map(EarlyRows::bytes).sum::<usize>();
+    pub(super) fn add_rows(&mut self, partition: i32, offsets: Range<i64>, rows: Vec<CachedRows>) {
+        self.row_bytes += rows.iter().map(CachedRows::bytes).sum::<usize>();
         self.parts.entry(partition).or_default().push((offsets, Content::Rows(rows)));
     }
 
-    /// Divides the ranges of a pass by where their records are. Rows count if they fit the `wanted` columns and filter.
+    /// Splits `ranges` into cached and unread parts. Decoded rows are only used if they match the columns and the
+    /// filter in `wanted`.
     pub(super) fn parts(
         &self,
         topic_id: Uuid,
@@ -76,29 +81,28 @@ impl Kept {
         let projection = wanted
             .filter(|(_, filter)| self.filter.as_ref() == Some(filter))
             .map(|(projection, _)| projection);
-        let mut found = VecDeque::new();
+        let mut parts = VecDeque::new();
         for (partition, range) in ranges {
             let mut add = |offsets: Range<i64>, content| {
-                found.extend((!offsets.is_empty()).then_some(Part {
-                    partition: *partition,
-                    offsets,
-                    content,
-                }));
+                if !offsets.is_empty() {
+                    parts.push_back(Part { partition: *partition, offsets, content });
+                }
             };
-            let known = self.parts.get(partition).filter(|_| self.topic_id == topic_id);
-            let mut known = Vec::from_iter(known.into_iter().flatten());
-            known.sort_by_key(|(offsets, content)| (offsets.start, matches!(content, Content::Fetched(_))));
+            let cached = self.parts.get(partition).filter(|_| self.topic_id == topic_id);
+            let mut cached = Vec::from_iter(cached.into_iter().flatten());
+            // Among parts with the same start, decoded rows come before fetched batches.
+            cached.sort_by_key(|(offsets, content)| (offsets.start, matches!(content, Content::Fetched(_))));
             let mut next = range.start;
-            for (offsets, content) in known {
+            for (offsets, content) in cached {
                 let usable = offsets.start.max(next)..offsets.end.min(range.end);
-                let fits = match content {
+                let is_usable = match content {
                     Content::Rows(rows) => {
                         usable == *offsets
                             && projection.is_some_and(|columns| rows.iter().all(|rows| rows.fit(columns)))
                     }
                     _ => !usable.is_empty(),
                 };
-                if fits {
+                if is_usable {
                     add(next..usable.start, Content::Unread);
                     next = usable.end;
                     add(usable, content.clone());
@@ -106,6 +110,6 @@ impl Kept {
             }
             add(next..range.end, Content::Unread);
         }
-        found
+        parts
     }
 }

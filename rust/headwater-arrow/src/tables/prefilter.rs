@@ -1,11 +1,12 @@
-//! Finds the records that inference must see, and decodes the others on the way. Any thread can do this.
+//! The prefilter finds the *candidates*: the records that may change the inferred schema. It decodes the others on the
+//! way, and can run on any thread.
 //!
-//! A screen has a copy of the shapes. Shapes only grow, so a record that adds nothing to an old copy adds nothing to the
-//! current shapes either. Inference therefore reaches the same result from the unusual records alone, whichever copy
-//! has found them.
+//! A prefilter has a copy of the shapes. Shapes only grow, so a record that adds nothing to an old copy adds nothing to
+//! the current shapes either. Inference therefore reaches the same result from the candidates alone, whichever copy has
+//! found them.
 //!
-//! Inference sees an unusual record before all that follow it, so the screen adds it to its copy at once. Otherwise,
-//! after a new field or a further digit of an id, all records that are waiting for a thread would be unusual.
+//! Inference processes a candidate before all later records, so the prefilter may add it to its own copy at once.
+//! Otherwise, after a new field or a longer id, every record that was read ahead would be a candidate.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -31,30 +32,30 @@ use crate::formats::resolver::Resolver;
 use crate::formats::writer::Content;
 use crate::types::comparison::Comparison;
 use crate::types::header::TYPES_HEADER;
-use crate::types::shape::{FIELDS_MAX, Objects, Survey};
+use crate::types::shape::{FIELDS_MAX, FieldShapes, ShapeReadState};
 use crate::types::warnings::encoded_decimals;
 use crate::values::datum::Datum;
 use crate::values::json::Json;
 use crate::values::limit::DecodeLimit;
 
-/// The general path reads this much JSON in the time that a new fast path takes for each field.
-const RENEWAL_BYTES_PER_FIELD: usize = 64;
+/// The cost of rebuilding the fast path, per field, as the bytes of JSON that the general path reads in the same time.
+const REBUILD_BYTES_PER_FIELD: usize = 64;
 
 /// The first columns of a batch for inference: the keys or values that it examines, and then the headers.
-pub(super) struct Examined<'a> {
+pub(super) struct InputColumns<'a> {
     parts: Vec<&'a dyn Values>,
     headers: Option<&'a ListArray>,
     /// Whether the headers can name schemas.
     uses_registry: bool,
-    /// The last result of [`Examined::new_types`].
+    /// The last result of [`InputColumns::new_types`].
     types: Option<&'a [u8]>,
 }
 
-impl<'a> Examined<'a> {
-    pub(super) fn new(batch: &'a RecordBatch, parts: usize, uses_registry: bool) -> Examined<'a> {
+impl<'a> InputColumns<'a> {
+    pub(super) fn new(batch: &'a RecordBatch, parts: usize, uses_registry: bool) -> InputColumns<'a> {
         let headers = Some(batch.column(parts).as_list()).filter(|lists| !lists.values().is_empty());
         let parts = batch.columns()[..parts].iter().map(|column| values_of(column)).collect();
-        Examined { parts, headers, uses_registry, types: None }
+        InputColumns { parts, headers, uses_registry, types: None }
     }
 
     /// Returns the header with the types of a row's value, unless it is the same as the last one.
@@ -79,96 +80,108 @@ impl<'a> Examined<'a> {
     }
 }
 
-/// What a screen has found in a batch.
-pub(crate) struct Screened {
-    /// The rows that inference must see, in order.
-    pub(crate) unusual: Vec<usize>,
+/// The result of a [`Prefilter`] for one batch.
+pub(crate) struct FilteredBatch {
+    /// The indexes of the rows that may change the schema, in order.
+    pub(crate) candidates: Vec<usize>,
     pub(crate) first_tombstone: Option<usize>,
-    /// The selected fields with the types so far, if all values fit them.
+    /// The selected fields and their columns, if all values fit the current types.
     pub(crate) decoded: Option<(Fields, Vec<ArrayRef>)>,
-    /// The rows among these whose values are no JSON objects.
+    /// The decoded rows whose values are not JSON objects.
     pub(crate) malformed: Vec<MalformedRow>,
     /// The lineage that the fields depend on, if values had a schema.
     pub(crate) lineage: Option<SubjectLineage>,
 }
 
-/// Screens consecutive batches.
-pub(crate) struct Screen {
-    sieves: Vec<Sieve>,
+/// Finds the candidates in consecutive batches.
+pub(crate) struct Prefilter {
+    filters: Vec<PartFilter>,
     uses_registry: bool,
     has_untyped: bool,
-    /// Whether a record has changed how later ones are read, so that inference must see all of them.
+    /// Whether a record has changed how later records are read. All of those are then candidates.
     is_outdated: bool,
 }
 
-/// The verdict on one key or value.
+/// What a key or a value means for inference.
 #[derive(PartialEq, Eq)]
-enum Verdict {
-    Usual,
-    Unusual,
-    /// It needs the registry, or changes the reader.
-    Outdates,
+enum Outcome {
+    /// The known shapes cover it.
+    Covered,
+    /// It may change the schema.
+    Candidate,
+    /// It needs a registry lookup or changes the reader, so this prefilter cannot judge later records.
+    OutdatesFilter,
 }
 
-impl Screen {
-    pub(super) fn new(sieves: Vec<Sieve>, uses_registry: bool, has_untyped: bool) -> Screen {
-        Screen { sieves, uses_registry, has_untyped, is_outdated: false }
+impl Prefilter {
+    pub(super) fn new(filters: Vec<PartFilter>, uses_registry: bool, has_untyped: bool) -> Prefilter {
+        Prefilter { filters, uses_registry, has_untyped, is_outdated: false }
     }
 
-    /// Returns whether the screen lets all further records through, so that a new one is needed.
+    /// Returns whether all further records will be candidates, so that a new prefilter is needed.
     pub(crate) fn is_outdated(&self) -> bool {
         self.is_outdated
     }
 
-    pub(crate) fn read(&mut self, batch: &RecordBatch) -> Result<Screened, ArrowError> {
-        let mut examined = Examined::new(batch, self.sieves.len(), self.uses_registry);
-        self.sieves.iter_mut().try_for_each(Sieve::begin)?;
-        let mut unusual = Vec::new();
+    pub(crate) fn read(&mut self, batch: &RecordBatch) -> Result<FilteredBatch, ArrowError> {
+        let mut input = InputColumns::new(batch, self.filters.len(), self.uses_registry);
+        self.filters.iter_mut().try_for_each(PartFilter::begin)?;
+        let mut candidates = Vec::new();
         for row in 0..batch.num_rows() {
-            let mut is_unusual = self.is_outdated || examined.new_types(row).is_some();
-            if is_unusual {
-                self.sieves.iter_mut().for_each(|sieve| sieve.json.learning.takes_types = false);
+            let mut is_candidate = self.is_outdated || input.new_types(row).is_some();
+            if is_candidate {
+                for filter in &mut self.filters {
+                    filter.json.changes.merges_types = false;
+                }
             }
-            for (index, sieve) in self.sieves.iter_mut().enumerate().filter(|_| !self.is_outdated) {
-                match sieve.read(examined.get(index, sieve.part, row), self.has_untyped) {
-                    Verdict::Usual => {}
-                    Verdict::Unusual => is_unusual = true,
-                    Verdict::Outdates => {
-                        (is_unusual, self.is_outdated) = (true, true);
+            for (index, filter) in self.filters.iter_mut().enumerate().filter(|_| !self.is_outdated) {
+                match filter.read(input.get(index, filter.part, row), self.has_untyped) {
+                    Outcome::Covered => {}
+                    Outcome::Candidate => is_candidate = true,
+                    Outcome::OutdatesFilter => {
+                        is_candidate = true;
+                        self.is_outdated = true;
                         break;
                     }
                 }
             }
-            if is_unusual {
-                unusual.push(row);
+            if is_candidate {
+                candidates.push(row);
             }
         }
-        let mut values = self.sieves.first_mut().filter(|sieve| sieve.part == Part::Value);
+        let mut values = self.filters.first_mut().filter(|filter| filter.part == Part::Value);
         let nulls = values.as_ref().and_then(|_| batch.column(0).nulls());
         let first_tombstone = nulls.and_then(|nulls| nulls.iter().position(|is_valid| !is_valid));
         let lineage = values.as_ref().and_then(|values| Some(values.schema_rows.as_ref()?.lineage.clone()));
         let malformed = values.as_mut().map(|values| std::mem::take(&mut values.json.malformed));
-        let decoded = values.map(Sieve::finish).transpose()?.flatten().filter(|_| !self.is_outdated);
-        Ok(Screened { unusual, first_tombstone, decoded, malformed: malformed.unwrap_or_default(), lineage })
+        let decoded = values.map(PartFilter::finish).transpose()?.flatten().filter(|_| !self.is_outdated);
+        Ok(FilteredBatch {
+            candidates,
+            first_tombstone,
+            decoded,
+            malformed: malformed.unwrap_or_default(),
+            lineage,
+        })
     }
 }
 
-/// Screens the keys or the values.
-pub(super) struct Sieve {
+/// Filters either the keys or the values.
+pub(super) struct PartFilter {
     part: Part,
     reader: Reader,
     resolver: Resolver,
     envelope: Option<Envelope>,
-    /// Whether the rows need their actions. Only a decoder finds those of change events.
+    /// Whether the rows need their actions. Only the scan's decoder determines the actions of change events.
     needs_actions: bool,
-    json: JsonSieve,
+    json: JsonFilter,
     /// Created for the first record with a schema that goes into the columns.
     schema_rows: Option<SchemaRows>,
     scratch: Scratch,
 }
 
-struct JsonSieve {
-    shapes: Objects,
+/// Checks JSON against the shapes, and decodes the selected fields.
+struct JsonFilter {
+    shapes: FieldShapes,
     fast_path: FastPath,
     comparison: Comparison,
     state: RowState,
@@ -180,42 +193,43 @@ struct JsonSieve {
     bytes: usize,
     malformed: Vec<MalformedRow>,
     selection: Option<Arc<Selection>>,
-    learning: Learning,
+    changes: ShapeChanges,
 }
 
-/// What a sieve has added to its copy of the shapes.
+/// The changes to a filter's copy of the shapes since its fast path was built.
 #[derive(Default)]
-struct Learning {
-    /// Whether it takes fields and types, and not only digits. Inference alone knows what fits a table or the types in
-    /// a header, and which objects become maps at the limit of fields.
-    takes_types: bool,
+struct ShapeChanges {
+    /// Whether new fields and types are merged. Otherwise numbers only gain digits, because only the inferrer knows
+    /// what fits an exported table or the types in a header, and which objects become maps at the field limit.
+    merges_types: bool,
     /// Whether the fields to decode may have changed.
     has_new_types: bool,
-    /// At least the number of fields.
+    /// An upper bound for the number of fields.
     fields_max: usize,
     /// The bytes that the general path has read since the shapes have changed.
     slow_bytes: Option<usize>,
-    /// How many of those are worth a new fast path.
+    /// The fast path is rebuilt once `slow_bytes` exceeds this.
     slow_bytes_max: usize,
 }
 
-impl Learning {
-    fn new(shapes: &Objects, takes_types: bool) -> Learning {
+impl ShapeChanges {
+    fn new(shapes: &FieldShapes, merges_types: bool) -> ShapeChanges {
         let fields_max = shapes.count();
-        let slow_bytes_max = RENEWAL_BYTES_PER_FIELD * fields_max;
-        Learning { takes_types, fields_max, slow_bytes_max, ..Learning::default() }
+        let slow_bytes_max = REBUILD_BYTES_PER_FIELD * fields_max;
+        ShapeChanges { merges_types, fields_max, slow_bytes_max, ..ShapeChanges::default() }
     }
 
     /// Adds the fields of a valid record to `shapes`.
-    fn add(&mut self, shapes: &mut Objects, fields: Objects) {
+    fn add(&mut self, shapes: &mut FieldShapes, fields: FieldShapes) {
         let count = fields.count();
-        if self.takes_types && self.fields_max + count > FIELDS_MAX {
+        if self.merges_types && self.fields_max + count > FIELDS_MAX {
             self.fields_max = shapes.count();
-            self.takes_types = self.fields_max + count <= FIELDS_MAX;
+            self.merges_types = self.fields_max + count <= FIELDS_MAX;
         }
-        if self.takes_types {
+        if self.merges_types {
             shapes.merge(fields);
-            (self.has_new_types, self.fields_max) = (true, self.fields_max + count);
+            self.has_new_types = true;
+            self.fields_max = self.fields_max + count;
         } else {
             shapes.merge_digits(&fields);
         }
@@ -223,7 +237,7 @@ impl Learning {
     }
 }
 
-impl Sieve {
+impl PartFilter {
     pub(super) fn new(
         part: Part,
         reader: &Reader,
@@ -232,10 +246,10 @@ impl Sieve {
         selection: Option<&Arc<Selection>>,
         needs_actions: bool,
         decoding: &Decoding,
-    ) -> Sieve {
+    ) -> PartFilter {
         let shapes = if part == Part::Key { &inferred.key } else { &inferred.fields };
         let fields = selection.map(|selection| selection.fields(inferred));
-        let json = JsonSieve {
+        let json = JsonFilter {
             shapes: shapes.clone(),
             fast_path: FastPath::new(&fields.clone().unwrap_or_default(), Some(shapes), false),
             comparison: Comparison::default(),
@@ -244,13 +258,13 @@ impl Sieve {
             fields: fields.map(with_width),
             malformed: Vec::new(),
             selection: selection.cloned(),
-            learning: Learning::new(shapes, inferred.published.is_none()),
+            changes: ShapeChanges::new(shapes, inferred.published.is_none()),
             row: None,
             bytes: 0,
         };
         let envelope = decoding.envelope;
         let needs_actions = needs_actions && part == Part::Value && Action::depends_on_fields(envelope);
-        Sieve {
+        PartFilter {
             part,
             reader: reader.fork(),
             resolver: resolver.fork(),
@@ -263,78 +277,81 @@ impl Sieve {
     }
 
     fn begin(&mut self) -> Result<(), ArrowError> {
-        let JsonSieve { fields, row, bytes, state, .. } = &mut self.json;
+        let JsonFilter { fields, row, bytes, state, .. } = &mut self.json;
         if let (Some((fields, _)), None) = (fields, &row) {
             *row = Some(Row::new(fields)?);
             // The fields may have changed.
             self.schema_rows = None;
         }
-        (*bytes, *state) = (0, RowState::default());
+        *bytes = 0;
+        *state = RowState::default();
         Ok(())
     }
 
     fn finish(&mut self) -> Result<Option<(Fields, Vec<ArrayRef>)>, ArrowError> {
-        if self.json.learning.has_new_types {
-            self.json.renew();
+        if self.json.changes.has_new_types {
+            self.json.rebuild();
         }
-        let JsonSieve { fields: Some((fields, _)), row: Some(row), state, .. } = &mut self.json else {
+        let JsonFilter { fields: Some((fields, _)), row: Some(row), state, .. } = &mut self.json else {
             return Ok(None);
         };
         let columns = row.finish()?;
         state.originals.remember(&self.resolver.topic);
-        // Only a decoder warns.
+        // Rows that need a warning are not cached, because only the scan's decoder reports warnings.
         let is_encoded = state.has_plain_events && !encoded_decimals(fields, &columns).is_empty();
         Ok((state.rounded.is_empty() && !is_encoded).then(|| (fields.clone(), columns)))
     }
 
     #[inline]
-    fn read(&mut self, record: Option<(&[u8], Option<SchemaHeader<'_>>)>, has_untyped: bool) -> Verdict {
+    fn read(&mut self, record: Option<(&[u8], Option<SchemaHeader<'_>>)>, has_untyped: bool) -> Outcome {
         match record {
             None => {
                 self.json.add_null();
-                Verdict::Usual
+                Outcome::Covered
             }
             Some((bytes, header)) if has_untyped && self.reader.is_plain(bytes, header) => {
                 if !(self.needs_actions || self.reader.opens_events()) {
                     self.json.read(bytes, bytes)
-                } else if !may_be_envelope(bytes) && self.json.read_ordinary(bytes) {
-                    Verdict::Usual
+                } else if !may_be_envelope(bytes) && self.json.read_unless_event(bytes) {
+                    Outcome::Covered
                 } else {
                     self.read_other(bytes, header, has_untyped)
                 }
             }
             Some((bytes, header)) if self.json.row.is_none() && self.reader.has_skimmed(bytes, header) => {
-                Verdict::Usual
+                Outcome::Covered
             }
             Some((bytes, header)) => match self.read_recognized(bytes, header, has_untyped) {
-                Some(verdict) => verdict,
+                Some(outcome) => outcome,
                 None => self.read_other(bytes, header, has_untyped),
             },
         }
     }
 
-    /// Decodes a record that has the schema of one before it, if it goes straight into the columns.
+    /// Decodes a record directly into the columns if its schema is already known. Otherwise returns `None`.
     #[inline(always)]
     fn read_recognized(
         &mut self,
         bytes: &[u8],
         header: Option<SchemaHeader<'_>>,
         has_untyped: bool,
-    ) -> Option<Verdict> {
-        let (rows, row) = (self.schema_rows.as_mut()?, self.json.row.as_mut()?);
+    ) -> Option<Outcome> {
+        let rows = self.schema_rows.as_mut()?;
+        let row = self.json.row.as_mut()?;
         let (writer, encoded) = self.reader.recognize(bytes, header, true)?;
-        let is_unusual = rows.add_usual(writer, (encoded, bytes.len()), row, &mut self.json.state)?
-            || !has_untyped && writer.is_untyped();
+        let has_invalid = rows.add_directly(writer, (encoded, bytes.len()), row, &mut self.json.state)?;
+        let is_candidate = has_invalid || !has_untyped && writer.is_untyped();
         self.json.count_row();
-        Some(if is_unusual { Verdict::Unusual } else { Verdict::Usual })
+        Some(if is_candidate { Outcome::Candidate } else { Outcome::Covered })
     }
 
-    fn read_other(&mut self, bytes: &[u8], header: Option<SchemaHeader<'_>>, has_untyped: bool) -> Verdict {
-        let Sieve { part, reader, resolver, envelope, needs_actions, json, schema_rows, scratch } = self;
+    fn read_other(&mut self, bytes: &[u8], header: Option<SchemaHeader<'_>>, has_untyped: bool) -> Outcome {
+        let PartFilter { part, reader, resolver, envelope, needs_actions, json, schema_rows, scratch } = self;
         if reader.prepare(bytes, header).is_err() || resolver.ambiguity(reader, bytes, header) != Ok(None) {
-            return Verdict::Outdates;
+            return Outcome::OutdatesFilter;
         }
-        let (version, mut is_added) = (reader.version(), false);
+        let version = reader.version();
+        let mut is_added = false;
         let found = reader.read_with(bytes, header, &mut |writer, encoded| {
             if let (Some(row), Some((fields, _)), Some(_)) =
                 (&mut json.row, &json.fields, resolver.find(writer))
@@ -355,17 +372,19 @@ impl Sieve {
         } else {
             json.row.take()
         };
-        let verdict = match found {
-            Err(_) => Verdict::Unusual,
-            // A tombstone that only decoding shows.
-            Ok((Content::Datum { datum: Datum::Null, .. }, None)) if *part == Part::Value => Verdict::Unusual,
-            Ok((_, Some(writer))) if resolver.find(writer).is_none() => Verdict::Outdates,
+        let outcome = match found {
+            Err(_) => Outcome::Candidate,
+            // A value that decodes to null is a tombstone.
+            Ok((Content::Datum { datum: Datum::Null, .. }, None)) if *part == Part::Value => {
+                Outcome::Candidate
+            }
+            Ok((_, Some(writer))) if resolver.find(writer).is_none() => Outcome::OutdatesFilter,
             Ok((_, writer))
                 if *part == Part::Value
                     && !has_untyped
                     && writer.is_none_or(|writer| writer.is_untyped()) =>
             {
-                Verdict::Unusual
+                Outcome::Candidate
             }
             Ok((Content::Json(text), writer)) => {
                 let is_event = *needs_actions
@@ -378,32 +397,35 @@ impl Sieve {
                 if writer.has_open_decimals =>
             {
                 let conversion = resolver.find(writer).map(|index| &resolver.get(index).conversion);
-                let is_valid =
-                    conversion.is_some_and(|how| how.apply(&mut datum, bytes.len(), json.limit).is_ok());
+                let is_valid = conversion
+                    .is_some_and(|conversion| conversion.apply(&mut datum, bytes.len(), json.limit).is_ok());
                 if is_valid && json.shapes.wider_decimals(&datum).is_none() {
-                    Verdict::Usual
+                    Outcome::Covered
                 } else {
-                    Verdict::Unusual
+                    Outcome::Candidate
                 }
             }
             Ok((Content::Datum { has_invalid, .. } | Content::Consumed { has_invalid }, _)) => {
-                if has_invalid { Verdict::Unusual } else { Verdict::Usual }
+                if has_invalid { Outcome::Candidate } else { Outcome::Covered }
             }
         };
-        if reader.version() == version { verdict } else { Verdict::Outdates }
+        if reader.version() == version { outcome } else { Outcome::OutdatesFilter }
     }
 }
 
-impl JsonSieve {
+impl JsonFilter {
     fn add_null(&mut self) {
-        self.row.iter_mut().for_each(Row::null);
+        if let Some(row) = &mut self.row {
+            row.null();
+        }
         self.state.bytes = 0;
         self.count_row();
     }
 
-    /// Reads a value if it is usual and cannot be a change event. Otherwise adds nothing, and returns false.
+    /// Reads a value if the fast path accepts it and it cannot be a change event. Otherwise adds nothing, and returns
+    /// false.
     #[inline]
-    fn read_ordinary(&mut self, text: &[u8]) -> bool {
+    fn read_unless_event(&mut self, text: &[u8]) -> bool {
         let Some(row) = &mut self.row else {
             return self.fast_path.check(text, &mut self.state) && !self.fast_path.may_be_event();
         };
@@ -421,10 +443,10 @@ impl JsonSieve {
 
     /// Reads the JSON text of a key or value that is stored as `bytes`.
     #[inline]
-    fn read(&mut self, text: &[u8], bytes: &[u8]) -> Verdict {
+    fn read(&mut self, text: &[u8], bytes: &[u8]) -> Outcome {
         let Some(row) = &mut self.row else {
             return if self.fast_path.check(text, &mut self.state) {
-                Verdict::Usual
+                Outcome::Covered
             } else {
                 self.compare(text)
             };
@@ -434,11 +456,11 @@ impl JsonSieve {
         self.state.begin(bytes.len(), self.limit);
         if self.fast_path.read(text, row, &mut self.state) {
             self.count_row();
-            return Verdict::Usual;
+            return Outcome::Covered;
         }
         match read_object(text, row, &mut self.state) {
             Ok(()) if self.state.problems.is_empty() => {}
-            // The reasons of other bad rows depend on the final types.
+            // Only malformed values are cached as bad rows. The errors of other bad rows depend on the final types.
             Err(reason) if std::ptr::eq(text, bytes) => {
                 let reason = String::from(reason.map_text(&shortened));
                 self.bytes += reason.len() + bytes.len();
@@ -451,7 +473,7 @@ impl JsonSieve {
         self.compare(text)
     }
 
-    /// Gives up the columns if they have outgrown a batch.
+    /// Accounts for the size of the last row, and drops the columns if they exceed the limit of a batch.
     #[inline]
     fn count_row(&mut self) {
         self.bytes += self.fields.as_ref().map_or(0, |(_, width)| *width) + self.state.bytes;
@@ -460,43 +482,46 @@ impl JsonSieve {
         }
     }
 
-    fn compare(&mut self, text: &[u8]) -> Verdict {
+    fn compare(&mut self, text: &[u8]) -> Outcome {
         self.shapes.compare_value(text, true, &mut self.comparison);
         let is_covered = self.comparison.is_covered();
         if !is_covered {
-            self.learn(text);
+            self.merge_candidate(text);
         }
-        if let Some(bytes) = &mut self.learning.slow_bytes {
+        if let Some(bytes) = &mut self.changes.slow_bytes {
             *bytes += text.len();
-            if *bytes > self.learning.slow_bytes_max {
-                self.renew();
+            if *bytes > self.changes.slow_bytes_max {
+                self.rebuild();
             }
         }
-        if is_covered { Verdict::Usual } else { Verdict::Unusual }
+        if is_covered { Outcome::Covered } else { Outcome::Candidate }
     }
 
-    /// Adds an unusual record to the shapes, unless it is bad.
-    fn learn(&mut self, text: &[u8]) {
-        let (mut json, mut survey) = (Json::new(text), Survey::new(self.limit));
-        if let Ok(fields) = Objects::read(&mut json, 0, &mut survey)
+    /// Adds a candidate to the shapes, unless it is bad.
+    fn merge_candidate(&mut self, text: &[u8]) {
+        let mut json = Json::new(text);
+        let mut read_state = ShapeReadState::new(self.limit);
+        if let Ok(fields) = FieldShapes::read(&mut json, 0, &mut read_state)
             && json.end().is_ok()
-            && !(survey.is_bad || survey.is_full() || self.comparison.has_invalid_text)
+            && !(read_state.is_bad || read_state.is_full() || self.comparison.has_invalid_text)
         {
-            self.learning.add(&mut self.shapes, fields);
+            self.changes.add(&mut self.shapes, fields);
         }
     }
 
-    /// Adapts the fast path and the fields to the shapes. Gives up the columns of this batch if their types change.
-    fn renew(&mut self) {
-        if let Some(selection) = self.selection.as_ref().filter(|_| self.learning.has_new_types) {
-            let fields = Some(with_width(selection.fields_of(&self.shapes, &Objects::default())));
+    /// Rebuilds the fast path and the selected fields from the shapes. Drops the columns of this batch if their types
+    /// change.
+    fn rebuild(&mut self) {
+        if let Some(selection) = self.selection.as_ref().filter(|_| self.changes.has_new_types) {
+            let fields = Some(with_width(selection.fields_of(&self.shapes, &FieldShapes::default())));
             if fields != self.fields {
-                (self.fields, self.row) = (fields, None);
+                self.fields = fields;
+                self.row = None;
             }
         }
         let fields = self.fields.clone().map(|(fields, _)| fields).unwrap_or_default();
         self.fast_path = FastPath::new(&fields, Some(&self.shapes), false);
-        self.learning = Learning::new(&self.shapes, self.learning.takes_types);
+        self.changes = ShapeChanges::new(&self.shapes, self.changes.merges_types);
     }
 }
 
