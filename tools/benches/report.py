@@ -62,6 +62,8 @@ PARTS = {
     "clients": Part("compare_python_clients.py --records 2000000", "100 B:|100 B, flush fsync, 16 ", "consume|produce"),
     "decoding": Part("decoding.py --confluent-records 100000"),
     "tables": Part("tables.py --rounds 3"),
+    "untidy": Part("tables.py --untidy --rounds 2", "^(varying order|labels of|mixed types|.*zstd)"),
+    "questions": Part("tables.py --questions"),
     "sending": Part("tables.py --rounds 5 --send"),
     "binary-formats": Part("binary_formats.py"),
     "tpch": Part("tpch_json.py"),
