@@ -151,7 +151,7 @@ def contestants(rows: list[Row]) -> list[str]:
     """Returns the names of the columns: Headwater first, shares last, and sizes such as `12 nodes` by their number."""
 
     def order(name: str) -> tuple[bool, bool, float, str]:
-        size = float(name.split(maxsplit=1)[0]) if name[0].isdigit() else 0
+        size = float(name.split(maxsplit=1)[0].replace(",", "")) if name[0].isdigit() else 0
         return name not in COLORS, name[0] == "%", size, name
 
     return sorted({name for row in rows for name in row.values}, key=order)
