@@ -41,7 +41,7 @@ fn find_positions(
         while more {
             find_positions(json, &value[index], positions)?;
             more = json.more_elements().ok()?;
-            index = index + 1;
+            index += 1;
         }
     } else {
         json.value().ok()?;

@@ -364,7 +364,7 @@ fn varint_by_bytes(mut bytes: &[u8]) -> Read<(u64, &[u8])> {
             return Ok((number, rest));
         }
         bytes = rest;
-        shift = shift + 7;
+        shift += 7;
     }
     Err(TRUNCATED)
 }

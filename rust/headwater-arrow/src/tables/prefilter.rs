@@ -229,7 +229,7 @@ impl ShapeChanges {
         if self.merges_types {
             shapes.merge(fields);
             self.has_new_types = true;
-            self.fields_max = self.fields_max + count;
+            self.fields_max += count;
         } else {
             shapes.merge_digits(&fields);
         }

@@ -128,7 +128,7 @@ impl Condition {
                 return Some(true);
             }
             has_more = json.more_elements().ok()?;
-            index = index + 1;
+            index += 1;
         }
         if wanted.is_some() { self.holds_for_one(NULL, &[]) } else { Some(false) }
     }

@@ -213,7 +213,7 @@ impl Object {
             };
             previous = Some(index);
             expected = member.next;
-            keys = keys + 1;
+            keys += 1;
             if text.get(end) != Some(&b',') {
                 end = after_space(text, end);
                 match text.get(end)? {
