@@ -241,6 +241,7 @@ def test_an_export_keeps_the_schemas_of_the_registry_in_a_file(
     with exporter.start(), headwater.Producer(broker) as producer:
         for _ in range(2):
             producer.send_arrow(topic, ROWS, value_format="avro")
+            producer.flush()
             exporter.catch_up()
     assert sum("/schemas/ids/" in request.target for request in registry.requests) == 1
     # The cluster's own registry can have other schemas with the same ids.
