@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from enum import Enum, auto
+from enum import Enum
 from typing import Any, NamedTuple
 
 # Begins the name of the table behind `current_state(NAME)`. No topic has a space in its name.
@@ -21,11 +21,11 @@ Path = tuple[str, ...]
 class Purpose(Enum):
     """What a statement does with its query."""
 
-    READ = auto()
+    READ = "read"
     # `DESCRIBE` shows the types, and needs no rows.
-    DESCRIBE = auto()
+    DESCRIBE = "describe"
     # `CREATE VIEW` only checks the query. Each use of the view finds its types again.
-    DEFINE = auto()
+    DEFINE = "define"
 
 
 class Expression(NamedTuple):
