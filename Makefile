@@ -52,16 +52,16 @@ endif
 lab: .venv/$(BUILD).stamp .venv/spark.stamp ## open the course in JupyterLab
 	@cd notebooks && jupyter lab $(LAB_ARGS)
 
-test: test-setup ## run the tests that need only Rust, Python and a C compiler
-	@$(SUITES) $(OWN_SUITES) --note '$(NOT_IN_TEST)'
+test: test-setup ## run the quick tests, which need only Rust, Python and a C compiler
+	@$(SUITES) $(QUICK_SUITES) --note '$(NOT_IN_TEST)'
 
 test-changed: | $(PY) ## run the lints and tests that your changes can break
 	@$(PY) tools/scripts/test-changed $(or $(SINCE),HEAD) $(if $(LIST),--list)
 
-test-all: external-setup ## also test with Kafka, Spark, Go, a browser and databases
+test-all: external-setup ## add the long tests, and those with Kafka, Spark, a browser and databases
 	@$(SUITES) $(OWN_SUITES) $(EXTERNAL_SUITES)
 
-test-slow: external-setup ## run the long tests, and those for other platforms
+test-slow: external-setup ## run the nightly tests: more faults, versions and platforms
 	@$(MAKE) spark-versions store-emulators platform-setup
 	@$(SUITES) $(SLOW_SUITES) $(VERSION_SUITES) $(PLATFORM_SUITES)
 

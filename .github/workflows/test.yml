@@ -1,4 +1,4 @@
-# Runs the same checks as a developer: `make verify`, `make test` on macOS, and the portable tests on Windows.
+# Runs the same checks as a developer: `make verify`, `make test test-long` on macOS, and the portable tests on Windows.
 name: Test
 
 on:
@@ -45,7 +45,7 @@ jobs:
       - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
         with:
           save-if: ${{ github.ref == 'refs/heads/main' }}
-      - run: make test
+      - run: make test test-long
 
   # With MinGW on Linux, like the wheel that is published.
   windows-build:

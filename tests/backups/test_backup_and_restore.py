@@ -99,6 +99,7 @@ def stored_records(location: Path) -> int:
     return sum(topic.records for topic in headwater.copies.describe_backup(location).topics) if has_begun else 0
 
 
+@pytest.mark.long
 def test_rounds_and_an_earlier_time(
     source: headwater.Broker, target: headwater.Broker, store: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
@@ -124,6 +125,7 @@ def test_rounds_and_an_earlier_time(
     assert log(source, "early-t") == early
 
 
+@pytest.mark.long
 def test_a_secured_cluster_is_restored_without_its_credentials(tmp_path: Path, target: headwater.Broker) -> None:
     def administration(admin: headwater.Admin) -> list[object]:
         settings = admin.describe_broker_config()["message.max.bytes"], admin.describe_topic_config("t")["segment.ms"]
@@ -167,6 +169,7 @@ def test_a_secured_cluster_is_restored_without_its_credentials(tmp_path: Path, t
     assert "cannot restore 1 ACL" in str(headwater.copies.restore(location, target).warnings)
 
 
+@pytest.mark.long
 def test_old_records_keep_a_schema_that_was_deleted(source: Any, target: headwater.Broker, tmp_path: Path) -> None:
     for columns in ({"id": [1]}, {"id": [2], "city": ["Oslo"]}):
         with headwater.Producer(source) as producer:
@@ -180,6 +183,7 @@ def test_old_records_keep_a_schema_that_was_deleted(source: Any, target: headwat
         assert sorted(row["id"] for row in rows(place, "t", value_format="avro")) == [1, 2]
 
 
+@pytest.mark.long
 def test_a_truncated_cluster_stops_its_backup_until_it_is_copied_again(tmp_path: Path) -> None:
     location = tmp_path / "backup"
     with headwater.Broker(tmp_path / "data") as broker:
@@ -229,6 +233,7 @@ def test_a_backup_in_the_background(source: headwater.Broker, tmp_path: Path) ->
     assert (backup.progress.state, stored_records(tmp_path)) == ("stopped", 90)
 
 
+@pytest.mark.long
 @pytest.mark.unix("signals")
 def test_the_commands_continue_after_ctrl_c_and_report_damage(source: Any, target: Any, tmp_path: Path) -> None:
     write(source, "t")

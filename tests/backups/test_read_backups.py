@@ -70,6 +70,7 @@ def command(*arguments: object) -> str:
     return subprocess.check_output([sys.executable, "-m", "headwater", *map(str, arguments)], text=True)
 
 
+@pytest.mark.long
 def test_a_backup_reads_like_its_broker(saved: Saved, store: str, request: pytest.FixtureRequest) -> None:
     if store == "s3":
         saved.location = f"{request.getfixturevalue('s3')}/with space+%/{uuid.uuid4()}/"
@@ -117,6 +118,7 @@ def test_values_are_decoded_with_the_schemas_in_the_backup(tmp_path: Path) -> No
     ]
 
 
+@pytest.mark.long
 def test_a_scan_keeps_its_manifest(saved: Saved) -> None:
     first = saved.save(range(4))
     scan = headwater.scan(saved.topic, Path(saved.location))
@@ -158,6 +160,7 @@ def test_an_export_continues_from_the_backup_and_from_the_broker(saved: Saved, t
     assert headwater.export(saved.topic, saved.broker, table).records == 2
 
 
+@pytest.mark.long
 def test_only_the_needed_objects_and_ranges_are_read(saved: Saved) -> None:
     saved.save(range(10))
     [old] = saved.objects()

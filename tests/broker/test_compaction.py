@@ -56,6 +56,7 @@ def compacted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Server
         yield server, records
 
 
+@pytest.mark.long
 def test_the_newest_value_of_each_key_remains(compacted: tuple[Server, list[headwater.Record]]) -> None:
     _, records = compacted
     assert len(records) < KEYS * ROUNDS / 2, "almost nothing was compacted"

@@ -27,6 +27,7 @@ def test_the_soft_limit_is_raised() -> None:
     assert run("headwater.Broker(); print(resource.getrlimit(resource.RLIMIT_NOFILE))", 256, 900) == "(900, 900)\n"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("limit", "partitions"),
     [(256, 300), pytest.param(1024, 3000, marks=[pytest.mark.slow, pytest.mark.timeout(900)])],
@@ -57,6 +58,7 @@ def test_more_partitions_than_descriptors(limit: int, partitions: int, tmp_path:
     run(code, limit, limit, tmp_path, partitions)
 
 
+@pytest.mark.long
 def test_the_error_names_the_limit_and_the_broker_recovers() -> None:
     code = """
         broker = headwater.Broker()

@@ -75,6 +75,7 @@ def test_the_working_directory_may_change(tmp_path: Path, monkeypatch: pytest.Mo
     assert headwater.Topic("t", tmp_path / "data").count() == 1
 
 
+@pytest.mark.long
 @pytest.mark.linux("Cluster.isolate")
 def test_a_cluster(tmp_path: Path) -> None:
     with headwater.Cluster(3, tmp_path) as first:

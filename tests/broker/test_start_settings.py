@@ -67,6 +67,7 @@ def test_only_missing_topics_are_created(tmp_path: Path) -> None:
     assert "cannot create a topic" in server.log_text()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [2, 3])
 def test_the_topics_of_a_new_cluster_are_replicated(tmp_path: Path, count: int) -> None:
     addresses = [f"127.0.0.1:{free_port()}" for _ in range(count)]
@@ -93,6 +94,7 @@ def can_log_in(port: int, user: str, password: str) -> bool:
     return headwater("topic", "list", "-b", f"127.0.0.1:{port}", *options, check=False).returncode == 0
 
 
+@pytest.mark.long
 def test_a_listener_takes_its_setting_or_its_jaas_section_or_the_general_one(tmp_path: Path) -> None:
     text = rf"""
         /* KafkaServer {{ is a comment here. */
@@ -140,6 +142,7 @@ def test_an_unusable_jaas_file_stops_the_start(
     assert b"hunter2" not in done.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [3, 5])
 def test_the_voters_of_kafka_form_a_cluster_whose_controller_ports_need_a_login(tmp_path: Path, count: int) -> None:
     ports = [free_port(2) for _ in range(count)]

@@ -65,6 +65,7 @@ GROWING = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("api", GROWING)
 def test_state_is_limited_for_each_user(tmp_path: Path, api: str) -> None:
     with shared_node(tmp_path, LITTLE_STATE) as node, normal_user(node):
@@ -78,6 +79,7 @@ def test_state_is_limited_for_each_user(tmp_path: Path, api: str) -> None:
         assert not errors(node.connect("alice").call("Produce", 9, **produce_request("hers", batch(b"", 1, 0))))
 
 
+@pytest.mark.long
 def test_new_partitions_are_assigned_once_the_user_has_room_for_them(tmp_path: Path) -> None:
     def offset(number: int) -> Message:
         return commit(f"mine{number:02000}", "mine")
@@ -129,6 +131,7 @@ def test_without_logins_each_address_is_a_user_and_sees_the_error(tmp_path: Path
             other.call_until_ok("OffsetCommit", 8, **commit(group, "t"))
 
 
+@pytest.mark.long
 def test_one_user_cannot_occupy_the_connections_or_the_memory_of_either_port(tmp_path: Path) -> None:
     with shared_node(tmp_path, run_with=open_files_limit(800)) as node, normal_user(node):
         abuse.idle_http_connections(node, 110)

@@ -36,6 +36,7 @@ def test_a_small_node_rejects_what_can_never_fit(tmp_path: Path) -> None:
             assert response.status_code == status, response.text[:500]
 
 
+@pytest.mark.long
 def test_a_small_node_serves_full_batches_of_many_partitions(tmp_path: Path) -> None:
     value = random.Random(0).randbytes(450_000).hex()
     with Server(tmp_path / "a", SMALL) as server, Server(tmp_path / "b", SMALL) as copy:

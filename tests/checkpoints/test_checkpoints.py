@@ -21,6 +21,7 @@ from support.apache_kafka import Kafka
 from support.checkpoints import COMPACTED, SITUATIONS, World, export, job, on_headwater, scan, sink, spark, write_keys
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("situation", SITUATIONS)
 @pytest.mark.parametrize(
     "readers", [[scan, export, sink, job], pytest.param([spark], marks=pytest.mark.external)], ids=["python", "spark"]
@@ -30,6 +31,7 @@ def test_on_headwater(situation: Any, readers: Any, tmp_path: Path) -> None:
         situation(world)
 
 
+@pytest.mark.long
 def test_records_that_are_too_new_show_a_rollback_of_the_whole_directory(tmp_path: Path) -> None:
     """The leader epochs repeat, and the key of the last record comes again."""
 
@@ -119,6 +121,7 @@ def expire_before(owner: Any, step: str, broker: Any, topic: str, monkeypatch: p
     monkeypatch.setattr(owner, step, late)
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::headwater.errors.DataLossWarning")
 @pytest.mark.parametrize("step", [(formats, "resolve"), (TopicSource, "look"), (TopicSource, "narrow")], ids=range(3))
 def test_a_query_without_a_start_gets_its_answer(target: Any, filled: str, step: Any, monkeypatch: Any) -> None:

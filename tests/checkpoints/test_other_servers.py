@@ -45,6 +45,7 @@ def numbers(source: Any, **options: Any) -> list[int]:
     return sorted(pa.table(headwater.scan("numbers", source, **JSON, **options))["n"].to_pylist())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "readers", [[scan, export, sink, job], pytest.param([spark], marks=pytest.mark.external)], ids=["python", "spark"]
 )
@@ -66,6 +67,7 @@ def test_a_table_is_followed_by_its_topic(world: World) -> None:
     assert numbers(world.cluster, lake=world.folder / "table") == list(range(20))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("world", ["rebuilt", "wider"], indirect=True)
 def test_copies_continue_and_only_stop_at_a_real_rollback(world: World) -> None:
     target = world.another_cluster()

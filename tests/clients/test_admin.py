@@ -152,6 +152,7 @@ def test_remove_group_members(target: Target, topic: str) -> None:
         admin.remove_group_members(group)
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:no records yet")
 def test_reading_does_not_recreate_a_deleted_topic(broker: headwater.Broker, target: Target, topic: str) -> None:
     with (

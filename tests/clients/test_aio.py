@@ -192,6 +192,7 @@ async def test_waiting_calls_use_neither_the_loop_nor_threads(silent):
     assert _loop._by_loop[asyncio.get_running_loop()].operations == {}
 
 
+@pytest.mark.long
 @on_both_loops
 async def test_the_timeouts_of_queued_sends_do_not_add_up(silent):
     async with aio.Producer(silent, max_block_ms=500) as producer:

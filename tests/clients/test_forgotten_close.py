@@ -16,6 +16,7 @@ import pytest
 pytestmark = pytest.mark.strict_warnings
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "code",
     {

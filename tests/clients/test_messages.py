@@ -62,6 +62,7 @@ def expect(case: Case, broker: headwater.Broker, *expected: str) -> BaseExceptio
 UNKNOWN_TOPIC = ["ordres", "Admin.list_topics()", "Admin.create_topic()"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("case", "expected"),
     [
@@ -84,6 +85,7 @@ def test_an_unknown_topic(broker: headwater.Broker, case: Case, expected: list[s
     assert error.code == "UNKNOWN_TOPIC_OR_PARTITION"
 
 
+@pytest.mark.long
 def test_an_unknown_topic_is_reported_before_the_timeout(broker: headwater.Broker) -> None:
     # The timeout of the call is longer than that of the test.
     admin = headwater.Admin(broker, default_api_timeout_ms=300_000)
@@ -109,6 +111,7 @@ def test_no_broker_at_the_address(broker: headwater.Broker, case: Case, expected
     assert error.retriable
 
 
+@pytest.mark.long
 def test_polling_an_unreachable_broker_warns_once() -> None:
     with headwater.Consumer(NOWHERE, "t") as consumer:
         # Warnings are errors in these tests.
@@ -117,6 +120,7 @@ def test_polling_an_unreachable_broker_warns_once() -> None:
         assert consumer.poll(timeout=1) == []
 
 
+@pytest.mark.long
 def test_each_outage_is_reported(tmp_path: Path) -> None:
     with headwater.Broker(tmp_path) as broker, headwater.Producer(broker) as producer:
         producer.produce("t", "x")
@@ -130,6 +134,7 @@ def test_each_outage_is_reported(tmp_path: Path) -> None:
             consumer.poll(timeout=60)
 
 
+@pytest.mark.long
 def test_polling_a_missing_topic_warns_and_keeps_waiting(broker: headwater.Broker) -> None:
     with headwater.Consumer(broker, "later", metadata_max_age_ms=200) as consumer:
         with pytest.raises(RuntimeWarning, match=r'topic "later" does not exist\nhint: .*create_topic'):
@@ -141,6 +146,7 @@ def test_polling_a_missing_topic_warns_and_keeps_waiting(broker: headwater.Broke
     headwater.Admin(broker).delete_topics("later")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("settings", [{}, {"group": "misspelled"}])
 def test_a_misspelled_topic_is_not_created(settings: dict[str, str]) -> None:
     with headwater.Broker(config={"group.initial.rebalance.delay.ms": 0}) as broker:
@@ -154,6 +160,7 @@ def test_a_misspelled_topic_is_not_created(settings: dict[str, str]) -> None:
             assert next(consumer).value == b"v"
 
 
+@pytest.mark.long
 def test_an_idle_topic_causes_no_warning(broker: headwater.Broker) -> None:
     with headwater.Consumer(broker, "orders", auto_offset_reset="latest") as consumer:
         assert consumer.poll(timeout=4.5) == []

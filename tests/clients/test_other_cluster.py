@@ -137,6 +137,7 @@ def test_a_command_is_refused(tunnel: Tunnel, command: str) -> None:
     tunnel.check(done.stderr.decode())
 
 
+@pytest.mark.long
 def test_rest_calls_are_refused(tunnel: Tunnel) -> None:
     with console("-b", tunnel.address) as (url, _):
         rest, topic = Rest(url), f"topics/{TOPIC}"
@@ -173,6 +174,7 @@ def test_clients_follow_a_tunnel_that_is_moved_to_another_site() -> None:
                 admin.delete_topics([TOPIC])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("mechanism", "login_round_trips"), [("", 0), ("PLAIN", 2), ("SCRAM-SHA-256", 3)])
 def test_the_check_adds_no_round_trip(mechanism: str, login_round_trips: int) -> None:
     config = {

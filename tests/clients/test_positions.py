@@ -94,6 +94,7 @@ def test_positions_count_only_returned_records(target: Target, topic: str) -> No
         assert consumer.positions()[partition].offset == 7
 
 
+@pytest.mark.long
 def test_the_high_watermark_is_that_of_the_last_fetch(target: Target, topic: str) -> None:
     partition, unknown = headwater.TopicPartition(topic, 0), headwater.TopicPartition(topic, 9)
     with headwater.Producer(target) as producer:

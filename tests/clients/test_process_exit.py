@@ -101,6 +101,7 @@ def run(folder: Path, code: str, *arguments: object) -> subprocess.CompletedProc
     return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("client", ["produce", "KafkaProducer"])
 @pytest.mark.parametrize("ending", ENDINGS)
 def test_the_record_is_delivered(
@@ -113,6 +114,7 @@ def test_the_record_is_delivered(
     assert broker.topics[topic].count() == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("client", ["produce", "callback", "send", "KafkaProducer"])
 @pytest.mark.parametrize("ending", ["the script ends", "dropped", "fork", "a daemon thread holds it"])
 def test_a_rejected_record_causes_a_warning(
@@ -131,6 +133,7 @@ def test_a_terminated_worker_warns(client: str, broker: headwater.Broker, topic:
     assert "were not delivered" in done.stderr
 
 
+@pytest.mark.long
 def test_a_broker_that_is_gone_causes_a_warning(tmp_path: Path) -> None:
     code = """
         import headwater, signal, subprocess

@@ -39,6 +39,7 @@ def test_edge_cases_of_records(target: Target, topic: str, read_all: Read) -> No
     assert "offset=0" in repr(first)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("codec", ["none", "gzip", "snappy", "lz4", "zstd"])
 def test_order_within_a_partition_with_every_codec(target: Target, topic: str, read_all: Read, codec: str) -> None:
     count = 5_000

@@ -58,6 +58,7 @@ def backup(address: str, config: dict[str, Any], folder: Path) -> int:
 CALLS: list[Callable[[str, dict[str, Any], Path], int]] = [produce, consume, scan, export, backup]
 
 
+@pytest.mark.long
 def test_every_client_names_the_cause_without_waiting_for_its_timeout(tunnel: str, tmp_path: Path) -> None:
     with ThreadPoolExecutor(len(CALLS) + 1) as threads:
         command = threads.submit(server.headwater, "consume", "orders", "-b", tunnel, check=False)
@@ -71,6 +72,7 @@ def test_every_client_names_the_cause_without_waiting_for_its_timeout(tunnel: st
         assert "the cluster is unavailable" not in message
 
 
+@pytest.mark.long
 def test_a_command_names_a_tunnel_that_is_down() -> None:
     done = server.headwater("topic", "list", "-b", ADVERTISED, "-X", f"{MAP}={ADVERTISED}=127.0.0.1:1", check=False)
     assert b"that its tunnels are running" in done.stderr

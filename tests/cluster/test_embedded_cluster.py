@@ -89,6 +89,7 @@ def test_kill_and_restart(shared: headwater.Cluster) -> None:
     assert before.log_file.read_text().count(" started") == 2
 
 
+@pytest.mark.long
 def test_pause_and_resume(shared: headwater.Cluster) -> None:
     create(shared, "paused", [0, 1, 2])
     shared.pause(0)
@@ -104,6 +105,7 @@ def test_pause_and_resume(shared: headwater.Cluster) -> None:
     until_in_sync(shared, "paused", 2)
 
 
+@pytest.mark.long
 def test_a_node_with_a_slow_disk_hands_over_and_returns() -> None:
     with headwater.Cluster(3) as cluster:
         create(cluster, "t", [0, 1, 2])
@@ -138,6 +140,7 @@ def lose_a_record(cluster: headwater.Cluster, node: int) -> None:
     assert read(cluster, led) == [b"first", b"kept"]
 
 
+@pytest.mark.long
 @pytest.mark.linux("Cluster.isolate")
 def test_an_isolated_leader_loses_records_only_with_acks_1(shared: headwater.Cluster) -> None:
     lose_a_record(shared, 2)
@@ -237,6 +240,7 @@ def test_the_ports_are_saved_atomically_and_only_on_a_change(tmp_path: Path, mon
     assert (file.read_text(), file.stat().st_mtime_ns) == saved
 
 
+@pytest.mark.long
 def test_a_restarted_cluster_keeps_its_addresses(tmp_path: Path) -> None:
     with headwater.Cluster(3, tmp_path / "cluster") as cluster:
         addresses = cluster.bootstrap_servers

@@ -161,6 +161,7 @@ def test_a_topic_created_while_a_node_is_down_gets_all_replicas(cluster: Cluster
     assert len(metadata.topics["early"].partitions[0].replicas) == len(cluster.nodes)
 
 
+@pytest.mark.long
 def test_a_group_keeps_its_offsets_when_its_coordinator_is_killed(cluster: Cluster) -> None:
     cluster.create_topic("grouped", PARTITIONS)
     producer = Producer({"bootstrap.servers": cluster.bootstrap})
@@ -212,6 +213,7 @@ def read(consumer: Consumer, count: int) -> list[bytes]:
     return values
 
 
+@pytest.mark.long
 def test_transactions_survive_their_coordinator(cluster: Cluster) -> None:
     cluster.create_topic("transactions", PARTITIONS)
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "survivor", "log_level": 0})
@@ -245,6 +247,7 @@ def start_node(data: Path, address: str, join: str, *config: str) -> subprocess.
     return subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
 
 
+@pytest.mark.long
 def test_a_node_id_in_use_is_rejected(cluster: Cluster, tmp_path: Path) -> None:
     node = start_node(tmp_path, f"127.0.0.1:{free_port()}", cluster.bootstrap, "node.id=1")
     _, error = node.communicate(timeout=SECONDS_MAX)
@@ -252,6 +255,7 @@ def test_a_node_id_in_use_is_rejected(cluster: Cluster, tmp_path: Path) -> None:
     assert re.search(r"^error: .*node id 1 belongs to a running node at 127\.0\.0\.1:\d+", error, re.M), error
 
 
+@pytest.mark.long
 def test_an_unreachable_advertised_address_is_rejected(cluster: Cluster, tmp_path: Path) -> None:
     node = start_node(tmp_path, "127.0.0.1:0", cluster.bootstrap, "advertised.listeners=PLAINTEXT://127.0.0.1:1")
     _, error = node.communicate(timeout=SECONDS_MAX)
@@ -309,6 +313,7 @@ def test_nodes_of_a_new_cluster_need_the_same_list(tmp_path: Path) -> None:
     assert f"{one},{two},{three}" in error
 
 
+@pytest.mark.long
 def test_a_new_cluster_waits_for_every_address(tmp_path: Path) -> None:
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", free_port()))
@@ -329,6 +334,7 @@ def test_a_new_cluster_waits_for_every_address(tmp_path: Path) -> None:
             node.communicate(timeout=SECONDS_MAX)
 
 
+@pytest.mark.long
 def test_a_directory_of_another_cluster_does_not_join(cluster: Cluster, tmp_path: Path) -> None:
     with Server(tmp_path):
         pass
@@ -343,6 +349,7 @@ def test_a_directory_of_another_cluster_does_not_join(cluster: Cluster, tmp_path
     assert "move the directory of that one aside and start it with `--join`" in node.log_text()
 
 
+@pytest.mark.long
 def test_all_nodes_stop_at_once(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.create_topic("numbers", PARTITIONS)

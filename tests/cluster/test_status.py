@@ -40,6 +40,7 @@ def warnings_of(*nodes: Server) -> list[str]:
     return [line for node in nodes for line in node.log if re.search(" (WARN|ERROR) ", line)]
 
 
+@pytest.mark.long
 def test_status_and_commands_follow_the_loss_of_the_quorum(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.create_topic("numbers", PARTITIONS)
@@ -76,6 +77,7 @@ def test_watch_reports_each_check(tmp_path: Path) -> None:
                 watch.terminate()
 
 
+@pytest.mark.long
 def test_a_waiting_node_says_why_and_then_answers_a_held_request(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     first = cluster.nodes[0]
@@ -95,6 +97,7 @@ def test_a_waiting_node_says_why_and_then_answers_a_held_request(tmp_path: Path)
         cluster.kill()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("restarts", [1, pytest.param(3, marks=pytest.mark.slow)])
 def test_a_healthy_cluster_logs_no_warning(tmp_path: Path, restarts: int) -> None:
     with Cluster(tmp_path, *FEW_PARTITIONS) as cluster:
@@ -113,6 +116,7 @@ def test_a_healthy_cluster_logs_no_warning(tmp_path: Path, restarts: int) -> Non
         assert warnings_of(*cluster.nodes) == []
 
 
+@pytest.mark.long
 def test_clients_that_disconnect_cause_no_warning(tmp_path: Path) -> None:
     with Server(tmp_path) as server:
         headwater("topic", "create", "t", "--partitions", "1", "--bootstrap", server.bootstrap)

@@ -116,6 +116,7 @@ def framed(broker, subject, text, kind):
         return registry.register_schema(subject, Schema(text, kind)).to_bytes(5, "big")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_table", [False, True])
 def test_renamed_avro_fields_keep_their_columns(pipeline, broker, sql, has_table):
     def frame(part, **aliases):
@@ -149,6 +150,7 @@ def test_old_avro_records_get_the_defaults_of_the_newest_version(pipeline, broke
     assert sql("select * from t order by c") == [(1, 7), (2, 7), (3, None), (4, 7)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_plain_row", [False, True])
 def test_stored_rows_get_the_default_of_a_new_field(pipeline, broker, sql, has_plain_row):
     def frame(*fields):
@@ -201,6 +203,7 @@ def test_nested_fields_are_those_of_a_scan_and_keep_their_names(pipeline, broker
     assert [json.loads(price) for (price,) in lite("select price from t")] == prices * 2
 
 
+@pytest.mark.long
 def test_protobuf_numbers_keep_their_columns(pipeline, broker, sql, caplog):
     versions = [("int32 a = 1;", "0801"), ("int32 b = 1;", "0802"), ("int32 a = 2; int32 b = 1;", "08031009")]
     for fields, value in [*versions, versions[0]]:

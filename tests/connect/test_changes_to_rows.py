@@ -199,6 +199,7 @@ ALL: list[Callable[[Readers], Rows]] = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*left out a large value")
 @pytest.mark.parametrize("situation", SITUATIONS)
 @pytest.mark.parametrize("is_stepwise", [False, pytest.param(True, marks=pytest.mark.slow)])
@@ -213,6 +214,7 @@ def test_all_readers_agree(pipeline: Pipeline, tmp_path: Path, situation: str, i
     assert {read.__name__: sorted(read(readers)) for read in ALL} == {read.__name__: expected for read in ALL}
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*left out a large value")
 @pytest.mark.parametrize("situation", SITUATIONS)
 def test_one_batch_gives_the_same_table(pipeline: Pipeline, tmp_path: Path, situation: str) -> None:
@@ -222,6 +224,7 @@ def test_one_batch_gives_the_same_table(pipeline: Pipeline, tmp_path: Path, situ
     assert sorted(readers.export()) == sorted(readers.sink()) == expected
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:records that cannot be decoded")
 @pytest.mark.parametrize("name", UNKNOWN_FORMATS)
 def test_all_readers_refuse_other_change_formats(pipeline: Pipeline, tmp_path: Path, name: str) -> None:
@@ -255,6 +258,7 @@ def test_a_logical_message_is_no_row(pipeline: Pipeline, tmp_path: Path) -> None
             read(readers)
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:records that cannot be decoded")
 def test_only_the_deletions_of_an_unnamed_format_are_bad(pipeline: Pipeline, tmp_path: Path) -> None:
     readers = Readers(pipeline, tmp_path, "long", "long")
@@ -266,6 +270,7 @@ def test_only_the_deletions_of_an_unnamed_format_are_bad(pipeline: Pipeline, tmp
             read(readers)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("settings", flattened.SETTINGS)
 def test_the_output_of_debeziums_transform(pipeline: Pipeline, tmp_path: Path, settings: str) -> None:
     pipeline.send(*flattened.replay(settings))
@@ -315,6 +320,7 @@ def create(pipeline: Pipeline, partitions: int) -> None:
         admin.create_topic(pipeline.name, partitions=partitions, topic_config={"retention.ms": -1})
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:some keys of", "ignore:.*left out a large value")
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 12))])
 def test_moved_keys_and_truncations_follow_the_times(
@@ -340,6 +346,7 @@ def test_moved_keys_and_truncations_follow_the_times(
         assert {name: sorted(rows) for name, rows in found.items()} == dict.fromkeys(found, expected)
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:some keys of")
 def test_an_older_change_that_arrives_later(pipeline: Pipeline, tmp_path: Path) -> None:
     def at(time: int, op: str, id: int | None = None, v: str | None = None) -> tuple[Any, Any]:
@@ -358,6 +365,7 @@ def test_an_older_change_that_arrives_later(pipeline: Pipeline, tmp_path: Path) 
         assert {read.__name__: sorted(read(readers)) for read in ALL} == {read.__name__: expected for read in ALL}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("second", "problem", "expected"),
     [
@@ -396,6 +404,7 @@ def test_a_truncation_of_our_source_needs_no_option(pipeline: Pipeline, pg: Any,
         assert readers.status.warnings == []
 
 
+@pytest.mark.long
 def test_times_that_contradict_the_growth_of_a_topic(pipeline: Pipeline, tmp_path: Path) -> None:
     create(pipeline, 2)
     # With two partitions, both usual hashes put this key into the second one. So that record is the later one.
@@ -505,6 +514,7 @@ def test_a_key_that_does_not_name_its_row_deletes_it_or_fails(pipeline: Pipeline
         readers.job()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "first", "second"),
     [

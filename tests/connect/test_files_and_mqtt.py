@@ -216,6 +216,7 @@ def test_a_pattern_as_path_is_explained(pipeline, tmp_path):
         pipeline.run(connector)
 
 
+@pytest.mark.long
 @pytest.mark.unix("a limit of open files")
 def test_more_rotated_logs_than_open_files(pipeline, broker, tmp_path):
     for day in range(365):

@@ -49,6 +49,7 @@ def total(broker, topic, schema="id long, amount long", **options):
     return totals.state()["total"].to_list()
 
 
+@pytest.mark.long
 def test_scans_queries_and_exports(broker, events, tmp_path):
     assert pa.table(headwater.scan(events, broker, envelope="auto"))["__op"].to_pylist()[2:] == ["u", "d"]
     for name in ("envelope", "value_format"):
@@ -57,11 +58,13 @@ def test_scans_queries_and_exports(broker, events, tmp_path):
     assert current(broker, events) == current(broker, events, value_format="auto") == [(1, 11)]
 
 
+@pytest.mark.long
 def test_a_sink(events, pipeline, sql):
     pipeline.run(SqlSink(url=sql.url, topic=events, table="copy", mode="upsert", key=["id"]))
     assert sql("select * from copy") == [(1, 11)]
 
 
+@pytest.mark.long
 def test_a_job(broker, events):
     assert total(broker, events, envelope="debezium") == [11]
     assert total(broker, events) == [11]

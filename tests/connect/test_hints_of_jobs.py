@@ -283,6 +283,7 @@ JOB = ANY_READER | {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stop", JOB)
 def test_a_job(pipeline: Pipeline, tmp_path: Path, stop: str) -> None:
     topic = Topic(pipeline, tmp_path)

@@ -70,6 +70,7 @@ def test_a_sink_of_your_own_with_new_partitions_takeover_and_lag(pipeline, broke
     assert connect.status(broker)[pipeline.name].lag == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("start", "values"), [("latest", b"d"), (-1, b"cd"), (1, b"bcd")])
 def test_start_applies_to_the_first_run(pipeline, start, values):
     sink = Collect(topic=pipeline.name, start=start)
@@ -94,6 +95,7 @@ def test_a_sink_can_continue_after_data_loss(pipeline, broker, tmp_path):
     assert sql("select * from t") == [(2,), (3,)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("retention_ms", "lost"), [(0, "tombstones"), (10**15, "earlier versions")], ids=["tombstones", "versions"]
 )
@@ -138,6 +140,7 @@ def test_a_secured_cluster():
     assert sink.values == [b"0", b"1", b"2"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "url",
     [
@@ -186,6 +189,7 @@ def test_the_file_may_start_with_a_byte_order_mark(tmp_path):
     assert list(connect.load(tmp_path / "file")) == ["a"]
 
 
+@pytest.mark.long
 def test_the_command(tmp_path, monkeypatch):
     file = tmp_path / "pipelines.toml"
     file.write_text(f'[log]\ntype = "mine:Mine"\npath = "{tmp_path}/logs/app"\ntopic = "lines"')
@@ -209,6 +213,7 @@ def test_the_command(tmp_path, monkeypatch):
         assert server.headwater_json("connect", "run", str(file))[0]["records"] == 2
 
 
+@pytest.mark.long
 def test_a_failed_pipeline_that_has_left_the_file_can_be_cleared(tmp_path, monkeypatch):
     (file := tmp_path / "pipelines.toml").touch()
     with headwater.Broker(config=server.QUICK_GROUPS) as broker:

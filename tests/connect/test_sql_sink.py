@@ -187,6 +187,7 @@ def send_versions(pipeline, partitions, version, timestamp):
             producer.produce(pipeline.name, value, key=json.dumps({"id": id}), timestamp=timestamp)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_run", [False, True])
 def test_a_topic_grows_while_the_sink_is_behind(pipeline, lite, monkeypatch, has_run):
     monkeypatch.setattr(BATCH, 30)
@@ -278,6 +279,7 @@ def swap_addresses(pipeline, partitions):
     return sorted(dict(changes).items())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("index", ["(email)", "(lower(email))", "(email) where id > 0"])
 def test_unique_values_in_several_partitions_are_rejected_at_the_start(pipeline, sql, index):
     sql(f"create table t (id int primary key, email text); create unique index emails on t {index}")
@@ -515,6 +517,7 @@ def test_a_wait_for_a_lock_is_reported_and_can_be_stopped(pipeline, sql, monkeyp
     assert pipeline.run(sink_of(pipeline, sql)).records == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("second", "is_in_order"),
     [("2026-01-02T10:00:01Z", True), ("2026-01-02T10:00:00.5Z", False), ("2026-01-02T09:30:00-01:00", False)],

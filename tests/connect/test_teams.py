@@ -72,6 +72,7 @@ def test_a_typo_can_be_corrected_and_a_moved_database_continues(pipeline, tmp_pa
     assert "belongs to another" in pipeline.check(source)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["sql-source", "sql-sink", "files", "log", "lake"])
 def test_the_same_path_on_another_machine(pipeline, tmp_path, monkeypatch, kind):
     (data := tmp_path / "data").mkdir()

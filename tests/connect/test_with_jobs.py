@@ -12,6 +12,7 @@ from support.pipelines import SqliteFile
 ORDER = "id long, shop string, price decimal(10,2), created timestamp"
 
 
+@pytest.mark.long
 def test_upserts_keep_every_window(broker, pipeline, sql):
     job, topic = streams.Job(pipeline.name, broker), f"{pipeline.name}-daily"
     days = job.stream(pipeline.name, "t long", key="shop", time="t").window("1d", grace="30d", emit="updates")

@@ -187,6 +187,7 @@ def test_a_queue_continues_in_the_target_and_is_not_rewound(source: Broker, targ
     assert work(target) == 2
 
 
+@pytest.mark.long
 def test_a_truncated_source_stays_stopped_until_it_is_copied_again(target: Broker, tmp_path: Path) -> None:
     with Broker(tmp_path / "new") as source:
         write(source, 3)
@@ -280,6 +281,7 @@ def test_a_planned_promotion_names_the_topics_that_have_no_mirror(source: Broker
     assert "`orders-new` has no mirror" in warning
 
 
+@pytest.mark.long
 def test_a_mirror_waits_for_permission_and_copies_the_other_topics(target: Broker) -> None:
     with Broker(secure=True, config=SMALL) as source, Admin(source) as admin:
         write(source, 3)

@@ -57,6 +57,7 @@ def read(request: pytest.FixtureRequest, tmp_path: Path) -> Reader:
     return sink if request.param == "sink" else export
 
 
+@pytest.mark.long
 def test_a_reader_follows_a_switch_and_its_reversal(source: Broker, target: Broker, read: Reader) -> None:
     assert read(source) == list(range(5))
     for old, new, end in [(source, target, 10), (target, source, 15)]:
@@ -67,6 +68,7 @@ def test_a_reader_follows_a_switch_and_its_reversal(source: Broker, target: Brok
         assert read(new) == list(range(end))
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:orders-0. offsets 5 to 7")
 def test_records_that_a_restored_topic_lacks_are_a_loss(source: Broker, read: Reader, tmp_path: Path) -> None:
     headwater.copies.backup(source, tmp_path / "backup")
@@ -80,6 +82,7 @@ def test_records_that_a_restored_topic_lacks_are_a_loss(source: Broker, read: Re
     assert read(source, on_data_loss="warn") == read(source) == list(range(20))
 
 
+@pytest.mark.long
 def test_a_gap_in_a_copy_is_a_loss(source: Broker, target: Broker, read: Reader) -> None:
     read(source)
     headwater.copies.Mirror("orders", target, source=source).catch_up()
@@ -91,6 +94,7 @@ def test_a_gap_in_a_copy_is_a_loss(source: Broker, target: Broker, read: Reader)
         read(target)
 
 
+@pytest.mark.long
 def test_a_copy_of_another_topic_is_not_continued(source: Broker, target: Broker, read: Reader) -> None:
     read(source)
     Admin(source).delete_topics("orders")
@@ -121,6 +125,7 @@ def test_a_mirror_or_a_backup_that_is_behind_does_not_rewind_a_table(
     assert headwater.export("orders", tmp_path / "backup", table).records == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", ["planned", "forced", "separate clones"])
 def test_a_job_continues_with_its_state(source: Broker, target: Broker, way: str) -> None:
     def run(broker: Broker, **options: str) -> list[int]:

@@ -101,6 +101,7 @@ def repeats(bootstrap: str) -> int:
     return counts.total() - INPUTS
 
 
+@pytest.mark.long
 def test_a_forced_promotion_of_a_throttled_mirror(kind: str, source: str, target: str) -> None:
     def is_beyond_a_point() -> bool:
         status = copies.mirror_status("*", target).get("results")

@@ -79,6 +79,7 @@ def problems(broker: Broker) -> str:
     return "\n".join(copies.mirror_status("*", broker)["payments"].schema_problems)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_external", [False, True])
 def test_schemas_keep_their_ids(source: Broker, target: Broker, is_external: bool) -> None:
     with Broker() as other:
@@ -114,6 +115,7 @@ def test_subjects_that_are_named_after_records_are_copied(source: Broker, target
     assert fields(target, "orders") == ["order", "refund"]
 
 
+@pytest.mark.long
 def test_a_schema_arrives_before_its_record(source: Broker, target: Broker, url: str | None) -> None:
     with headwater.copies.Mirror("orders", target, source=source, schema_registry=url) as mirror:
         mirror.catch_up()
@@ -123,6 +125,7 @@ def test_a_schema_arrives_before_its_record(source: Broker, target: Broker, url:
             until(lambda name=name: name in fields(target, "orders"))
 
 
+@pytest.mark.long
 def test_both_sides_register_after_a_partial_promotion(source: Broker, target: Broker, url: str | None) -> None:
     mirror = headwater.copies.Mirror("*", target, source=source, schema_registry=url)
     mirror.catch_up()
@@ -162,6 +165,7 @@ def test_ids_differ_in_a_chain_and_after_a_failback(source: Broker, target: Brok
     assert fields(source, "orders") == ["first", "second", "third"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("subject", ["orders-value", "shop.Order"])
 def test_a_subject_is_deleted_and_registered_again(
     source: Broker, target: Broker, url: str | None, subject: str
@@ -201,6 +205,7 @@ def test_a_taken_id_stops_only_the_partitions_that_use_it(source: Broker, target
     assert (fields(target, "orders"), problems(target)) == (["order"], "")
 
 
+@pytest.mark.long
 def test_only_new_schemas_wait_for_an_unreachable_registry(source: Broker, target: Broker) -> None:
     with Broker() as home:
         known = register(home, "shop.Payment", record("payment"))

@@ -15,6 +15,7 @@ def test_rows_become_json_objects():
     assert [json.loads(value) for value in values] == rows
 
 
+@pytest.mark.long
 def test_the_whole_demo_with_fewer_flights(tmp_path, monkeypatch, capsys):
     flights = demo.read_csv()[:5000]
     monkeypatch.setattr(demo, "read_csv", lambda: flights)

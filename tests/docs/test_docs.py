@@ -46,7 +46,15 @@ def _small_brokers_in_an_empty_directory(monkeypatch: pytest.MonkeyPatch, tmp_pa
     monkeypatch.chdir(tmp_path)
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+def is_for_beginners(page: Path) -> bool:
+    return page.parent in (ROOT, ROOT / "docs/start")
+
+
+@pytest.mark.parametrize(
+    "page",
+    [page if is_for_beginners(page) else pytest.param(page, marks=pytest.mark.long) for page in PAGES],
+    ids=lambda page: str(page.relative_to(ROOT)),
+)
 def test_page(page: Path) -> None:
     if not any(port in page.read_text() for port in (":9092", ":8082")):
         run_page(page)
@@ -63,6 +71,7 @@ def test_page(page: Path) -> None:
 
 
 # tests/streams/test_nexmark.py runs the same jobs in the gate.
+@pytest.mark.long
 @pytest.mark.parametrize(
     "example",
     [pytest.param(path, marks=[pytest.mark.slow] * (path.name == "nexmark.py")) for path in PROGRAMS],

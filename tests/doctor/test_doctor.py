@@ -193,6 +193,7 @@ def members_that_keep_leaving(address: str, topic: str, group: str) -> Iterator[
         thread.join()
 
 
+@pytest.mark.long
 def test_a_group_that_keeps_rebalancing(server: SecuredServer, address: str) -> None:
     server.create_topic("busy")
     with hw.Consumer(address, "busy", group="steady", **login()) as steady:
@@ -247,6 +248,7 @@ def test_an_advertised_address_that_the_client_cannot_reach(tmp_path: Path) -> N
         assert f"as active at {advertised}, but this client cannot connect there" in found["advertised_address"]
 
 
+@pytest.mark.long
 def test_nodes_that_fail_one_after_another(tmp_path: Path) -> None:
     def until_found(*kinds: str) -> None:
         until(lambda: tuple(doctor(cluster.bootstrap)["findings"]) == kinds, f"the findings are not {kinds}")
@@ -270,6 +272,7 @@ def test_nodes_that_fail_one_after_another(tmp_path: Path) -> None:
         assert not any(needs_quorum in remedies for needs_quorum in ("unregister", "unclean", "min.insync.replicas"))
 
 
+@pytest.mark.long
 def test_the_address_of_another_cluster_or_of_http(tmp_path: Path) -> None:
     with (
         Server(tmp_path / "a") as other,

@@ -87,6 +87,7 @@ def stored_bytes(folder: Path) -> int:
         return 1 << 40
 
 
+@pytest.mark.long
 def test_starts_kills_deletions_and_commands(tmp_path: Path) -> None:
     foreign, data = ForeignFiles(), tmp_path / "data"
     foreign.plant(data, NAMES)
@@ -199,6 +200,7 @@ def test_a_broker_stops_using_a_directory_that_was_emptied(tmp_path: Path) -> No
         assert broker.topics == ["payments"]
 
 
+@pytest.mark.long
 @pytest.mark.unix("moving a directory with open files")
 @pytest.mark.parametrize("is_deleted", [False, True])
 def test_a_running_broker_leaves_a_new_directory_at_its_path_alone(tmp_path: Path, is_deleted: bool) -> None:

@@ -12,6 +12,7 @@ from support.foreign_files import ForeignFiles
 LIKE_OURS = ("ports", "ports.tmp", ".lock", "node-0.log", "node-0.properties", "node-0.delay", "node-0/notes.txt")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("secure", [False, True])
 def test_starts_failures_and_restarts(tmp_path: Path, secure: bool) -> None:
     foreign, data = ForeignFiles(), tmp_path / "data"

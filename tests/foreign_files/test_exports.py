@@ -56,6 +56,7 @@ def own_files(foreign: ForeignFiles, table: Lake) -> list[Path]:
     return [path for path in Path(table.to).parent.rglob("part-*") if path not in foreign]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("partition_by", [None, "__timestamp"])
 def test_appends_new_columns_and_merges(table: Lake, monkeypatch: pytest.MonkeyPatch, partition_by: str | None) -> None:
     monkeypatch.setattr("headwater.lake._delta.CHECKPOINT_COMMITS", 2)
@@ -83,6 +84,7 @@ def test_a_new_table_ignores_litter_but_not_the_work_of_the_user(table: Lake) ->
     foreign.check()
 
 
+@pytest.mark.long
 def test_retention(table: Lake, tmp_path: Path) -> None:
     table.send(3, days=[-1000, -999, today()])
     table.export(partition_by="__timestamp")
@@ -99,6 +101,7 @@ def test_retention(table: Lake, tmp_path: Path) -> None:
     foreign.check()
 
 
+@pytest.mark.long
 def test_the_current_state(table: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("headwater.lake._delta.KEPT_SECONDS", 0)
     monkeypatch.setattr("headwater.lake._iceberg.KEPT_SECONDS", 0)
@@ -122,6 +125,7 @@ def test_delta_keeps_the_files_of_recent_versions(directory: Lake) -> None:
     assert all(Path(file).exists() for file in DeltaTable(directory.to, version=0).file_uris())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("before", [None, "__timestamp"])
 @pytest.mark.parametrize("after", [None, "__timestamp"])
 def test_overwrite(directory: Lake, before: str | None, after: str | None) -> None:

@@ -32,6 +32,7 @@ def test_sql_takes_no_folder_of_the_user_for_a_topic(tmp_path: Path) -> None:
     foreign.check()
 
 
+@pytest.mark.long
 def test_the_demo_runs_twice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     flights = demo.read_csv()[:500]
     monkeypatch.setattr(demo, "read_csv", lambda: flights)

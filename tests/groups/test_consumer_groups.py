@@ -86,6 +86,7 @@ def group(bootstrap: str, fresh: Fresh) -> Iterator[Group]:
         yield created
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("first", "others"),
     [

@@ -124,6 +124,7 @@ def findings(address, group, observe="0"):
     return {one["kind"]: one["remedy"] for one in report["findings"] if f"group {group} " in one["problem"]}
 
 
+@pytest.mark.long
 def test_a_consumer_group(address, admin, rest, connection, name):
     admin.alter_group_offsets(name, {(name, 0): 4})
     assert admin.describe_group(name).group_type == "classic"
@@ -176,6 +177,7 @@ def test_the_offsets_of_a_share_group_change_once_it_is_empty(address, admin, wo
         admin.describe_group(name)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("worker")
 def test_the_doctor_finds_dead_letters_that_cannot_be_written(address, admin, name):
     def follow_the_remedy():

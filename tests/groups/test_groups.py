@@ -44,6 +44,7 @@ def test_every_name_of_the_group_setting_commits_offsets(target: Target, topic: 
         assert [record.offset for record in consumer.poll(timeout=60)] == [1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("strategy", ["range", "roundrobin", "sticky", "cooperative-sticky"])
 def test_two_members_share_and_one_takes_over(target: Target, topic: str, strategy: str) -> None:
     produce(target, topic, 1_000)
@@ -98,6 +99,7 @@ def test_a_member_removed_while_it_processes_records_can_close(target: Target, t
             time.sleep(0.05)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("strategy", ["range", "cooperative-sticky"])
 @pytest.mark.parametrize("keeps_one", [False, True], ids=["unsubscribe", "assign"])
 def test_a_rebalance_does_not_undo_leaving_the_group(

@@ -71,6 +71,7 @@ def commit_in_transaction(topics: Topics, consumer: Consumer, offsets: dict) -> 
         producer.send_offsets_to_transaction(offsets, consumer)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_noticed", [False, True])
 @pytest.mark.parametrize(
     ("commit", "error", "kept"), [(commit_directly, OffsetError, 3), (commit_in_transaction, TransactionError, 0)]

@@ -195,6 +195,7 @@ def test_a_commit_during_deserialization_skips_no_records(target: Target, topic:
         assert (next(consumer).offset, consumer.committed(partition)) == (0, 0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("call", ["commit", "unsubscribe"])
 def test_a_commit_follows_earlier_background_commits(target: Target, topic: str, call: str) -> None:
     partition = TopicPartition(topic, 0)
@@ -334,6 +335,7 @@ def test_import_without_type_checking_libraries() -> None:
     run("import sys; sys.modules['typing_extensions'] = None; import headwater.kafka")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "path",
     [

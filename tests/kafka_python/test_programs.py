@@ -228,6 +228,7 @@ def run(code: str, package: str, broker: headwater.Broker, topic: str) -> subpro
     return subprocess.run(command, capture_output=True, text=True, timeout=40, check=False)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("package", ["headwater.kafka", pytest.param("kafka", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_program(name: str, package: str, broker: headwater.Broker, topic: str) -> None:

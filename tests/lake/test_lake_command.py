@@ -90,6 +90,7 @@ def test_two_commands_follow_one_table(directory: Lake) -> None:
     directory.check_complete()
 
 
+@pytest.mark.long
 def test_errors_name_the_flags(directory: Lake) -> None:
     directory.export()
     directory.send(4)
@@ -125,6 +126,7 @@ def test_an_empty_topic_shows_no_schema(directory: Lake) -> None:
     assert "value schema" not in run(directory).stderr
 
 
+@pytest.mark.long
 def test_typed_values(directory: Lake) -> None:
     directory.send([{}, {}, {"n": "text"}])
     typed = ["--value-format", "json", "--value-schema", "n long"]
@@ -152,6 +154,7 @@ def test_a_locked_data_directory_names_its_process(directory: Lake, tmp_path: Pa
     assert "\nhint: " in stderr
 
 
+@pytest.mark.long
 @pytest.mark.unix("signals")
 @pytest.mark.parametrize("what", ["another exporter", "the cluster"])
 def test_a_wait_is_reported_and_can_be_interrupted(directory: Lake, what: str) -> None:

@@ -106,6 +106,7 @@ def visible_rows(table: Lake, column: str) -> list[Any] | None:
     return [value for (value,) in rows]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*do not fit")
 def test_power_fails_while_the_types_change(local: Lake, tmp_path: Path) -> None:
     for values in ([{"x": 1}, {"x": 2}], [{"x": "a"}]):
@@ -158,6 +159,7 @@ def test_a_folder_that_is_a_link_is_readable_after_a_merge(directory: Lake, tmp_
     assert visible_rows(directory, "n") == [0, 1]
 
 
+@pytest.mark.long
 def test_power_fails_at_each_step(local: Lake, tmp_path: Path) -> None:
     local.send([{"amount": 1}] * 2)
     local.export()
@@ -177,6 +179,7 @@ def test_power_fails_at_each_step(local: Lake, tmp_path: Path) -> None:
         assert local.column("amount") == [1, 1, 0.5, 0.5]
 
 
+@pytest.mark.long
 def test_power_fails_while_days_expire(local: Lake, tmp_path: Path) -> None:
     local.send(3, days=[-1000, -999, today()])
     local.export(partition_by="__timestamp")
@@ -193,6 +196,7 @@ def test_power_fails_while_days_expire(local: Lake, tmp_path: Path) -> None:
         assert len(list(Path(local.to).rglob("part-*"))) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("case", ["create", "overwrite", "overwrite without an exchange", "overwrite with days"])
 def test_a_power_failure_leaves_the_old_or_the_new_table(directory: Lake, tmp_path: Path, case: str) -> None:
     directory.send(4)
@@ -358,6 +362,7 @@ def kill_two_exporters(table: Lake, rounds: int) -> None:
     assert {path.name for path in Path(table.to).glob("_headwater/*/*")} <= {"table.parquet", "reserved"}
 
 
+@pytest.mark.long
 def test_random_kills(directory: Lake) -> None:
     kill_two_exporters(directory, rounds=2)
 

@@ -42,6 +42,7 @@ def data_files(table: Lake) -> set[str]:
     return {path for path in store_at(table.to).paths() if "part-" in path}
 
 
+@pytest.mark.long
 def test_random_changes_between_days(anywhere: Lake) -> None:
     draw, rows = random.Random(1), {}
     days = {} if anywhere.format == "parquet" else {"partition_by": "at"}
@@ -64,6 +65,7 @@ def test_random_changes_between_days(anywhere: Lake) -> None:
     assert lake.describe_table(anywhere.to).records == len(rows)
 
 
+@pytest.mark.long
 def test_a_table_that_becomes_empty_stays_readable(local: Lake) -> None:
     partition_by = None if local.format == "parquet" else "__timestamp"
     for changes, expected in [([(1, {"v": 1})], [1]), ([(1, None)], []), ([(2, {"v": 1})], [2])]:
@@ -85,6 +87,7 @@ def test_only_files_with_changed_keys_are_replaced(directory: Lake) -> None:
     assert len(files[2] - files[1]) == 1
 
 
+@pytest.mark.long
 def test_types_widen_as_in_any_export(local: Lake) -> None:
     send(local, (1, {"v": 1}), (2, {"v": 2}))
     local.export(current_state=True)
@@ -98,6 +101,7 @@ def test_types_widen_as_in_any_export(local: Lake) -> None:
     assert local.export().bad_rows == 0
 
 
+@pytest.mark.long
 def test_many_changes_take_several_commits(directory: Lake) -> None:
     send(directory, *((key, {"v": "x" * 100}) for key in range(500)))
     with (
@@ -127,6 +131,7 @@ def test_the_next_run_completes_a_commit_that_only_deletes(directory: Lake) -> N
     assert directory.column() == [2]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("format", ["iceberg", "delta"])
 @pytest.mark.parametrize(("kept_seconds", "count"), [(600, 5), (0, 2)])
 def test_replaced_files_are_deleted_later(
@@ -155,6 +160,7 @@ def test_delta_keeps_an_old_file_that_was_just_replaced(new_lake: Callable[..., 
     assert len(data_files(table)) == 3
 
 
+@pytest.mark.long
 def test_a_truncation_also_removes_older_rows_that_arrive_later(local: Lake) -> None:
     send_events(local, (0, "c", 10, 1), (1, "c", 10, 2))
     local.export(current_state=True)
@@ -175,6 +181,7 @@ def test_the_later_of_two_partitions_has_the_row(local: Lake) -> None:
     assert (local.column("__partition"), local.column("__source_ts_ms")) == ([1, 1], [6, 5])
 
 
+@pytest.mark.long
 def test_a_record_without_a_key_stays_bad(local: Lake) -> None:
     send(local, (1, {"v": 1}))
     with headwater.Producer(local.target) as producer:
@@ -186,6 +193,7 @@ def test_a_record_without_a_key_stays_bad(local: Lake) -> None:
     assert (local.column("v"), local.column("__value_error")) == ([3, None], [None, "it has no key"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "options",
     [
@@ -204,6 +212,7 @@ def test_other_columns(directory: Lake, options: dict[str, Any]) -> None:
     assert len(pd.read_parquet(directory.to)) == 2
 
 
+@pytest.mark.long
 def test_the_command_and_the_sink(directory: Lake, tmp_path: Path) -> None:
     send(directory, (1, {"v": 1}), (1, {"v": 2}))
     command("export", directory.topic, "--to", directory.to, "--current-state", "-b", directory.target)
@@ -251,6 +260,7 @@ def test_a_late_marker_deletes_although_columns_are_chosen(local: Lake) -> None:
     assert local.column() == [2]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [{}, {"envelope": "debezium"}, {"columns": ["n"]}], ids=str)
 def test_events_with_numbers_as_keys_after_a_tombstone(local: Lake, options: dict[str, Any]) -> None:
     keys = [1, 2**24 + 1, 2**25 + 1]

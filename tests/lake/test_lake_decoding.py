@@ -41,6 +41,7 @@ def test_each_bad_record_is_reported_once(directory: Lake, recwarn: pytest.Warni
     assert re.findall(r"JSON objects: (\d+)", str([str(each.message) for each in recwarn])) == ["2", "1"]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("error::RuntimeWarning")
 @pytest.mark.parametrize("tombstones", [0, 150])
 def test_record_types_are_compared_across_commits(directory: Lake, tombstones: int) -> None:
@@ -118,6 +119,7 @@ def test_a_location_that_delta_cannot_have(local: Lake) -> None:
         headwater.export(local.topic, local.target, f"{local.to}%20", format="delta")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("partition_by", [None, "timestamp"])
 def test_fields_keep_their_names(local: Lake, partition_by: str | None) -> None:
     fields = {"topic": "sports", "offset": "far", "partition": 7, "key": 1.5, "value": True, "timestamp_day": "Friday"}
@@ -132,6 +134,7 @@ def test_fields_keep_their_names(local: Lake, partition_by: str | None) -> None:
         assert local.column("timestamp_day_") == [date(2024, 3, 1)] * 3
 
 
+@pytest.mark.long
 def test_a_column_keeps_its_field(local: Lake) -> None:
     first = {"userId": 1, "userID": 2, "legs": [{"a": 3}]}
     second = {"userID_2": 4, "userID": 5, "legs": [{"A": 6}], "record_topic": "own"}
@@ -146,6 +149,7 @@ def test_a_column_keeps_its_field(local: Lake) -> None:
     assert local.column("record_topic_1") == [None, "own"]
 
 
+@pytest.mark.long
 def test_a_decimal_with_a_larger_scale_stays_a_decimal(local: Lake) -> None:
     prices, at_once = (
         [Decimal("9.50"), Decimal("10.250")],

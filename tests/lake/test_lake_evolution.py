@@ -220,6 +220,7 @@ def subject(request: pytest.FixtureRequest, broker: headwater.Broker, new_lake: 
 all_formats = pytest.mark.parametrize("subject", ["parquet", "iceberg", "delta"], indirect=True)
 
 
+@pytest.mark.long
 @all_formats
 @pytest.mark.parametrize(("compatibility", "order"), [("BACKWARD", (0, 2)), ("FORWARD", (2, 0))])
 @pytest.mark.parametrize("encode", [Subject.all_avro, Subject.all_protobuf, Subject.all_json])
@@ -230,6 +231,7 @@ def test_compatible_changes(subject: Subject, encode: Any, compatibility: str, o
     subject.check()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("compatibility", "order"), [("BACKWARD", (0, 2)), ("FORWARD", (2, 0))])
 @pytest.mark.parametrize("encode", [Subject.all_avro, Subject.all_protobuf, Subject.all_json])
 def test_other_changes_keep_the_columns(subject: Subject, encode: Any, compatibility: str, order: Any) -> None:
@@ -244,6 +246,7 @@ def test_other_changes_keep_the_columns(subject: Subject, encode: Any, compatibi
     assert (second["n"], second["__value_raw"]) == (1, value)
 
 
+@pytest.mark.long
 @all_formats
 def test_only_the_values_of_a_new_version_that_do_not_fit_are_bad(subject: Subject) -> None:
     large, money = 2**53 + 1, PRICE | {"precision": 50}
@@ -258,6 +261,7 @@ def test_only_the_values_of_a_new_version_that_do_not_fit_are_bad(subject: Subje
     assert [raw is not None for raw in rows["__value_raw"]] == [False, False, True]
 
 
+@pytest.mark.long
 @all_formats
 def test_a_later_default_changes_no_earlier_row(subject: Subject) -> None:
     subject.add(subject.avro())

@@ -16,6 +16,7 @@ from support.lakes import FORMATS, Lake
 from support.server import Server
 
 
+@pytest.mark.long
 def test_the_slower_of_two_exporters_adds_nothing(anywhere: Lake, caplog: pytest.LogCaptureFixture) -> None:
     # First both create the table, then both add to it.
     for _ in range(2):
@@ -46,6 +47,7 @@ def test_an_exporter_that_is_older_than_all_iceberg_versions(
     iceberg.check_complete()
 
 
+@pytest.mark.long
 def test_an_iceberg_catalog(directory: Lake, tmp_path: Path) -> None:
     catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", warehouse=tmp_path.as_uri())
     iceberg = Lake(directory.target, directory.topic, "shop.orders", "iceberg")
@@ -78,6 +80,7 @@ def test_deleted_records_are_a_gap(directory: Lake) -> None:
     assert directory.column() == [0, 1, 2, 3, 5, 7, 8, 9]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [2, 8])
 def test_a_recreated_topic_is_a_gap(local: Lake, count: int) -> None:
     local.send(4)
@@ -110,10 +113,12 @@ def check_transactions_and_new_partitions(table: Lake) -> None:
     assert table.column() == table.scan()["n"].to_pylist() == [0, 1, 2, 3, 4]
 
 
+@pytest.mark.long
 def test_transactions_and_new_partitions(local: Lake) -> None:
     check_transactions_and_new_partitions(local)
 
 
+@pytest.mark.long
 def test_following_outlasts_the_server(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     with Server(tmp_path / "data") as server:
         table = Lake(server.bootstrap, "numbers", str(tmp_path / "table"), "parquet").create_topic()

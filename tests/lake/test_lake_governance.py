@@ -46,6 +46,7 @@ def owner(request: pytest.FixtureRequest) -> Owner:
     return request.getfixturevalue(request.param)
 
 
+@pytest.mark.long
 def test_comments_properties_and_new_columns_stay(owner: Owner) -> None:
     owner.add({"amount": 1})
     owner.comment("amount", "in euros")
@@ -67,6 +68,7 @@ def test_removed_properties_come_back(owner: Owner) -> None:
     assert owner.rows("n") == [(0,), (1,), (2,)]
 
 
+@pytest.mark.long
 def test_values_in_a_column_of_others_are_never_lost(owner: Owner) -> None:
     owner.add({"amount": 1})
     owner.add_column("note", pa.string())
@@ -82,6 +84,7 @@ def test_values_in_a_column_of_others_are_never_lost(owner: Owner) -> None:
     assert owner.rows("amount") == [(1,), (2,), (3,), (0.5,)]
 
 
+@pytest.mark.long
 def test_a_dropped_column_is_not_added_again(owner: Owner) -> None:
     owner.add({"email": "a"})
     owner.add({"email": "b"})
@@ -94,6 +97,7 @@ def test_a_dropped_column_is_not_added_again(owner: Owner) -> None:
     assert owner.rows("n") == [(0,), (1,), (2,)]
 
 
+@pytest.mark.long
 def test_a_prepared_table_decides_the_types(owner: Owner) -> None:
     address = pa.struct([("zip", pa.string()), ("verified", pa.bool_())])
     types = {"price": pa.decimal128(10, 2), "count": pa.int32(), "code": pa.string(), "userid": pa.int64()}
@@ -144,6 +148,7 @@ def test_a_type_that_cannot_hold_the_values(owner: Owner) -> None:
         owner.add({})
 
 
+@pytest.mark.long
 def test_a_table_that_is_partitioned_by_a_field(owner: Owner) -> None:
     owner.create(pa.schema([("n", pa.int64()), ("region", pa.string())]), "region")
     values = [{"region": "a/b"}, {"region": "eu"}, {}]
@@ -158,6 +163,7 @@ def test_a_table_that_is_partitioned_by_a_field(owner: Owner) -> None:
     assert lake.describe_table(owner.lake.to, **owner.options).files == 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("partitioning", [(), ("dt",)])
 def test_days_in_a_prepared_table(owner: Owner, partitioning: tuple[str, ...]) -> None:
     owner.create(pa.schema([("n", pa.int64()), ("dt", pa.date32())]), *partitioning)
@@ -168,6 +174,7 @@ def test_days_in_a_prepared_table(owner: Owner, partitioning: tuple[str, ...]) -
     assert owner.rows("n") == [(1,)]
 
 
+@pytest.mark.long
 def test_iceberg_transforms_and_their_evolution(iceberg: IcebergOwner) -> None:
     iceberg.create(pa.schema([("n", pa.int64()), ("at", pa.timestamp("us", "UTC"))]))
     iceberg.table().update_spec().add_field("at", DayTransform()).add_field("n", BucketTransform(2)).commit()
@@ -191,6 +198,7 @@ def test_iceberg_transforms_and_their_evolution(iceberg: IcebergOwner) -> None:
         iceberg.add(retention="1d")
 
 
+@pytest.mark.long
 def test_days_outlast_their_partitioning_and_a_rewrite(owner: Owner) -> None:
     def add(*more: dict[str, Any]) -> None:
         schema = {"type": "record", "name": "Row", "fields": [{"name": "n", "type": "long"}, *more]}
@@ -207,6 +215,7 @@ def test_days_outlast_their_partitioning_and_a_rewrite(owner: Owner) -> None:
     assert owner.rows("record_timestamp_day", "count") == [(date(2026, 3, day), 7) for day in (1, 2, 3)]
 
 
+@pytest.mark.long
 def test_iceberg_partitioning_whose_column_was_dropped(iceberg: IcebergOwner) -> None:
     for _ in range(2):
         iceberg.add({"amount": 1}, partition_by="__timestamp")
@@ -220,6 +229,7 @@ def test_iceberg_partitioning_whose_column_was_dropped(iceberg: IcebergOwner) ->
     assert iceberg.lake.scan(**iceberg.options)["n"].to_pylist() == [0, 1, 2, 3, 4]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", ["1", "2"])
 def test_iceberg_sort_order_wider_types_and_data_path(iceberg: IcebergOwner, tmp_path: Path, version: str) -> None:
     properties = {"format-version": version, "write.data.path": (tmp_path / "elsewhere").as_uri()}
@@ -261,6 +271,7 @@ def test_iceberg_deletion_whose_history_has_expired(iceberg: IcebergOwner) -> No
     assert iceberg.rows("n") == [(1,), (2,)]
 
 
+@pytest.mark.long
 def test_the_current_state_keeps_tags_and_branches(iceberg: IcebergOwner, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("headwater.lake._iceberg.KEPT_SECONDS", -60)
     keys = "abcbb"

@@ -26,6 +26,7 @@ def with_four_versions(table: Lake, **options: object) -> Lake:
     return table
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("versions", "removed"), [([0], 6), ([2], 2), ([1, 3], 0), ([1, 3, 4], 4)])
 def test_delta_restore_moves_the_offsets(new_lake: NewLake, versions: list[int], removed: int) -> None:
     delta = with_four_versions(new_lake("delta"))
@@ -77,6 +78,7 @@ def test_a_delta_restore_that_the_log_no_longer_shows(new_lake: NewLake) -> None
     check_is_a_gap(delta)
 
 
+@pytest.mark.long
 def test_iceberg_rollback_and_expiry(directory: Lake, tmp_path: Path) -> None:
     catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", warehouse=tmp_path.as_uri())
     iceberg = with_four_versions(Lake(directory.target, directory.topic, "shop.orders", "iceberg"), catalog=catalog)
@@ -104,6 +106,7 @@ def test_iceberg_rollback_and_expiry(directory: Lake, tmp_path: Path) -> None:
     check_is_a_gap(iceberg, catalog=catalog)
 
 
+@pytest.mark.long
 def test_iceberg_appends_only_new_rows(directory: Lake, tmp_path: Path) -> None:
     catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", warehouse=tmp_path.as_uri())
     iceberg = with_four_versions(Lake(directory.target, directory.topic, "shop.orders", "iceberg"), catalog=catalog)

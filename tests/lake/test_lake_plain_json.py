@@ -45,6 +45,7 @@ def test_a_table_with_the_reasons_of_bad_rows_also_has_their_records(directory: 
     assert b"n/a" in directory.column("__value_raw")[1]
 
 
+@pytest.mark.long
 def test_a_value_that_does_not_fit_leaves_its_column_alone(local: Lake) -> None:
     old, new = ({name: pair[at] for name, pair in MISFITS.items()} for at in (0, 1))
     local.send([old | {"nested": old, "price": 7}])
@@ -79,6 +80,7 @@ def test_a_stray_value_does_not_keep_a_column_from_widening(directory: Lake, com
     assert directory.column("x") == [7, None, 7.5, None, 8]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*do not fit", "ignore:no type holds", "ignore:the table stores JSON")
 @pytest.mark.parametrize(
     ("values", "expected"),
@@ -133,6 +135,7 @@ def test_a_field_without_a_name_keeps_its_values(local: Lake) -> None:
     assert local.scan().select(["", "p"]).to_pylist() == [{"": 1, "p": {"": 2}}]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:Iceberg scan planning")
 @pytest.mark.parametrize("runs", [[[0, 1]], [[0], [1]], [[1], [0]]], ids=["together", "dotted first", "nested first"])
 def test_iceberg_takes_a_dotted_name_beside_the_same_path(new_lake: Callable[..., Lake], runs: list[list[int]]) -> None:
@@ -148,6 +151,7 @@ def test_iceberg_takes_a_dotted_name_beside_the_same_path(new_lake: Callable[...
     assert {stored["log.level"], stored["log.level_2"]} == {"dotted", "nested"}
 
 
+@pytest.mark.long
 def test_a_struct_stays_a_struct(local: Lake) -> None:
     local.send([{"cart": {"a": 1}}])
     local.export()
@@ -193,6 +197,7 @@ def test_keys_that_are_data_at_the_top_level(directory: Lake) -> None:
     assert json.loads(rows["__value"][4].as_py()) == {"n": 4, "user5000": 5000}
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:Iceberg scan planning")
 def test_an_empty_object_says_nothing_about_a_type(local: Lake) -> None:
     local.send([{"x": {}, "p": {"x": {}}, "list": [{}], "map": {}}, {}])
@@ -206,6 +211,7 @@ def test_an_empty_object_says_nothing_about_a_type(local: Lake) -> None:
     assert (rows["x"][0].as_py(), local.scan()) == ({"v": None}, with_tail)
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:no type holds", "ignore:Iceberg scan planning")
 def test_mixed_values_compare_as_text(local: Lake) -> None:
     values = [{"b": 1}, 5, "x", [True], '"x"', "null"]
@@ -242,6 +248,7 @@ def test_a_string_that_looks_like_another_value_is_reported(directory: Lake) -> 
         directory.scan()
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::RuntimeWarning")
 @pytest.mark.parametrize(
     "runs",
@@ -322,6 +329,7 @@ def holds(cell: Any, kind: pa.DataType, value: Any, is_bad: bool) -> bool:
     return cell == value and isinstance(cell, bool) == isinstance(value, bool)
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*do not fit", "ignore:no type holds", "ignore:the table stores JSON")
 @pytest.mark.parametrize("seed", range(5))
 def test_random_values_in_runs_of_random_sizes(directory: Lake, seed: int) -> None:

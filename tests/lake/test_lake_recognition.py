@@ -24,6 +24,7 @@ def send(broker: headwater.Broker, topic: str, values: Any) -> None:
             producer.produce_many(topic, values, partition=0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("format", ["parquet", "iceberg", "delta"])
 @pytest.mark.parametrize("value", [EVENT, "text"], ids=["debezium", "text"])
 def test_the_first_records_decide(broker: Any, topic: str, tmp_path: Path, format: str, value: str) -> None:

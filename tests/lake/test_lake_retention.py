@@ -38,6 +38,7 @@ def delete_day(parent: str | Path, day: int) -> None:
     shutil.rmtree(next(Path(parent).rglob(f"*=2026-03-{day:02}")))
 
 
+@pytest.mark.long
 def test_days_expire(anywhere: Lake, clock: Mock) -> None:
     anywhere.send([*({"at": f"2026-03-0{day}"} for day in (1, 2, 3, 4)), {}])
     anywhere.export(partition_by="at")
@@ -65,6 +66,7 @@ def test_a_scan_says_that_it_lacks_expired_rows(directory: Lake) -> None:
         assert note.call_count == count
 
 
+@pytest.mark.long
 def test_late_records_and_an_empty_table(local: Lake) -> None:
     local.send([{"amount": 1}] * 2)
     local.export(partition_by="__timestamp")
@@ -99,6 +101,7 @@ def test_foreign_files_stay(directory: Lake) -> None:
     assert list(foreign.parent.iterdir()) == [foreign]
 
 
+@pytest.mark.long
 def test_deleted_days(local: Lake) -> None:
     local.send([{"amount": 1}] * 4, days=range(4))
     local.export(partition_by="__timestamp")

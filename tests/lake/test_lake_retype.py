@@ -50,6 +50,7 @@ def data_files(table: Lake) -> set[Path]:
     return set(Path(table.to).rglob("part-*"))
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:some fields differ only in case")
 def test_the_hint_leads_to_the_types_of_a_scan(anywhere: Lake) -> None:
     old = {"code": 404, "ok": True, "who": {"id": 1}, "tags": [1], "p": {"a": 1, "B": 2}, "same": 0.5}
@@ -78,6 +79,7 @@ def test_the_hint_leads_to_the_types_of_a_scan(anywhere: Lake) -> None:
     anywhere.check_complete()
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*becomes text, in which a string", "ignore:among mixed values")
 @pytest.mark.parametrize("seed", range(4))
 def test_random_values_equal_a_scan_afterwards(directory: Lake, seed: int) -> None:
@@ -104,6 +106,7 @@ def test_random_values_equal_a_scan_afterwards(directory: Lake, seed: int) -> No
     assert plain(fields(found)) == plain(fields(expected))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("width", [0, 30], ids=["numbers", "objects"])
 def test_keys_that_are_data_leave_columns_for_other_fields(directory: Lake, width: int) -> None:
     def labels(first: int) -> dict[str, Any]:
@@ -128,6 +131,7 @@ def test_keys_beside_a_selected_field_are_not_bad(directory: Lake) -> None:
     assert directory.export().bad_rows == 0
 
 
+@pytest.mark.long
 def test_chosen_types(local: Lake) -> None:
     value = {"count": "7", "at": 1772323200000, "price": 0.5, "local": "2026-03-01 10:00", "cart": {"a": 1}}
     export_in_runs(local, [value])
@@ -226,6 +230,7 @@ def test_a_new_version_gives_old_rows_its_default(directory: Lake, broker: headw
     assert directory.column("x") == [7, 1]
 
 
+@pytest.mark.long
 def test_the_current_state_keeps_the_values_that_an_event_left_out(local: Lake) -> None:
     def export(op: str, n: int, **row: Any) -> None:
         event = {"op": op, "before": None, "after": {"n": n, **row}, "source": {"ts_ms": 1}}
@@ -243,6 +248,7 @@ def test_the_current_state_keeps_the_values_that_an_event_left_out(local: Lake) 
     assert local.column("x") == ["a", "b"]
 
 
+@pytest.mark.long
 def test_another_exporter_commits_first(local: Lake) -> None:
     export_in_runs(local, [{"x": 1}], [{"x": "a"}])
     local.export(before_commit=lambda: export_in_runs(local, [{"x": "b"}]), retype=True)

@@ -40,6 +40,7 @@ def test_a_later_field_comes_before_the_columns_of_the_record(directory: Lake) -
     assert columns[:3] == ["n", "later", "__key"]
 
 
+@pytest.mark.long
 def test_columns_partitions_and_bounds(local: Lake) -> None:
     topic = headwater.Topic(local.topic, local.target)
     local.send([{"user": {"id": 7}}, {}, {"user": {"id": 8}}] * 4, days=[0, 2, 1])

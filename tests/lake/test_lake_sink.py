@@ -19,6 +19,7 @@ from support.server import QUICK_GROUPS, Server
 RUN = "import sys; from headwater import connect; connect.Runner(connect.load(sys.argv[2]), sys.argv[1]).run()"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("schema", [None, "n long"])
 def test_bad_records_go_to_the_dead_letter_topic(directory: Lake, schema: str | None) -> None:
     pipeline = Pipeline(directory.target, directory.topic)

@@ -22,6 +22,7 @@ from headwater.errors import MisuseError
 from support.lakes import Lake
 
 
+@pytest.mark.long
 def test_runs_continue_widen_and_merge(anywhere: Lake) -> None:
     assert lake.describe_table(anywhere.to) is None
     assert anywhere.export().records == 0
@@ -42,6 +43,7 @@ def test_runs_continue_widen_and_merge(anywhere: Lake) -> None:
     assert anywhere.column("amount") == [20] * 5 + [19.99]
 
 
+@pytest.mark.long
 def test_fields_appear_and_types_widen(local: Lake) -> None:
     first = {"later": None, "empty": {}, "user": {"id": 1}, "items": [{"price": 1}], "big": 2**62 + 1, "round": 2**62}
     second = {"user": {"id": 2, "name": "Ada"}, "items": [{"price": 2, "unit": "kg"}], "first name": "x"}
@@ -91,6 +93,7 @@ def test_chosen_types_keep_a_stray_value_from_changing_the_table(directory: Lake
     assert directory.column("__value_raw") == [None, b'{"n": 1, "amount": "n/a"}']
 
 
+@pytest.mark.long
 def test_late_records_join_their_day(local: Lake) -> None:
     local.send(6, days=[0, 1, 2])
     local.export(partition_by="__timestamp")
@@ -149,6 +152,7 @@ def test_following_merges_only_similar_files(directory: Lake) -> None:
     directory.check_complete()
 
 
+@pytest.mark.long
 def test_history_and_tail_are_one_table(local: Lake) -> None:
     local.send(6)
     offsets = local.export().end_offsets
@@ -225,6 +229,7 @@ def test_iceberg_keeps_a_bounded_history(new_lake: Callable[..., Lake], monkeypa
     iceberg.check_complete()
 
 
+@pytest.mark.long
 def test_avro_with_two_schema_versions(local: Lake) -> None:
     noon = datetime(2026, 3, 1, 12, tzinfo=UTC)
     first = pa.table({"n": pa.array([0], pa.int32()), "at": [noon]})
@@ -285,6 +290,7 @@ def test_a_first_export_is_one_commit(directory: Lake, monkeypatch: pytest.Monke
     assert directory.export().commits == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("old", "value", "new", "expected"),
     [

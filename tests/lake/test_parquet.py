@@ -135,6 +135,7 @@ def test_an_empty_export_is_readable(broker: headwater.Broker, topic: str, tmp_p
     assert pq.read_table(tmp_path)["value"].to_pylist() == pl.read_parquet(tmp_path)["value"].to_list() == []
 
 
+@pytest.mark.long
 def test_a_killed_export_leaves_no_incomplete_target(tmp_path: Path) -> None:
     data, to = tmp_path / "data", tmp_path / "out"
     with headwater.Broker(data, listen=None) as broker:

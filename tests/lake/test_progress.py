@@ -118,12 +118,14 @@ EXPORT = """
 """
 
 
+@pytest.mark.long
 def test_no_progress_without_a_terminal(tmp_path: Path) -> None:
     command = [sys.executable, "-W", "ignore", "-c", textwrap.dedent(EXPORT), str(tmp_path / "out")]
     done = subprocess.run(command, capture_output=True, text=True, timeout=100, check=True)
     assert (done.stdout, done.stderr) == ("exported\n", "")
 
 
+@pytest.mark.long
 def test_a_terminal_has_a_bar(tmp_path: Path) -> None:
     ours, theirs = os.openpty()
     command = [sys.executable, "-W", "ignore", "-c", textwrap.dedent(EXPORT), str(tmp_path / "out")]
@@ -164,6 +166,7 @@ def html_outputs(outputs: list[dict[str, Any]]) -> list[str]:
     return [output["data"]["text/html"] for output in outputs if "text/html" in output.get("data", {})]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore")
 def test_a_notebook_shows_progress_tables_and_hints(run_notebook: Callable[..., Any]) -> None:
     outputs = run_notebook(

@@ -221,6 +221,7 @@ def test_options_replace_the_login_and_the_endpoint_of_the_variables(variables: 
     assert "security-token" not in header
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("format", FORMATS)
 def test_a_table_uses_its_options_and_keeps_them_secret(
     google: GoogleStorage, new_lake: Callable[..., Lake], format: str

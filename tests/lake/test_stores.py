@@ -115,6 +115,7 @@ def test_a_large_file(place: Place, tmp_path: Path) -> None:
     assert store.read("moved") == content
 
 
+@pytest.mark.long
 def test_export_scan_and_merge(table: Lake, place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("headwater.lake._delta.CHECKPOINT_COMMITS", 2)
     with warnings.catch_warnings(record=True) as caught:
@@ -132,6 +133,7 @@ def test_export_scan_and_merge(table: Lake, place: Place, monkeypatch: pytest.Mo
     assert (scan.count(), lake.describe_table(table.to).files) == (5, 2)
 
 
+@pytest.mark.long
 def test_a_second_writer_continues_from_the_first(table: Lake) -> None:
     for _ in range(2):
         table.send(2)

@@ -321,6 +321,7 @@ def test_a_damaged_replica(server: Server) -> None:
     until(lambda: Scrape(server).total("headwater_damaged_replicas") == 1, "no damage is reported")
 
 
+@pytest.mark.long
 def test_a_node_without_a_quorum_is_live_but_not_ready(tmp_path: Path) -> None:
     with Cluster(tmp_path, "broker.session.timeout.ms=3000") as cluster:
         cluster.create_topic("t", 3)

@@ -239,6 +239,7 @@ def test_invalid_files(course: Path, content: bytes, expected: str) -> None:
     assert len(fault.splitlines()) == 1
 
 
+@pytest.mark.long
 def test_cells_need_unique_ids(course: Path) -> None:
     """nbformat would give such cells random ids, which would then be committed."""
     path = write(course, lesson())
@@ -281,6 +282,7 @@ def ends_in_a_blank_line(notebook: NotebookNode) -> None:
     cell(notebook, "sum").source += "\n"
 
 
+@pytest.mark.long
 def test_outputs_are_reported_and_stripped(course: Path) -> None:
     changes = [was_run, was_counted, was_edited, was_opened_elsewhere, ends_in_a_blank_line]
     for break_it in changes:
@@ -423,6 +425,7 @@ def outcomes(printed: str) -> list[tuple[str, str]]:
     return [(name, text) for name, _, _, text in lines]
 
 
+@pytest.mark.long
 def test_notebooks_that_run_and_one_that_fails(course: Path, tmp_path: Path) -> None:
     """Runs three notebooks: a valid one, one that fails, and one that checks its environment."""
     write(course, lesson())

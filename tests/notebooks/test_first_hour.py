@@ -47,6 +47,7 @@ def test_an_error_shows_only_the_users_lines(notebook: Notebook) -> None:
     assert ("site-packages" in text, len(text.splitlines()) < 25) == (False, True), text
 
 
+@pytest.mark.long
 def test_a_group_that_has_read_everything_gets_a_note(notebook: Notebook) -> None:
     notebook.value("headwater.Admin(broker).alter_group_offsets('old', {('flights', 0): 3})")
     [note] = notebook.run("records = headwater.Consumer(broker, 'flights', group='old').poll(timeout=8)")
@@ -69,6 +70,7 @@ def first_warnings(calls: dict[str, Callable[[], object]]) -> dict[str, str]:
         return dict(zip(calls, pool.map(run, calls.values()), strict=True))
 
 
+@pytest.mark.long
 def test_every_client_explains_a_closed_port() -> None:
     address = f"127.0.0.1:{free_port()}"
     found = first_warnings(
@@ -88,6 +90,7 @@ def test_every_client_explains_a_closed_port() -> None:
     assert {name: text for name, text in found.items() if not re.search(pattern, text)} == {}
 
 
+@pytest.mark.long
 def test_a_long_wait_warns_once(tmp_path: Path) -> None:
     config = {"auto.create.topics.enable": False}
     with headwater.Broker(config=config) as broker, headwater.Producer(broker) as producer:
@@ -97,6 +100,7 @@ def test_a_long_wait_warns_once(tmp_path: Path) -> None:
     assert len(caught) == 1
 
 
+@pytest.mark.long
 def test_a_new_group_says_what_it_skips(broker: Any, topic: str) -> None:
     with headwater.Producer(broker) as producer:
         producer.produce_many(topic, ["x"] * 5)
@@ -115,6 +119,7 @@ def test_a_new_group_says_what_it_skips(broker: Any, topic: str) -> None:
     assert all("starts at the end, and skips 5 earlier records\nhint: " in text for text in found.values()), found
 
 
+@pytest.mark.long
 def test_a_forgotten_consumer_is_named(broker: Any, topic: str) -> None:
     with headwater.Producer(broker) as producer:
         producer.produce_many(topic, ["x"] * 5)
@@ -170,6 +175,7 @@ def test_a_forgotten_consumer_is_named(broker: Any, topic: str) -> None:
     assert "the consumer `first` is still" in found["kafka-python"]
 
 
+@pytest.mark.long
 def test_a_consumer_that_has_the_other_partitions_gets_a_note(notebook: Notebook) -> None:
     notebook.value("import time; headwater.Admin(broker).create_topic('two', partitions=2)")
     join = "headwater.Consumer(broker, 'two', group='two', heartbeat_interval_ms=100, auto_offset_reset='earliest')"

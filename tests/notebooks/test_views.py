@@ -166,6 +166,7 @@ def test_partitions_groups_and_their_changes(target: Any, broker: Any, topic: st
         Topic(topic, target).watch(partitions=[7])
 
 
+@pytest.mark.long
 def test_compaction_leaves_gaps() -> None:
     config = {
         "cleanup.policy": "compact",
@@ -300,6 +301,7 @@ def test_mistakes_of_a_replay(broker: Any, topic: str, options: Any, message: st
         headwater.replay(pa.table({"n": [1]}), broker, topic, **options)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("value_format", ["json", "avro"])
 def test_records_are_shown_as_columns(target: Any, topic: str, value_format: str, capsys: Any) -> None:
     wide = {f"column_{n}": ["x" * 100] * 30 for n in range(20)}

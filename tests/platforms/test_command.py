@@ -8,6 +8,7 @@ from pathlib import Path
 
 import headwater
 import pyarrow.parquet as pq
+import pytest
 import requests
 from headwater import _platform
 from support.server import HEADWATER, Server
@@ -23,6 +24,7 @@ def run(server: Server, *arguments: str | Path, stdin: bytes = b"") -> bytes:
     return done.stdout
 
 
+@pytest.mark.long
 def test_records_pass_through_every_command(tmp_path: Path) -> None:
     folder, line = tmp_path / TEXT, f'{{"text": "{TEXT}"}}\n'.encode()
     with Server(folder / "data") as server:

@@ -72,6 +72,7 @@ def server(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Server]:
         yield server
 
 
+@pytest.mark.long
 def test_a_topic_is_deleted_and_created_again(server: Server) -> None:
     with headwater.Admin(server.bootstrap) as admin:
         admin.create_topic("orders", partitions=1)
@@ -87,6 +88,7 @@ def test_a_topic_is_deleted_and_created_again(server: Server) -> None:
     assert len(wait_for_records("other", server.bootstrap, 2)) == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "policy", [{"retention.bytes": 1 << 20}, {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0}], ids=str
 )
@@ -105,6 +107,7 @@ def test_retention_and_compaction_catch_up(server: Server, policy: dict[str, obj
         assert [record.value for record in consumer.poll(timeout=30)] == [VALUE]
 
 
+@pytest.mark.long
 def test_a_killed_server_recovers(server: Server) -> None:
     with headwater.Admin(server.bootstrap) as admin:
         admin.create_topic("events", partitions=1, topic_config=SMALL)
@@ -119,6 +122,7 @@ def test_a_killed_server_recovers(server: Server) -> None:
     assert len(wait_for_records("events", server.bootstrap, 300)) == 300
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("overwrite", [False, True])
 def test_an_export_waits_for_its_readers(broker: headwater.Broker, topic: str, tmp_path: Path, overwrite: bool) -> None:
     table = tmp_path / "table"
@@ -136,6 +140,7 @@ def test_an_export_waits_for_its_readers(broker: headwater.Broker, topic: str, t
     assert sorted(pq.read_table(table)["n"].to_pylist()) == [1, 2.5]
 
 
+@pytest.mark.long
 @WSL
 def test_an_export_in_wsl_waits_for_its_readers(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
     table = tmp_path / "table"

@@ -242,6 +242,7 @@ def test_a_task_that_outlasts_its_lock_runs_once(work):
     assert slow.accept(record)
 
 
+@pytest.mark.long
 def test_a_lost_lock_is_reported_and_does_not_fail_other_records(work):
     work.configure({"share.record.lock.duration.ms": 3000, "share.renew.acknowledge.enable": False})
     work.add("a")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 from pathlib import Path
 
+import pytest
 from support.abuse import MIB, REJECTED, new_topic, normal_user, shared_node, until_rejected, with_state
 from support.cluster import Cluster, until
 from support.members import ACCEPT, member_id
@@ -42,6 +43,7 @@ class Session:
         return errors(self.call("ShareAcknowledge", [{"last_offset": len(types) - 1, "acknowledge_types": types}]))
 
 
+@pytest.mark.long
 def test_a_user_without_budget_can_finish_its_records_but_add_nothing(tmp_path: Path) -> None:
     def other_group(number: int) -> Message:
         topics = [{"topic_id": topic_id, "partitions": [{}]}]

@@ -129,6 +129,7 @@ def test_a_default_with_exponentially_many_readings(rest):
     assert "too complex" in rest.fails(422, "POST", "/subjects/d/versions", {"schema": json.dumps(schema)})["message"]
 
 
+@pytest.mark.long
 def test_resolving_a_long_chain_of_types(rest):
     chain = [avro_record(f"T{number}", f"T{number - 1}" if number else "int") for number in range(2000)]
     rest.call("POST", "/subjects/chain/versions", {"schema": json.dumps(chain)})

@@ -138,6 +138,7 @@ def test_a_record_with_a_forbidden_schema_does_not_hide_the_next_ones(broker):
     assert second["decoded"]["value"] == '"A"'
 
 
+@pytest.mark.long
 def test_a_user_fills_only_its_own_share(broker):
     greedy, modest = new_user(broker, "greedy", "write", "*"), new_user(broker, "modest", "write", "modest")
     # 20 kB of text, which needs more than a megabyte of memory.

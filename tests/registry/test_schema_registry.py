@@ -164,6 +164,7 @@ def test_acls_of_the_topic_decide():
         assert b"orders" in command("schema", "list", "--schema-registry", url, trust).stdout
 
 
+@pytest.mark.long
 def test_concurrent_writers_a_killed_leader_and_compaction(tmp_path):
     with Cluster(tmp_path, "log.cleaner.backoff.ms=100") as cluster, ThreadPoolExecutor(6) as pool:
         nodes, ids = [Rest(node.http_url) for node in cluster.nodes], {}

@@ -125,6 +125,7 @@ def test_idle_connections_do_not_lock_others_out(tmp_path: Path) -> None:
         assert next(events)["data"]["value"] == "a"
 
 
+@pytest.mark.long
 def test_acknowledged_records_survive_the_loss_of_the_bootstrap_server(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster, console("-b", cluster.nodes[0].bootstrap) as (url, _):
         rest, acknowledged, done = Rest(url), [], threading.Event()

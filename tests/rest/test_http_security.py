@@ -49,6 +49,7 @@ def acl(operation: str, name: str, kind: str = "topic") -> dict[str, str]:
     return {"principal": "User:alice", "operation": operation, "resource_type": kind, "resource_name": name}
 
 
+@pytest.mark.long
 def test_every_call_needs_a_login(broker: headwater.Broker) -> None:
     stranger = caller(broker)
     for path, methods in yaml.safe_load(stranger.send("GET", "/openapi.yaml").text)["paths"].items():
@@ -62,6 +63,7 @@ def test_every_call_needs_a_login(broker: headwater.Broker) -> None:
     assert "https://" in Rest(stranger.url.replace("https", "http")).fails(400, "GET", "/health/live")["hint"]
 
 
+@pytest.mark.long
 def test_a_user_gets_only_what_acls_allow(broker: headwater.Broker, admin: Rest) -> None:
     alice = caller(broker, "alice")
     assert [(one["name"], one["bytes"]) for one in alice.get("topics")["topics"]] == [
@@ -92,6 +94,7 @@ def test_a_user_gets_only_what_acls_allow(broker: headwater.Broker, admin: Rest)
         alice.fails(403, *request)
 
 
+@pytest.mark.long
 def test_tokens_end_with_the_session_and_with_the_password(broker: headwater.Broker, admin: Rest) -> None:
     admin.call("PUT", "users/bob", {"password": PASSWORD})
     bob = caller(broker, "bob")
@@ -183,6 +186,7 @@ def test_other_sites_and_other_machines(tmp_path: Path) -> None:
         assert rest.call("GET", "/topics", headers={"Host": "events.example", "Origin": "https://events.example"}) == []
 
 
+@pytest.mark.long
 def test_a_renewed_certificate_is_used_without_a_restart(tmp_path: Path) -> None:
     secrets = tmp_path / "secrets"
     command("secure", "init", "--dir", str(secrets), "--hosts", f"localhost:{free_port()}:{free_port()}")

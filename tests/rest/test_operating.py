@@ -31,6 +31,7 @@ def group(broker, *arguments, code=0):
     return " ".join((done.stdout + done.stderr).decode().split())
 
 
+@pytest.mark.long
 def test_all_interfaces_report_a_partly_known_lag(rest, broker):
     def check(total, exact, uncommitted):
         lag, text = admin.lag("slow"), rest.send("GET", "/metrics").text

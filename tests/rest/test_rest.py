@@ -151,6 +151,7 @@ def shuffled(rest: Rest, address: str) -> tuple[str, dict[int, list[str]]]:
     return topic, committed
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("order", ["oldest", "newest"])
 @pytest.mark.parametrize(("limit", "search"), [(40, ""), (10_000, ""), (2, "-7")])
 def test_pages_have_each_record_once(rest: Rest, shuffled: Any, order: str, limit: int, search: str) -> None:
@@ -199,6 +200,7 @@ def test_a_tail_continues_after_its_last_id(rest: Rest, partitions: int) -> None
     assert [event["data"]["value"] for event in islice(events, 1, 3)] == ["line\n2", "line\n3"]
 
 
+@pytest.mark.long
 def test_a_tail_reads_new_partitions_and_reports_a_deletion(rest: Rest) -> None:
     topic = rest.topic()
     events = rest.tail(topic, search="new")

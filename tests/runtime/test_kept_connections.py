@@ -63,6 +63,7 @@ def query(topic: str, address: str, _: Path) -> Iterator[HasRead]:
     yield has_read
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("reader", [export, job, sink, query])
 def test_a_reader_keeps_its_connections(
     distant: Any, reader: Callable[..., AbstractContextManager[HasRead]], tmp_path: Path

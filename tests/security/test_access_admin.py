@@ -138,6 +138,7 @@ def assert_denied(kind: str, *calls: Callable[[], object]) -> None:
         assert (raised.value.code, raised.value.retriable) == (f"{kind}_AUTHORIZATION_FAILED", False)
 
 
+@pytest.mark.long
 def test_the_life_of_a_user(server: Secured, admin: headwater.Admin, topic: str, fresh: Fresh, tmp_path: Path) -> None:
     name, file = fresh("alice"), tmp_path / "alice.properties"
     password = server.json(f"user create {name} --client-file {file}")["password"]
@@ -218,6 +219,7 @@ def test_a_terminal_does_not_show_the_password(server: Secured, fresh: Fresh) ->
     until(lambda: server.accepts(**server.login(name, "typed")))
 
 
+@pytest.mark.long
 def test_acl_commands(server: Secured, admin: headwater.Admin, fresh: Fresh) -> None:
     name, stem = fresh("carol"), fresh("acl") + "."
 
@@ -242,6 +244,7 @@ def test_acl_commands(server: Secured, admin: headwater.Admin, fresh: Fresh) -> 
     server.run(f"acl delete {name} --if-exists")
 
 
+@pytest.mark.long
 def test_quota_commands(server: Secured, fresh: Fresh) -> None:
     name = fresh("dave")
     server.run(f"quota set user {name} default client-id produce 1MB/s consume 2MiB mutations 2.5/s requests 50%")

@@ -79,6 +79,7 @@ def members(connection: Connection, group: str) -> list[str]:
     return values(connection.call_until_ok("DescribeGroups", 0, groups=[group]), "member_id")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("user", ["deleted", "changed", "recreated"])
 def test_access_ends_with_the_password(node: Node, user: str) -> None:
     node.add_user(user)

@@ -130,6 +130,7 @@ def running(folder: Path, files: Path, count: int, protocol: str = "SSL") -> Ite
 
 
 # A node looks at its files every two seconds.
+@pytest.mark.long
 @pytest.mark.parametrize("defects", [["expired"], pytest.param(DEFECTS, marks=pytest.mark.slow)], ids=["one", "all"])
 def test_a_node_keeps_its_files_until_new_ones_work(tmp_path: Path, files: Path, defects: Iterable[str]) -> None:
     with running(tmp_path, files, 1) as [node]:
@@ -158,6 +159,7 @@ def test_a_node_of_a_cluster_does_not_start_with_a_defect(tmp_path: Path, files:
     assert (done.returncode != 0, DEFECTS[name] in done.stderr.decode()) == (True, True), done.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("protocol", ["SSL", pytest.param("SASL_SSL", marks=pytest.mark.slow)])
 def test_the_authority_changes_only_when_the_other_nodes_are_ready(tmp_path: Path, files: Path, protocol: str) -> None:
     with running(tmp_path, files, 2, protocol) as [first, second]:
@@ -180,6 +182,7 @@ def test_the_authority_changes_only_when_the_other_nodes_are_ready(tmp_path: Pat
         until(lambda: first.rest.get("cluster")["verdict"] == "healthy", first.log_text)
 
 
+@pytest.mark.long
 def test_connections_between_nodes_continue_unless_the_principal_changes(tmp_path: Path, files: Path) -> None:
     with running(tmp_path, files, 2) as [first, second]:
 
@@ -201,6 +204,7 @@ def test_connections_between_nodes_continue_unless_the_principal_changes(tmp_pat
         until(lambda: first.rest.get("cluster")["verdict"] == "healthy", first.log_text)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "steps",
     [

@@ -69,6 +69,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
         all_at_once(node.kill for node in cluster.nodes)
 
 
+@pytest.mark.long
 def test_only_the_owner_reads_the_files_and_init_replaces_none(cluster: Secured) -> None:
     modes = {stat.S_IMODE(path.stat().st_mode) for path in [cluster.secrets, *cluster.secrets.rglob("*")]}
     assert modes == {0o600, 0o700}
@@ -78,6 +79,7 @@ def test_only_the_owner_reads_the_files_and_init_replaces_none(cluster: Secured)
     assert (cluster.secrets / "ca-key.pem").read_text() == key
 
 
+@pytest.mark.long
 def test_a_user_does_what_acls_allow_while_a_node_is_down(cluster: Secured) -> None:
     alice = cluster.folder / "alice.properties"
     cluster.run("topic create flights --partitions 3")
@@ -102,6 +104,7 @@ def test_a_user_does_what_acls_allow_while_a_node_is_down(cluster: Secured) -> N
         assert not any(password.encode() in shown for password in ("alice-secret", admin_password))
 
 
+@pytest.mark.long
 def test_status_reports_what_it_may_not_check(cluster: Secured) -> None:
     file = cluster.folder / "monitor.properties"
     assert cluster.run(f"user create monitor --client-file {file}") == b"", "the password is only in the file"
@@ -167,6 +170,7 @@ def test_the_port_of_the_clients_accepts_no_node(cluster: Secured) -> None:
             rogue.kill()
 
 
+@pytest.mark.long
 def test_certificates_are_reloaded_and_a_broken_file_is_reported(cluster: Secured) -> None:
     before, file = cluster.certificate(2), cluster.nodes[2].data.parent / "node.pem"
     file.write_text("half a file")
@@ -178,6 +182,7 @@ def test_certificates_are_reloaded_and_a_broken_file_is_reported(cluster: Secure
     cluster.until_healthy()
 
 
+@pytest.mark.long
 def test_a_leaked_key_is_replaced_without_downtime(cluster: Secured) -> None:
     leaked = ssl.create_default_context(cafile=cluster.secrets / "ca.pem")
     leaked.load_cert_chain(cluster.nodes[0].data.parent / "node.pem")
@@ -214,6 +219,7 @@ def test_a_leaked_key_is_replaced_without_downtime(cluster: Secured) -> None:
     cluster.until_healthy()
 
 
+@pytest.mark.long
 def test_every_node_serves_the_subjects_of_a_user_until_it_is_deleted(cluster: Secured) -> None:
     cluster.run("user create erin --password-stdin", stdin="erin-secret")
     cluster.run("acl allow erin write topic erin --prefixed")

@@ -45,6 +45,7 @@ def test_a_restart_keeps_the_secrets_and_a_changed_password(tmp_path: Path) -> N
         assert {stat.S_IMODE(path.stat().st_mode) for path in [secrets, *secrets.rglob("*")]} == {0o600, 0o700}
 
 
+@pytest.mark.long
 def test_a_secured_cluster_replicates() -> None:
     with headwater.Cluster(3, secure=True) as cluster:
         address, login = cluster.bootstrap_servers, cluster.client_settings()

@@ -185,6 +185,7 @@ def trip(server: SecuredServer, keys: Path, attempt: str, topic: str) -> Trip:
     return trip._replace(pause_seconds=SESSION_SECONDS + 1 if listener == "expiring" else 0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "client",
     [pytest.param(name, marks=pytest.mark.external) if name in (*COMMANDS, "kcat") else name for name in ATTEMPTS],
@@ -560,6 +561,7 @@ def test_a_node_warns_if_its_settings_ignore_users_or_acls(tmp_path: Path) -> No
             until(lambda warning=warning: warning in node.log_text(), warning)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("listener", ["sasltls", "optional", "mutual"])
 def test_http_has_the_identity_of_the_caller_and_never_that_of_the_node(
     keys: Path, tmp_path: Path, listener: str

@@ -88,6 +88,7 @@ class Flaky:
         return self.issuer.token(SHORT_SECONDS), self.expiry
 
 
+@pytest.mark.long
 def test_everything_that_runs_outlasts_a_failing_callback(
     secured: TokenBroker, issuer: Issuer, broker: headwater.Broker, tmp_path: Path
 ) -> None:
@@ -207,6 +208,7 @@ def test_a_rejection_by_the_registry_is_no_outage(
             runner.catch_up(timeout=60)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("problem", ["is not signed by a CA", "is not valid for"])
 def test_an_untrusted_registry_is_no_outage(
     broker: Any, topic: str, issuer: Issuer, registry: Web, tmp_path: Path, *, problem: str

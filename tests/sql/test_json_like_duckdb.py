@@ -63,6 +63,7 @@ def both(broker: Any, topic: str, file: Path, lines: list[str], query: str) -> t
     return headwater.sql(query.replace("TOPIC", f'"{topic}"'), broker), theirs
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(20))
 def test_generated_lines(broker: Any, topic: str, tmp_path: Path, seed: int) -> None:
     draw = Random(seed)
@@ -97,6 +98,7 @@ def paths(value: Any, prefix: str = "$") -> set[str]:
     return set() if value is None else {prefix}
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:no type holds")
 @pytest.mark.parametrize("seed", range(20))
 def test_generated_paths(broker: Any, topic: str, tmp_path: Path, seed: int) -> None:
@@ -159,6 +161,7 @@ def test_a_job_stores_json(broker: Any, topic: str) -> None:
     assert sorted(map(json.loads, counts["__value"].to_pylist()), key=str) == sorted(expected, key=str)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("recwarn")
 @pytest.mark.parametrize(
     ("texts", "our_type", "their_type"),

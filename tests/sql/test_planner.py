@@ -205,6 +205,7 @@ def random_query(draw: random.Random) -> str:
     )
 
 
+@pytest.mark.long
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("count", [25, pytest.param(1500, marks=pytest.mark.slow)])
 def test_random_queries_with_and_without_a_plan(broker: Any, events: str, monkeypatch: Any, count: int) -> None:
@@ -230,6 +231,7 @@ def test_random_queries_with_and_without_a_plan(broker: Any, events: str, monkey
     assert narrowed > count / 5
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:no type holds")
 @pytest.mark.parametrize("condition", ["__offset < 20", "__key = 'a'", "decode(__key) LIKE 'a%'", "__partition = 0"])
 def test_types_come_from_the_selected_records(broker: Any, topic: str, tmp_path: Any, condition: str) -> None:
@@ -336,6 +338,7 @@ def two_sizes(distant: Any) -> list[str]:
     return topics
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("query", "expected"),
     [
@@ -365,6 +368,7 @@ def test_a_small_question_fetches_no_more_from_a_larger_topic(
     assert fetched[1] < 10_000_000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("query", "message"),
     [

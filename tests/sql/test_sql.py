@@ -85,6 +85,7 @@ def read(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     return counts
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("condition", "predicate", "offsets", "decoded"),
     [
@@ -126,6 +127,7 @@ def test_counting_decodes_no_field(broker: Any, ordered: str, read: Counter[str]
     assert read.keys() == {"offsets", "__offset"}
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("recwarn")
 @pytest.mark.parametrize(
     ("odd", "select"),
@@ -157,6 +159,7 @@ def test_a_selection_has_the_fields_of_its_records(broker: Any, topic: str, odd:
     assert found == rows(query, broker, tables={topic: Topic(topic, broker).to_arrow(value_format="json")})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "query",
     [
@@ -181,6 +184,7 @@ def test_a_query_that_computes_has_the_types_of_all_records(broker: Any, topic: 
     assert rows(query, broker) == expected != []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("query", "params", "inferred"),
     [
@@ -245,6 +249,7 @@ def test_a_field_is_not_taken_for_an_alias_or_a_clock(broker: Any, topic: str) -
     assert rows(f'SELECT count(*) FROM "{topic}" WHERE __timestamp > current_date + 2', broker) == [(100,)]
 
 
+@pytest.mark.long
 @pytest.mark.unix("signals")
 def test_ctrl_c_ends_a_query_beside_polars(broker: Any) -> None:
     program = f"""
@@ -342,6 +347,7 @@ def test_nan_is_the_greatest_number(broker: Any, topic: str) -> None:
         assert sorted(n for (n,) in rows(query.replace("FROM T", f'FROM "{topic}"'), broker)) == expected, query
 
 
+@pytest.mark.long
 @pytest.mark.linux("topics whose names differ only in case")
 def test_names(broker: Any, tmp_path: Path) -> None:
     for name in ("orders", "shop.orders", "Big-Orders", "rows.json", "twin", "TWIN"):
@@ -391,6 +397,7 @@ def test_names(broker: Any, tmp_path: Path) -> None:
             rows(query, broker)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "script",
     [
@@ -439,6 +446,7 @@ def test_swapped_arguments_get_a_hint(target: Any, call: Any) -> None:
         call(target, "flights")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("values", "shown", "column"),
     [
@@ -580,6 +588,7 @@ def compare_random_queries(target: Any, topic: str, folder: Path, count: int) ->
         assert lazy.collect(engine=rng.choice(["streaming", "in-memory"])).rows() == expected.rows(), lazy.explain()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [6, pytest.param(120, marks=pytest.mark.slow)])
 def test_random_queries(broker: headwater.Broker, topic: str, tmp_path: Path, count: int) -> None:
     compare_random_queries(broker.bootstrap_servers, topic, tmp_path, count)

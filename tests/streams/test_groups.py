@@ -56,6 +56,7 @@ any_groups = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.long
 @any_batches
 @any_groups
 @pytest.mark.parametrize(("sign", "ties"), [(-1, False), (1, True)])
@@ -68,6 +69,7 @@ def test_top(batch_size: int, kind: str, emit: str, sign: int, ties: bool) -> No
     assert current(windows.top(2, by="v", descending=sign < 0, ties=ties)) == Counter(expected)
 
 
+@pytest.mark.long
 @any_batches
 @any_groups
 def test_aggregates(batch_size: int, kind: str, emit: str) -> None:
@@ -115,6 +117,7 @@ def test_a_session_closes_when_no_row_can_extend_it() -> None:
     assert sessions.test(rows, close_windows=False)["k", "n"].rows() == [("a", 2)]
 
 
+@pytest.mark.long
 @any_batches
 @any_groups
 def test_results_are_aggregated_again(batch_size: int, kind: str, emit: str) -> None:

@@ -20,6 +20,7 @@ from support.totals_job import add, changelog, totals
 pytestmark = pytest.mark.filterwarnings("ignore:.*open transaction")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("row", "reason", "keeps_value"),
     [
@@ -77,6 +78,7 @@ def dead_letters(broker: Broker) -> list[headwater.Record]:
     return list(headwater.Topic("dead", broker).head(100))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("gap", [0, 10_000])
 def test_dead_letters_keep_their_headers(broker: Broker, monkeypatch: pytest.MonkeyPatch, gap: int) -> None:
     monkeypatch.setattr("headwater.streams._runner.dead_letters._GAP_OFFSETS_MAX", gap)
@@ -211,6 +213,7 @@ def test_state_is_not_read_up_to_the_middle_of_a_commit(broker: Broker) -> None:
     assert restoration.tasks[0].stores["agg-1"].rows()["v"].to_list() == [5, 5]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("in_background", [False, True])
 def test_a_partition_that_keeps_windows_open_is_named(
     broker: Broker, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, in_background: bool

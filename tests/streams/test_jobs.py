@@ -22,6 +22,7 @@ from support.totals_job import add, changelog, stuck_instance, totals
 pytestmark = pytest.mark.filterwarnings("ignore:.*open transaction", "error:.*value_schema.* has the field")
 
 
+@pytest.mark.long
 def test_flights_with_restarts_and_partitions_that_arrive_one_after_another(broker: Broker) -> None:
     # https://github.com/volga-project/volga/issues/169, https://github.com/quixio/quix-streams/issues/1116
     flights, weather = flights_and_weather(3)
@@ -34,6 +35,7 @@ def test_flights_with_restarts_and_partitions_that_arrive_one_after_another(brok
     assert headwater.scan("delays-repartition-1", broker).count() == 0
 
 
+@pytest.mark.long
 def test_state_moves_between_instances(broker: Broker) -> None:
     # https://github.com/robinhood/faust/issues/658, https://github.com/robinhood/faust/pull/542
     (first, result), (second, _) = totals(broker, "two"), totals(broker, "two")
@@ -56,6 +58,7 @@ def test_state_moves_between_instances(broker: Broker) -> None:
     assert sorted(read(broker, "out", "v long")["v"]) == [1] * 6 + [11] * 6 + [111] * 6
 
 
+@pytest.mark.long
 def test_a_paused_instance_writes_nothing_after_it_was_replaced(
     broker: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -70,6 +73,7 @@ def test_a_paused_instance_writes_nothing_after_it_was_replaced(
     assert read(broker, "out", "v long")["v"].to_list() == [11, 111]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("outcome", "total"), [("commit", 15), ("abort", 11)])
 def test_restoring_waits_for_an_open_transaction(broker: Broker, outcome: str, total: int) -> None:
     # https://github.com/faust-streaming/faust/issues/47
@@ -118,6 +122,7 @@ def test_a_commit_writes_only_what_changed(broker: Broker) -> None:
     assert changelog(broker)["key"][before:].to_list() == [b"checkpoint", b'agg-1/{"0":"7"}']
 
 
+@pytest.mark.long
 def test_all_types_survive_a_restart(broker: Broker) -> None:
     values = {
         "nan": pl.lit(float("nan")),
@@ -185,6 +190,7 @@ def test_topics_that_are_not_partitioned_alike(broker: Broker) -> None:
         assert (progress.written, progress.state_rows) == (6, 0)
 
 
+@pytest.mark.long
 def test_idle_partitions_close_windows_but_a_backlog_is_not_idle(broker: Broker) -> None:
     # https://github.com/quixio/quix-streams/issues/790
     job = streams.Job("job", broker, idle="50ms", batch_size=1)
@@ -197,6 +203,7 @@ def test_idle_partitions_close_windows_but_a_backlog_is_not_idle(broker: Broker)
     assert read(broker, "out", "n long")["n"].to_list() == [10, 10]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("key", "value", "reason"),
     [
@@ -322,6 +329,7 @@ def test_a_recreated_table_loses_its_old_rows(broker: Broker) -> None:
     assert read(broker, "out", "k string, v_right long").rows() == [("c", 2)]
 
 
+@pytest.mark.long
 @pytest.mark.polars_2
 def test_avro_keys_and_maps(broker: Broker) -> None:
     send(broker, "two", pl.DataFrame({"k": ["a"]}), value_format="avro")
@@ -398,6 +406,7 @@ def test_a_batch_that_is_larger_than_a_record_can_be_repartitioned(broker: Broke
     assert result.state().rows() == [("a", 100, texts[-1])]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", ["auto.offset.reset=latest", "group.id=app", "acks=1"])
 def test_the_settings_of_an_application_do_not_reach_the_job(
     broker: Broker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: str

@@ -43,6 +43,7 @@ def test_a_table_reports_fields_but_not_its_key_or_tombstones(broker: Broker, ca
     assert "from `one`: `citty`;" in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "time", "warnings"),
     [("long", 1_714_554_000, 1), ("long", 1_714_554_000_000, 0), ("timestamp", 1_714_554_000, 0)],
@@ -97,6 +98,7 @@ def test_a_key_without_the_rank(caplog: pytest.LogCaptureFixture) -> None:
     assert "lacks the rank" in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("batch_size", [1, 10])
 def test_rows_of_a_table_with_the_same_record_key(
     broker: Broker, caplog: pytest.LogCaptureFixture, batch_size: int
@@ -123,12 +125,14 @@ def by_email(broker: Broker, *changes: tuple[int, str | None]) -> dict[str, int]
     return dict(read_current(broker, "by-email", "email string, id long").rows())
 
 
+@pytest.mark.long
 def test_a_record_key_passes_to_a_row_of_another_task(broker: Broker) -> None:
     create(broker, users=4)
     by_email(broker, *((id, f"a{id}") for id in range(20)))
     assert by_email(broker, *((id, f"a{id + 1}") for id in range(20))) == {f"a{id + 1}": id for id in range(20)}
 
 
+@pytest.mark.long
 def test_rows_of_different_tasks_with_the_same_record_key(broker: Broker, caplog: pytest.LogCaptureFixture) -> None:
     create(broker, users=4)
     # These ids are in different partitions.
@@ -140,6 +144,7 @@ def test_rows_of_different_tasks_with_the_same_record_key(broker: Broker, caplog
     assert by_email(broker, (0, None)) == {}
 
 
+@pytest.mark.long
 def test_merged_tables_and_windows_with_the_same_record_key(broker: Broker, caplog: pytest.LogCaptureFixture) -> None:
     create(broker, wide=3, narrow=1)
     job = streams.Job("job", broker)
@@ -157,6 +162,7 @@ def test_merged_tables_and_windows_with_the_same_record_key(broker: Broker, capl
     assert job.progress.state_rows == 6
 
 
+@pytest.mark.long
 def test_a_changed_transformation_of_a_table(
     broker: Broker, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:

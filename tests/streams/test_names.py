@@ -22,6 +22,7 @@ def values(broker: Broker, topic: str = "out") -> list[int]:
     return sorted(read(broker, topic, "v long")["v"])
 
 
+@pytest.mark.long
 def test_other_topics_are_rejected_unless_the_user_accepts_them(
     broker: Broker, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -53,6 +54,7 @@ def test_only_one_of_several_new_jobs_gets_the_name(broker: Broker) -> None:
     assert values(broker, topic) == [1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("start", "expected"), [("latest", [3]), (-1, [2, 3]), ({0: 1}, [1, 2, 3]), ("1970-01-01T00:00:02Z", [2, 3])]
 )

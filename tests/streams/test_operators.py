@@ -22,6 +22,7 @@ from support.stream_jobs import EVENTS, assert_same_rows, events
 any_batches = pytest.mark.parametrize("batch_size", [5, 1000])
 
 
+@pytest.mark.long
 @any_batches
 @pytest.mark.parametrize(("every", "emit"), [(20, "final"), (7, "final"), (10, "updates")])
 def test_windows(batch_size: int, every: int, emit: str) -> None:
@@ -44,6 +45,7 @@ def test_windows(batch_size: int, every: int, emit: str) -> None:
     assert_same_rows(actual.cast({"window_start": pl.Int64}), expected)
 
 
+@pytest.mark.long
 @any_batches
 @pytest.mark.parametrize(("how", "left", "right"), [("inner", 0, 1), ("left", 0, 1), ("left", 1, 0), ("left", 1, 1)])
 def test_joins_and_a_window_after_them(batch_size: int, how: str, left: int, right: int) -> None:
@@ -117,6 +119,7 @@ def test_a_sum_does_not_wrap_around() -> None:
         keyed().agg(v=streams.sum("v")).test(events(("a", 0, 2**62), ("a", 0, 2**62)))
 
 
+@pytest.mark.long
 def test_a_state_of_many_runs() -> None:
     draw = random.Random(3)
     rows = events(*((str(draw.randrange(20_000)), n, n) for n in range(40_000)))

@@ -99,6 +99,7 @@ def test_each_group_has_its_own_row_in_the_current_state(broker: Broker) -> None
         assert sorted(pl.DataFrame(state)["v"]) == [0, 1, 2, 4]
 
 
+@pytest.mark.long
 def test_a_ranking_that_is_keyed_by_its_items(broker: Broker) -> None:
     # https://github.com/apache/flink/pull/16284
     job = streams.Job("job", broker)
@@ -110,6 +111,7 @@ def test_a_ranking_that_is_keyed_by_its_items(broker: Broker) -> None:
             assert "".join(read_current(broker, "out", "k string, rank long").sort("rank")["k"]) == leaders
 
 
+@pytest.mark.long
 def test_an_update_leaves_its_old_group_after_a_table_has_changed(broker: Broker) -> None:
     # https://github.com/apache/flink/pull/20393
     job = streams.Job("job", broker)
@@ -122,6 +124,7 @@ def test_an_update_leaves_its_old_group_after_a_table_has_changed(broker: Broker
     assert read_current(broker, "out", "city string, v long").rows() == [("d", 2)]
 
 
+@pytest.mark.long
 def test_merged_sessions_in_tables(broker: Broker, tmp_path: Path) -> None:
     job = streams.Job("job", broker)
     stream = job.stream("two", EVENTS, key="k", time="t")
@@ -148,6 +151,7 @@ def test_merged_sessions_in_tables(broker: Broker, tmp_path: Path) -> None:
         assert database.execute("select k, n from sessions order by k, n").fetchall() == expected.rows()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("over_http", [False, True])
 def test_avro_output(broker: Broker, over_http: bool) -> None:
     job = streams.Job("job", broker, batch_size=1)
@@ -163,6 +167,7 @@ def test_avro_output(broker: Broker, over_http: bool) -> None:
         assert AvroDeserializer(registry)(value, None) == {"k": "a", "rank": 1, "t": 0, "v": 1, "size": 1}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("column", "message"),
     [(v.cast(pl.String), "cannot register"), (v.alias("a b"), "rename `a b`"), (v.cast(pl.Date), "holds integers")],
@@ -177,6 +182,7 @@ def test_a_rejected_schema_is_not_a_dead_letter(broker: Broker, column: pl.Expr,
     assert job.progress.records == 0
 
 
+@pytest.mark.long
 @pytest.mark.polars_2
 def test_nested_values_and_nulls_in_the_state_survive_a_restart(broker: Broker) -> None:
     schema = "v long, s struct<a: long>, m map<string, date>, l array<double>"

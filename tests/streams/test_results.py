@@ -16,6 +16,7 @@ pytestmark = pytest.mark.filterwarnings("error:.*value_schema.* has the field")
 HOUR, DAY = 3_600_000, 86_400_000
 
 
+@pytest.mark.long
 def test_each_window_has_its_own_key_and_a_second_job_reads_them(
     broker: Broker, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -115,6 +116,7 @@ def test_the_type_of_a_record(broker: Broker) -> None:
     }
 
 
+@pytest.mark.long
 def test_an_inferred_schema_keeps_the_types_of_records_apart(broker: Broker) -> None:
     with headwater.Producer(broker) as producer, SchemaRegistryClient({"url": broker.schema_registry_url}) as registry:
         for name in ("Paid", "Refunded"):

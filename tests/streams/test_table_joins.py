@@ -80,6 +80,7 @@ def tables(job: streams.Job) -> tuple[streams.Table, streams.Table]:
     return job.table("orders", ORDERS, key="id"), job.table("customers", CUSTOMERS, key="id")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("batch_size", [23, 1000])
 @pytest.mark.parametrize("name", QUERIES)
 def test_results_match_the_current_rows(name: str, batch_size: int) -> None:
@@ -96,6 +97,7 @@ def send(broker: Broker, topic: str, records: pl.DataFrame) -> None:
             producer.produce(topic, value, key=str(record["id"]))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", ["orders", "customers"])
 def test_the_order_of_the_topics_and_restarts_change_nothing(broker: Broker, first: str) -> None:
     def run() -> dict[str, Any]:

@@ -67,6 +67,7 @@ RECOMPUTED = SUBTRACTED | {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("batch_size", "is_compacted"), [(17, False), (1000, False), (17, True)])
 @pytest.mark.parametrize("aggregates", [SUBTRACTED, RECOMPUTED], ids=["subtracted", "recomputed"])
 def test_group_by(batch_size: int, is_compacted: bool, aggregates: dict[str, Any]) -> None:
@@ -79,6 +80,7 @@ def test_group_by(batch_size: int, is_compacted: bool, aggregates: dict[str, Any
     assert_same_rows(result.test(records, current=True), expected)
 
 
+@pytest.mark.long
 def test_other_transformations() -> None:
     (records, rows), source = history(), table(streams.Job("job", batch_size=37))
     twice = source.with_columns(v=pl.concat_list(v, v)).explode("v")
@@ -160,6 +162,7 @@ def current(broker: Broker) -> dict[str, int]:
     return dict(read_current(broker, "out", "k string, v long").rows())
 
 
+@pytest.mark.long
 def test_tombstones_and_state_across_restarts(broker: Broker) -> None:
     job = streams.Job("job", broker)
     rows = table(job, "two")
@@ -180,6 +183,7 @@ def test_tombstones_and_state_across_restarts(broker: Broker) -> None:
     assert job.progress.state_rows == 3
 
 
+@pytest.mark.long
 def test_a_composite_key_and_special_values_across_restarts(broker: Broker) -> None:
     job = streams.Job("job", broker)
     rows = job.table("two", "id long, x double, at timestamp", key=["shop", "id"])
@@ -192,6 +196,7 @@ def test_a_composite_key_and_special_values_across_restarts(broker: Broker) -> N
             assert result.state()["x"].to_list() == [total]
 
 
+@pytest.mark.long
 def test_a_truncation_reaches_all_tasks(broker: Broker) -> None:
     job = streams.Job("job", broker)
     rows = table(job)
@@ -226,6 +231,7 @@ def test_rows_that_retention_has_deleted(broker: Broker, caplog: pytest.LogCaptu
     assert current(broker) == {"a": 2}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("value_format", ["json", "avro"])
 @pytest.mark.parametrize("method", ["stream", "table"])
 def test_changes_without_their_envelope(broker: Broker, method: str, value_format: str) -> None:

@@ -57,6 +57,7 @@ def test_an_instance_that_does_not_close_its_windows(broker: Broker) -> None:
         interrupt_while_waiting(totals(broker)[0], "`catch_up(close_windows=True)` too", close_windows=True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("topic", ["one", "two"])
 def test_an_open_transaction_in_a_stream_or_a_table(broker: Broker, topic: str) -> None:
     job = streams.Job("job", broker)
@@ -82,6 +83,7 @@ def test_an_interrupted_call_closes_no_windows(broker: Broker) -> None:
     assert read(broker, "out", "n long").rows() == [(2,)]
 
 
+@pytest.mark.long
 def test_a_commit_during_an_outage_is_reported_and_can_be_stopped():
     with Broker(config=QUICK_GROUPS) as broker:
         with Producer(broker) as producer:

@@ -50,6 +50,7 @@ def filled(request: pytest.FixtureRequest, broker: headwater.Broker, shared_topi
     return topic
 
 
+@pytest.mark.long
 def test_all_columns(target: Target, filled: str) -> None:
     table = pa.table(headwater.scan(filled, target, value_format="bytes"))
     assert dict(zip(table.schema.names, table.schema.types, strict=True)) == COLUMNS
@@ -128,6 +129,7 @@ def test_requested_view_types(broker: headwater.Broker, filled: str) -> None:
     assert table.column("value").to_pylist() == plain.column("value").to_pylist()
 
 
+@pytest.mark.long
 def test_poll_arrow_in_a_group(target: Target, filled: str) -> None:
     group = f"arrow-{filled}-{type(target).__name__}"
     rows = 0

@@ -117,6 +117,7 @@ def test_a_record_without_a_key_is_bad(broker: Any, topic: str) -> None:
     assert Topic(topic, broker).count(current_state=True, bad_rows="column", value_format="bytes") == 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("moment", ["before the read", "during the read", "in an export"])
 def test_compaction_beyond_the_end_of_a_scan_warns(
     topic: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, moment: str

@@ -119,6 +119,7 @@ def check_mutations(broker, topic, rng, values, **options):
 
 
 # A damaged value can begin like the id of a schema.
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:the values name several schemas", "ignore:the first bytes of some values")
 @pytest.mark.parametrize("seed", range(8))
 def test_avro_equals_fastavro(read, broker, topic, seed):
@@ -230,6 +231,7 @@ def as_row(message):
     return row
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("syntax", "label"), [("proto3", ""), ("proto3", "optional"), ("proto2", "optional")])
 def test_protobuf_equals_protobuf(read, broker, topic, tmp_path, *, syntax, label):
     rng = random.Random(1)
@@ -298,6 +300,7 @@ def proto_message(rng, name, depth):
 
 
 # A damaged timestamp can have nanoseconds.
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:values of .* lose digits", "ignore:the first bytes of some values")
 @pytest.mark.parametrize("seed", range(4))
 def test_generated_messages_equal_protobuf(read, broker, topic, tmp_path, seed):
@@ -357,6 +360,7 @@ def test_a_row_cannot_be_far_larger_than_its_record(read):
     assert "far larger than the record" in rows[1]["__value_error"]
 
 
+@pytest.mark.long
 def test_large_rows_are_spread_over_batches(broker, topic):
     with headwater.Producer(broker) as producer:
         for n in range(7):
@@ -369,6 +373,7 @@ def test_large_rows_are_spread_over_batches(broker, topic):
                 assert [chunk.to_pylist() for chunk in table[name].chunks] == [[0, 1, 2], [3, 4, 5], [6]]
 
 
+@pytest.mark.long
 def test_an_export_limits_the_decoded_size_of_row_groups(broker, topic, tmp_path):
     with headwater.Producer(broker, compression_type="zstd") as producer:
         producer.produce_many(topic, [bytes(500_000)] * 800, partition=0)

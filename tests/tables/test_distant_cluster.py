@@ -46,6 +46,7 @@ def test_round_trips_do_not_grow_with_the_partitions(distant: Any, name: str, tm
     assert trips[1] <= min(trips[0] + 2, ROUND_TRIPS_MAX[name]), trips
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", READS)
 def test_each_record_is_fetched_once(distant: Any, name: str, tmp_path: Path) -> None:
     broker, relay = distant

@@ -55,6 +55,7 @@ def orders(broker, registry, topic):
     return topic
 
 
+@pytest.mark.long
 def test_versions_become_one_table(target, orders):
     assert rows(orders, target, value_format="avro") == ORDERS
     assert rows(orders, target, ["__key", "to.city"], value_format="auto", key_format="avro") == [
@@ -302,6 +303,7 @@ def test_change_events_in_avro(broker, registry, topic):
     assert rows(topic, broker, value_format="avro", envelope="debezium") == [row | {"__op": op} for op in "cd"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("value_format", ["protobuf", "json-schema"])
 def test_all_readers_decode(broker, registry, topic, tmp_path, value_format):
     row = {"n": 3, "tags": ["a"]}

@@ -246,6 +246,7 @@ def test_keys_of_several_versions(broker: Any, topic: str, tmp_path: Path, frame
     assert state("fields", key_format="auto") == [1, 2]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::DeprecationWarning")
 def test_only_an_outage_of_glue_is_retried(write: Any, read: Any, tmp_path: Path, monkeypatch: Any) -> None:
     def fails(expected: type[Exception]) -> None:

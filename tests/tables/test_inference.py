@@ -262,6 +262,7 @@ def test_forms_of_times_and_decimals(broker: headwater.Broker, topic: str, tmp_p
         assert "expected timestamp, got 86400000 (name the unit of the number in the type" in row["__value_error"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("schema", ["price decimal(5, 2), ...", {"price": pa.decimal128(5, 2), ...: ...}])
 @pytest.mark.parametrize("value_format", ["json", "avro"])
 def test_a_schema_can_fix_only_some_fields(broker: Any, topic: str, schema: Any, value_format: Any) -> None:

@@ -45,6 +45,7 @@ def extremes(broker: Any, topic: str, **options: Any) -> Any:
     return headwater.sql(f'SELECT min(x), max(xs[1]) FROM "{topic}"', broker, **options).fetchall()[0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["connect", "avro"])
 def test_the_values_choose_the_decimal(broker: Any, topic: str, tmp_path: Path, kind: str) -> None:
     third = "0.33333333333333333333"

@@ -39,6 +39,7 @@ def scan(broker, topic, **options):
     return pa.table(headwater.scan(topic, broker, **options)).to_pydict()
 
 
+@pytest.mark.long
 def test_records_of_different_types_are_different_rows(broker):
     values = [frame(broker, "paid", PAID) + b"\2", frame(broker, "refunded", REFUNDED) + b"\2", None]
     send(broker, "events", *values)

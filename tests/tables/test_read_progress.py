@@ -44,6 +44,7 @@ def shown(monkeypatch: pytest.MonkeyPatch, work: Callable[[], object], stream: t
     return output.getvalue()
 
 
+@pytest.mark.long
 def test_reads_and_inference_show_a_line_and_remove_it(slow: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_progress, "SILENT_SECONDS", 0)
     monkeypatch.setattr(_progress, "LONG_SECONDS", 0)

@@ -57,6 +57,7 @@ def read_in_every_way(
     yield "export in pandas", pa.table(pd.read_parquet(folder, dtype_backend="pyarrow"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("value_format", ["json", "avro"])
 @pytest.mark.parametrize("seed", SEEDS)
 def test_every_reader_returns_what_was_sent(
@@ -80,6 +81,7 @@ def test_avro_rejects_a_number_that_it_cannot_hold(broker: headwater.Broker, top
         producer.send_arrow(topic, table, value_format="avro")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["to_arrow", "to_pandas", "to_polars"])
 @pytest.mark.parametrize("value_format", ["json", "avro"])
 @pytest.mark.parametrize("seed", SEEDS)

@@ -155,6 +155,7 @@ def test_defaults_of_all_types(subject):
     assert list(subject.rows()[0].values()) == [expected for *_, expected in cases]
 
 
+@pytest.mark.long
 def test_names_that_are_in_use_stay(subject):
     subject.avro(record(field("a")), {"a": 1})
     inferred, stored = pickle.loads(pickle.dumps(subject.scan().value_schema)), source_of(subject.scan()).plan.inference
@@ -223,6 +224,7 @@ def test_a_replaced_type_returns_in_a_union(subject):
         subject.rows()
 
 
+@pytest.mark.long
 def test_several_record_types_in_a_chosen_schema_get_a_warning(subject):
     options = {"value_format": "avro", "value_schema": "n int"}
     subject.send(subject.encoded(CREATED, {"n": 1}, "shop.Created"))
@@ -375,6 +377,7 @@ def test_protobuf_with_extreme_floats(subject):
     assert subject.rows(columns=["n"]) == [{"n": 1}]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "kind", "stored", "texts"),
     [

@@ -570,6 +570,7 @@ def test_serializers_are_not_applied(broker: headwater.Broker, topic: str, read_
     assert [(r.key, r.value) for r in read_all(broker, topic, 1)] == [(b"a", b"b")]
 
 
+@pytest.mark.long
 def test_more_than_the_buffer_holds(target: Target, topic: str) -> None:
     rows = 200_000
     table = pa.table({"k": pc.cast(pa.array(range(rows)), pa.string()), "v": ["x" * 100] * rows})

@@ -21,6 +21,7 @@ def send(target: Any, topic: str, *values: str) -> None:
             producer.produce(topic, value, key=str(at), partition=at, timestamp=1000 + at)
 
 
+@pytest.mark.long
 def test_a_process_pool_shares_the_partitions(broker: Any, topic: str, tmp_path: Path) -> None:
     send(broker, topic, '{"n": 1}', '{"n": 1.5}', '{"other": "x"}')
     headwater.export(topic, broker, tmp_path, value_format="json")

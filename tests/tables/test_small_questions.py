@@ -77,6 +77,7 @@ def condition_with_grace(topic: str, address: str, _: int) -> None:
     assert numbers(opened(topic, address, grace=10).restrict(where)) == [*range(100, 200)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("question", [newest_rows, range_with_grace, condition_with_grace])
 def test_ten_times_the_records_cost_no_more_bytes(
     distant: Any, topics: dict[int, str], question: Callable[[str, str, int], None]

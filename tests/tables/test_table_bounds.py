@@ -62,6 +62,7 @@ def read(request: pytest.FixtureRequest, target: Target, topic: str, tmp_path: P
     return scan if request.param == "scan" else export
 
 
+@pytest.mark.long
 def test_time_ranges_match_duckdb(broker: headwater.Broker, topic: str, read: Read) -> None:
     choose = random.Random(1)
     with headwater.Producer(broker, batch_size=400, compression_type="lz4") as producer:
@@ -77,6 +78,7 @@ def test_time_ranges_match_duckdb(broker: headwater.Broker, topic: str, read: Re
         assert read(start=start, end=end)[0] == expected, (start, end)
 
 
+@pytest.mark.long
 def test_forms_of_times(broker: headwater.Broker, topic: str, read: Read) -> None:
     with headwater.Producer(broker) as producer:
         for time in (MARCH_1 + DAY, MARCH_1, MARCH_1 + DAY):
@@ -91,6 +93,7 @@ def test_forms_of_times(broker: headwater.Broker, topic: str, read: Read) -> Non
     assert read(end=just_after) == ([(0, 1)], {0: 0, 1: 0, 2: 0})
 
 
+@pytest.mark.long
 def test_a_next_run_continues(broker: headwater.Broker, topic: str, read: Read) -> None:
     produce(broker, topic, 2)
     rows, ends = read()
@@ -188,6 +191,7 @@ def transactions(broker: headwater.Broker, topic: str) -> headwater.Producer:
     return producer
 
 
+@pytest.mark.long
 def test_tables_hold_committed_records(broker: headwater.Broker, target: Target, topic: str, read: Read) -> None:
     with transactions(broker, topic) as producer:
         assert read() == ([(0, 0), (0, 4)], {0: 6, 1: 0, 2: 0})
@@ -208,6 +212,7 @@ def test_tables_hold_committed_records(broker: headwater.Broker, target: Target,
     assert read(start=ends)[0] == [(0, 6), (0, 7)]
 
 
+@pytest.mark.long
 def test_the_command_has_the_same_rules(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
     def export(*arguments: str) -> subprocess.CompletedProcess[str]:
         return command(broker, "export", topic, "--to", tmp_path / "out", "--overwrite", *arguments)

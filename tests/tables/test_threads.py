@@ -62,6 +62,7 @@ def observed(read: Any, threads: int) -> tuple[Any, list[str]]:
     return result, [str(each.message) for each in caught]
 
 
+@pytest.mark.long
 def test_rows_warnings_and_the_first_error(target: Any, filled: Any) -> None:
     topic, options = Topic(filled[0], target), filled[1]
     for bad_rows in ("column", "fail"):
@@ -73,6 +74,7 @@ def test_rows_warnings_and_the_first_error(target: Any, filled: Any) -> None:
         assert "offset 9000" in first[0] if bad_rows == "fail" else len(first[0]) == COUNT + 2
 
 
+@pytest.mark.long
 def test_unselected_fields_change_no_value(broker: Any, filled: Any) -> None:
     topic, options = Topic(filled[0], broker), filled[1] | {"bad_rows": "column"}
     whole = topic.to_arrow(**options)
@@ -82,6 +84,7 @@ def test_unselected_fields_change_no_value(broker: Any, filled: Any) -> None:
         )
 
 
+@pytest.mark.long
 def test_queries_and_exports(broker: Any, filled: Any, tmp_path: Path) -> None:
     topic, options = filled[0], filled[1] | {"bad_rows": "column"}
     expected = Topic(topic, broker).to_arrow(**options, threads=1).select(["n", "xs", "__offset"]).to_pylist()
@@ -95,6 +98,7 @@ def test_queries_and_exports(broker: Any, filled: Any, tmp_path: Path) -> None:
     assert headwater.export(topic, broker, folder, threads=3, progress=False).records == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("value_format", ["json", "avro"])
 def test_sent_records(broker: Any, value_format: str) -> None:
     table, sent = pa.Table.from_pylist(list(map(row, range(COUNT)))), []
@@ -145,6 +149,7 @@ def test_a_scan_needs_the_gil_only_at_its_ends(broker: Any, filled: Any) -> None
     assert table["text"].num_chunks >= 1000 > 10 * switches
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("filled", ["json"], indirect=True)
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
 def test_a_forked_child_has_its_own_threads(broker: Any, filled: Any) -> None:

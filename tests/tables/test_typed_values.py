@@ -93,6 +93,7 @@ SCHEMAS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("schema", SCHEMAS.values(), ids=SCHEMAS.keys())
 def test_typed_columns_replace_the_value(target: Target, flights: str, schema: Any) -> None:
     table = pa.table(headwater.scan(flights, target, value_format="json", value_schema=schema))

@@ -152,6 +152,7 @@ def test_the_summary_compares_the_largest_size_with_the_smallest(
     assert "|  | 3 nodes | 6 nodes | 24 nodes |" in page
 
 
+@pytest.mark.long
 @pytest.mark.linux("/proc and posix_fadvise")
 def test_the_storage_benchmark_measures_each_size(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(storage, "SPARE_BYTES", 0)
@@ -186,6 +187,7 @@ def test_latency_counts_the_records_that_were_due_during_the_work() -> None:
     assert row == "| nothing | 1.0 / 500.0 / 7000 (1.0 s) |"
 
 
+@pytest.mark.long
 @pytest.mark.linux("/proc and posix_fadvise")
 def test_the_latency_cases_wait_until_the_space_is_free(tmp_path: Path) -> None:
     with Server(tmp_path / "node1", *latency.SETTINGS) as node:

@@ -48,6 +48,7 @@ def test_an_unsafe_command_is_found(text: str) -> None:
     assert unsafe_commands(text)
 
 
+@pytest.mark.long
 def test_no_command_asks_pypi_for_headwater() -> None:
     paths = [*REPOSITORY.iterdir(), *(path for folder in FOLDERS for path in (REPOSITORY / folder).rglob("*"))]
     found = {}

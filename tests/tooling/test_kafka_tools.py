@@ -56,6 +56,7 @@ def error(process: subprocess.Popen[str]) -> str:
     return errors
 
 
+@pytest.mark.long
 def test_topics_waits_longer_than_our_commands_but_not_forever(start: Start, server: Server) -> None:
     host, port = server.listen.split(":")
     with socket.create_server((host, int(port))) as early:
@@ -83,6 +84,7 @@ def test_topics_alters_and_deletes_what_matches(start: Start, server: Server) ->
         assert output(start("cluster cluster-id")) == f"Cluster ID: {admin.describe_cluster().cluster_id}\n"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
@@ -101,6 +103,7 @@ def test_no_option_is_ignored(start: Start, line: str, expected: str) -> None:
     assert expected in error(start(line))
 
 
+@pytest.mark.long
 def test_the_console_clients(start: Start, server: Server, tmp_path: Path) -> None:
     with server:
         early = start("console-consumer --topic a")
@@ -123,6 +126,7 @@ def test_the_console_clients(start: Start, server: Server, tmp_path: Path) -> No
         assert [output(start(f"{member} --timeout-ms 600000")) for _ in range(2)] == ["one\n", "t:wo\n"]
 
 
+@pytest.mark.long
 def test_consumer_groups_are_described_reset_and_deleted(start: Start, server: Server) -> None:
     with server, Admin(server.bootstrap) as admin:
         admin.create_topic("a", partitions=2)
@@ -146,6 +150,7 @@ def test_consumer_groups_are_described_reset_and_deleted(start: Start, server: S
         assert admin.list_groups() == []
 
 
+@pytest.mark.long
 def test_configs_are_changed_and_described(start: Start, server: Server) -> None:
     def alter(entity: str, changes: str) -> list[str]:
         output(start(f"configs --alter {entity} {changes}"))

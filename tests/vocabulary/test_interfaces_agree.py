@@ -36,6 +36,7 @@ def fill(broker: headwater.Broker, topic: str) -> None:
         producer.produce_many(topic, list("xy"), partition=1, timestamps=[1000, 1004])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("start", "end", "expected"),
     [
@@ -133,6 +134,7 @@ def test_bad_rows(broker: headwater.Broker, topic: str) -> None:
         assert all("unknown schema id 9" in answer.text for answer in answers)
 
 
+@pytest.mark.long
 def test_a_query_prints_json_like_other_commands(broker: headwater.Broker) -> None:
     assert json.loads(command(broker, "sql", "SELECT 1 AS n", "--json").stdout) == {"n": 1}
 
@@ -147,6 +149,7 @@ def test_hints_have_their_own_line(broker: headwater.Broker) -> None:
     assert caught.value.hint is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("url", ["http://ann:hunter2@127.0.0.1:1", "ann:hunter2@host", "http://ann:hunter2,/x@host"])
 def test_the_password_of_a_registry_is_never_shown(broker: headwater.Broker, topic: str, url: str) -> None:
     with headwater.Producer(broker) as producer, pytest.raises(headwater.HeadwaterError, match="registry") as caught:

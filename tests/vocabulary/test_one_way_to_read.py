@@ -185,6 +185,7 @@ def compare(case: Case, options: dict[str, Any], readers: dict[str, Callable[[Ca
             assert comparable(read(case, options)) == rows, (name, options)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [3, pytest.param(30, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("kind", KINDS)
 def test_all_readers_agree(broker: headwater.Broker, topic: str, tmp_path: Path, kind: str, count: int) -> None:
@@ -193,6 +194,7 @@ def test_all_readers_agree(broker: headwater.Broker, topic: str, tmp_path: Path,
         compare(case, options, READERS)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "kind", [kind if kind == "debezium" else pytest.param(kind, marks=pytest.mark.slow) for kind in KINDS]
 )
@@ -202,6 +204,7 @@ def test_the_commands_agree(broker: headwater.Broker, topic: str, tmp_path: Path
         compare(case, options, COMMANDS)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [{}, {"value_format": None, "envelope": None}, {"value_format": "json"}], ids=str)
 @pytest.mark.parametrize("kind", ["connect", "debezium", "flat"])
 def test_jobs_and_sinks_agree(broker: headwater.Broker, topic: str, tmp_path: Path, kind: str, options: Any) -> None:
@@ -271,6 +274,7 @@ def test_a_consumer_reads_each_topic_in_its_own_format(broker: headwater.Broker,
     assert [row["n"] for row in plain] == list(range(RECORDS))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("values", "problem", "ways_on"),
     [

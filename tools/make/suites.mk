@@ -3,21 +3,26 @@
 # Each target `run-NAME` is a suite. tools/scripts/suites runs them in order and prints a summary.
 SUITES := $(PY) tools/scripts/suites
 OWN_SUITES := rust rust-docs python stubs
+# The same tests in two parts.
+QUICK_SUITES := quick-rust rust-docs quick-python stubs
+LONG_SUITES := long-rust long-python
 EXTERNAL_SUITES := kafka-messages s3-bucket external network spark notebooks
 SLOW_SUITES := fuzz-targets seeds year broken-links slow slow-network slow-spark spark-3.5 spark-4.0.5 spark-4.3.0
 SLOW_SUITES += rust-example containers
 PLATFORM_SUITES := windows-rust windows windows-spark windows-notebooks macos like-macos aarch64 install
-NOT_IN_TEST := `make test-all` adds the tests that need other software: Apache Kafka, the Java and Go clients, kcat, \
-Spark, Chromium, PostgreSQL, S3, MQTT, Prometheus, network namespaces, and the notebooks.
+NOT_IN_TEST := `make test-all` adds the long tests, and those that need other software: Apache Kafka, the Java and Go \
+clients, kcat, Spark, Chromium, PostgreSQL, S3, MQTT, Prometheus, network namespaces, and the notebooks.
 
-.PHONY: test-rust test-python test-external test-platforms test-containers
-# The Rust tests of `make test`, or those of a nextest filter: ONLY='package(headwater-log)'.
+.PHONY: test-rust test-python test-long test-external test-platforms test-containers
+# The quick and the long Rust tests, or those of a nextest filter: ONLY='package(headwater-log)'.
 test-rust: .venv/tools.stamp build-rust-tests
 	@$(SUITES) rust
-# The Python tests of `make test`, or those of a pytest expression: ONLY=streams.
+# The quick and the long Python tests, or those of a pytest expression: ONLY=streams.
 test-python: .venv/tools.stamp .venv/dev.stamp
 	@$(SUITES) python
-# Only what `make test-all` adds to `make test`.
+# The two parts that `make test-all` adds to `make test`.
+test-long: test-setup
+	@$(SUITES) $(LONG_SUITES)
 test-external: external-setup
 	@$(SUITES) $(EXTERNAL_SUITES)
 # The part of `make test-slow` for Windows, macOS, Linux on Arm and `pip install`.
@@ -45,15 +50,27 @@ PYTEST := env PYTHONHASHSEED=0 $(PY) -m pytest $(REPORT)
 WORKERS ?= 7
 MOST_TESTS := tests --ignore tests/containers --ignore tests/network --ignore tests/spark --dist loadfile \
 --ignore tests/platforms/test_aarch64.py --ignore tests/platforms/test_install.py
+# Rust has no markers, so this names the long tests: simulations of faults, and exhaustive comparisons.
+FAULTY_CLUSTERS := broken_links|damage|full_disks|isolated_brokers|queues|restored_backups|silent_brokers|unfit_nodes|voters|year
+LONG_RUST_TESTS := test(/^cluster::($(FAULTY_CLUSTERS))::/) | test(/^(invariants|backup::faults|threads)::/) \
+| test(/any_faults|the_same_seed|at_every_step|every_operation|a_million|agrees?_with/)
 SPARK_TESTS := tests/spark --timeout 300 --dist loadfile --numprocesses 2
 
-.PHONY: $(addprefix run-,$(OWN_SUITES) $(EXTERNAL_SUITES) $(SLOW_SUITES) $(PLATFORM_SUITES))
+.PHONY: $(addprefix run-,$(OWN_SUITES) $(QUICK_SUITES) $(LONG_SUITES) $(EXTERNAL_SUITES) $(SLOW_SUITES) $(PLATFORM_SUITES))
 run-rust:
 	@tools/scripts/with-server $(NEXTEST) $(if $(CRATES),--filterset '$(CRATES)' --no-tests pass)$(if $(ONLY), --filterset '$(ONLY)')
+run-quick-rust:
+	@tools/scripts/with-server $(NEXTEST) --filterset 'not ($(LONG_RUST_TESTS))'
+run-long-rust:
+	@tools/scripts/with-server $(NEXTEST) --filterset '$(LONG_RUST_TESTS)'
 run-rust-docs:
 	@tools/scripts/quietly cargo test $(RUST_TESTS) --doc
 run-python:
 	@$(PYTEST) $(MOST_TESTS) --numprocesses $(WORKERS) -m "not slow and not external" -k '$(ONLY)'
+run-quick-python:
+	@$(PYTEST) $(MOST_TESTS) --numprocesses $(WORKERS) -m "not slow and not external and not long"
+run-long-python:
+	@$(PYTEST) $(MOST_TESTS) --numprocesses $(WORKERS) -m "not slow and not external and long"
 run-stubs:
 	@$(PY) -m mypy.stubtest headwater --mypy-config-file python/stubtest.ini --allowlist python/stubtest-allow.txt
 
