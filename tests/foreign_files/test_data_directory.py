@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import os
 import shutil
+import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import headwater
@@ -138,6 +141,20 @@ def test_nor_does_a_topic_that_is_created_automatically(tmp_path: Path) -> None:
             send(broker, "week")
         assert broker.topics == []
     foreign.check()
+
+
+def test_producers_that_create_a_topic_together_do_not_take_its_folders_for_the_users() -> None:
+    def create_topics(broker: headwater.Broker, delay: float) -> None:
+        with headwater.Producer(broker) as producer:
+            for number in range(10):
+                together.wait()
+                time.sleep(delay)
+                producer.send(f"topic-{number}", "value").result()
+
+    delays = [0.0005 * step for step in range(8)]
+    together = threading.Barrier(len(delays), timeout=60)
+    with headwater.Broker(config={"num.partitions": 20}) as broker, ThreadPoolExecutor(len(delays)) as pool:
+        list(pool.map(partial(create_topics, broker), delays))
 
 
 def test_an_empty_folder_of_the_user_is_taken_too(tmp_path: Path) -> None:

@@ -45,7 +45,7 @@ pub(crate) async fn handle(
             Occurrence::Only if mutations.admit(added(&topic.name, topic.count)) => {
                 let count = added(&topic.name, topic.count);
                 if count > 0
-                    && let Some(reason) = taken.conflict(&image, &topic.name, topic.count as usize)
+                    && let Some(reason) = taken.conflict(&topic.name)
                 {
                     mutations.refund(count);
                     results.push(result(topic.name, ErrorCode::PolicyViolation, Some(reason)));

@@ -48,9 +48,8 @@ pub(crate) async fn handle(
                 let new = new_topic(config, topic);
                 if !mutations.admit(new.partition_count()) {
                     results.push(rejected(&topic.name, ErrorCode::ThrottlingQuotaExceeded, None));
-                } else if let image = controller.image()
-                    && image.topics.by_name(&new.name).is_none()
-                    && let Some(reason) = taken.conflict(&image, &new.name, new.partition_count())
+                } else if controller.image().topics.by_name(&new.name).is_none()
+                    && let Some(reason) = taken.conflict(&new.name)
                 {
                     mutations.refund(new.partition_count());
                     results.push(rejected(&topic.name, ErrorCode::PolicyViolation, Some(reason)));
@@ -122,15 +121,20 @@ impl TakenNames {
         // An invalid name can be a path that leads out of the data directory.
         let valid = topics.into_iter().filter(|(name, _)| check_topic_name(name).is_ok());
         let valid = valid.map(|(name, count)| (name.to_owned(), count)).collect();
-        Self(partitions.log_dir.taken_names(valid).await)
+        let mut taken = partitions.log_dir.taken_names(valid).await;
+        // Another request may have created the partition meanwhile, and its unfinished folder looks like one of the
+        // user. A partition is in the metadata before it gets a folder, so the metadata must be read after the folders.
+        let image = controller.image();
+        let exists = |name: &TopicPartition| {
+            image.topics.by_name(&name.topic).and_then(|topic| topic.partition(name.partition)).is_some()
+        };
+        taken.retain(|(name, _)| !exists(name));
+        Self(taken)
     }
 
-    /// Returns why `topic` cannot get `count` partitions, of which those in `image` exist.
-    pub(super) fn conflict(&self, image: &MetadataImage, topic: &str, count: usize) -> Option<String> {
-        let new = image.topics.by_name(topic).map_or(0, |known| known.partitions.len())..count;
-        let is_new =
-            |taken: &TopicPartition| &*taken.topic == topic && new.contains(&(taken.partition as usize));
-        self.0.iter().find(|(taken, _)| is_new(taken)).map(|(_, error)| error.to_string())
+    /// Returns why `topic` cannot get its new partitions.
+    pub(super) fn conflict(&self, topic: &str) -> Option<String> {
+        self.0.iter().find(|(taken, _)| &*taken.topic == topic).map(|(_, error)| error.to_string())
     }
 }
 

@@ -135,7 +135,7 @@ async fn create_missing<'a>(
             rejected.insert(name, ErrorCode::TopicAuthorizationFailed);
         } else if check_topic_name(name).is_err() {
             rejected.insert(name, ErrorCode::InvalidTopicException);
-        } else if let Some(reason) = taken.conflict(&image, name, config.count("num.partitions")) {
+        } else if let Some(reason) = taken.conflict(name) {
             tracing::warn!(topic = name, reason, "cannot create topic");
             rejected.insert(name, ErrorCode::PolicyViolation);
         } else if create && mutations.admit(config.count("num.partitions")) {
