@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import os
 import shutil
-import threading
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 
 import headwater
@@ -18,6 +15,7 @@ from headwater.testing import wait_for_records
 from support import server
 from support.foreign_files import LITTER, WORK, ForeignFiles, content_of
 from support.server import Server
+from support.wire import Connection
 
 LIKE_OURS = (
     ".lock",
@@ -143,18 +141,28 @@ def test_nor_does_a_topic_that_is_created_automatically(tmp_path: Path) -> None:
     foreign.check()
 
 
-def test_producers_that_create_a_topic_together_do_not_take_its_folders_for_the_users() -> None:
-    def create_topics(broker: headwater.Broker, delay: float) -> None:
-        with headwater.Producer(broker) as producer:
-            for number in range(10):
-                together.wait()
-                time.sleep(delay)
-                producer.send(f"topic-{number}", "value").result()
+@pytest.mark.long
+def test_a_folder_that_another_request_is_creating_is_not_one_of_the_user(tmp_path: Path) -> None:
+    # A request that also checks the folders of these topics reaches the new one while the other request creates it.
+    blocked = [f"blocked{number}" for number in range(19)]
+    for topic in blocked:
+        (tmp_path / f"{topic}-0").mkdir()
 
-    delays = [0.0005 * step for step in range(8)]
-    together = threading.Barrier(len(delays), timeout=60)
-    with headwater.Broker(config={"num.partitions": 20}) as broker, ThreadPoolExecutor(len(delays)) as pool:
-        list(pool.map(partial(create_topics, broker), delays))
+    def request(connection: Connection, topics: list[str]) -> None:
+        named = [{"name": topic} for topic in topics]
+        connection.write_frame(connection.encode("Metadata", 9, topics=named, allow_auto_topic_creation=True))
+
+    with (
+        headwater.Broker(tmp_path, config={"num.partitions": 50}) as broker,
+        Connection(str(broker.bootstrap_servers)) as slow,
+        Connection(str(broker.bootstrap_servers)) as quick,
+    ):
+        for topic in (f"new{number}" for number in range(20)):
+            request(slow, [*blocked, topic])
+            request(quick, [topic])
+            for connection in (slow, quick):
+                errors = {each["name"]: each["error_code"] for each in connection.receive("Metadata", 9)["topics"]}
+                assert errors[topic] != "POLICY_VIOLATION"
 
 
 def test_an_empty_folder_of_the_user_is_taken_too(tmp_path: Path) -> None:
