@@ -17,13 +17,15 @@ pytestmark = pytest.mark.strict_warnings
 
 # The marker of a page whose code contains this text.
 MARKERS = {"curl ": pytest.mark.external, ".isolate(": pytest.mark.linux("Cluster.isolate")}
-PAGES = [
-    pytest.param(
-        page, marks=[mark for text, mark in MARKERS.items() if any(text in one.code for one in snippets(page))]
-    )
-    for page in pages()
-    if not needs_spark(page)
-]
+
+
+def markers_of(page: Path) -> list[pytest.MarkDecorator]:
+    markers = [mark for text, mark in MARKERS.items() if any(text in one.code for one in snippets(page))]
+    is_for_beginners = page.parent in (ROOT, ROOT / "docs/start")
+    return markers if is_for_beginners else [*markers, pytest.mark.long]
+
+
+PAGES = [pytest.param(page, marks=markers_of(page)) for page in pages() if not needs_spark(page)]
 PROGRAMS = [path for path in sorted(EXAMPLES.glob("*.py")) if not (path.name.startswith("test_") or needs_spark(path))]
 
 # 50 partitions each by default, whose files would take most of the time of a small example.
@@ -46,15 +48,7 @@ def _small_brokers_in_an_empty_directory(monkeypatch: pytest.MonkeyPatch, tmp_pa
     monkeypatch.chdir(tmp_path)
 
 
-def is_for_beginners(page: Path) -> bool:
-    return page.parent in (ROOT, ROOT / "docs/start")
-
-
-@pytest.mark.parametrize(
-    "page",
-    [page if is_for_beginners(page) else pytest.param(page, marks=pytest.mark.long) for page in PAGES],
-    ids=lambda page: str(page.relative_to(ROOT)),
-)
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_page(page: Path) -> None:
     if not any(port in page.read_text() for port in (":9092", ":8082")):
         run_page(page)
