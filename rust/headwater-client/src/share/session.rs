@@ -39,6 +39,8 @@ const LOCK_DURATION_MIN: Duration = Duration::from_millis(100);
 const WAIT_WITH_LOCKS_MAX: Duration = Duration::from_millis(50);
 /// How long the records of a cancelled poll are kept for the next one.
 const UNCLAIMED_MAX: Duration = Duration::from_secs(30);
+/// How often a busy consumer announces itself to a broker from which it is not fetching.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The request of a poll.
 pub(super) struct Fetch {
@@ -66,6 +68,7 @@ struct Session {
     held: BTreeMap<Key, Held>,
     departures: Departures,
     lock_duration: Duration,
+    announce_at: Instant,
     decided: Arc<Notify>,
 }
 
@@ -100,6 +103,7 @@ fn start(shared: &Arc<Shared>, node: i32) -> Handle {
         held: BTreeMap::new(),
         departures: Departures::default(),
         lock_duration: LOCK_DURATION_MIN,
+        announce_at: shared.client.env().now() + ANNOUNCE_INTERVAL,
         decided: Arc::default(),
     };
     shared.client.env().spawn(
@@ -153,6 +157,12 @@ impl Session {
                 () = sleep_until_some(due_at) => {
                     let now = self.now();
                     shared.state.lock().ready.retain(|record| now < record.acquired_at + UNCLAIMED_MAX);
+                }
+                () = tokio::time::sleep_until(self.announce_at) => {
+                    if let Err(error) = self.announce().await {
+                        self.end(&error);
+                    }
+                    self.announce_at = self.now() + ANNOUNCE_INTERVAL;
                 }
             }
         }
@@ -212,18 +222,46 @@ impl Session {
         Ok(())
     }
 
-    /// Opens the session without acquiring records.
-    async fn open(&mut self) -> Result<(), ClientError> {
+    /// Tells the broker that this consumer is working, and will fetch its partitions afterwards.
+    ///
+    /// Headwater saves last deliveries for healthy members, but a broker only knows those that send it requests. Without
+    /// this one, it would give them to a broken worker while the others have long tasks from other brokers.
+    async fn announce(&mut self) -> Result<(), ClientError> {
+        if !self.shared.tasks.is_busy() || !self.shared.state.lock().setup.saves_last_deliveries {
+            return Ok(());
+        }
+        // The next poll reports this error.
+        let Ok((leaders, _)) = self.shared.leaders() else { return Ok(()) };
+        match leaders.get(&self.node) {
+            Some(partitions) => self.fetch_nothing(partitions).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Opens or continues the session with these partitions, without acquiring records.
+    async fn fetch_nothing(&mut self, partitions: &Partitions) -> Result<(), ClientError> {
         self.connect().await?;
-        let response = self.send(self.empty_fetch(), Duration::ZERO).await?;
+        let request = self.set_partitions(partitions);
+        let response = self.send(request, Duration::ZERO).await?;
         ClientError::check_with(response.error_code, response.error_message.as_deref(), || self.subject())
     }
 
-    fn empty_fetch(&self) -> ShareFetchRequest {
+    /// Replaces the partitions of the session. Returns the request that tells the broker, and asks for no records.
+    fn set_partitions(&mut self, partitions: &Partitions) -> ShareFetchRequest {
+        let before = std::mem::replace(&mut self.partitions, partitions.keys().copied().collect());
+        let added = self.partitions.difference(&before).map(|&(topic_id, partition_index)| {
+            (topic_id, FetchPartition { partition_index, acknowledgement_batches: Vec::new() })
+        });
+        let removed = before.difference(&self.partitions).copied();
         ShareFetchRequest {
             group_id: Some(Str::from(&self.shared.config.group_id)),
             member_id: Some(self.shared.member_id.clone()),
             share_session_epoch: self.epoch,
+            topics: by_topic(added, |topic_id, partitions| FetchTopic { topic_id, partitions }),
+            forgotten_topics_data: by_topic(removed, |topic_id, partitions| ForgottenTopic {
+                topic_id,
+                partitions,
+            }),
             ..Default::default()
         }
     }
@@ -235,10 +273,6 @@ impl Session {
             return Ok(Found::Error);
         }
         let wait = if self.held.is_empty() { fetch.wait } else { fetch.wait.min(WAIT_WITH_LOCKS_MAX) };
-        let wanted: BTreeSet<PartitionId> = fetch.partitions.keys().copied().collect();
-        let added = wanted.difference(&self.partitions).map(|&(topic_id, partition_index)| {
-            (topic_id, FetchPartition { partition_index, acknowledgement_batches: Vec::new() })
-        });
         let request = ShareFetchRequest {
             max_wait_ms: wait.as_micros().div_ceil(1000) as i32,
             min_bytes: 1,
@@ -247,15 +281,10 @@ impl Session {
             batch_size: fetch.records_max,
             share_acquire_mode: RECORD_LIMIT,
             is_busy: self.shared.tasks.is_busy(),
-            topics: by_topic(added, |topic_id, partitions| FetchTopic { topic_id, partitions }),
-            forgotten_topics_data: by_topic(
-                self.partitions.difference(&wanted).copied(),
-                |topic_id, partitions| ForgottenTopic { topic_id, partitions },
-            ),
-            ..self.empty_fetch()
+            ..self.set_partitions(&fetch.partitions)
         };
-        self.partitions = wanted;
         let response = self.send(request, wait).await?;
+        self.announce_at = self.now() + ANNOUNCE_INTERVAL;
         ClientError::check_with(response.error_code, response.error_message.as_deref(), || self.subject())?;
         self.set_lock_duration(response.acquisition_lock_timeout_ms);
         let (mut state, retries) = (self.shared.state.lock(), response.retries.as_ref());
@@ -382,7 +411,7 @@ impl Session {
 
     async fn acknowledge(&mut self, mut due: Due) -> Result<(), ClientError> {
         if self.epoch == 0 {
-            Box::pin(self.open()).await?;
+            Box::pin(self.fetch_nothing(&Partitions::new())).await?;
         }
         let (request, sent_at) = (self.acknowledge_request(&due), self.now());
         let response = self.send(request, Duration::ZERO).await?;

@@ -47,6 +47,8 @@ pub(super) struct Setup {
     /// Why the group has no dead-letter topic, until the user is warned.
     lacks_dead_letters: Option<String>,
     is_new: bool,
+    /// Whether the brokers keep last deliveries from broken workers, as Headwater does for a group with a back-off.
+    pub(super) saves_last_deliveries: bool,
 }
 
 impl Setup {
@@ -55,6 +57,7 @@ impl Setup {
         if let Some(retries) = reported {
             self.delivery_limit = Some(retries.delivery_count_limit);
             self.lacks_backoff &= !retries.has_backoff;
+            self.saves_last_deliveries = retries.has_backoff;
             self.lacks_dead_letters.take_if(|_| retries.has_dead_letters);
         }
         let is_new = std::mem::take(&mut self.is_new);
@@ -116,10 +119,10 @@ pub(super) async fn prepare(shared: &Shared) -> Result<(), ClientError> {
     let mut missing_start =
         (age == Age::Missing && config.auto_offset_reset != AutoOffsetReset::Latest).then(|| config.start());
     let mut setup = Setup {
-        delivery_limit: None,
         lacks_backoff: true,
         lacks_dead_letters: Some("this user may not change the configs of the group".into()),
         is_new: age != Age::Used,
+        ..Setup::default()
     };
     match configure(&admin, group, &mut missing_start, &mut setup).await {
         Err(error) if error.is_authorization() || error.is(ErrorCode::PolicyViolation) => {}

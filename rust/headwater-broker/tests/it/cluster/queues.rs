@@ -185,6 +185,19 @@ fn a_worker_that_keeps_crashing_leaves_last_deliveries_to_the_good_ones() {
 }
 
 #[test]
+fn last_deliveries_wait_for_a_worker_that_is_busy_with_a_task_of_another_node() {
+    run(|it| {
+        Box::pin(async move {
+            it.add(0..3).await;
+            // Its first task takes longer than all back-offs of the other two.
+            let good = supervise(&it, 100 * SECOND, |_| false);
+            let broken = supervise(&it, Duration::ZERO, |_| true);
+            assert_eq!(it.finish_with(async { tokio::join!(good, broken) }).await, [0; 3]);
+        })
+    });
+}
+
+#[test]
 fn a_task_that_kills_every_worker_is_given_up() {
     run(|it| {
         Box::pin(async move {
