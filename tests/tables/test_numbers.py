@@ -89,7 +89,7 @@ def test_a_number_that_a_table_cannot_hold_is_a_bad_row(broker: Any, topic: str,
 def test_json_numbers_without_an_exact_type_are_rounded(broker: Any, topic: str) -> None:
     with headwater.Producer(broker) as producer:
         producer.produce_many(topic, ['{"x":9007199254740993}', '{"x":1e300}'], partition=0)
-    with pytest.warns(RuntimeWarning, match="`x`, so they are rounded to `double`"):
+    with pytest.warns(RuntimeWarning, match="`x` in .*, so they are rounded to `double`"):
         assert headwater.scan(topic, broker).to_arrow()["x"].to_pylist() == [2.0**53, 1e300]
 
 

@@ -134,7 +134,7 @@ def test_an_export_warns_if_a_chosen_name_gets_another_number(subject, tmp_path,
 def test_versions_without_a_common_type_warn(subject, old, text):
     subject.protobuf(old, b"\x08\x01")
     subject.protobuf("int32 a = 1;", b"\x08\x05")
-    with pytest.warns(RuntimeWarning, match="`a`, so they are read as text"):
+    with pytest.warns(RuntimeWarning, match="`a` in .*, so they are read as text"):
         assert subject.rows() == [{"a": text}, {"a": "5"}]
 
 

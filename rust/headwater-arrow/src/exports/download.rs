@@ -151,7 +151,7 @@ impl Download {
                     &mut *source,
                     &mut ReadCache::default(),
                 )?;
-                warnings.extend(table.warnings(&inferred));
+                warnings.extend(table.warnings(&source.topic().name, &inferred));
                 table.inferred(&inferred, table.coverage())?
             }
         };

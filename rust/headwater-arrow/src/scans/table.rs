@@ -300,8 +300,9 @@ impl Table {
         let mut earlier = self.earlier();
         let mut own = inferred.clone();
         own.bad -= std::mem::take(&mut earlier.bad);
-        let reported = self.options.warnings(&earlier);
-        self.options.warnings(&own).into_iter().filter(|warning| !reported.contains(warning)).collect()
+        let topic = self.records.topic();
+        let reported = self.options.warnings(topic, &earlier);
+        self.options.warnings(topic, &own).into_iter().filter(|warning| !reported.contains(warning)).collect()
     }
 }
 

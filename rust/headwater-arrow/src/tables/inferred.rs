@@ -241,13 +241,14 @@ impl Inferred {
     }
 
     /// Returns the sentences for the user about the fields whose values no type holds.
-    pub(crate) fn mixed_warnings(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn mixed_warnings(&self, topic: &str) -> impl Iterator<Item = String> {
         let warning = |wanted: fn(&Shape) -> bool, consequence: &str| {
             let mut paths = Vec::new();
             self.fields.find_paths("", wanted, &mut paths);
             self.key.find_paths("", wanted, &mut paths);
             let fields = listed(&paths, ", ");
-            (!paths.is_empty()).then(|| format!("no type holds all values of {fields}, so {consequence}"))
+            (!paths.is_empty())
+                .then(|| format!("no type holds all values of {fields} in `{topic}`, so {consequence}"))
         };
         let text = warning(
             |shape| shape.is_mixed() && *shape != Shape::Json,

@@ -205,7 +205,7 @@ impl TableOptions {
     }
 
     /// Returns what the user must know about a table with inferred fields, as sentences.
-    pub fn warnings(&self, inferred: &Inferred) -> Vec<String> {
+    pub fn warnings(&self, topic: &str, inferred: &Inferred) -> Vec<String> {
         let Decoding { key, envelope, .. } = &self.decoding;
         let is_plain =
             !self.decoding.uses_registry() && key.is_none() && !envelope.is_some_and(Envelope::is_opened);
@@ -233,7 +233,7 @@ impl TableOptions {
         bad.into_iter()
             .chain(wrapped)
             .chain(inferred.absent_warnings())
-            .chain(inferred.mixed_warnings())
+            .chain(inferred.mixed_warnings(topic))
             .collect()
     }
 

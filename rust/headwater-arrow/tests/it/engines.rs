@@ -90,7 +90,8 @@ impl Engine<'_> {
                 &mut read_cache,
             )?;
         }
-        (outcome.schema, outcome.warnings) = (inferred.summary(table.coverage()), table.warnings(&inferred));
+        outcome.schema = inferred.summary(table.coverage());
+        outcome.warnings = table.warnings("events", &inferred);
         let projection = table.inferred(&inferred, table.coverage())?;
         let mut scan = Scan::after(ScanPlan { projection, ..plan }, source, &read_cache)?;
         while let Some(batch) = scan.next_batch()? {

@@ -52,6 +52,6 @@ pub(crate) fn scan_until(
         let (count, batch) = (batch.num_rows(), StructArray::from(batch));
         rows.extend((0..count).map(|row| cell(&batch, row)));
     }
-    let warnings = [options.warnings(&inferred), scan.take_warnings()].concat().join("\n");
+    let warnings = [options.warnings("events", &inferred), scan.take_warnings()].concat().join("\n");
     Ok(Table { rows, schema: inferred.schema(options.coverage()).to_string(), warnings })
 }

@@ -1,5 +1,6 @@
 //! `Consumer.poll_arrow`, and the batches that it returns.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -143,8 +144,8 @@ struct Decoded {
     table: TableOptions,
     schema: SchemaRef,
     batches: Result<Vec<RecordBatch>, ScanError>,
-    /// The topic, and the inferred schema that includes its new records.
-    widened: Option<(Arc<str>, Inferred)>,
+    /// The names of the fetched topics, and the inferred schema that includes their new records.
+    widened: Option<(String, Inferred)>,
     /// Where the rest of the poll begins. Inference and decoding can each end early, if the records are large.
     unread: FirstOffsets,
     /// Whether the records have only served to recognize their format, and are all unread.
@@ -277,7 +278,9 @@ fn decode(
                 projection =
                     TableOptions { columns: None, ..table.clone() }.inferred(&inferred, Coverage::SoFar);
             }
-            (projection.map_err(failure)?, fetched.first().map(|first| (Arc::clone(&first.topic), inferred)))
+            let topics: BTreeSet<&str> = fetched.iter().map(|partition| &*partition.topic).collect();
+            let widened = (!topics.is_empty()).then(|| (Vec::from_iter(topics).join(", "), inferred));
+            (projection.map_err(failure)?, widened)
         }
     };
     let decoded = decode_fetched(&projection, limits, fetched.iter().cloned()).map_err(ScanError::from);
@@ -300,12 +303,13 @@ fn report(py: Python<'_>, consumer: &Consumer, decoded: Result<Decoded, Failure>
     let Decoded { table, schema, batches, widened, .. } = decoded.map_err(|failure| failure(py))?;
     let notes = consumer.state().formats.take_notes();
     notes.iter().try_for_each(|note| values::print_note(py, note))?;
-    if let Some((topic, after)) = widened {
+    if let Some((topics, after)) = widened {
         let before = consumer.state().inferred.clone();
         if after.schema(Coverage::SoFar).fields() != before.schema(Coverage::SoFar).fields() {
-            values::print_note(py, &after.note(&topic, Coverage::SoFar))?;
+            values::print_note(py, &after.note(&topics, Coverage::SoFar))?;
         }
-        let (issued, mut warnings) = (table.warnings(&before), table.warnings(&after));
+        let issued = table.warnings(&topics, &before);
+        let mut warnings = table.warnings(&topics, &after);
         warnings.retain(|warning| !issued.contains(warning));
         values::warn(py, &warnings)?;
         consumer.state().inferred = after;
