@@ -5,9 +5,8 @@ An engine plans its reads in one process, runs them in others, and reports probl
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from headwater import _notebook
 from headwater._durations import milliseconds
@@ -15,6 +14,7 @@ from headwater._headwater import (
     ClusterSnapshot,
     Connections,
     InferredSchema,
+    Loss,
     Plan,
     SchemaCache,
     TableColumns,
@@ -36,7 +36,6 @@ if TYPE_CHECKING:
 __all__ = [
     "ClusterSnapshot",
     "Connections",
-    "Loss",
     "ReadPlan",
     "SchemaCache",
     "common_schemas",
@@ -48,24 +47,11 @@ __all__ = [
     "is_partial",
     "local_time_zone",
     "milliseconds",
-    "sampled_schemas",
     "topic_names",
     "variants_from_json",
     "variants_to_json",
     "with_leaves",
 ]
-
-
-class Loss(NamedTuple):
-    """Records that a reader can no longer get.
-
-    Attributes:
-        kind: "deleted", "truncated", "recreated", "not-copied", or "compacted", which is never certain.
-        message: a description for the user.
-    """
-
-    kind: str
-    message: str
 
 
 class ReadPlan:
@@ -74,8 +60,7 @@ class ReadPlan:
     Args:
         check_compaction: whether records that compaction has removed after `start` count as a loss.
         options: those of `headwater.scan` for a topic alone, without `lake` and `current_state`. Nothing is
-            recognized, so values are bytes by default, and a `value_schema` gets no further fields. `keys` selects the
-            records by their stored keys, of which None is the missing one.
+            recognized, so values are bytes by default, and a `value_schema` gets no further fields.
     """
 
     def __init__(self, topic: str, cluster: ClusterOrFiles, *, check_compaction: bool = False, **options: Any) -> None:
@@ -87,17 +72,6 @@ class ReadPlan:
     def ranges(self) -> dict[int, tuple[int, int]]:
         """The first offset and the end of each partition."""
         return self._plan.ranges
-
-    @property
-    def times(self) -> tuple[int | None, int | None]:
-        """The start and the exclusive end of the timestamps, in ms."""
-        return self._plan.times
-
-    def newest(self, count: int) -> ReadPlan:
-        """Returns the plan for that many records with the largest timestamps, and for all that tie with the last."""
-        part = copy.copy(self)
-        part._plan = self._plan.restrict(self._plan.ranges, newest=count)
-        return part
 
     @property
     def start_offsets(self) -> Offsets:
@@ -112,7 +86,7 @@ class ReadPlan:
     @property
     def losses(self) -> list[Loss]:
         """What `on_data_loss` has accepted."""
-        return [Loss(loss.kind, loss.message) for loss in self._plan.losses]
+        return self._plan.losses
 
     @property
     def shortfalls(self) -> list[str]:
@@ -140,21 +114,6 @@ def common_schemas(
         plan = other._plan.after(plan.inference)
     columns = pa.schema(plan)
     return plan.value_schema, plan.key_schema, columns
-
-
-def sampled_schemas(
-    first: ReadPlan, *others: ReadPlan
-) -> tuple[InferredSchema | None, InferredSchema | None, pa.Schema, bool]:
-    """Like `common_schemas`, from a bounded sample of each plan. Also returns whether these had all records."""
-    import pyarrow as pa
-
-    inference, is_complete = None, True
-    for each in (first, *others):
-        plan = each._plan.after(inference)
-        if (sample := plan.look(0)) is not None:
-            plan, is_complete = sample, False
-        inference = plan.inference
-    return plan.value_schema, plan.key_schema, pa.schema(plan), is_complete
 
 
 def distinct_columns(schema: pa.Schema) -> tuple[pa.Schema, list[str]]:

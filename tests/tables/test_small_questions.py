@@ -14,7 +14,6 @@ import headwater
 import polars as pl
 import pyarrow as pa
 import pytest
-from headwater._integration import ReadPlan, sampled_schemas
 from headwater._scans.scan import source_of
 from headwater._sources.pushdown import Where
 from headwater._sources.source import Source
@@ -115,9 +114,6 @@ def test_the_rows_of_a_look_fit_its_types(distant: Any, topics: dict[int, str]) 
     assert numbers(opened(topic, broker).restrict(Where(keys=[b"user-7"])).look(2))[:2] == [7, 407]
     assert "come from a sample" in headwater.scan(topic, broker)._repr_html_()
     assert "come from a sample" not in headwater.scan(topics[SMALL], broker)._repr_html_()
-    plans = [ReadPlan(topics[count], broker, value_format="json") for count in (SMALL, LARGE)]
-    assert [sampled_schemas(plan)[3] for plan in plans] == [True, False]
-    assert "rare" in sampled_schemas(*plans)[2].names
 
 
 @pytest.mark.parametrize(
