@@ -75,7 +75,7 @@ class Bounds:
             offsets=intersect((None, None), *(self._interval(each, _NUMBER) for each in on(record.offset))),
             times=intersect((None, None), *(self._interval(each, _MILLISECONDS) for each in on(record.timestamp))),
         )
-        keys = self._named_keys(source.key_format, on(record.key))
+        keys = self._named_keys(source.plan.key_format, on(record.key))
         if keys is None and on(record.key) and searches_keys:
             keys = self._found_keys(source.restrict(where), on(record.key))
         return where._replace(keys=keys)

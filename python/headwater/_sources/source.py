@@ -63,15 +63,6 @@ class Source(ABC):
         """The names of the record's own columns."""
         return record_columns_of(self.plan)
 
-    @property
-    def key_format(self) -> str:
-        return self.plan.key_format
-
-    @property
-    def value_fields(self) -> list[str]:
-        """The columns that come from the values."""
-        return [name for name in self.record.from_value(self.columns) if name not in ("__type", TOMBSTONE)]
-
     @abstractmethod
     def __arrow_c_schema__(self) -> object: ...
 
