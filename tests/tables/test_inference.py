@@ -111,6 +111,13 @@ def test_an_empty_range_has_the_columns_of_the_topic(broker: headwater.Broker, t
     assert (table.num_rows, table.schema) == (0, pa.schema([("a", pa.int64())]))
 
 
+def test_a_nan_among_strings_gets_no_quotes(broker: headwater.Broker, topic: str) -> None:
+    # `json.dumps` writes this for a missing string of pandas.
+    fill(broker, topic, ['{"sex": "male"}', '{"sex": NaN}', '{"sex": -Infinity}'])
+    with pytest.warns(RuntimeWarning, match="read as text"):
+        assert broker.topics[topic].to_arrow(**JSON)["sex"].to_pylist() == ["male", "NaN", "-Infinity"]
+
+
 def test_numbers_keep_their_digits_and_text_is_reported(broker: headwater.Broker, topic: str) -> None:
     fill(broker, topic, ['{"exact": 12345678901234567.89, "mixed": 2}', '{"exact": 0.5, "mixed": "n/a"}'])
     with pytest.warns(RuntimeWarning, match=f"all values of `mixed` in `{topic}`, so they are read as text"):

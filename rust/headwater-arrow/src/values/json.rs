@@ -209,6 +209,15 @@ impl<'a> Json<'a> {
         found
     }
 
+    /// Reads `NaN` or an infinity, if one comes next.
+    pub(crate) fn not_finite(&mut self) -> Option<&'a str> {
+        self.peek();
+        let word = word(&self.text[self.at..]);
+        numbers::not_finite(word)?;
+        self.at += word.len();
+        str::from_utf8(word).ok()
+    }
+
     /// Skips the next value if `length_of` finds it at the start of the remaining text. Returns whether it did.
     #[inline]
     pub(crate) fn skip_with(&mut self, length_of: impl FnOnce(&[u8]) -> Option<usize>) -> bool {

@@ -474,6 +474,12 @@ impl Values for Strings {
 
     fn read(&mut self, json: &mut Json<'_>, _: &mut RowState) -> Result<(), String> {
         if self.is_json || !json.at_text() {
+            // Only JSON needs quotes around these words.
+            if !self.is_json
+                && let Some(word) = json.not_finite()
+            {
+                return self.push_str(word);
+            }
             json.copy_to(&mut self.text)?;
             return self.offsets.add(self.text.len());
         }
