@@ -309,3 +309,9 @@ def test_timestamps_are_milliseconds_or_datetimes(target: Target, topic: str) ->
     with headwater.Consumer(target, topic) as consumer:
         assert [next(consumer).timestamp for _ in range(4)] == [time_ms] * 4
         assert consumer.offsets_for_times({(topic, 0): time})[headwater.TopicPartition(topic, 0)] == (0, time_ms, 0)
+
+
+@pytest.mark.parametrize("values", ["text", {"city": "Oslo"}])
+def test_produce_many_rejects_a_single_value(broker: headwater.Broker, values: object) -> None:
+    with headwater.Producer(broker) as producer, pytest.raises(headwater.errors.MisuseError, match="one item for each"):
+        producer.produce_many("single-values", values)

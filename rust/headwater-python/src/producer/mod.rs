@@ -206,10 +206,12 @@ impl Producer {
         partition: Option<i32>,
         timestamps: Option<Py<PyAny>>,
     ) -> Outcome {
-        // Each character would become a record or a key.
+        // Each character of a string, or each key of a dict, would become an item.
         for (name, given) in [("values", Some(&values)), ("keys", keys.as_ref())] {
-            if given.is_some_and(|given| given.bind(slf.py()).is_instance_of::<PyString>()) {
-                let message = format!("`{name}` expects one item for each record, got a str");
+            let Some(given) = given.map(|given| given.bind(slf.py())) else { continue };
+            if given.is_instance_of::<PyString>() || given.is_instance_of::<PyDict>() {
+                let kind = given.get_type().name()?;
+                let message = format!("`{name}` expects one item for each record, got a {kind}");
                 return Err(misuse(
                     slf.py(),
                     &message.with_hint("pass a list, or send one record with `produce`"),
