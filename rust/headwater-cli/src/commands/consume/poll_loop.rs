@@ -41,7 +41,7 @@ pub(super) struct Reading<'a> {
     assigned: bool,
     /// How many records may still be printed.
     left: u64,
-    /// Positions after the last printed records, not committed yet.
+    /// Positions after the last printed or skipped records, not committed yet.
     uncommitted: BTreeMap<TopicPartition, i64>,
 }
 
@@ -146,11 +146,16 @@ impl<'a> Reading<'a> {
             self.command.print(output.buffer(), &located, self.to_terminal);
             output.write_if_full().await?;
         }
+        self.mark_as_read(&partition, position);
+        Ok(())
+    }
+
+    /// Advances to a position, and includes it in the next commit.
+    fn mark_as_read(&mut self, partition: &TopicPartition, position: i64) {
         if self.command.group.is_some() {
             self.uncommitted.insert(partition.clone(), position);
         }
-        self.advance(&partition, position);
-        Ok(())
+        self.advance(partition, position);
     }
 
     /// Records how far a partition has been read, and pauses it at its end.
@@ -194,13 +199,15 @@ impl<'a> Reading<'a> {
 
     /// Updates the positions after an empty poll: they also move past transaction markers, aborted and deleted records.
     async fn refresh_positions(&mut self) -> Result<(), Failure> {
-        if self.command.follow {
-            return Ok(());
-        }
-        let open: Vec<TopicPartition> = self.open.keys().cloned().collect();
-        for partition in open {
-            let position = self.consumer.position(&partition).await?;
-            self.advance(&partition, position);
+        for (partition, before) in self.open.clone() {
+            // Only a command that has to end may fail because a position stays unknown.
+            let position = match self.command.follow {
+                true => self.consumer.known_position(&partition).unwrap_or(before),
+                false => self.consumer.position(&partition).await?,
+            };
+            if position != before {
+                self.mark_as_read(&partition, position);
+            }
         }
         Ok(())
     }
