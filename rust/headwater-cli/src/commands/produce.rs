@@ -46,7 +46,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
     "echo hello | headwater produce greetings",
     "headwater produce flights --key-separator '\\t' < flights.tsv",
     "jq -c '{key: .carrier, value: .}' flights.json | headwater produce flights --json",
-    "headwater consume flights --json | headwater produce copy --json",
+    "headwater consume flights --json -X isolation.level=read_committed | headwater produce copy --json",
 ))]
 pub(crate) struct Produce {
     /// Name of the topic
@@ -236,7 +236,9 @@ impl Writer<'_> {
         let outcome = if self.options.json {
             match JsonRecord::parse(line) {
                 Ok(record) => self.send_json(session, &record).await,
-                Err(why) => Err(Failure::new(why)),
+                Err(why) => Err(Failure::new(why).hint(
+                    "`--json` expects the output of `consume --json`; without it, each line is sent as a value",
+                )),
             }
         } else {
             match self.format.split(line) {

@@ -50,6 +50,9 @@ const EXAMPLES: &str = examples!(
 /// Without `--group` it reads all partitions and commits no offsets. With `--group` it shares the partitions with the
 /// other members, starts at the committed offsets, and commits offsets after their records have been printed.
 ///
+/// Like Kafka's console consumer, it also prints the records of open and aborted transactions, unless you pass
+/// `-X isolation.level=read_committed`.
+///
 /// With `--share-group` it takes records from a queue, and accepts them after they have been printed. Without
 /// `--follow` it then exits when no record has been available for a second.
 ///
