@@ -48,6 +48,8 @@ impl ConfigFile {
         let (mut file, mut ignored) = (Self::default(), Vec::new());
         for (name, value) in properties::parse(text)? {
             let key = canonical(&name);
+            // In cmd.exe, `echo` also writes the quotes around a line.
+            let unquoted = key.trim_start_matches(['"', '\'']);
             if !name.is_ascii() {
                 // Such a line may be `security.protocol`, so it is not safe to ignore.
                 return Err("the name of a setting has characters that are not ASCII"
@@ -64,7 +66,7 @@ impl ConfigFile {
                 );
             } else if ["ssl.", "sasl.", "security.", "headwater.log"]
                 .iter()
-                .any(|prefix| key.starts_with(prefix))
+                .any(|prefix| unquoted.starts_with(prefix))
             {
                 let nearest = super::nearest(&key, SecuritySettings::names());
                 return Err(ConfigError::Unknown { key, nearest }.explain());
@@ -156,6 +158,8 @@ mod tests {
     fn unknown_security_settings_are_errors() {
         let error = parse("security.protocl=SSL").unwrap_err().to_string();
         assert_eq!(error, "unknown setting security.protocl; did you mean security.protocol?");
+        let quoted = parse("\"security.protocol=SSL\"").unwrap_err().to_string();
+        assert!(quoted.ends_with("did you mean security.protocol?"), "{quoted}");
         assert!(parse("config.providers=env").unwrap_err().message().contains("not supported"));
     }
 }
