@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::join3;
 use headwater_error::Explain;
 use headwater_protocol::Str;
 use headwater_protocol::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 
-use super::Shared;
 use super::setup::prepare;
+use super::{Shared, session};
 use crate::client::Destination;
 use crate::client::coordinators::Kind;
 use crate::error::ClientError;
@@ -20,6 +20,8 @@ use crate::net::Lane;
 
 /// A member warns if it has no partitions at two checks with this distance.
 const ASSIGNMENT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// How often a busy member announces itself to the leaders of its partitions.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Keeps the membership until the consumer closes. Then leaves after the sessions have ended, and closes the client.
 pub(super) async fn run(shared: Arc<Shared>) {
@@ -36,7 +38,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     tokio::select! {
         biased;
         () = shared.leaving.cancelled() => {}
-        _ = join(membership, warn_if_unassigned(&shared)) => {}
+        _ = join3(membership, warn_if_unassigned(&shared), announce_while_busy(&shared)) => {}
     }
     let sessions = std::mem::take(&mut shared.state.lock().sessions);
     for session in sessions.into_values() {
@@ -71,6 +73,26 @@ async fn warn_if_unassigned(shared: &Shared) {
         )
         .with_hint("`headwater doctor` looks for the cause"),
     );
+}
+
+/// Sends each leader an empty fetch while the application works on a record.
+///
+/// Headwater saves last deliveries for healthy members, but a broker only knows those that send it requests. It would
+/// otherwise give them to a broken worker while the others have long tasks from other brokers.
+async fn announce_while_busy(shared: &Arc<Shared>) {
+    loop {
+        tokio::time::sleep(ANNOUNCE_INTERVAL).await;
+        if !shared.tasks.is_busy() || !shared.state.lock().setup.saves_last_deliveries {
+            continue;
+        }
+        // An empty fetch does not report that a partition has moved.
+        shared.client.request_refresh();
+        // The next poll reports this error.
+        let Ok((leaders, _)) = shared.leaders() else { continue };
+        for (node, partitions) in leaders {
+            session::with(shared, node).announcements.try_send(partitions).ok();
+        }
+    }
 }
 
 async fn send_heartbeats(shared: &Shared) {

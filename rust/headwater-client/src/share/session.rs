@@ -39,8 +39,6 @@ const LOCK_DURATION_MIN: Duration = Duration::from_millis(100);
 const WAIT_WITH_LOCKS_MAX: Duration = Duration::from_millis(50);
 /// How long the records of a cancelled poll are kept for the next one.
 const UNCLAIMED_MAX: Duration = Duration::from_secs(30);
-/// How often a busy consumer announces itself to a broker from which it is not fetching.
-const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The request of a poll.
 pub(super) struct Fetch {
@@ -68,7 +66,6 @@ struct Session {
     held: BTreeMap<Key, Held>,
     departures: Departures,
     lock_duration: Duration,
-    announce_at: Instant,
     decided: Arc<Notify>,
 }
 
@@ -78,6 +75,8 @@ pub(super) struct Handle {
     pub(super) fetches: mpsc::Sender<Fetch>,
     /// Locks from earlier leaders. Their number is limited by the records that the consumer holds.
     pub(super) arrivals: mpsc::UnboundedSender<(Key, Held)>,
+    /// The partitions that a busy consumer will fetch later.
+    pub(super) announcements: mpsc::Sender<Partitions>,
     /// Cancelled when the task ends.
     pub(super) ended: CancellationToken,
 }
@@ -91,8 +90,9 @@ pub(super) fn with(shared: &Arc<Shared>, node: i32) -> Handle {
 }
 
 fn start(shared: &Arc<Shared>, node: i32) -> Handle {
-    let ((fetches, fetch_receiver), (arrivals, arrival_receiver)) =
-        (mpsc::channel(1), mpsc::unbounded_channel());
+    let (fetches, fetch_receiver) = mpsc::channel(1);
+    let (arrivals, arrival_receiver) = mpsc::unbounded_channel();
+    let (announcements, announcement_receiver) = mpsc::channel(1);
     let ended = CancellationToken::new();
     let session = Session {
         shared: Arc::clone(shared),
@@ -103,14 +103,13 @@ fn start(shared: &Arc<Shared>, node: i32) -> Handle {
         held: BTreeMap::new(),
         departures: Departures::default(),
         lock_duration: LOCK_DURATION_MIN,
-        announce_at: shared.client.env().now() + ANNOUNCE_INTERVAL,
         decided: Arc::default(),
     };
     shared.client.env().spawn(
         "client-share-session",
-        session.run(fetch_receiver, arrival_receiver, ended.clone().drop_guard()),
+        session.run(fetch_receiver, arrival_receiver, announcement_receiver, ended.clone().drop_guard()),
     );
-    Handle { fetches, arrivals, ended }
+    Handle { fetches, arrivals, announcements, ended }
 }
 
 /// Fails if a broker is too old for this consumer.
@@ -127,6 +126,7 @@ impl Session {
         mut self,
         mut fetches: mpsc::Receiver<Fetch>,
         mut arrivals: mpsc::UnboundedReceiver<(Key, Held)>,
+        mut announcements: mpsc::Receiver<Partitions>,
         _ended: DropGuard,
     ) {
         let (shared, decided) = (Arc::clone(&self.shared), Arc::clone(&self.decided));
@@ -158,11 +158,10 @@ impl Session {
                     let now = self.now();
                     shared.state.lock().ready.retain(|record| now < record.acquired_at + UNCLAIMED_MAX);
                 }
-                () = tokio::time::sleep_until(self.announce_at) => {
-                    if let Err(error) = self.announce().await {
+                Some(partitions) = announcements.recv() => {
+                    if let Err(error) = self.fetch_nothing(&partitions).await {
                         self.end(&error);
                     }
-                    self.announce_at = self.now() + ANNOUNCE_INTERVAL;
                 }
             }
         }
@@ -222,22 +221,6 @@ impl Session {
         Ok(())
     }
 
-    /// Tells the broker that this consumer is working, and will fetch its partitions afterwards.
-    ///
-    /// Headwater saves last deliveries for healthy members, but a broker only knows those that send it requests. Without
-    /// this one, it would give them to a broken worker while the others have long tasks from other brokers.
-    async fn announce(&mut self) -> Result<(), ClientError> {
-        if !self.shared.tasks.is_busy() || !self.shared.state.lock().setup.saves_last_deliveries {
-            return Ok(());
-        }
-        // The next poll reports this error.
-        let Ok((leaders, _)) = self.shared.leaders() else { return Ok(()) };
-        match leaders.get(&self.node) {
-            Some(partitions) => self.fetch_nothing(partitions).await,
-            None => Ok(()),
-        }
-    }
-
     /// Opens or continues the session with these partitions, without acquiring records.
     async fn fetch_nothing(&mut self, partitions: &Partitions) -> Result<(), ClientError> {
         self.connect().await?;
@@ -284,7 +267,6 @@ impl Session {
             ..self.set_partitions(&fetch.partitions)
         };
         let response = self.send(request, wait).await?;
-        self.announce_at = self.now() + ANNOUNCE_INTERVAL;
         ClientError::check_with(response.error_code, response.error_message.as_deref(), || self.subject())?;
         self.set_lock_duration(response.acquisition_lock_timeout_ms);
         let (mut state, retries) = (self.shared.state.lock(), response.retries.as_ref());

@@ -198,6 +198,28 @@ fn last_deliveries_wait_for_a_worker_that_is_busy_with_a_task_of_another_node() 
 }
 
 #[test]
+fn a_node_that_becomes_a_leader_during_a_task_learns_of_the_busy_worker() {
+    run(|it| {
+        Box::pin(async move {
+            for partition in 0..3 {
+                let replicas = it.cluster.node_ids([0, 1]);
+                assert_eq!(it.cluster.reassign(partition, Some(replicas)).await, ErrorCode::None);
+            }
+            sleep(10 * SECOND).await;
+            it.add(0..1).await;
+            let good = supervise(&it, 150 * SECOND, |_| false);
+            let broken = async {
+                sleep(10 * SECOND).await;
+                it.add(1..2).await;
+                assert_eq!(it.cluster.reassign(1, Some(it.cluster.node_ids([2]))).await, ErrorCode::None);
+                supervise(&it, Duration::ZERO, |_| true).await;
+            };
+            assert_eq!(it.finish_with(async { tokio::join!(good, broken) }).await, [0; 3]);
+        })
+    });
+}
+
+#[test]
 fn a_task_that_kills_every_worker_is_given_up() {
     run(|it| {
         Box::pin(async move {
