@@ -5,6 +5,7 @@ The name under which this file is called selects the script. An option that it d
 """
 
 import argparse
+import json
 import os
 import re
 import select
@@ -152,6 +153,15 @@ def console_producer() -> None:
     become(command(given, "produce", "--quiet", *words, on=[given.topic]))
 
 
+def read_text(path: str) -> str:
+    """Reads a file in the encodings that `headwater` accepts: UTF-8, UTF-16 or ISO 8859-1."""
+    data = Path(path).read_bytes()
+    try:
+        return data.decode(json.detect_encoding(data)).replace("\N{BYTE ORDER MARK}", "")
+    except UnicodeDecodeError:
+        return data.decode("latin-1")
+
+
 def console_consumer() -> None:
     parser.add_argument("--topic", required=True)
     start = parser.add_mutually_exclusive_group()
@@ -168,7 +178,7 @@ def console_consumer() -> None:
     fields = [field for name, field in FIELDS.items() if formatter[f"print.{name}"].lower() == "true"]
 
     # `headwater consume` has options for these settings, and does not take them from a file.
-    text = Path(given.command_config).read_text("latin-1") if given.command_config else ""
+    text = read_text(given.command_config) if given.command_config else ""
     settings = dict(re.findall(r"^[ \t]*([\w.]+)[ \t]*[=:][ \t]*(.*\S)", text, re.M)) | dict(given.command_property)
     own = ("group.id", "auto.offset.reset", "isolation.level")
     group, reset, isolation = map(settings.get, own)
@@ -222,13 +232,14 @@ def consumer_groups() -> None:
     positions = {"to_earliest", "to_latest", "to_offset", "to_datetime", "shift_by"}
     own_options = {
         "list": set(),
-        "describe": {"group", "all_groups", "view"},
+        "describe": {"group", "all_groups", "view", "verbose"},
         "delete": {"group", "all_groups"},
         "reset-offsets": {"group", "all_groups", "topic", "all_topics", "mode", *positions},
     }
     add_choice("action", *own_options)
     # `headwater group describe` always shows all three.
     add_choice("view", "offsets", "members", "state", required=False)
+    parser.add_argument("--verbose", action="store_true", help="changes nothing: assignments are always shown")
     add_choice("mode", "dry-run", "execute", required=False)
     for one, every in (("--group", "--all-groups"), ("--topic", "--all-topics")):
         scope = parser.add_mutually_exclusive_group()
@@ -250,13 +261,15 @@ def consumer_groups() -> None:
 
     admin = connect(given)
     listed = [one.group for one in admin.list_groups() if one.protocol_type in ("consumer", "")]
+    status = 0
     for group in given.group or sorted(listed):
         if given.action == "list":
             print(group)
         elif given.action == "reset-offsets":
             reset_offsets(given, admin, group)
         else:
-            subprocess.run(command(given, "group", given.action, on=[group]), check=True)
+            status = subprocess.call(command(given, "group", given.action, on=[group])) or status
+    sys.exit(status)
 
 
 def reset_offsets(given: argparse.Namespace, admin: headwater.Admin, group: str) -> None:
@@ -292,10 +305,10 @@ def within_log(admin: headwater.Admin, topic: str, offsets: dict[int, int]) -> s
     return ",".join(f"{index}:{offset}" for index, offset in moved.items())
 
 
-def config_list(text: str) -> dict[str, str]:
+def config_list(text: str) -> list[tuple[str, str]]:
     """Parses `a=1,b=[x,y]`, in which brackets protect the commas of a value."""
     pairs = map(setting, re.split(r",(?![^\[]*\])", text))
-    return {key.strip(): value.strip().removeprefix("[").removesuffix("]") for key, value in pairs}
+    return [(key.strip(), value.strip().removeprefix("[").removesuffix("]")) for key, value in pairs]
 
 
 def configs() -> None:
@@ -307,8 +320,8 @@ def configs() -> None:
         entity.add_argument(f"--{name}")
     entity.add_argument("--entity-default", action="store_true")
     parser.add_argument("--all", action="store_true")
-    parser.add_argument("--add-config", type=config_list, default={})
-    parser.add_argument("--delete-config", default="")
+    parser.add_argument("--add-config", type=config_list, action="extend", default=[])
+    parser.add_argument("--delete-config", type=lambda text: text.split(","), action="extend", default=[])
     given = parse()
     check_options(given, own_options)
     named = {kind: getattr(given, kind) for kind in ENTITY_TYPES.values() if getattr(given, kind)}
@@ -319,7 +332,7 @@ def configs() -> None:
     name = named.get(kind, given.entity_name)
     if given.entity_default and kind in ("topic", "group"):
         parser.error(f"`--entity-default` cannot be used with a {kind}")
-    changes = given.add_config | {key.strip(): None for key in given.delete_config.split(",") if key}
+    changes = dict(given.add_config) | {key.strip(): None for key in given.delete_config if key}
     if given.action == "alter" and not name and not given.entity_default:
         parser.error("`--alter` needs `--entity-name` or `--entity-default`")
     if given.action == "alter" and not changes:
@@ -360,8 +373,9 @@ def alter_configs(admin: headwater.Admin, kind: str, name: str | None, changes: 
 def alter_credentials(admin: headwater.Admin, user: str, mechanism: str, value: str | None) -> None:
     if value is None:
         admin.delete_scram_credentials(user, mechanisms=mechanism)
-    elif found := re.fullmatch(r"(?:iterations=(\d+),)?password=(.*)", value):
-        admin.set_scram_credentials(user, found[2], mechanisms=mechanism, iterations=int(found[1] or 4096))
+    elif found := re.fullmatch(r"(?:iterations=(\d+),)?password=(.*?)(?:,iterations=(\d+))?", value):
+        iterations = int(found[1] or found[3] or 4096)
+        admin.set_scram_credentials(user, found[2], mechanisms=mechanism, iterations=iterations)
     else:
         parser.error(f"`{mechanism}` needs the form `[iterations=8192,password=secret]`; `iterations` is optional")
 

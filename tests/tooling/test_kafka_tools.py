@@ -121,7 +121,7 @@ def test_the_console_clients(start: Start, server: Server, tmp_path: Path) -> No
         for topic in ("a", "missing"):
             assert output(start(f"console-consumer --topic {topic} --timeout-ms 2000")) == ""
 
-        (tmp_path / "settings").write_text("group.id = readers\nauto.offset.reset=earliest\n")
+        (tmp_path / "settings").write_text("group.id = readers\nauto.offset.reset=earliest\n", encoding="utf-16")
         member = f"console-consumer --topic a --consumer.config {tmp_path}/settings --max-messages 1"
         assert [output(start(f"{member} --timeout-ms 600000")) for _ in range(2)] == ["one\n", "t:wo\n"]
 
@@ -140,13 +140,13 @@ def test_consumer_groups_are_described_reset_and_deleted(start: Start, server: S
             return [committed.offset for _, committed in sorted(admin.list_group_offsets("readers").items())]
 
         assert output(start("consumer-groups --list")) == "readers\n"
-        assert "LAG" in output(start("consumer-groups --describe --all-groups"))
+        assert "LAG" in output(start("consumer-groups --describe --all-groups --members --verbose"))
         assert reset("--topic a --to-earliest") == [4, 1]
         assert reset("--all-topics --shift-by -2 --execute") == [2, 0]
         assert reset("--topic a:1 --shift-by 100 --execute") == [2, 5]
         assert reset("--topic a --to-offset 3 --execute") == [3, 3]
         assert reset("--topic a --to-datetime 2020-01-01T00:00:00.000 --execute") == [0, 0]
-        output(start("consumer-groups --delete --group readers"))
+        assert "missing" in error(start("consumer-groups --delete --group missing --group readers"))
         assert admin.list_groups() == []
 
 
@@ -159,10 +159,12 @@ def test_configs_are_changed_and_described(start: Start, server: Server) -> None
     with server, Admin(server.bootstrap) as admin:
         admin.create_topic("a", topic_config={"segment.ms": 60_000})
         changes = "--add-config retention.ms=1000,cleanup.policy=[compact,delete] --delete-config segment.ms"
+        changes += " --add-config segment.bytes=2000000 --delete-config retention.bytes"
         assert alter("--entity-type topics --entity-name a", changes) == [
             "Dynamic configs for topic a are:",
             "  cleanup.policy=compact,delete sensitive=false",
             "  retention.ms=1000 sensitive=false",
+            "  segment.bytes=2000000 sensitive=false",
         ]
         assert "  segment.ms=" in output(start("configs --describe --entity-type topics --all"))
         node = admin.describe_cluster().controller_id
@@ -174,6 +176,9 @@ def test_configs_are_changed_and_described(start: Start, server: Server) -> None
             assert alter(entity, f"--add-config {setting}")[1:] == [f"  {setting} sensitive=false"]
         assert alter("--user ann", "--add-config SCRAM-SHA-256=[iterations=8192,password=secret]") == [
             "SCRAM credential configs for user ann are SCRAM-SHA-256=iterations=8192"
+        ]
+        assert alter("--user bob", "--add-config SCRAM-SHA-256=[password=secret,iterations=8192]") == [
+            "SCRAM credential configs for user bob are SCRAM-SHA-256=iterations=8192"
         ]
         assert alter("--client etl", "--add-config producer_byte_rate=1024") == [
             "Quota configs for client etl are producer_byte_rate=1024.0"
