@@ -16,7 +16,9 @@ x-image: &image
 # The generated settings, with a third listener for programs on the Docker host.
 x-node: &node
   <<: *image
+  # `env` holds back a signal that arrives before the server can handle it.
   entrypoint: >
+    env --block-signal=INT,TERM
     headwater start --data /var/lib/kafka/data --config-file /security/server.properties
     -c listeners=CLIENTS://:9092,NODES://:9192,HOST://:19092
     -c listener.security.protocol.map=CLIENTS:SASL_SSL,NODES:SSL,HOST:SASL_SSL

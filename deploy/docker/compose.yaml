@@ -15,7 +15,9 @@ x-node: &node
   image: headwater
   # The image is built locally. A registry may have an unrelated one with this name.
   pull_policy: never
+  # `env` holds back a signal that arrives before the server can handle it.
   entrypoint: >
+    env --block-signal=INT,TERM
     headwater start --data /var/lib/kafka/data --join node1:9092,node2:9092,node3:9092
     -c listeners=CONTAINERS://:9092,HOST://:19092
     -c listener.security.protocol.map=CONTAINERS:PLAINTEXT,HOST:PLAINTEXT

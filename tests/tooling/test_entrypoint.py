@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -23,22 +24,25 @@ def test_the_defaults_follow_a_setting_from_a_file(tmp_path: Path) -> None:
     ]
 
 
-def start_in_python(folder: Path, prelude: str, *options: str) -> subprocess.Popen[str]:
+def start_in_python(
+    folder: Path, prelude: str, *options: str, entry: Sequence[object] = (RUN,)
+) -> subprocess.Popen[str]:
     """Runs the entry point with a `headwater` command that first executes `prelude`."""
     script = folder / "command.py"
     script.write_text(f"{prelude}\nfrom headwater.__main__ import main\nmain()\n")
     # Unlike some other shells, bash passes blocked signals on.
     (folder / "headwater").write_text(f'#!/bin/bash\nexec "{sys.executable}" "{script}" "$@"\n')
     (folder / "headwater").chmod(0o755)
-    command = ["bash", str(RUN), "--data", str(folder / "data"), "--no-http", *options]
+    command = ["bash", *map(str, entry), "--data", str(folder / "data"), "--no-http", *options]
     environment = os.environ | {"PATH": f"{folder}:{os.defpath}"}
     return subprocess.Popen(command, env=environment, stderr=subprocess.PIPE, text=True)
 
 
 @pytest.mark.linux("`env --block-signal`")
-def test_sigterm_before_the_server_has_handlers_stops_it(tmp_path: Path) -> None:
+@pytest.mark.parametrize("entry", [[RUN], [RUN.with_name("entrypoint.sh"), "headwater", "start"]])
+def test_sigterm_before_the_server_has_handlers_stops_it(tmp_path: Path, entry: list[object]) -> None:
     prelude = "import os, signal; os.kill(os.getpid(), signal.SIGTERM)"
-    with start_in_python(tmp_path, prelude, "--listen", "127.0.0.1:0") as process:
+    with start_in_python(tmp_path, prelude, "--listen", "127.0.0.1:0", entry=entry) as process:
         try:
             _, log = process.communicate()
         finally:
