@@ -36,6 +36,10 @@ release-check: .venv/release-tools.stamp licenses
 	@$(STEP) "wheel in an empty environment" tools/scripts/try-wheel dist/headwater-*.whl
 
 .PHONY: freeze-formats
-# Save a sample of this version's stored formats in tests/stored_formats/data.
-freeze-formats: .venv/dev.stamp .venv/spark.stamp spark-jars
-	@PYTHONPATH=tests $(PY) -m support.frozen
+# Save a sample of this version's stored formats in tests/stored_formats/data, with the wheel of `make release-check`.
+RELEASE_WHEEL = $(filter-out %-win_amd64.whl,$(wildcard dist/headwater-*.whl))
+freeze-formats: .venv/spark.stamp spark-jars
+	@test -f "$(RELEASE_WHEEL)" || { echo 'error: dist/ must have one wheel for this system: run `make release-check` first' >&2; exit 1; }
+	@rm -rf .cache/release-wheel
+	@$(PIP) --no-deps --target .cache/release-wheel $(RELEASE_WHEEL)
+	@PYTHONPATH="$(CURDIR)/.cache/release-wheel:tests" $(PY) -m support.frozen
