@@ -4,6 +4,7 @@ pub(crate) mod delivery;
 pub(crate) mod open_producers;
 mod queue;
 pub(crate) mod send_arrow;
+mod sequences;
 mod transaction;
 
 use std::borrow::Cow;
@@ -32,11 +33,12 @@ use crate::convert::offset_spec::read_timestamp;
 use crate::convert::serializer::Serializer;
 use crate::convert::tuples::{read_group_metadata, read_offsets};
 use crate::dropped;
-use crate::errors::{ExceptionClass, IntoPyErr, misuse};
+use crate::errors::{ExceptionClass, IntoPyErr};
 use crate::hints;
 use crate::mistakes;
 use crate::producer::delivery::{Delivery, Reports};
 use crate::producer::queue::{Place, SendQueue};
+use crate::producer::sequences::{check_sequences, next_of};
 use crate::runtime::{OwnerProcess, env, runtime};
 use crate::tables::engine;
 use crate::tables::schema_registry::LastRegistry;
@@ -206,23 +208,7 @@ impl Producer {
         partition: Option<i32>,
         timestamps: Option<Py<PyAny>>,
     ) -> Outcome {
-        // Each character of a string, or each key of a dict, would become an item.
-        for (name, given) in [("values", Some(&values)), ("keys", keys.as_ref())] {
-            let Some(given) = given.map(|given| given.bind(slf.py())) else { continue };
-            if given.is_instance_of::<PyString>() || given.is_instance_of::<PyDict>() {
-                let kind = given.get_type().name()?;
-                let message = format!("`{name}` expects one item for each record, got a {kind}");
-                return Err(misuse(
-                    slf.py(),
-                    &message.with_hint("pass a list, or send one record with `produce`"),
-                ));
-            }
-        }
-        // Each column would become a record.
-        if values.bind(slf.py()).get_type().hasattr("columns")? {
-            let message = "`values` expects one item for each record, got a table";
-            return Err(misuse(slf.py(), &message.with_hint("`send_arrow` sends each row as a record")));
-        }
+        check_sequences(slf.py(), &values, keys.as_ref())?;
         call(slf, async move |py, this| {
             this.check_open(py)?;
             let (name, topic) = (topic.bind(py), this.topic(topic.bind(py))?);
@@ -782,20 +768,4 @@ impl<'a> RecordArguments<'a> {
 #[pyfunction]
 pub(crate) fn murmur2(data: &[u8]) -> u32 {
     headwater_client::partitioner::murmur2(data)
-}
-
-/// Returns the next item of an optional sequence that runs parallel to the values.
-fn next_of<'py>(
-    py: Python<'py>,
-    items: Option<&mut Bound<'py, pyo3::types::PyIterator>>,
-    what: &str,
-    at: usize,
-) -> PyResult<Option<Bound<'py, PyAny>>> {
-    let Some(items) = items else { return Ok(None) };
-    match items.next() {
-        Some(item) => item.map(Some),
-        None => {
-            Err(misuse(py, &format!("{what} has {at} items, values has more ({at} records were produced)")))
-        }
-    }
 }
