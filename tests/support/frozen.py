@@ -41,7 +41,9 @@ CONFIG = {
 def unpack(archive: Path, folder: Path) -> headwater.Broker:
     """Extracts an archive, and starts a broker on its data directory."""
     with tarfile.open(archive) as files:
-        files.extractall(folder, filter="data")
+        # Python 3.11.2, which Debian 12 has, lacks filters.
+        files.extraction_filter = getattr(tarfile, "data_filter", None)
+        files.extractall(folder)
     return headwater.Broker(folder / "data", config=CONFIG)
 
 
