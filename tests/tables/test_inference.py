@@ -120,7 +120,8 @@ def test_a_nan_among_strings_gets_no_quotes(broker: headwater.Broker, topic: str
 
 def test_numbers_keep_their_digits_and_text_is_reported(broker: headwater.Broker, topic: str) -> None:
     fill(broker, topic, ['{"exact": 12345678901234567.89, "mixed": 2}', '{"exact": 0.5, "mixed": "n/a"}'])
-    with pytest.warns(RuntimeWarning, match=f"all values of `mixed` in `{topic}`, so they are read as text"):
+    warning = f"no type holds all values of `mixed` in `{topic}`, so they are read as text"
+    with pytest.warns(RuntimeWarning, match=warning):
         table = broker.topics[topic].to_arrow(**JSON)
     assert table.to_pydict() == {"exact": [Decimal("12345678901234567.89"), Decimal("0.5")], "mixed": ["2", "n/a"]}
 

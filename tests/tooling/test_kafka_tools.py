@@ -104,7 +104,8 @@ def test_no_option_is_ignored(start: Start, line: str, expected: str) -> None:
 
 
 @pytest.mark.long
-def test_the_console_clients(start: Start, server: Server, tmp_path: Path) -> None:
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+def test_the_console_clients(start: Start, server: Server, tmp_path: Path, encoding: str) -> None:
     with server:
         early = start("console-consumer --topic a")
         assert early.stdout
@@ -121,7 +122,7 @@ def test_the_console_clients(start: Start, server: Server, tmp_path: Path) -> No
         for topic in ("a", "missing"):
             assert output(start(f"console-consumer --topic {topic} --timeout-ms 2000")) == ""
 
-        (tmp_path / "settings").write_text("group.id = readers\nauto.offset.reset=earliest\n", encoding="utf-16")
+        (tmp_path / "settings").write_text("group.id = readers\nauto.offset.reset=earliest\n", encoding=encoding)
         member = f"console-consumer --topic a --consumer.config {tmp_path}/settings --max-messages 1"
         assert [output(start(f"{member} --timeout-ms 600000")) for _ in range(2)] == ["one\n", "t:wo\n"]
 
@@ -140,12 +141,17 @@ def test_consumer_groups_are_described_reset_and_deleted(start: Start, server: S
             return [committed.offset for _, committed in sorted(admin.list_group_offsets("readers").items())]
 
         assert output(start("consumer-groups --list")) == "readers\n"
+        assert "LAG" in output(start("consumer-groups --describe --all-groups"))
         assert "LAG" in output(start("consumer-groups --describe --all-groups --members --verbose"))
         assert reset("--topic a --to-earliest") == [4, 1]
         assert reset("--all-topics --shift-by -2 --execute") == [2, 0]
         assert reset("--topic a:1 --shift-by 100 --execute") == [2, 5]
         assert reset("--topic a --to-offset 3 --execute") == [3, 3]
         assert reset("--topic a --to-datetime 2020-01-01T00:00:00.000 --execute") == [0, 0]
+        output(start("consumer-groups --delete --group readers"))
+        assert admin.list_groups() == []
+
+        admin.alter_group_offsets("readers", {("a", 0): 4})
         assert "missing" in error(start("consumer-groups --delete --group missing --group readers"))
         assert admin.list_groups() == []
 
