@@ -28,6 +28,19 @@ def test_variables_override_the_file_and_options_override_both(tmp_path: Path) -
         assert ("warning: ignoring" in server.log_text()) == (options != FROM_ENV)
 
 
+def test_the_file_may_be_in_utf_16_but_not_in_two_encodings(tmp_path: Path) -> None:
+    file, listener = tmp_path / "server.properties", "listeners=PLAINTEXT://127.0.0.1:0\r\n"
+    file.write_bytes(f"{listener}num.partitions=2\r\n".encode("utf-16"))
+    with Server(tmp_path / "data", "headwater.initial.topics=a", config_file=file) as server:
+        assert topics(server) == {"a": (2, 1)}
+
+    # This is how `>>` appends in Windows PowerShell.
+    file.write_bytes(listener.encode() + "ssl.client.auth=required\r\n".encode("utf-16-le"))
+    done = headwater("start", "--no-http", "--data", str(tmp_path / "data"), "--config-file", str(file), check=False)
+    assert done.returncode == 2
+    assert b"save the whole file as UTF-8" in done.stderr
+
+
 def test_users_from_a_file_on_a_listener_with_a_dash_and_an_underscore(tmp_path: Path) -> None:
     (tmp_path / "users").write_text("alice:one\nbob:two\n")
     variables = [

@@ -3,7 +3,6 @@
 //! The configuration is assembled and checked before the runtime starts, because it sets the number of runtime threads.
 //! Later sources override earlier ones: `--config-file`, `--from-env`, each `-c`, and then the other options.
 
-use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -11,7 +10,7 @@ use headwater_broker::config::{PLAINTEXT, settings_without_file};
 use headwater_broker::{Broker, BrokerConfig, BrokerFailure, Listener, StartError};
 use headwater_client::config::properties;
 use headwater_env::real::private;
-use headwater_env::{Disk, OpenMode, crashsafe};
+use headwater_env::{Disk, crashsafe};
 use headwater_error::Explain;
 
 use crate::environment;
@@ -23,7 +22,7 @@ use crate::session::Session;
 const DEFAULT_LISTEN: &str = "127.0.0.1:9092";
 const DEFAULT_DATA: &str = "./headwater-data";
 /// Configuration files are short; a longer file is a mistake.
-const CONFIG_BYTES_MAX: u64 = 1 << 20;
+const CONFIG_BYTES_MAX: usize = 1 << 20;
 
 /// Run a server
 ///
@@ -174,10 +173,11 @@ fn plaintext(option: &str, address: &str) -> Result<String, Failure> {
 
 /// Reads a settings file. A store that exists next to it takes precedence over one in the working directory.
 pub(crate) fn read_properties(path: &Path) -> Result<Vec<(String, String)>, Failure> {
-    let text = read_text(path)
+    let bytes = crashsafe::read_file(&Disk::REAL, path, CONFIG_BYTES_MAX)
         .map_err(|error| Failure::usage(format!("cannot read `{}`: {error}", path.display())))?;
-    let mut pairs =
-        properties::parse(&text).map_err(|why| Failure::usage(format!("`{}`: {why}", path.display())))?;
+    let invalid = |why| Failure::usage(format!("`{}`: {why}", path.display()));
+    let text = properties::decode(&bytes).map_err(|why| invalid(why).hint(properties::ENCODING_HINT))?;
+    let mut pairs = properties::parse(&text).map_err(invalid)?;
     for (_, value) in
         pairs.iter_mut().filter(|(key, value)| key.ends_with("store.location") && !value.is_empty())
     {
@@ -187,17 +187,6 @@ pub(crate) fn read_properties(path: &Path) -> Result<Vec<(String, String)>, Fail
         }
     }
     Ok(pairs)
-}
-
-fn read_text(path: &Path) -> io::Result<String> {
-    let file = Disk::REAL.open(path, OpenMode::Read)?;
-    let length = file.len()?;
-    if length > CONFIG_BYTES_MAX {
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, "too long for a configuration"));
-    }
-    let mut bytes = vec![0; usize::try_from(length).unwrap_or(0)];
-    file.read_exact_at(&mut bytes, 0)?;
-    String::from_utf8(bytes).map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "not UTF-8"))
 }
 
 impl Server {

@@ -6,10 +6,10 @@ use headwater_env::{Disk, crashsafe};
 use headwater_error::{Explain, Explanation};
 use headwater_security::SecuritySettings;
 
-use super::{AdminConfig, ConfigError, ConfigKey, ConsumerConfig, ProducerConfig, canonical, properties};
+use super::properties::{self, ENCODING_HINT};
+use super::{AdminConfig, ConfigError, ConfigKey, ConsumerConfig, ProducerConfig, canonical};
 
 const FILE_BYTES_MAX: usize = 1 << 20;
-const ENCODING_HINT: &str = "save the whole file as UTF-8";
 
 /// The settings of a file that several kinds of clients may share.
 #[derive(Clone, Default)]
@@ -135,6 +135,7 @@ mod tests {
             utf16(&marked, u16::to_be_bytes),
             utf16(text, u16::to_le_bytes),
             utf16(text, u16::to_be_bytes),
+            utf16(&format!("\u{feff}# 安全设置: 数据是步 加密\r\n{text}"), u16::to_le_bytes),
             format!("# joined\n{marked}").into_bytes(),
             b"\xef\xbb\xbfsecurity.protocol=SSL\rssl.key.password=\xe9".to_vec(),
         ] {
@@ -147,6 +148,8 @@ mod tests {
         for bytes in [
             [b"acks=1\n".to_vec(), utf16(text, u16::to_le_bytes)].concat(),
             [utf16(&marked, u16::to_le_bytes), b"sasl.mechanism=PLAIN".to_vec()].concat(),
+            [utf16("# a comment", u16::to_le_bytes), b"\nsecurity.protocol=SSL\r\n".to_vec()].concat(),
+            [utf16("client.id=a", u16::to_be_bytes), b"\nacks = 1\n".to_vec()].concat(),
             Vec::from_iter(marked.chars().flat_map(|one| u32::from(one).to_le_bytes())),
             "\u{200b}security.protocol=SSL".as_bytes().to_vec(),
         ] {

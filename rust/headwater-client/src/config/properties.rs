@@ -4,6 +4,9 @@
 //! continues it on the next one. Escapes are `\t`, `\n`, `\r`, `\f` and `\uXXXX`; before any other character the
 //! backslash is dropped.
 
+/// What to do about an error of [`decode`].
+pub const ENCODING_HINT: &str = "save the whole file as UTF-8";
+
 /// Returns the text of a file in UTF-16, as PowerShell writes it, in UTF-8, or else in ISO 8859-1, as Java reads it.
 ///
 /// # Errors
@@ -12,7 +15,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks::<2>();
         let text = String::from_utf16(&Vec::from_iter(pairs.iter().copied().map(unit)));
-        text.ok().filter(|_| rest.is_empty())
+        text.ok().filter(|_| rest.is_empty() && !has_ascii_setting(bytes))
     };
     let text = match bytes {
         // Without a byte order mark, the zero byte of the first character shows the order.
@@ -25,6 +28,16 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
         }
     };
     text.filter(|text| !text.contains('\0')).ok_or_else(|| "it is not text in one encoding".to_owned())
+}
+
+/// Returns whether the bytes have the end of a key, a separator and the start of a value in ASCII.
+///
+/// ASCII that was appended to a file in UTF-16 is also valid UTF-16. It would become part of the last comment or value.
+fn has_ascii_setting(bytes: &[u8]) -> bool {
+    let is_in_key = |byte: &u8| byte.is_ascii_lowercase() || b"._".contains(byte);
+    bytes.array_windows::<6>().any(|[key @ .., separator, next]| {
+        key.iter().all(is_in_key) && b"=: \t".contains(separator) && matches!(next, b'\t' | b' '..=b'~')
+    })
 }
 
 /// Returns the key and value of every entry, in file order.
