@@ -5,7 +5,6 @@ The name under which this file is called selects the script. An option that it d
 """
 
 import argparse
-import json
 import os
 import re
 import select
@@ -17,6 +16,7 @@ from pathlib import Path
 from typing import NoReturn
 
 import headwater
+from headwater._headwater import consumer_settings
 
 parser = argparse.ArgumentParser(description="A part of Kafka's script; see `headwater --help`.")
 
@@ -153,15 +153,6 @@ def console_producer() -> None:
     become(command(given, "produce", "--quiet", *words, on=[given.topic]))
 
 
-def read_text(path: str) -> str:
-    """Reads a file in the encodings that `headwater` accepts: UTF-8, UTF-16 or ISO 8859-1."""
-    data = Path(path).read_bytes()
-    try:
-        return data.decode(json.detect_encoding(data)).replace("\N{BYTE ORDER MARK}", "")
-    except UnicodeDecodeError:
-        return data.decode("latin-1")
-
-
 def console_consumer() -> None:
     parser.add_argument("--topic", required=True)
     start = parser.add_mutually_exclusive_group()
@@ -178,8 +169,8 @@ def console_consumer() -> None:
     fields = [field for name, field in FIELDS.items() if formatter[f"print.{name}"].lower() == "true"]
 
     # `headwater consume` has options for these settings, and does not take them from a file.
-    text = read_text(given.command_config) if given.command_config else ""
-    settings = dict(re.findall(r"^[ \t]*([\w.]+)[ \t]*[=:][ \t]*(.*\S)", text, re.M)) | dict(given.command_property)
+    of_file = consumer_settings(given.command_config) if given.command_config else []
+    settings = dict(of_file + given.command_property)
     own = ("group.id", "auto.offset.reset", "isolation.level")
     group, reset, isolation = map(settings.get, own)
     given.command_property = [(key, value) for key, value in given.command_property if key not in own]

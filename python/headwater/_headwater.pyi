@@ -70,6 +70,7 @@ __all__ = [
     "accept_losses",
     "canonical_keys",
     "connection_settings",
+    "consumer_settings",
     "deliver_at_exit",
     "deliver_on_sigterm",
     "duration_seconds",
@@ -1779,6 +1780,9 @@ def unlock_topics(arguments: dict[str, Any]) -> list[str]:
 
 def connection_settings(cluster: ClusterLike, **config: Any) -> list[tuple[str, str]]:
     """Returns the connection settings in the file that a client with these arguments would read. Internal."""
+
+def consumer_settings(config_file: str) -> list[tuple[str, str]]:
+    """Returns the settings that a consumer would take from a file. Internal, for Kafka's scripts in the image."""
 
 def manifest_file(columns: TableColumns, text: str) -> bytes:
     """Returns a Parquet file without rows that has `text` in its footer. Internal, for `headwater.lake`."""

@@ -127,6 +127,20 @@ def test_the_console_clients(start: Start, server: Server, tmp_path: Path, encod
         assert [output(start(f"{member} --timeout-ms 600000")) for _ in range(2)] == ["one\n", "t:wo\n"]
 
 
+@pytest.mark.parametrize(
+    "settings", [b"\xef\xbb\xbfauto.offset.reset=earliest\n# caf\xe9\n", b"acks=1\rauto.offset.reset \\\r  earliest\r"]
+)
+def test_the_console_consumer_reads_a_file_like_the_clients(
+    start: Start, server: Server, tmp_path: Path, settings: bytes
+) -> None:
+    (tmp_path / "settings").write_bytes(settings)
+    with server:
+        with Producer(server.bootstrap) as producer:
+            producer.produce("a", b"old")
+        consumer = f"console-consumer --topic a --consumer.config {tmp_path}/settings --max-messages 1"
+        assert output(start(f"{consumer} --timeout-ms 30000")) == "old\n"
+
+
 @pytest.mark.long
 def test_consumer_groups_are_described_reset_and_deleted(start: Start, server: Server) -> None:
     with server, Admin(server.bootstrap) as admin:

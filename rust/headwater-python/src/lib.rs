@@ -62,7 +62,7 @@ mod _headwater {
     #[pymodule_export]
     use super::consumer::share::ShareConsumer;
     #[pymodule_export]
-    use super::convert::client_settings::connection_settings;
+    use super::convert::client_settings::{connection_settings, consumer_settings};
     #[pymodule_export]
     use super::convert::duration::duration_seconds;
     #[pymodule_export]

@@ -109,6 +109,13 @@ pub(crate) fn connection_settings(
     Ok(ClientSettings::read(cluster, config, &AdminConfig::keys())?.of_file)
 }
 
+/// Returns the settings that a consumer would take from a file.
+#[pyfunction]
+pub(crate) fn consumer_settings(py: Python<'_>, config_file: &str) -> PyResult<Vec<(String, String)>> {
+    let file = ConfigFile::read(&Disk::REAL, config_file.as_ref()).map_err(|error| error.into_py_err(py))?;
+    Ok(file.settings(&ConsumerConfig::keys()))
+}
+
 /// The settings of a producer, a consumer or an admin client.
 pub(crate) trait Config: Sized {
     fn parse(pairs: Vec<(&str, &str)>, token_callback: Option<TokenCallback>) -> Result<Self, ConfigError>;
