@@ -6,6 +6,7 @@ import os
 import shutil
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
@@ -142,6 +143,7 @@ def test_nor_does_a_topic_that_is_created_automatically(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)  # Its 1,000 partitions take minutes on the file system of `make run-like-macos`.
 def test_a_folder_that_another_request_is_creating_is_not_one_of_the_user(tmp_path: Path) -> None:
     # A request that also checks the folders of these topics reaches the new one while the other request creates it.
     blocked = [f"blocked{number}" for number in range(19)]
@@ -163,6 +165,24 @@ def test_a_folder_that_another_request_is_creating_is_not_one_of_the_user(tmp_pa
             for connection in (slow, quick):
                 errors = {each["name"]: each["error_code"] for each in connection.receive("Metadata", 9)["topics"]}
                 assert errors[topic] != "POLICY_VIOLATION"
+
+
+def test_a_folder_of_the_user_is_found_while_other_files_disappear(tmp_path: Path) -> None:
+    """This matters on file systems that list names without their types, as that of `make run-like-macos` does."""
+    (tmp_path / "week-0").mkdir()
+
+    def save_drafts() -> None:
+        for number in range(300):
+            draft = tmp_path / f"draft{number}"
+            draft.touch()
+            draft.unlink()
+
+    with headwater.Broker(tmp_path) as broker, headwater.Admin(broker) as admin, ThreadPoolExecutor() as pool:
+        saving = pool.submit(save_drafts)
+        while not saving.done():
+            with pytest.raises(headwater.HeadwaterError, match="week-0 already exists"):
+                admin.create_topic("week")
+        saving.result()
 
 
 def test_an_empty_folder_of_the_user_is_taken_too(tmp_path: Path) -> None:

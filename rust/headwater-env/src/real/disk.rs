@@ -159,7 +159,11 @@ impl RealDisk {
         let mut entries = Vec::new();
         for entry in fs::read_dir(self.native(path)?)? {
             let entry = entry?;
-            let kind = entry.file_type()?;
+            let kind = match entry.file_type() {
+                // Some file systems list no types. The entry is then looked up, and may have been removed meanwhile.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                kind => kind?,
+            };
             // Broken links and everything else that is not a directory are listed as files.
             let is_dir = kind.is_dir() || (kind.is_symlink() && entry.path().is_dir());
             entries.push(DirEntry { name: entry.file_name().to_string_lossy().into_owned(), is_dir });
