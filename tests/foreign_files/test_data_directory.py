@@ -179,9 +179,11 @@ def test_a_folder_of_the_user_is_found_while_other_files_disappear(tmp_path: Pat
 
     with headwater.Broker(tmp_path) as broker, headwater.Admin(broker) as admin, ThreadPoolExecutor() as pool:
         saving = pool.submit(save_drafts)
-        while not saving.done():
+        while True:
             with pytest.raises(headwater.HeadwaterError, match="week-0 already exists"):
                 admin.create_topic("week")
+            if saving.done():
+                break
         saving.result()
 
 
