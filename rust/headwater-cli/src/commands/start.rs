@@ -175,9 +175,9 @@ fn plaintext(option: &str, address: &str) -> Result<String, Failure> {
 pub(crate) fn read_properties(path: &Path) -> Result<Vec<(String, String)>, Failure> {
     let bytes = crashsafe::read_file(&Disk::REAL, path, CONFIG_BYTES_MAX)
         .map_err(|error| Failure::usage(format!("cannot read `{}`: {error}", path.display())))?;
-    let invalid = |why| Failure::usage(format!("`{}`: {why}", path.display()));
-    let text = properties::decode(&bytes).map_err(|why| invalid(why).hint(properties::ENCODING_HINT))?;
-    let mut pairs = properties::parse(&text).map_err(invalid)?;
+    let name = format!("`{}`", path.display());
+    let text = properties::decode(&bytes).map_err(|why| Failure::usage(why.context(&name)))?;
+    let mut pairs = properties::parse(&text).map_err(|why| Failure::usage(why.context(&name)))?;
     for (_, value) in
         pairs.iter_mut().filter(|(key, value)| key.ends_with("store.location") && !value.is_empty())
     {

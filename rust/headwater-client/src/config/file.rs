@@ -39,7 +39,7 @@ impl ConfigFile {
     /// Like [`read`](Self::read), with the content of the file.
     pub fn from_bytes(bytes: &[u8], path: &Path) -> Result<Self, ConfigError> {
         let failed = |reason| ConfigError::File { path: path.to_owned(), reason };
-        let text = properties::decode(bytes).map_err(|why| failed(why.with_hint(ENCODING_HINT)))?;
+        let text = properties::decode(bytes).map_err(failed)?;
         Self::parse(&text, path).map_err(failed)
     }
 
@@ -150,6 +150,9 @@ mod tests {
             [utf16(&marked, u16::to_le_bytes), b"sasl.mechanism=PLAIN".to_vec()].concat(),
             [utf16("# a comment", u16::to_le_bytes), b"\nsecurity.protocol=SSL\r\n".to_vec()].concat(),
             [utf16("client.id=a", u16::to_be_bytes), b"\nacks = 1\n".to_vec()].concat(),
+            [utf16("# a comment", u16::to_le_bytes), b"\nclient.id=\n".to_vec()].concat(),
+            [utf16("# a comment", u16::to_le_bytes), b"\r\nclient.id=".to_vec()].concat(),
+            [text.as_bytes(), b"# caf\xe9\n"].concat(),
             Vec::from_iter(marked.chars().flat_map(|one| u32::from(one).to_le_bytes())),
             "\u{200b}security.protocol=SSL".as_bytes().to_vec(),
         ] {
