@@ -327,14 +327,19 @@ def test_the_bounds_have_the_clock_of_the_statement(broker: Any, topic: str, mon
 
 @pytest.fixture(scope="module")
 def two_sizes(distant: Any) -> list[str]:
-    """Two topics with a record of 10 kB every minute, of which the second is ten times as long."""
+    """Two topics with a record of 10 kB every minute, of which the second is ten times as long.
+
+    Whole batches are fetched, so both topics begin and end with the same batches, whatever the timing.
+    """
     topics = [uuid.uuid4().hex, uuid.uuid4().hex]
-    with headwater.Producer(distant[0], compression_type="none", batch_size=100_000) as producer:
+    with headwater.Producer(distant[0], compression_type="none", batch_size=100_000, linger_ms=30_000) as producer:
         for topic, count in zip(topics, (2000, 20_000), strict=True):
             headwater.Admin(distant[0]).create_topic(topic, partitions=2, topic_config={"retention.ms": -1})
             for n in range(count):
                 value = '{"n": %d, %s"text": "%s"}' % (n % 10, '"rare": 1, ' * (n == count // 2), "x" * 10_000)  # noqa: UP031
                 producer.produce(topic, value, partition=n % 2, timestamp=BEGIN_MS + n * 60_000)
+                if n % 500 == 499:
+                    producer.flush()
     return topics
 
 
@@ -363,7 +368,6 @@ def test_a_small_question_fetches_no_more_from_a_larger_topic(
         found = rows(query.replace(" T", f' "{topic}"'), relay.address, grace="5m")
         assert [value for (value,) in found] == expected
         fetched.append(relay.received_bytes)
-    # Whole batches are fetched, and their limits depend on timing.
     assert fetched[1] <= 1.5 * fetched[0]
     assert fetched[1] < 10_000_000
 
