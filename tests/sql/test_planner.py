@@ -332,7 +332,9 @@ def two_sizes(distant: Any) -> list[str]:
     Whole batches are fetched, so both topics begin and end with the same batches, whatever the timing.
     """
     topics = [uuid.uuid4().hex, uuid.uuid4().hex]
-    with headwater.Producer(distant[0], compression_type="none", batch_size=100_000, linger_ms=30_000) as producer:
+    with headwater.Producer(
+        distant[0], compression_type="none", batch_size=100_000, headwater_batch_size_max=100_000, linger_ms=30_000
+    ) as producer:
         for topic, count in zip(topics, (2000, 20_000), strict=True):
             headwater.Admin(distant[0]).create_topic(topic, partitions=2, topic_config={"retention.ms": -1})
             for n in range(count):
