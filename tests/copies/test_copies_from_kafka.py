@@ -240,7 +240,9 @@ def test_random_kills_of_copiers_and_nodes_leave_an_exact_copy(kafka: str, tmp_p
                 finally:
                     copier.kill()
             cluster.start()
-        assert copies.promote("killed-*", target, source=kafka, observe=1).warnings == ()
+        # Kafka may compact the last record that was copied while no copier runs. Nothing else may be reported.
+        for warning in copies.promote("killed-*", target, source=kafka, observe=1).warnings:
+            assert warning.startswith("`killed-table` lacks the last record that was read; assuming that compaction")
         for partition in range(3):
             for isolation in ("read_committed", "read_uncommitted"):
                 assert read(target, "killed-log", partition, isolation) == read(

@@ -59,6 +59,7 @@ def process(bootstrap: str, batch: int, stop: threading.Event) -> None:
             continue
         producer.begin_transaction()
         for record in records:
+            assert record.error() is None
             producer.produce("results", b"x" * 200, key=record.key())
         position = records[-1].offset() + 1
         producer.send_offsets_to_transaction(
@@ -81,6 +82,8 @@ def pipeline(bootstrap: str) -> Iterator[None]:
     with headwater.Producer(bootstrap, compression_type="zstd") as producer:
         for number in range(INPUTS):
             producer.produce("inputs", b"", key=str(number))
+    # Waits for the group's coordinator. After `assign`, librdkafka does not retry NOT_COORDINATOR (its issue 5586).
+    assert offset_of_group(bootstrap) == 0
     stop = threading.Event()
     with ThreadPoolExecutor() as pool:
         running = pool.submit(process, bootstrap, 10, stop)
@@ -89,7 +92,7 @@ def pipeline(bootstrap: str) -> Iterator[None]:
             yield
         finally:
             stop.set()
-        running.result()
+            running.result()
 
 
 def repeats(bootstrap: str) -> int:
