@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import struct
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
@@ -144,6 +146,21 @@ def test_one_user_cannot_occupy_the_connections_or_the_memory_of_either_port(tmp
             with suppress(ConnectionError):
                 node.connect()
         assert node.metric("budget_rejections_total", "connections") > 0
+
+
+@pytest.mark.linux("a backlog of 410 connections")
+def test_a_burst_of_http_connections_does_not_close_those_of_another_user(tmp_path: Path) -> None:
+    with shared_node(tmp_path, run_with=open_files_limit(800)) as node:
+        for user in ("alice", "mallory"):
+            node.get("/api/v1/session", user)
+        os.kill(node.server.pid, signal.SIGSTOP)
+        of_alice = []
+        for _ in range(10):
+            of_alice.append(node.start_http("topics/hers/records?limit=1", user="alice"))
+            for _ in range(40):
+                node.start_http("session")
+        os.kill(node.server.pid, signal.SIGCONT)
+        assert [connection.recv(12) for connection in of_alice] == [b"HTTP/1.1 200"] * 10
 
 
 def test_invented_assignments_do_not_harm_those_who_look_at_groups(tmp_path: Path) -> None:

@@ -62,10 +62,10 @@ class Node(SecuredServer):
             with suppress(OSError):
                 connection.socket.sendall(data)
 
-    def start_http(self, path: str, body: str = "") -> socket.socket:
-        """Sends a request as `mallory`, and leaves its connection open."""
+    def start_http(self, path: str, body: str = "", user: str = "mallory") -> socket.socket:
+        """Sends a request, and leaves its connection open."""
         opened = socket.create_connection(("127.0.0.1", int(self.server.http_url.rpartition(":")[2])), 100)
-        login = base64.b64encode(f"mallory:{PASSWORD}".encode()).decode()
+        login = base64.b64encode(f"{user}:{PASSWORD}".encode()).decode()
         head = f"{'POST' if body else 'GET'} /api/v1/{path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic {login}"
         head += f"\r\nContent-Type: application/json\r\nContent-Length: {len(body)}"
         with suppress(ConnectionError):  # The node closes connections if there are too many.

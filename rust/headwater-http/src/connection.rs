@@ -36,11 +36,16 @@ const IDLE_MAX: Duration = Duration::from_secs(75);
 /// How long a client may read nothing of a response.
 const STALL_MAX: Duration = Duration::from_secs(30);
 pub(crate) const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+/// How many connections a crowded server accepts before it pauses to read their requests. Only a request shows whose
+/// connection it is, so without the pause, a burst of one user would close the new connections of others.
+const ACCEPT_BATCH: usize = 8;
+const ACCEPT_PAUSE: Duration = Duration::from_millis(1);
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Serves `listener` until the server stops.
 pub(crate) async fn accept(app: Arc<App>, listener: TcpListener, mut certificate: Option<Certificate>) {
     let mut open: VecDeque<Weak<Peer>> = VecDeque::new();
+    let mut accepted_since_pause = 0;
     while let Some(accepted) = app.stop.run_until_cancelled(listener.accept()).await {
         let Ok((stream, address)) =
             accepted.inspect_err(|error| tracing::warn!(%error, "cannot accept an HTTP connection"))
@@ -52,12 +57,18 @@ pub(crate) async fn accept(app: Arc<App>, listener: TcpListener, mut certificate
             tracing::warn!("rejected an HTTP connection, because too many files are open; raise `ulimit -n`");
             continue;
         }
-        make_room(&mut open, app.config.memory.limit(CONNECTIONS_MAX));
+        let count_max = app.config.memory.limit(CONNECTIONS_MAX).min(descriptors::for_logins());
+        accepted_since_pause += 1;
+        if accepted_since_pause >= ACCEPT_BATCH && open.len() >= count_max / 2 {
+            sleep(ACCEPT_PAUSE).await;
+            accepted_since_pause = 0;
+        }
+        make_room(&mut open, count_max);
         let tls = match &mut certificate {
             Some(certificate) => Some(certificate.current(&app).await),
             None => None,
         };
-        let (certificate_user, is_accepted, is_busy, evicted) = Default::default();
+        let (certificate_user, is_accepted, evicted) = Default::default();
         let address = address.ip().to_canonical();
         let user = Mutex::new(user_at(address).into());
         let peer = Arc::new(Peer {
@@ -66,7 +77,7 @@ pub(crate) async fn accept(app: Arc<App>, listener: TcpListener, mut certificate
             address,
             certificate_user,
             is_accepted,
-            is_busy,
+            is_busy: true.into(),
             evicted,
         });
         open.push_back(Arc::downgrade(&peer));
@@ -92,7 +103,7 @@ pub(crate) async fn accept(app: Arc<App>, listener: TcpListener, mut certificate
 /// Rejecting the new connection instead would let one user make health checks fail.
 fn make_room(open: &mut VecDeque<Weak<Peer>>, count_max: usize) {
     open.retain(|peer| peer.strong_count() > 0);
-    if open.len() < count_max.min(descriptors::for_logins()) {
+    if open.len() < count_max {
         return;
     }
     // Connections without a login count as one user, because they can come from any number of addresses.

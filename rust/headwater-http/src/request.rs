@@ -32,7 +32,7 @@ pub(crate) struct Peer {
     pub(crate) is_accepted: AtomicBool,
     /// The user of its last request; at first its address.
     pub(crate) user: Mutex<Arc<str>>,
-    /// Whether a request runs, or the last response was a stream.
+    /// Whether the connection is new, a request runs, or the last response was a stream.
     pub(crate) is_busy: AtomicBool,
     /// Cancelled to close the connection, if too many are open.
     pub(crate) evicted: CancellationToken,
