@@ -60,7 +60,11 @@ pub(super) fn unknown_key(name: &str) -> ConfigError {
         let variable = key.to_ascii_uppercase().replace('.', "_");
         format!("use `{key}`, or in a container the variable `KAFKA_{variable}`")
     };
-    let reason = if ZOOKEEPER_ADDRESSES.contains(&own) {
+    let reason = if !name.is_ascii() || name.contains(['"', '\'']) {
+        // This can be any setting. In cmd.exe, `echo` also writes the quotes around a line.
+        "its name has quotes, or characters that are not ASCII"
+            .with_hint("type the line again, without quotes; copied text can have invisible characters")
+    } else if ZOOKEEPER_ADDRESSES.contains(&own) {
         let hint = instead("controller.quorum.bootstrap.servers");
         "there is no ZooKeeper, so each node would form a separate cluster"
             .with_hint(&format!("remove it for a single node; for a cluster, {hint}"))
@@ -107,6 +111,9 @@ mod tests {
             ("confluent.authorizer.access.rule.providers", "not safe"),
             ("create.topic.policy.class.name", "not safe"),
             ("zk.connect", "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS"),
+            ("\"authorizer.class.name", "without quotes"),
+            ("'log.dirs", "without quotes"),
+            ("\u{200b}listeners", "invisible characters"),
         ] {
             let error = start_with(key, "1").unwrap_err().explain().to_string();
             assert!(error.contains(ours), "{key}: {error}");
