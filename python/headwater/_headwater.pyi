@@ -1057,7 +1057,7 @@ class Admin:
         """Changes the given settings of a topic and keeps the others.
 
         Args:
-            changes: new values; None resets a setting to its default.
+            changes: new values; None resets a setting to its default. An unknown name is a `BrokerError`.
             append: items to add to settings that are lists.
             subtract: items to remove from settings that are lists.
             validate_only: only check whether the changes are valid.

@@ -82,6 +82,18 @@ def test_alter_broker_settings(target: Target) -> None:
     assert found() == untouched
 
 
+def test_resetting_a_misspelled_setting_is_an_error(target: Target, topic: str) -> None:
+    admin = headwater.Admin(target)
+    with pytest.raises(headwater.errors.BrokerError, match=r"did you mean retention\.ms"):
+        admin.alter_topic_config(topic, {"retenton.ms": None, "segment.ms": 70_000})
+    assert admin.describe_topic_config(topic)["segment.ms"].value != "70000"
+    admin.alter_topic_config(topic, {"retention.ms": None})
+    for node in (None, 1):
+        with pytest.raises(headwater.errors.BrokerError, match=r"did you mean log\.retention\.ms"):
+            admin.alter_broker_config({"log.retenton.ms": None}, node=node)
+        admin.alter_broker_config({"log.retention.ms": None}, node=node)
+
+
 def test_offset_lookups(target: Target, topic: str) -> None:
     admin = headwater.Admin(target)
     first, second, third = (headwater.TopicPartition(topic, n) for n in range(3))

@@ -276,6 +276,7 @@ def test_topics_and_settings(rest: Rest) -> None:
     rest.call("PATCH", f"topics/{topic}/configs", {"retention.ms": None, "retention.bytes": "5000"})
     until(lambda: set_at(f"topics/{topic}", "topic") == {"retention.bytes": "5000"}, "the new settings")
     rest.fails(400, "PATCH", f"topics/{topic}/configs", {"retention.ms": "soon"})
+    rest.fails(400, "PATCH", f"topics/{topic}/configs", {"retenton.ms": None})
     rest.call("PATCH", "nodes/default/configs", {"log.retention.bytes": 10**12})
     until(lambda: "log.retention.bytes" in set_at("nodes/default", "cluster"), "the new default")
 

@@ -1,7 +1,5 @@
 //! `headwater config …`
 
-use std::collections::BTreeMap;
-
 use clap::{Args, Subcommand};
 use headwater_client::admin::{ConfigChange, ConfigEntry, ConfigResource};
 use serde::Serialize;
@@ -123,8 +121,7 @@ impl Alter {
         };
         let sets = self.config.iter().map(|(key, value)| ConfigChange::Set(key.clone(), value.clone()));
         let resets = self.reset.iter().map(|key| ConfigChange::Delete(key.clone()));
-        let changes = BTreeMap::from([(resource, sets.chain(resets).collect())]);
-        admin.alter_configs(&changes, false).await?.into_values().collect::<Result<(), _>>()?;
+        admin.alter_configs_checked(resource, sets.chain(resets).collect(), false).await?;
         let count = self.config.len() + self.reset.len();
         print_to_stderr(&format!("changed {} of {name}", counted(count, "setting")));
         Ok(())

@@ -31,6 +31,8 @@ fn topics_are_created_changed_and_deleted() {
 
     server.run(&["topic", "alter", "flights", "--partitions", "5"]).ok();
     server.run(&["config", "alter", "--topic", "flights", "--reset", "retention.ms"]).ok();
+    let misspelled = server.run(&["config", "alter", "--topic", "flights", "--reset", "retenton.ms"]);
+    assert!(misspelled.stderr.contains("did you mean retention.ms?"), "{misspelled:?}");
     server.run(&["config", "alter", "--topic", "flights", "-c", "segment.bytes=2000000"]).ok();
     let described = server.run(&["topic", "describe", "flights", "--json"]).ok().json();
     assert_eq!(described[0]["configs"], json!({"segment.bytes": "2000000"}));

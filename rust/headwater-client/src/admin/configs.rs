@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use headwater_macros::boxed;
-use headwater_protocol::Str;
 use headwater_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
 };
 use headwater_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
+use headwater_protocol::{ErrorCode, Str};
 
 use super::{Admin, ConfigChange, ConfigEntry, ConfigResource, ItemResults};
 use crate::client::Destination;
+use crate::config::nearest;
 use crate::error::ClientError;
 
 /// The source of a config that is set for the group itself.
@@ -141,6 +142,51 @@ impl Admin {
             outcomes.insert(resource.clone(), self.alter_at(&to, resource, changes, validate_only).await);
         }
         Ok(outcomes)
+    }
+
+    /// Changes settings of one resource, after checking that those to delete exist. Use it for names from a user,
+    /// because brokers accept the deletion of a misspelled setting.
+    #[boxed]
+    pub async fn alter_configs_checked(
+        &self,
+        resource: ConfigResource,
+        changes: Vec<ConfigChange>,
+        validate_only: bool,
+    ) -> Result<(), ClientError> {
+        let deleted = Vec::from_iter(changes.iter().filter_map(|change| match change {
+            ConfigChange::Delete(name) => Some(name),
+            _ => None,
+        }));
+        if !deleted.is_empty() {
+            self.check_exist(&resource, &deleted).await?;
+        }
+        let changes = BTreeMap::from([(resource, changes)]);
+        self.alter_configs(&changes, validate_only).await?.into_values().collect()
+    }
+
+    async fn check_exist(&self, resource: &ConfigResource, names: &[&String]) -> Result<(), ClientError> {
+        let mut known = self.config_names(resource.clone()).await?;
+        let first_unknown = |known: &[String]| names.iter().find(|name| !known.contains(name));
+        // The defaults of all brokers only list the settings that were changed.
+        if *resource == ConfigResource::Broker(None)
+            && first_unknown(&known).is_some()
+            && let Some(node) = self.describe_cluster().await?.nodes.first()
+        {
+            known.extend(self.config_names(ConfigResource::Broker(Some(node.id))).await?);
+        }
+        let Some(name) = first_unknown(&known) else { return Ok(()) };
+        let message = match nearest(name, known.iter().map(String::as_str)) {
+            Some(similar) => format!("there is no setting {name} to reset; did you mean {similar}?"),
+            None => format!("there is no setting {name} to reset"),
+        };
+        let subject = resource.to_string();
+        Err(ClientError::Rejected { code: ErrorCode::InvalidConfig, subject, message: Some(message) })
+    }
+
+    async fn config_names(&self, resource: ConfigResource) -> Result<Vec<String>, ClientError> {
+        let mut described = self.describe_configs(&[resource]).await?.into_values();
+        let entries = described.next().transpose()?.unwrap_or_default();
+        Ok(entries.into_iter().map(|entry| entry.name).collect())
     }
 
     /// Changes settings of a broker that is not running. Apache Kafka rejects this.

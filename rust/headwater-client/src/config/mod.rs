@@ -96,7 +96,7 @@ fn canonical(key: &str) -> String {
 }
 
 /// Returns the known key closest to `key`, if it is similar enough for a typo.
-fn nearest<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Option<String> {
+pub(crate) fn nearest<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Option<String> {
     known
         .map(|name| (edit_distance(key, name), name))
         .min()

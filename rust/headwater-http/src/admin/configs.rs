@@ -94,5 +94,6 @@ async fn alter(call: &Call, resource: ConfigResource, JsonBody(changes): Changes
         Some(Setting(value)) => ConfigChange::Set(name, value),
         None => ConfigChange::Delete(name),
     });
-    only(call.admin.alter_configs(&[(resource, changes.collect())].into(), false).await?).map(|()| NoContent)
+    call.admin.alter_configs_checked(resource, changes.collect(), false).await?;
+    Ok(NoContent)
 }

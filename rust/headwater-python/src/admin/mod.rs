@@ -598,9 +598,7 @@ impl Admin {
         changes: Vec<ConfigChange>,
         validate_only: bool,
     ) -> PyResult<()> {
-        let changes = BTreeMap::from([(resource, changes)]);
-        all_or_error(py, self.style.wait(py, self.inner.alter_configs(&changes, validate_only)).await?)
-            .map(|_| ())
+        self.style.wait(py, self.inner.alter_configs_checked(resource, changes, validate_only)).await
     }
 
     async fn describe<'py>(&self, py: Python<'py>, resource: ConfigResource) -> PyResult<Bound<'py, PyDict>> {
