@@ -265,6 +265,7 @@ def test_lists_and_large_numbers_keep_their_meaning(users: object) -> None:
     ("settings", "error"),
     [
         ("replicas=2", "only one voter"),
+        ("replicas=null", "missing property 'replicas'"),
         ("security.nodeSubject=CN=a", "needs `security.tlsSecret`"),
         ("security.tlsSecret=a,metrics.loginSecret=b", "need `security.usersSecret`"),
         ("security.usersSecret=a,metrics.enabled=true", "need `metrics.loginSecret`"),
