@@ -18,7 +18,20 @@ from typing import NoReturn
 import headwater
 from headwater._headwater import consumer_settings
 
+
+class StoreOnce(argparse.Action):
+    """Rejects a repeated option, whose first value argparse would drop."""
+
+    def __call__(
+        self, parser: argparse.ArgumentParser, given: argparse.Namespace, value: object, option: str | None = None
+    ) -> None:
+        if getattr(given, self.dest) not in (None, value):
+            parser.error(f"`{option}` can only have one value")
+        setattr(given, self.dest, value)
+
+
 parser = argparse.ArgumentParser(description="A part of Kafka's script; see `headwater --help`.")
+parser.register("action", None, StoreOnce)
 
 # What the consumer prints for each property `print.NAME`, in Kafka's order.
 FIELDS = {
@@ -257,13 +270,14 @@ def consumer_groups() -> None:
         if given.action == "list":
             print(group)
         elif given.action == "reset-offsets":
-            reset_offsets(given, admin, group)
+            status = reset_offsets(given, admin, group) or status
         else:
             status = subprocess.call(command(given, "group", given.action, on=[group])) or status
     sys.exit(status)
 
 
-def reset_offsets(given: argparse.Namespace, admin: headwater.Admin, group: str) -> None:
+def reset_offsets(given: argparse.Namespace, admin: headwater.Admin, group: str) -> int:
+    """Returns the exit status."""
     committed = {key: value.offset for key, value in admin.list_group_offsets(group).items() if value}
     if given.all_topics and not committed:
         print(f"warning: group `{group}` has no offsets", file=sys.stderr)
@@ -271,12 +285,15 @@ def reset_offsets(given: argparse.Namespace, admin: headwater.Admin, group: str)
         print("warning: this is a dry run; add `--execute` to commit the offsets", file=sys.stderr)
     for selection in given.topic or sorted({topic for topic, _ in committed}):
         topic, _, partitions = selection.partition(":")
+        offsets = {index: offset for (name, index), offset in committed.items() if name == topic}
+        if given.all_topics:
+            partitions = ",".join(map(str, offsets))
         if given.shift_by:
-            shift = int(given.shift_by)
-            offsets = {index: offset + shift for (name, index), offset in committed.items() if name == topic}
             if not offsets:
-                sys.exit(f"error: group `{group}` has no offsets in `{topic}` to shift")
-            position = within_log(admin, topic, offsets)
+                print(f"error: group `{group}` has no offsets in `{topic}` to shift", file=sys.stderr)
+                return 1
+            shifted = {index: offset + int(given.shift_by) for index, offset in offsets.items()}
+            position = within_log(admin, topic, shifted)
         elif given.to_offset:
             indexes = range(len(admin.describe_topic(topic).partitions))
             position = within_log(admin, topic, dict.fromkeys(indexes, int(given.to_offset)))
@@ -284,7 +301,9 @@ def reset_offsets(given: argparse.Namespace, admin: headwater.Admin, group: str)
             position = given.to_earliest or given.to_latest or given.to_datetime
         words = options(topic=topic, partitions=partitions or None, to=position)
         words.append("--yes" if given.mode == "execute" else "--dry-run")
-        subprocess.run(command(given, "group", "reset", *words, on=[group]), check=True)
+        if status := subprocess.call(command(given, "group", "reset", *words, on=[group])):
+            return status
+    return 0
 
 
 def within_log(admin: headwater.Admin, topic: str, offsets: dict[int, int]) -> str:
@@ -330,6 +349,8 @@ def configs() -> None:
         parser.error("`--alter` needs `--add-config` or `--delete-config`")
 
     admin = connect(given)
+    if kind == "broker" and name and name not in (running := broker_ids(admin)):
+        sys.exit(f"error: no running broker has the id {name}; use one of: {', '.join(running)}")
     if given.action == "alter":
         alter_configs(admin, kind, name, changes)
         print(f"Completed updating config for {kind} {name or '<default>'}.")
@@ -337,6 +358,10 @@ def configs() -> None:
         describe_logins_and_quotas(given, admin, kind, name)
     else:
         describe_configs(given, admin, kind, name)
+
+
+def broker_ids(admin: headwater.Admin) -> list[str]:
+    return [str(node.id) for node in admin.describe_cluster().nodes]
 
 
 def quota_entity(kind: str, name: str | None) -> dict[str, str | None]:
@@ -384,7 +409,7 @@ def describe_configs(given: argparse.Namespace, admin: headwater.Admin, kind: st
     elif kind == "group":
         names = sorted(one.group for one in admin.list_groups())
     else:
-        names = [str(node.id) for node in admin.describe_cluster().nodes]
+        names = broker_ids(admin)
     for one in names:
         settings = getattr(admin, f"describe_{kind}_config")(int(one) if kind == "broker" else one)
         print(f"{'All' if given.all else 'Dynamic'} configs for {kind} {one} are:")

@@ -97,6 +97,8 @@ def test_topics_alters_and_deletes_what_matches(start: Start, server: Server) ->
         ("consumer-groups --reset-offsets --group a --to-offset 0", "needs `--topic` or `--all-topics`"),
         ("configs --alter --entity-type brokers --add-config a=1", "needs `--entity-name`"),
         ("configs --describe --entity-type users --entity-type clients", "exactly one entity type"),
+        ("configs --describe --entity-type topics --entity-name a --entity-name b", "only have one value"),
+        ("topics --delete --topic a --topic b", "only have one value"),
     ],
 )
 def test_no_option_is_ignored(start: Start, line: str, expected: str) -> None:
@@ -166,6 +168,11 @@ def test_consumer_groups_are_described_reset_and_deleted(start: Start, server: S
         assert admin.list_groups() == []
 
         admin.alter_group_offsets("readers", {("a", 0): 4})
+        assert reset("--all-topics --to-latest --execute") == [5]
+        assert reset("--all-topics --to-offset 4 --execute") == [4]
+        both = "--group missing --group readers"
+        assert "missing" in error(start(f"consumer-groups --reset-offsets {both} --topic a:0 --shift-by -1 --execute"))
+        assert [committed.offset for committed in admin.list_group_offsets("readers").values()] == [3]
         assert "missing" in error(start("consumer-groups --delete --group missing --group readers"))
         assert admin.list_groups() == []
 
@@ -188,6 +195,8 @@ def test_configs_are_changed_and_described(start: Start, server: Server) -> None
         ]
         assert "  segment.ms=" in output(start("configs --describe --entity-type topics --all"))
         node = admin.describe_cluster().controller_id
+        assert f"use one of: {node}" in error(start("configs --describe --entity-type brokers --entity-name 0"))
+        assert "did you mean retention.ms" in error(start("configs --alter --topic a --delete-config retenton.ms"))
         for entity, setting in [
             (f"--broker {node}", "max.connections.per.ip=900"),
             ("--entity-type brokers --entity-default", "max.connections.per.ip=800"),
