@@ -161,7 +161,7 @@ DEV_WHEEL = "$(or $(CARGO_TARGET_DIR),target)"/wheels/dev/headwater-*.whl
 
 .PHONY: test-versions $(addprefix run-,$(VERSION_SUITES))
 # The part of `make test-slow` for the oldest and the newest Python and libraries.
-test-versions: .venv/dev.stamp programs s3-server
+test-versions: .venv/dev.stamp programs s3-server spark-jars
 	@$(SUITES) $(VERSION_SUITES)
 run-oldest-python:
 	@$(TEST_VERSION) --spark oldest $(DEV_WHEEL) $(VERSION_OPTIONS) $(VERSION_TESTS) $(KERNEL_TESTS) $(OLD_SPARK_TESTS)
