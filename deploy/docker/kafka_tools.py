@@ -342,7 +342,11 @@ def configs() -> None:
     name = named.get(kind, given.entity_name)
     if given.entity_default and kind in ("topic", "group"):
         parser.error(f"`--entity-default` cannot be used with a {kind}")
-    changes = dict(given.add_config) | {key.strip(): None for key in given.delete_config if key}
+    added = dict(given.add_config)
+    deleted = {key.strip(): None for key in given.delete_config if key}
+    if in_both := added.keys() & deleted.keys():
+        parser.error(f"`{min(in_both)}` is in both `--add-config` and `--delete-config`")
+    changes = added | deleted
     if given.action == "alter" and not name and not given.entity_default:
         parser.error("`--alter` needs `--entity-name` or `--entity-default`")
     if given.action == "alter" and not changes:

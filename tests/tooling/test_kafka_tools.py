@@ -99,6 +99,7 @@ def test_topics_alters_and_deletes_what_matches(start: Start, server: Server) ->
         ("configs --describe --entity-type users --entity-type clients", "exactly one entity type"),
         ("configs --describe --entity-type topics --entity-name a --entity-name b", "only have one value"),
         ("topics --delete --topic a --topic b", "only have one value"),
+        ("configs --alter --topic a --add-config retention.ms=1 --delete-config retention.ms", "is in both"),
     ],
 )
 def test_no_option_is_ignored(start: Start, line: str, expected: str) -> None:
