@@ -1,6 +1,7 @@
 //! The background tasks of a broker, and the signal that stops them.
 
 use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
 
 use headwater_env::Env;
 use headwater_error::{Explain, Explanation};
@@ -49,6 +50,8 @@ impl Explain for BrokerFailure {
 /// Starts and stops the tasks of one broker.
 pub(crate) struct Tasks {
     env: Env,
+    /// Set when a stop begins. The tasks keep running until the broker has handed over its partitions.
+    pub(crate) is_stopping: AtomicBool,
     /// Cancelled when the broker stops.
     pub(crate) stop: CancellationToken,
     /// All tasks of the broker. A stop waits for them.
@@ -60,7 +63,8 @@ pub(crate) struct Tasks {
 impl Tasks {
     /// Starts without tasks.
     pub(crate) fn new(env: Env) -> Self {
-        Tasks { env, stop: CancellationToken::new(), tracker: TaskTracker::new(), failure: OnceLock::new() }
+        let (is_stopping, stop, tracker, failure) = Default::default();
+        Tasks { env, is_stopping, stop, tracker, failure }
     }
 
     /// Returns the environment that the tasks run in.

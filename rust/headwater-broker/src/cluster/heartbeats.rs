@@ -1,12 +1,13 @@
 //! The session of this broker with the leader of the metadata quorum. A broker that sends no heartbeats is fenced, and
 //! other brokers take over its partitions.
 //!
-//! A fenced broker that was only paused or disconnected becomes active again here. A broker whose disk has failed
-//! fences itself and stays fenced. A single-node cluster needs no sessions, so the task sleeps.
+//! A fenced broker that was only paused or disconnected becomes active again here. A broker that stops, or whose disk
+//! has failed, fences itself and stays fenced. A single-node cluster needs no sessions, so the task sleeps.
 //!
 //! A broker that can no longer be part of its cluster stops; see [`BrokerFailure`].
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use headwater_controller::{BrokerError, BrokerState, lease_of_leaders};
 use headwater_env::Env;
@@ -68,8 +69,9 @@ impl Heartbeats {
                 if answer.is_ok() {
                     self.session_expiry.renew(sent_at).await;
                 }
+                let is_fenced = !cluster.controller.image().brokers.is_unfenced(cluster.node_id);
                 match answer {
-                    Ok(()) if !cluster.controller.image().brokers.is_unfenced(cluster.node_id) => {
+                    Ok(()) if is_fenced && !self.tasks.is_stopping.load(Ordering::Relaxed) => {
                         self.set_state(BrokerState::Active).await;
                     }
                     Err(BrokerError::NotRegistered(_)) if leads_quorum => {}

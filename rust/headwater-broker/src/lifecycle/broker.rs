@@ -33,7 +33,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use headwater_access::{CLUSTER_NAME, Operation, ResourceKind};
@@ -254,7 +254,6 @@ async fn start_in(
         node: node.clone(),
         memory: memory.clone(),
         addresses,
-        is_stopping: AtomicBool::new(false),
         stopped: tokio::sync::Mutex::new(false),
     };
     let handle = BrokerHandle { inner: Arc::new(inner) };
@@ -513,7 +512,6 @@ struct Inner {
     node: Arc<Node>,
     memory: Option<MemoryNetwork>,
     addresses: Vec<(Listener, SocketAddr)>,
-    is_stopping: AtomicBool,
     stopped: tokio::sync::Mutex<bool>,
 }
 
@@ -530,7 +528,8 @@ impl BrokerHandle {
 
     /// Returns whether the broker has begun to stop.
     pub(super) fn is_stopping(&self) -> bool {
-        self.inner.is_stopping.load(Ordering::Relaxed) || self.inner.node.tasks.stop.is_cancelled()
+        let tasks = &self.inner.node.tasks;
+        tasks.is_stopping.load(Ordering::Relaxed) || tasks.stop.is_cancelled()
     }
 
     /// Returns the address of the first TCP listener, with the actual port; `None` without listeners.
@@ -647,7 +646,7 @@ impl BrokerHandle {
     /// Returns a [`StorageError`] if the data directory cannot be closed cleanly. The next start then recovers.
     #[boxed]
     pub async fn stop(&self) -> Result<(), StorageError> {
-        self.inner.is_stopping.store(true, Ordering::Relaxed);
+        self.inner.node.tasks.is_stopping.store(true, Ordering::Relaxed);
         let mut stopped = self.inner.stopped.lock().await;
         if *stopped {
             return Ok(());

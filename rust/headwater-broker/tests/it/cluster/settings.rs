@@ -94,3 +94,25 @@ fn a_stop_hands_leadership_over_unless_this_is_turned_off() {
     assert!(sim::run(1, |env| hands_over(env, &[])));
     assert!(!sim::run(1, |env| hands_over(env, &[("controlled.shutdown.enable", "false")])));
 }
+
+#[test]
+fn frequent_heartbeats_do_not_unfence_a_broker_that_stops() {
+    for seed in 1..=20 {
+        sim::run(seed, |env| async move {
+            let cluster = Cluster::with(&env, 3, &[("broker.heartbeat.interval.ms", "1")]).await;
+            let index = seed as usize % 3;
+            let (broker, stopping) = (cluster.broker(index), cluster.broker(index).clone());
+            let other = cluster.broker((index + 1) % 3);
+            let stopped =
+                cluster.machines[index].env.spawn("stops a broker", async move { stopping.stop().await });
+            let mut is_active = Vec::new();
+            for _ in 0..200 {
+                is_active.push(other.metadata().brokers.is_active(broker.node_id()));
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            stopped.await.unwrap().unwrap();
+            is_active.dedup();
+            assert_eq!(is_active, [true, false], "seed {seed}");
+        });
+    }
+}
