@@ -1,12 +1,19 @@
 //! `headwater cluster unregister`
 
+use std::time::Duration;
+
 use clap::Args;
+use headwater_client::Admin;
 
 use crate::client_flags::ClientFlags;
 use crate::failure::{Failure, print_to_stderr};
 use crate::options::examples;
 use crate::session::Session;
 use crate::table::counted;
+
+/// How long a node that has just stopped may still be listed as running, because the news takes time to spread.
+const STOP_NOTICED_WITHIN: Duration = Duration::from_secs(3);
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Remove a stopped node from the cluster permanently
 ///
@@ -35,7 +42,7 @@ impl Unregister {
         let replicas = partitions.filter(|partition| partition.replicas.contains(&node)).count();
         let drain = format!("`headwater cluster rebalance --drain {node}`");
         if !self.force {
-            if cluster.nodes.iter().any(|other| other.id == node) && !cluster.fenced.contains(&node) {
+            if is_running(session, &admin, node).await? {
                 let message = format!("node {node} is running");
                 return Err(Failure::new(message).hint("stop it first, or use `--force`"));
             }
@@ -59,5 +66,18 @@ impl Unregister {
             _ => {}
         }
         Ok(())
+    }
+}
+
+async fn is_running(session: &Session, admin: &Admin, node: i32) -> Result<bool, Failure> {
+    let deadline = session.env.now() + STOP_NOTICED_WITHIN;
+    loop {
+        let cluster = admin.describe_cluster_with_fenced().await?;
+        let is_running =
+            cluster.nodes.iter().any(|other| other.id == node) && !cluster.fenced.contains(&node);
+        if !is_running || session.env.now() >= deadline {
+            return Ok(is_running);
+        }
+        tokio::time::sleep(STOP_CHECK_INTERVAL).await;
     }
 }
