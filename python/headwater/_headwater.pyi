@@ -345,7 +345,7 @@ class Producer:
             partition: default: chosen by the murmur2 hash of the key, as in the Java client; records without a key go
                 to the same partition until their batch is full.
             timestamp: milliseconds since the epoch, or a datetime with a time zone; default: now. `retention.ms` of the
-                topic counts from this time.
+                topic counts from this time. For older records, a later call issues a `RuntimeWarning`, once per topic.
             on_delivery: called with (error or None, metadata) when the record is delivered or has failed, on a thread
                 that calls `produce`, `poll`, `flush` or `close`. If the callback raises, the next `poll`, `flush` or
                 `close` raises that exception. `send_arrow` also runs callbacks and raises their exceptions.
@@ -428,7 +428,7 @@ class Producer:
             partition: column with partition numbers; for null, or without a column, chosen as in `produce`.
             timestamp: column with timestamps of any unit, or with int64 milliseconds; for null, or without a column,
                 the current time. `retention.ms` of the topic counts from this time, so a server with its default of
-                seven days soon deletes historical data.
+                seven days soon deletes historical data. This call or a later one then issues a `RuntimeWarning`.
             value_format: "json" encodes strings and bytes as JSON too. "avro" writes Avro as Confluent's serializers
                 do, and registers its schema under the subject `<topic>-value`; if that fails, it raises `MisuseError`.
             schema_registry: as in `scan`.

@@ -21,7 +21,7 @@ from pyspark.sql.types import BinaryType, DataType, IntegerType, LongType, Strin
 from pyspark_headwater import clients
 from pyspark_headwater.conversion import convert, headwater_field
 from pyspark_headwater.cores import task_threads
-from pyspark_headwater.errors import OptionError, SourceError, warn, without_traceback
+from pyspark_headwater.errors import OptionError, SourceError, warn, warnings_in_log, without_traceback
 from pyspark_headwater.options import WriteOptions
 from pyspark_headwater.pickling import SentToWorkers
 from pyspark_headwater.schema import HEADERS, fixed_schema
@@ -112,7 +112,7 @@ class _Write(SentToWorkers):
     def write(self, iterator: Iterator[pa.RecordBatch]) -> WriterCommitMessage:
         """Writes the batches of one task and waits until all records are acknowledged."""
         write, to = self.write_options, self.write_options.topic or f"the topics in the `{self.columns.topic}` column"
-        with without_traceback(f"writing to {to}"), ExitStack() as lease:
+        with without_traceback(f"writing to {to}"), warnings_in_log(), ExitStack() as lease:
             producer = lease.enter_context(clients.producer(write.bootstrap, write.settings))
             for batch in iterator:
                 if self._names_new_partition(producer, batch):

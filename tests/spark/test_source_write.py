@@ -14,7 +14,7 @@ from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql.types import StructType
 from pyspark_headwater.errors import OptionError
 from pyspark_headwater.options import WriteOptions
-from pyspark_headwater.writer import Columns
+from pyspark_headwater.writer import BatchWriter, Columns
 from support.spark.rows import scan_rows, write_events
 
 Write = Callable[..., None]
@@ -214,3 +214,13 @@ def test_a_typed_write_only_uses_the_partition_on_request() -> None:
         assert (columns.partition, [field.name for field in columns.encoded]) == (name, ["n", "p"])
     with pytest.raises(OptionError, match="there is no column `q`"):
         Columns.of(schema, WriteOptions.parse(options | {"partitionColumn": "q"}))
+
+
+def test_rows_that_are_older_than_the_retention_cause_a_warning(
+    admin: headwater.Admin, bootstrap: str, copy: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    admin.alter_topic_config(copy, {"retention.ms": 7 * 86_400_000})
+    options = WriteOptions.parse({"kafka.bootstrap.servers": bootstrap, "topic": copy, "valueFormat": "json"})
+    writer = BatchWriter(StructType().add("n", "long").add("__timestamp", "long"), options)
+    writer.write(iter([pa.record_batch({"n": [1], "__timestamp": [1]})]))
+    assert f"WARN headwater: records sent to `{copy}` have timestamps from" in capsys.readouterr().err

@@ -7,6 +7,7 @@ mod accumulator;
 mod delivery;
 mod gate;
 mod response;
+mod retention;
 mod sealed_batches;
 mod sender;
 mod transaction;
@@ -20,9 +21,12 @@ pub use delivery::{
     BatchReport, DeliveryHandle, DeliveryQueue, DeliverySink, RecordMetadata, ReportedRecord,
 };
 use headwater_env::Env;
+use headwater_error::Explanation;
 use headwater_macros::boxed;
 pub use headwater_record::RecordHeader;
+use retention::RetentionCheck;
 use sender::{Sender, Unclaimed};
+use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use transaction::Transactions;
 
@@ -65,6 +69,7 @@ struct Inner {
     accumulator: Arc<Accumulator>,
     transactions: Option<Arc<Transactions>>,
     unclaimed: Arc<Unclaimed>,
+    retention: Arc<RetentionCheck>,
     closing: CancellationToken,
     _ends_sender: DropGuard,
 }
@@ -97,6 +102,7 @@ impl Producer {
         let accumulator = Arc::new(Accumulator::new(config, env.clone()));
         let transactions = Transactions::new(&client, &accumulator);
         let unclaimed = Arc::new(Unclaimed::default());
+        let retention = Arc::new(RetentionCheck::new(&client));
         let closing = client.closed().child_token();
         let sender = Sender::new(
             client.clone(),
@@ -104,11 +110,12 @@ impl Producer {
             transactions.clone(),
             sink,
             Arc::clone(&unclaimed),
+            Arc::clone(&retention),
             closing.clone(),
         );
         env.spawn("client-producer", sender.run());
         let _ends_sender = closing.clone().drop_guard();
-        let inner = Inner { client, accumulator, transactions, unclaimed, closing, _ends_sender };
+        let inner = Inner { client, accumulator, transactions, unclaimed, retention, closing, _ends_sender };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -276,6 +283,7 @@ impl Producer {
     /// [`take_unclaimed_failures`](Self::take_unclaimed_failures) report whether the records were delivered.
     #[boxed]
     pub async fn flush(&self, timeout: Option<Duration>) -> Result<(), ClientError> {
+        let started = self.inner.client.env().now();
         let flushed = self.inner.accumulator.flush();
         match timeout {
             None => flushed.await,
@@ -283,7 +291,21 @@ impl Producer {
                 .await
                 .map_err(|_| ClientError::TimedOut { operation: "flushing".into(), after: limit })?,
         }
+        self.wait_for_warnings(started, timeout.unwrap_or(Duration::MAX)).await;
         Ok(())
+    }
+
+    /// Waits until the warnings about all delivered records are known, for the rest of `timeout`.
+    async fn wait_for_warnings(&self, started: Instant, timeout: Duration) {
+        let elapsed = self.inner.client.env().now().saturating_duration_since(started);
+        self.inner.retention.finished(timeout.saturating_sub(elapsed)).await;
+    }
+
+    /// Returns the warnings since the last call: one for each topic that has received records older than its retention.
+    /// They are also logged. After [`flush`](Self::flush) or [`close`](Self::close), they cover all delivered records.
+    #[inline]
+    pub fn take_warnings(&self) -> Vec<Explanation> {
+        self.inner.retention.take_warnings()
     }
 
     /// Returns how many records without a token or handle have failed since the last call, and the first error.
@@ -296,9 +318,10 @@ impl Producer {
         self.inner.accumulator.memory_used()
     }
 
-    /// Returns whether no record is pending and no transaction is open.
+    /// Returns whether no record or warning is pending, and no transaction is open.
     pub fn is_idle(&self) -> bool {
         !self.inner.accumulator.has_incomplete()
+            && self.inner.retention.is_idle()
             && self.inner.transactions.as_ref().is_none_or(|transactions| transactions.is_idle())
     }
 
@@ -308,7 +331,12 @@ impl Producer {
     pub async fn close(&self, timeout: Duration) -> Result<(), ClientError> {
         self.inner.accumulator.gate.set(Err(ClientError::Closed));
         let flushed = match &self.inner.transactions {
-            Some(transactions) => transactions.close(timeout).await,
+            Some(transactions) => {
+                let started = self.inner.client.env().now();
+                let closed = transactions.close(timeout).await;
+                self.wait_for_warnings(started, timeout).await;
+                closed
+            }
             None => self.flush(Some(timeout)).await,
         };
         self.inner.closing.cancel();

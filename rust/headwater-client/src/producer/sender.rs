@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::accumulator::{Accumulator, PartitionQueue, Partitions, Readiness};
 use super::delivery::{DeliveryResult, DeliverySink};
+use super::retention::RetentionCheck;
 use super::sealed_batches::{Identity, PartitionState, Sealed};
 use super::transaction::Transactions;
 use crate::client::Client;
@@ -95,6 +96,7 @@ pub(crate) struct Sender {
     transactions: Option<Arc<Transactions>>,
     sink: Option<Arc<dyn DeliverySink>>,
     unclaimed: Arc<Unclaimed>,
+    retention: Arc<RetentionCheck>,
     closing: CancellationToken,
     partitions: Vec<PartitionState>,
     indexes: BTreeMap<(Arc<str>, i32), usize>,
@@ -124,6 +126,7 @@ impl Sender {
         transactions: Option<Arc<Transactions>>,
         sink: Option<Arc<dyn DeliverySink>>,
         unclaimed: Arc<Unclaimed>,
+        retention: Arc<RetentionCheck>,
         closing: CancellationToken,
     ) -> Self {
         let identity = (!accumulator.config.idempotent()).then_some(Identity::NONE);
@@ -133,6 +136,7 @@ impl Sender {
             transactions,
             sink,
             unclaimed,
+            retention,
             closing,
             partitions: Vec::new(),
             indexes: BTreeMap::new(),

@@ -37,6 +37,7 @@ use crate::errors::{ExceptionClass, IntoPyErr};
 use crate::hints;
 use crate::mistakes;
 use crate::producer::delivery::{Delivery, Reports};
+use crate::producer::open_producers::warn_of_delivered;
 use crate::producer::queue::{Place, SendQueue};
 use crate::producer::sequences::{check_sequences, next_of};
 use crate::runtime::{OwnerProcess, env, runtime};
@@ -242,6 +243,7 @@ impl Producer {
                     this.style.yield_if_due().await;
                 }
             }
+            warn_of_delivered(py, &this.inner);
             Ok(count)
         })
     }
@@ -277,6 +279,7 @@ impl Producer {
             SendColumns { topic, key, value, value_format, headers, partition, timestamp, pool, warnings };
         call(slf, async move |py, this| {
             let sent = send_arrow::run(py, this, data, columns).await?;
+            warn_of_delivered(py, &this.inner);
             this.reports.run_while_sending(py)?;
             Ok(sent)
         })
@@ -300,6 +303,7 @@ impl Producer {
                     })
                     .await?;
             }
+            warn_of_delivered(py, &this.inner);
             let count = this.reports.len();
             this.reports.run_callbacks(py)?;
             Ok(count)
@@ -524,6 +528,7 @@ impl Producer {
     }
 
     fn appended(&self, py: Python<'_>, receipt: &Receipt, result: Py<PyAny>) -> Outcome {
+        warn_of_delivered(py, &self.inner);
         if let Receipt::Callback(_) = receipt {
             self.reports.run_while_sending(py)?;
         }
@@ -635,6 +640,7 @@ impl Producer {
     ) -> PyResult<()> {
         let started = now();
         let result = self.style.wait(py, call).await;
+        warn_of_delivered(py, &self.inner);
         if self.reports.is_poll_only() {
             return result;
         }
@@ -712,6 +718,7 @@ fn release(
     // An exception may be leaving the function that owned this producer; Python code must not run with it set.
     let raised = PyErr::take(py);
     open_producers::remove(py, producer);
+    warn_of_delivered(py, producer);
     if let Some(message) = sent.and_then(|sent| open_producers::loss(producer, reports, sent)) {
         open_producers::warn(py, message);
     }

@@ -88,7 +88,16 @@ pub(crate) fn warn(py: Python<'_>, message: String) {
     }
 }
 
-/// Delivers the remaining records and aborts open transactions. Returns a warning for each producer that lost records.
+/// Issues the warnings about the delivered records of a producer. They never become exceptions, which would suggest that
+/// the records were not sent.
+#[inline]
+pub(crate) fn warn_of_delivered(py: Python<'_>, producer: &Producer) {
+    for warning in producer.take_warnings() {
+        warn(py, warning.to_lines());
+    }
+}
+
+/// Delivers the remaining records and aborts open transactions. Returns the warnings of all producers.
 async fn finish(open: Vec<(Arc<Producer>, Arc<Reports>)>) -> Vec<String> {
     let finished = open.iter().map(|(producer, reports)| async move {
         let sent = if producer.config().transactional_id.is_some() && !producer.is_idle() {
@@ -100,7 +109,8 @@ async fn finish(open: Vec<(Arc<Producer>, Arc<Reports>)>) -> Vec<String> {
         if sent.is_err() {
             producer.close(Duration::ZERO).await.ok();
         }
-        loss(producer, reports, sent)
+        let warnings = producer.take_warnings().into_iter().map(|warning| warning.to_lines());
+        warnings.chain(loss(producer, reports, sent))
     });
     join_all(finished).await.into_iter().flatten().collect()
 }
@@ -112,8 +122,8 @@ pub(crate) fn deliver_at_exit(py: Python<'_>) -> PyResult<()> {
     let open = all();
     // Without this check, the wait would create a runtime.
     if !open.is_empty() {
-        let losses = wait(py, async { Ok::<_, PyErr>(finish(open).await) })?;
-        losses.into_iter().for_each(|message| warn(py, message));
+        let warnings = wait(py, async { Ok::<_, PyErr>(finish(open).await) })?;
+        warnings.into_iter().for_each(|message| warn(py, message));
     }
     Ok(())
 }

@@ -11,6 +11,7 @@ use headwater_client::ClientError;
 use pyo3::prelude::*;
 
 use super::Producer;
+use super::open_producers::warn_of_delivered;
 use crate::convert::duration::Timeout;
 use crate::errors::IntoPyErr;
 use crate::runtime::runtime;
@@ -34,6 +35,7 @@ impl Producer {
 
     /// An exception of a callback must not look like a failed commit: the program would repeat a committed transaction.
     fn run_callbacks_of_transaction(&self, py: Python<'_>) {
+        warn_of_delivered(py, &self.inner);
         if !self.reports.is_poll_only()
             && let Err(error) = self.reports.run_callbacks(py)
         {

@@ -146,6 +146,7 @@ impl Sender {
         let partition = &mut self.partitions[index];
         partition.acknowledged(&batch);
         partition.not_before = None;
+        self.retention.delivered(&partition.queue.topic, &batch.bytes);
         self.report_delivery(&batch.completion, Ok(delivered), batch.tokens);
         self.accumulator.complete(
             &batch.completion,
