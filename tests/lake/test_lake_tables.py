@@ -67,6 +67,14 @@ def test_fields_appear_and_types_widen(local: Lake) -> None:
         assert rows.select(list(expected)).to_pydict() == expected
 
 
+def test_durations_of_any_unit_become_microseconds(local: Lake) -> None:
+    for unit in ("ms", "ns"):
+        local.send([{"wait": "PT1.5S"}])
+        with pytest.warns(RuntimeWarning, match="`wait` becomes a number of microseconds"):
+            local.export(value_schema=f"wait duration[{unit}], ...")
+    assert local.column("wait") == [1_500_000] * 2
+
+
 def test_types_that_not_every_format_has(local: Lake) -> None:
     schema = "n tinyint, at timestamp[ns], price decimal(9,2), tags map<string, smallint>, on date"
     local.send([{"at": "2026-03-01T10:00:00.123456789", "price": 1.25, "tags": {"a": 1}, "on": "2026-03-02"}, {}])

@@ -328,3 +328,16 @@ def test_another_fixed_type_changes_no_exported_value(broker: Any, topic: str, t
         headwater.export(topic, broker, tmp_path, value_schema=schema, progress=False)
     table = pa.table(headwater.scan(topic, broker, lake=tmp_path, columns=["__fields"])).sort_by("a")
     assert table == pa.table({"a": [0.0, 1.0], "b": [0.0, 1.0]})
+
+
+def test_durations_that_are_read_as_text_cause_a_warning(broker: headwater.Broker, topic: str) -> None:
+    waits = [dt.timedelta(days=4), dt.timedelta(hours=-10), None]
+    rows = [{"wait": wait, "legs": [{"wait": wait}], "code": "PT1", "country": "PT"} for wait in waits]
+    with headwater.Producer(broker) as producer:
+        producer.send_arrow(topic, pa.Table.from_pylist(rows))
+        producer.produce(topic, '{"wait": "P4DT0H0M0S"}')  # as pandas writes it
+    with pytest.warns(RuntimeWarning, match="looks like durations, but is read and sorted as text") as caught:
+        pa.table(headwater.scan(topic, broker, **JSON))
+    assert [str(warning.message).split()[0] for warning in caught] == ["`wait`", "`legs.wait`"]
+    chosen = "wait duration[us], legs array<struct<wait: string>>, ..."
+    assert set(pa.table(headwater.scan(topic, broker, value_schema=chosen, **JSON))["wait"].to_pylist()) == set(waits)

@@ -122,7 +122,14 @@ fn convert(
             }
             cast(&texts, to)?
         }
-        (DataType::Timestamp(unit, _), DataType::Timestamp(..)) => {
+        // One unit for all durations, because `value_schema` can name another one in a later export.
+        (DataType::Timestamp(unit, _), DataType::Timestamp(..))
+        | (DataType::Duration(unit), DataType::Int64) => {
+            if *to == DataType::Int64 {
+                warnings.push(format!(
+                    "`{name}` becomes a number of microseconds, because tables have no durations"
+                ));
+            }
             let (micros, loss) = microseconds(cast(array, &DataType::Int64)?.as_primitive(), *unit);
             if let Some(loss) = loss {
                 warnings.push(format!("tables store microseconds, so `{name}` loses {loss}"));

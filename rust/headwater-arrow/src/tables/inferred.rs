@@ -193,9 +193,12 @@ impl Inferred {
             guard.is_table = !self.misfits.is_empty();
             guard
         });
+        let mut inferred_texts = Vec::new();
+        self.fields.find_paths("", |shape| *shape == Shape::Text, &mut inferred_texts);
         ValueSchema {
             fields: self.fields.fields(&null),
             guard,
+            inferred_texts: inferred_texts.into(),
             lineages: Some(Arc::new(self.lineages.clone())),
             has_seen_bad,
         }

@@ -72,6 +72,8 @@ pub(crate) struct TypedValues {
     pub(crate) guard: Option<Guard>,
     /// The lineages that inference has built; `None` if the user has chosen the fields.
     pub(crate) lineages: Option<Arc<Lineages>>,
+    /// See [`ValueSchema::inferred_texts`].
+    pub(crate) inferred_texts: Arc<[String]>,
     pub(crate) decoding: Decoding,
     /// Whether the default columns include `__type`.
     pub(crate) has_several_types: bool,
@@ -86,6 +88,7 @@ impl TypedValues {
             bad_rows,
             guard: schema.guard.clone(),
             lineages: schema.lineages.clone(),
+            inferred_texts: Arc::clone(&schema.inferred_texts),
             decoding,
             has_several_types: false,
             only_type: None,

@@ -33,7 +33,7 @@ use crate::formats::writer::Content;
 use crate::types::comparison::Comparison;
 use crate::types::header::TYPES_HEADER;
 use crate::types::shape::{FIELDS_MAX, FieldShapes, ShapeReadState};
-use crate::types::warnings::encoded_decimals;
+use crate::types::warnings::{encoded_decimals, text_durations};
 use crate::values::datum::Datum;
 use crate::values::json::Json;
 use crate::values::limit::DecodeLimit;
@@ -299,7 +299,9 @@ impl PartFilter {
         state.originals.remember(&self.resolver.topic);
         // Rows that need a warning are not cached, because only the scan's decoder reports warnings.
         let is_encoded = state.has_plain_events && !encoded_decimals(fields, &columns).is_empty();
-        Ok((state.rounded.is_empty() && !is_encoded).then(|| (fields.clone(), columns)))
+        let may_warn =
+            is_encoded || !state.rounded.is_empty() || !text_durations(fields, &columns).is_empty();
+        Ok((!may_warn).then(|| (fields.clone(), columns)))
     }
 
     #[inline]

@@ -28,7 +28,7 @@ use crate::formats::writer::Content;
 use crate::types::comparison::Comparison;
 use crate::types::guard::Guard;
 use crate::types::shape::{FIELDS_MAX, FieldShapes, ShapeReadState};
-use crate::types::warnings::{SAMPLE_RECORDS, encoded_decimals};
+use crate::types::warnings::{SAMPLE_RECORDS, encoded_decimals, text_durations};
 use crate::types::widening::clear_misfits;
 use crate::values::datum::Datum;
 use crate::values::json::Json;
@@ -449,6 +449,27 @@ impl RowsInProgress<'_> {
         Ok(self.width + state.bytes + reason.len())
     }
 
+    /// Warns of fields that were inferred as text, but whose values seem to have a type that JSON lacks.
+    fn check_texts(&self, columns: &[ArrayRef]) {
+        let TypedValues { fields, inferred_texts, decoding, .. } = &self.decoder.typed;
+        if self.state.has_plain_events {
+            for name in encoded_decimals(fields, columns) {
+                decoding.warnings.add(format!(
+                    "`{name}` is read as text, but looks like Debezium's decimals or bytes without their schema; \
+                     choose a type such as `decimal(10, 2)[base64]` or `binary` in `value_schema`"
+                ));
+            }
+        }
+        let durations = text_durations(fields, columns).into_iter().map(|path| format!("`{path}`"));
+        for path in durations.filter(|path| inferred_texts.contains(path)) {
+            decoding.warnings.add(format!(
+                "{path} looks like durations, but is read and sorted as text; in `{}_schema`, give its values a type \
+                 such as `duration[ns]`, or `string` to keep them",
+                self.decoder.part.name()
+            ));
+        }
+    }
+
     /// Warns of chosen fields that have no values in `columns`, and that the records in `rows` do not have.
     fn check_spelling(&mut self, columns: &[ArrayRef], rows: Range<usize>) {
         let ValueDecoder { typed, reader, resolver, part, .. } = &mut *self.decoder;
@@ -517,13 +538,8 @@ impl RowsInProgress<'_> {
         if self.decoder.typed.lineages.is_none() && self.decoder.typed.decoding.warnings.checks_spelling() {
             self.check_spelling(&columns, rows);
         }
-        if self.decoder.typed.lineages.is_some() && self.state.has_plain_events {
-            for name in encoded_decimals(&self.decoder.typed.fields, &columns) {
-                self.decoder.typed.decoding.warnings.add(format!(
-                    "`{name}` is read as text, but looks like Debezium's decimals or bytes without their schema; \
-                     choose a type such as `decimal(10, 2)[base64]` or `binary` in `value_schema`"
-                ));
-            }
+        if self.decoder.typed.lineages.is_some() {
+            self.check_texts(&columns);
         }
         for name in &self.state.rounded {
             self.decoder.typed.decoding.warnings.add(format!(

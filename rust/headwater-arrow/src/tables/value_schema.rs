@@ -21,6 +21,8 @@ pub struct ValueSchema {
     pub(crate) guard: Option<Guard>,
     /// Maps the fields of schema versions to columns. Only inferred schemas have lineages.
     pub(crate) lineages: Option<Arc<Lineages>>,
+    /// The paths, in backticks, of the text fields whose type neither a schema nor the user has chosen.
+    pub(crate) inferred_texts: Arc<[String]>,
     /// Whether inference has seen a bad record.
     pub(crate) has_seen_bad: bool,
 }
@@ -47,7 +49,8 @@ impl ValueSchema {
     /// # Errors
     /// [`ValueSchemaError`].
     pub fn new(fields: &Fields) -> Result<ValueSchema, ValueSchemaError> {
-        Ok(ValueSchema { fields: checked(fields)?, guard: None, lineages: None, has_seen_bad: false })
+        let (guard, lineages, inferred_texts, has_seen_bad) = Default::default();
+        Ok(ValueSchema { fields: checked(fields)?, guard, lineages, inferred_texts, has_seen_bad })
     }
 
     /// Returns an inferred schema that leaves out new fields with a warning, instead of making their records bad.

@@ -12,6 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use headwater_env::sync::Mutex;
 
 use super::shape::FieldShapes;
+use crate::values::times::record_duration;
 
 /// The maximum number of different warnings of one read.
 const WARNINGS_MAX: usize = 32;
@@ -189,19 +190,43 @@ pub(crate) fn listed(items: &[impl fmt::Display], between: &str) -> String {
 
 /// Returns the fields whose text looks like Debezium's decimals: the digits as an integer, in base64.
 pub(crate) fn encoded_decimals<'a>(fields: &'a Fields, columns: &[ArrayRef]) -> Vec<&'a str> {
-    let is_encoded = |column: &ArrayRef| match column.data_type() {
-        DataType::Utf8 => are_encoded_decimals(column.as_string::<i32>().iter()),
-        DataType::LargeUtf8 => are_encoded_decimals(column.as_string::<i64>().iter()),
-        DataType::Utf8View => are_encoded_decimals(column.as_string_view().iter()),
-        _ => false,
-    };
-    let found = fields.iter().zip(columns).filter(|(_, column)| is_encoded(elements(column)));
+    let found =
+        fields.iter().zip(columns).filter(|(_, column)| are_encoded_decimals(texts(elements(column))));
     found.map(|(field, _)| field.name().as_str()).collect()
 }
 
-fn are_encoded_decimals<'a>(texts: impl Iterator<Item = Option<&'a str>>) -> bool {
+/// Returns the paths of the fields, also nested ones, whose texts are all ISO 8601 durations such as `PT96H`.
+pub(crate) fn text_durations(fields: &Fields, columns: &[ArrayRef]) -> Vec<String> {
+    let is_duration =
+        |text: &str| text.trim_start_matches('-').starts_with('P') && record_duration(text).is_some();
+    let mut paths = Vec::new();
+    for (field, column) in fields.iter().zip(columns) {
+        let values = elements(column);
+        let mut texts = texts(values).peekable();
+        if texts.peek().is_some() && texts.all(is_duration) {
+            paths.push(field.name().clone());
+        } else if let Some(inner) = values.as_struct_opt() {
+            let found = text_durations(inner.fields(), inner.columns());
+            paths.extend(found.iter().map(|path| format!("{}.{path}", field.name())));
+        }
+    }
+    paths
+}
+
+/// Returns the values of a column of strings without its nulls, and nothing for any other type.
+fn texts(column: &ArrayRef) -> Box<dyn Iterator<Item = &str> + '_> {
+    match column.data_type() {
+        _ if column.null_count() == column.len() => Box::new(std::iter::empty()),
+        DataType::Utf8 => Box::new(column.as_string::<i32>().iter().flatten()),
+        DataType::LargeUtf8 => Box::new(column.as_string::<i64>().iter().flatten()),
+        DataType::Utf8View => Box::new(column.as_string_view().iter().flatten()),
+        _ => Box::new(std::iter::empty()),
+    }
+}
+
+fn are_encoded_decimals<'a>(texts: impl Iterator<Item = &'a str>) -> bool {
     let mut has_evidence = false;
-    for text in texts.flatten() {
+    for text in texts {
         if text.is_empty() || text.len() > DECIMAL_CHARS_MAX || STANDARD.decode(text).is_err() {
             return false;
         }

@@ -23,6 +23,13 @@ pub fn parse_time(text: &str) -> Option<SignedDuration> {
     Some(local.duration_since(EPOCH) - SignedDuration::from_secs(offset_seconds.into()))
 }
 
+/// Parses a duration in a record, such as `PT26H` or `P1DT2H`. A day has 24 hours; months and years are rejected.
+pub(crate) fn record_duration(text: &str) -> Option<SignedDuration> {
+    let with_days = || text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok();
+    // A `Span` has a smaller range.
+    text.parse().ok().or_else(with_days)
+}
+
 /// Parses a number of seconds, or text with units such as `500ms`, `1h30m` or `7d`. A day has 24 hours.
 ///
 /// # Errors

@@ -39,6 +39,7 @@ use crate::values::iso_times::{Moment, date};
 use crate::values::json::{Json, Text, Value, float, mismatch, shown};
 use crate::values::numbers::{Numbers, integer, is_number, is_whole};
 use crate::values::time_zone::Zone;
+use crate::values::times::record_duration;
 
 /// The values of a type without nested fields. The types that the fast path fills have their own variants.
 pub(super) enum Leaf {
@@ -192,7 +193,7 @@ fn time_of_day(value: &Value<'_>, unit: TimeUnit) -> Option<i64> {
 
 fn duration(value: &Value<'_>, unit: TimeUnit) -> Option<i64> {
     let nanos = match value {
-        Value::Text(text) => text.resolve().ok()?.parse::<jiff::SignedDuration>().ok()?.as_nanos(),
+        Value::Text(text) => record_duration(&text.resolve().ok()?)?.as_nanos(),
         other => return integer(other.source()),
     };
     let length = i128::from(encoding::nanos_of(unit));
