@@ -14,7 +14,7 @@ use super::key::{ConfigError, elements};
 use super::layers::{Layers, Values};
 use super::listener::{Listener, is_loopback};
 use super::security::{configures_security, security_key};
-use super::unknown::unknown_key;
+use super::unknown::{check_value, unknown_key};
 
 /// The configuration of a broker.
 #[derive(Clone, PartialEq, Eq)]
@@ -281,6 +281,7 @@ impl BrokerConfig {
     }
 
     fn put(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
+        check_value(name, value)?;
         let lower_case = name.to_ascii_lowercase();
         if configures_security(&lower_case) {
             // Container images write empty values for everything that is not configured.

@@ -3,12 +3,15 @@
 //! A setting about identity, membership or security is honoured or refused: a broker that ignored it would be open,
 //! or form another cluster, and still look healthy. Many such settings come from the images of other vendors.
 
+use headwater_client::config::properties::{NAME_HINT, is_name};
 use headwater_error::Explain;
 
 use super::security::{configures_security, unsafe_to_ignore};
 use super::{ConfigError, broker_key};
 
-/// What the images of Bitnami put before Kafka's own settings.
+/// What the variables of container images put before Kafka's own settings.
+const VARIABLE_PREFIX: &str = "kafka.";
+/// What the images of Bitnami put after that.
 const BITNAMI_PREFIX: &str = "cfg.";
 /// The keys for the address of ZooKeeper in Kafka and in images.
 const ZOOKEEPER_ADDRESSES: [&str; 4] =
@@ -52,18 +55,31 @@ const REPLACEMENTS: [(&str, &str); 12] = [
     ("tls.", "ssl.keystore.location"),
 ];
 
+/// The settings that turn security on. A broker that lacks one of them runs unprotected, while the lack of another
+/// security setting makes it reject clients or fail to start.
+const SECURITY_SWITCHES: [&str; 4] =
+    ["authorizer.class.name", "listener.security.protocol.map", "listeners=", "ssl.client.auth"];
+
+/// Fails if a setting that turns security on has become part of a value, as when two lines are joined.
+pub(super) fn check_value(name: &str, value: &str) -> Result<(), ConfigError> {
+    let Some(hidden) = SECURITY_SWITCHES.iter().find(|switch| value.contains(*switch)) else { return Ok(()) };
+    let reason = format!("its value contains `{hidden}`, which has no effect there")
+        .with_hint("start each setting on a new line, and do not end the line before it with `\\`");
+    Err(ConfigError::Unsupported { key: name.to_owned(), reason })
+}
+
 /// Returns the error for a key that does not exist: [`ConfigError::Unknown`] if it is safe to ignore.
 pub(super) fn unknown_key(name: &str) -> ConfigError {
-    let lower_case = name.to_ascii_lowercase();
-    let own = lower_case.strip_prefix(BITNAMI_PREFIX).unwrap_or(&lower_case);
+    let dotted = name.to_ascii_lowercase().replace(['_', '-'], ".");
+    let unprefixed = dotted.strip_prefix(VARIABLE_PREFIX).unwrap_or(&dotted);
+    let own = unprefixed.strip_prefix(BITNAMI_PREFIX).unwrap_or(unprefixed);
     let instead = |key: &str| {
         let variable = key.to_ascii_uppercase().replace('.', "_");
         format!("use `{key}`, or in a container the variable `KAFKA_{variable}`")
     };
-    let reason = if !name.is_ascii() || name.contains(['"', '\'']) {
-        // This can be any setting. In cmd.exe, `echo` also writes the quotes around a line.
-        "its name has quotes, or characters that are not ASCII"
-            .with_hint("type the line again, without quotes; copied text can have invisible characters")
+    let reason = if !is_name(name) {
+        // This can be any setting.
+        "a name can only have ASCII letters, digits, `.`, `_` and `-`".with_hint(NAME_HINT)
     } else if ZOOKEEPER_ADDRESSES.contains(&own) {
         let hint = instead("controller.quorum.bootstrap.servers");
         "there is no ZooKeeper, so each node would form a separate cluster"
@@ -75,9 +91,14 @@ pub(super) fn unknown_key(name: &str) -> ConfigError {
         )
     } else if let Some((_, ours)) = REPLACEMENTS.iter().find(|(other, _)| own.starts_with(other)) {
         "it is a setting of another broker or image".with_hint(&instead(ours))
-    } else if own != lower_case && broker_key(own).map_or(configures_security(own), |key| !key.is_tuning) {
-        "the variables `KAFKA_CFG_…` of Bitnami's image are not read".with_hint(&instead(own))
+    } else if own != name && broker_key(own).map_or(configures_security(own), |key| !key.is_tuning) {
+        let problem = match own == unprefixed {
+            true => "it is another spelling of a setting",
+            false => "the variables `KAFKA_CFG_…` of Bitnami's image are not read",
+        };
+        problem.with_hint(&instead(own))
     } else if SIMILAR_KEYS.iter().any(|similar| own.starts_with(similar))
+        || SECURITY_SWITCHES.iter().any(|switch| own.contains(switch))
         || own.ends_with(".policy.class.name")
         || own.split('.').any(|word| SECURITY_WORDS.contains(&word))
     {
@@ -111,14 +132,30 @@ mod tests {
             ("confluent.authorizer.access.rule.providers", "not safe"),
             ("create.topic.policy.class.name", "not safe"),
             ("zk.connect", "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS"),
-            ("\"authorizer.class.name", "without quotes"),
-            ("'log.dirs", "without quotes"),
-            ("\u{200b}listeners", "invisible characters"),
+            ("KAFKA_AUTHORIZER_CLASS_NAME", "use `authorizer.class.name`"),
+            ("KAFKA_CFG_LISTENERS", "use `listeners`"),
+            ("kafka.super.users", "use `super.users`"),
+            ("node-id", "use `node.id`"),
+            ("broker_ssl_client_auth", "not safe"),
+            ("exportauthorizer.class.name", "not safe"),
+            ("export authorizer.class.name", NAME_HINT),
+            ("'log.dirs", NAME_HINT),
+            ("\u{200b}listeners", NAME_HINT),
         ] {
             let error = start_with(key, "1").unwrap_err().explain().to_string();
             assert!(error.contains(ours), "{key}: {error}");
         }
         assert!(REPLACEMENTS.iter().all(|(_, ours)| broker_key(ours).is_some()));
+    }
+
+    #[test]
+    fn a_security_setting_inside_a_value_stops_the_start() {
+        for (key, value) in
+            [("broker.rack", "aauthorizer.class.name=x"), ("server.properties", "12:listeners=SSL://:1")]
+        {
+            let error = start_with(key, value).unwrap_err().explain().to_string();
+            assert!(error.contains("has no effect there"), "{key}: {error}");
+        }
     }
 
     #[test]

@@ -6,10 +6,10 @@ use headwater_env::{Disk, crashsafe};
 use headwater_error::{Explain, Explanation};
 use headwater_security::SecuritySettings;
 
-use super::properties::{self, ENCODING_HINT};
-use super::{AdminConfig, ConfigError, ConfigKey, ConsumerConfig, ProducerConfig, canonical};
+use super::{AdminConfig, ConfigError, ConfigKey, ConsumerConfig, ProducerConfig, canonical, properties};
 
 const FILE_BYTES_MAX: usize = 1 << 20;
+const SECURITY_PROTOCOL: &str = "security.protocol";
 
 /// The settings of a file that several kinds of clients may share.
 #[derive(Clone, Default)]
@@ -46,15 +46,11 @@ impl ConfigFile {
     fn parse(text: &str, path: &Path) -> Result<Self, Explanation> {
         let known = [ProducerConfig::keys(), ConsumerConfig::keys(), AdminConfig::keys()].concat();
         let (mut file, mut ignored) = (Self::default(), Vec::new());
-        for (name, value) in properties::parse(text)? {
+        let entries = properties::parse(text)?;
+        check_security_protocol(&entries)?;
+        for (name, value) in entries {
             let key = canonical(&name);
-            // In cmd.exe, `echo` also writes the quotes around a line.
-            let unquoted = key.trim_start_matches(['"', '\'']);
-            if !name.is_ascii() {
-                // Such a line may be `security.protocol`, so it is not safe to ignore.
-                return Err("the name of a setting has characters that are not ASCII"
-                    .with_hint(&format!("remove invisible characters, and {ENCODING_HINT}")));
-            } else if key == "bootstrap.servers" {
+            if key == "bootstrap.servers" {
                 file.bootstrap_servers = Some(value);
             } else if key == "client.dns.lookup" && value == "use_all_dns_ips" {
                 // The client always tries all addresses of a name.
@@ -66,7 +62,7 @@ impl ConfigFile {
                 );
             } else if ["ssl.", "sasl.", "security.", "headwater.log"]
                 .iter()
-                .any(|prefix| unquoted.starts_with(prefix))
+                .any(|prefix| key.starts_with(prefix))
             {
                 let nearest = super::nearest(&key, SecuritySettings::names());
                 return Err(ConfigError::Unknown { key, nearest }.explain());
@@ -76,7 +72,7 @@ impl ConfigFile {
                 ignored.push(format!("`{name}`"));
             } else {
                 // Possibly a piece of a key or password, after a line that lacks its backslash.
-                ignored.push("a line that is not a setting".into());
+                ignored.push("a line without a known name".into());
             }
         }
         ignored.dedup();
@@ -90,6 +86,24 @@ impl ConfigFile {
         let applies = |name: &str| is_about_security(name) || keys.iter().any(|key| key.name == name);
         self.settings.iter().filter(|(name, _)| applies(name)).cloned().collect()
     }
+}
+
+/// Fails if the client would connect without security, although the file asks for it in a form without effect, such as
+/// `KAFKA_SECURITY_PROTOCOL=SSL` or two lines that were joined.
+fn check_security_protocol(entries: &[(String, String)]) -> Result<(), Explanation> {
+    let asks_for_security = |(name, value): &(String, String)| {
+        let letters = format!("{name}{value}").to_lowercase().replace(|one: char| !one.is_alphabetic(), "");
+        letters.contains("securityprotocolssl") || letters.contains("securityprotocolsasl")
+    };
+    let in_effect = entries.iter().rfind(|(name, _)| canonical(name) == SECURITY_PROTOCOL);
+    let mut others = entries.iter().filter(|(name, _)| canonical(name) != SECURITY_PROTOCOL);
+    if !in_effect.is_some_and(asks_for_security) && others.any(asks_for_security) {
+        return Err(format!(
+            "`{SECURITY_PROTOCOL}` is only part of another name or value, so it has no effect"
+        )
+        .with_hint(&format!("start a line with `{SECURITY_PROTOCOL}=`")));
+    }
+    Ok(())
 }
 
 fn is_about_security(key: &str) -> bool {
@@ -118,7 +132,7 @@ mod tests {
         assert_eq!(file.bootstrap_servers.as_deref(), Some("a:1"));
         let settings = file.settings(&ProducerConfig::keys());
         assert_eq!(settings.iter().map(|(name, _)| name).collect::<Vec<_>>(), ["acks", "sasl.password"]);
-        let warning = "ignoring in `f`: `key.serializer`, a line that is not a setting";
+        let warning = "ignoring in `f`: `key.serializer`, a line without a known name";
         assert_eq!(file.warning.as_deref(), Some(warning));
         let config = ProducerConfig::from_pairs(settings).unwrap();
         assert!(!format!("{file:?} {config:?}").contains("hunter2"));
@@ -154,9 +168,8 @@ mod tests {
             [utf16("# a comment", u16::to_le_bytes), b"\r\nclient.id=".to_vec()].concat(),
             [text.as_bytes(), b"# caf\xe9\n"].concat(),
             Vec::from_iter(marked.chars().flat_map(|one| u32::from(one).to_le_bytes())),
-            "\u{200b}security.protocol=SSL".as_bytes().to_vec(),
         ] {
-            assert!(read(&bytes).unwrap_err().to_string().contains(ENCODING_HINT));
+            assert!(read(&bytes).unwrap_err().to_string().contains(properties::ENCODING_HINT));
         }
     }
 
@@ -164,8 +177,15 @@ mod tests {
     fn unknown_security_settings_are_errors() {
         let error = parse("security.protocl=SSL").unwrap_err().to_string();
         assert_eq!(error, "unknown setting security.protocl; did you mean security.protocol?");
-        let quoted = parse("\"security.protocol=SSL\"").unwrap_err().to_string();
-        assert!(quoted.ends_with("did you mean security.protocol?"), "{quoted}");
+        for text in [
+            "KAFKA_SECURITY_PROTOCOL=SSL",
+            "kafka.securityProtocol=SASL_SSL",
+            "client.id=asecurity.protocol=SSL",
+        ] {
+            assert!(parse(text).unwrap_err().message().contains("has no effect"), "{text}");
+            parse(&format!("security.protocol=PLAINTEXT\n{text}")).unwrap_err();
+            parse(&format!("{text}\nsecurity.protocol=SSL")).unwrap();
+        }
         assert!(parse("config.providers=env").unwrap_err().message().contains("not supported"));
     }
 }

@@ -3,11 +3,20 @@
 //! Comments start with `#` or `!`. Key and value are separated by `=`, `:` or blanks. A backslash at the end of a line
 //! continues it on the next one. Escapes are `\t`, `\n`, `\r`, `\f` and `\uXXXX`; before any other character the
 //! backslash is dropped.
+//!
+//! Unlike Java, this rejects a line with stray text before its name. Java would read that text as an unknown setting,
+//! and so ignore the real one, which may turn on security.
 
 use headwater_error::{Explain, Explanation};
 
 /// What to do about a file with the wrong encoding.
 pub(super) const ENCODING_HINT: &str = "save the whole file as UTF-8";
+/// What to do about a name for which [`is_name`] does not hold.
+pub const NAME_HINT: &str =
+    "write `name=value`, with nothing before the name: no other word, quote or invisible character";
+/// Besides the usual ones, those that copied text can have. Editors on Windows may start a file with a byte order mark,
+/// and two such files may have been joined.
+const LINE_BREAKS: [char; 5] = ['\n', '\r', '\u{2028}', '\u{2029}', '\u{feff}'];
 
 /// Returns the text of a file in UTF-16, as PowerShell writes it, in UTF-8, or else in ISO 8859-1, as Java reads it.
 ///
@@ -54,12 +63,11 @@ fn has_ascii_setting(bytes: &[u8]) -> bool {
 /// Returns the key and value of every entry, in file order.
 ///
 /// # Errors
-/// Names the line of an invalid escape.
-pub fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
+/// Names the line of an invalid escape or name, but not its text, which may be part of a password.
+pub fn parse(text: &str) -> Result<Vec<(String, String)>, Explanation> {
     let mut pairs = Vec::new();
-    let text = text.replace("\r\n", "\n");
-    // Editors on Windows may start a file with a byte order mark, and two such files may have been joined.
-    let mut lines = text.split(['\n', '\r']).map(|line| line.trim_start_matches('\u{feff}')).enumerate();
+    let text = text.replace("\r\n", "\n").replace("\n\u{feff}", "\n");
+    let mut lines = text.trim_start_matches('\u{feff}').split(LINE_BREAKS).enumerate();
     while let Some((number, line)) = lines.next() {
         let mut entry = line.trim_start().to_owned();
         if entry.is_empty() || entry.starts_with(['#', '!']) {
@@ -72,9 +80,40 @@ pub fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
         }
         let (key, value) = split(&entry);
         let unescaped = |text| unescape(text).map_err(|why| format!("line {}: {why}", number + 1));
-        pairs.push((unescaped(key)?, unescaped(value)?));
+        let name = unescaped(key)?;
+        if !is_setting(&entry, &name) {
+            let hint =
+                format!("{NAME_HINT}; a comment starts with `#`, and a line that continues ends with `\\`");
+            return Err(format!("line {} is not a setting", number + 1).with_hint(&hint));
+        }
+        pairs.push((name, unescaped(value)?));
     }
     Ok(pairs)
+}
+
+/// Returns whether a text only has the characters of the names of settings.
+pub fn is_name(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}
+
+/// Returns whether an entry starts with the name of its setting. A word without a dot or a value, such as `[default]`,
+/// cannot hide a setting.
+fn is_setting(entry: &str, name: &str) -> bool {
+    let (key, _) = split(entry);
+    if key == entry.trim_end() {
+        return !name.contains('.');
+    }
+    name.starts_with(char::is_alphabetic) && is_name(name) && !starts_with_stray_word(entry)
+}
+
+/// Returns whether an entry is like `export a.b=c`: a word, and then what seems to be an entry of its own.
+fn starts_with_stray_word(entry: &str) -> bool {
+    let (word, _) = split(entry);
+    let rest = entry[word.len()..].trim();
+    let (name, _) = split(rest);
+    // `acks all` and `listeners SSL://:9093` are settings.
+    let is_entry = name.contains(['.', '_']) || rest.contains(['=', ' ', '\t']);
+    !word.contains('.') && !name.is_empty() && is_entry
 }
 
 /// Returns whether a line ends with an odd number of backslashes, so that the last one is not itself escaped.
@@ -154,11 +193,43 @@ mod tests {
 
     #[test]
     fn escapes_are_replaced() {
-        assert_eq!(pairs(r"a\=b = c\\d\u00fc\t."), [pair("a=b", "c\\dü\t.")]);
+        assert_eq!(pairs(r"a\.b = c\\d\u00fc\t."), [pair("a.b", "c\\dü\t.")]);
         assert_eq!(pairs("a=b\\\\\nc=d"), [pair("a", "b\\"), pair("c", "d")]);
         assert_eq!(pairs("a=b\\"), [pair("a", "b")]);
         for bad in [r"a=\u12", r"a=\ud800", r"a=\u+123"] {
-            assert!(parse(bad).unwrap_err().starts_with("line 1: "), "{bad}");
+            assert!(parse(bad).unwrap_err().message().starts_with("line 1: "), "{bad}");
+        }
+    }
+
+    #[test]
+    fn stray_text_before_a_name_is_an_error() {
+        for before in ["export ", "set ", "- ", "1. ", "$ echo ", "\"", "'", "\u{200b}", "> ", "//", "--"] {
+            for entry in ["a.b=secret", "a.b: secret", "a.b secret", "A_B=secret", "listeners=secret"] {
+                let error = parse(&format!("\u{feff}acks=1\r\n\u{feff}{before}{entry}")).unwrap_err();
+                assert_eq!(error.message(), "line 2 is not a setting", "{before}{entry}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_name_without_a_separator_is_an_error() {
+        for entry in ["a.b＝c", "a.b\u{200b}c", "a.b-c", "a.b "] {
+            assert_eq!(parse(entry).unwrap_err().message(), "line 1 is not a setting", "{entry}");
+        }
+    }
+
+    #[test]
+    fn blanks_can_separate_a_name_from_its_value() {
+        let text =
+            "acks all\nlisteners SSL://a.b:1\nretries = 1.0\nsasl.jaas.config a.B required c=d;\n[section]";
+        let values = pairs(text).into_iter().map(|(_, value)| value).collect::<Vec<_>>();
+        assert_eq!(values, ["all", "SSL://a.b:1", "1.0", "a.B required c=d;", ""]);
+    }
+
+    #[test]
+    fn a_comment_ends_at_any_line_break() {
+        for line_break in LINE_BREAKS {
+            assert_eq!(pairs(&format!("# comment{line_break}a=b")), [pair("a", "b")]);
         }
     }
 }
