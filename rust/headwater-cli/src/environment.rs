@@ -57,7 +57,17 @@ fn setting_name(variable: &str) -> Option<String> {
     let name = variable.strip_prefix("KAFKA_")?;
     let name = name.strip_suffix(FILE_SUFFIX).unwrap_or(name);
     let is_for_java = name.ends_with("OPTS") || name.starts_with("JMX_") || name.contains("LOG4J");
-    (!is_for_java).then(|| name.to_ascii_lowercase().replace("___", "-").replace('_', ".").replace("..", "_"))
+    (!is_for_java && !is_service_link(variable))
+        .then(|| name.to_ascii_lowercase().replace("___", "-").replace('_', ".").replace("..", "_"))
+}
+
+/// Returns whether Kubernetes has set a variable for a Service whose name starts with `kafka`, such as
+/// `KAFKA_SERVICE_PORT_TLS`. It sets `<SERVICE>_SERVICE_HOST` for each Service.
+fn is_service_link(variable: &str) -> bool {
+    ["_SERVICE_HOST", "_SERVICE_PORT", "_PORT"].iter().any(|suffix| {
+        let service = variable.split_once(suffix).map(|(service, _)| service);
+        service.is_some_and(|service| std::env::var_os(format!("{service}_SERVICE_HOST")).is_some())
+    })
 }
 
 fn read_text(path: &Path) -> Result<String, String> {
