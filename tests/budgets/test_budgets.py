@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import http.client
 import os
 import signal
+import socket
 import struct
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
@@ -34,6 +36,7 @@ from support.server import QUICK_GROUPS, Server, open_files_limit
 from support.wire import Connection, Message, batch, errors, values
 
 LITTLE_STATE = with_state(2 * MIB)
+HEALTH_CHECK = b"GET /health/live HTTP/1.1\r\nHost: localhost\r\n\r\n"
 
 
 @pytest.mark.slow
@@ -161,6 +164,29 @@ def test_a_burst_of_http_connections_does_not_close_those_of_another_user(tmp_pa
                 node.start_http("session")
         os.kill(node.server.pid, signal.SIGCONT)
         assert [connection.recv(12) for connection in of_alice] == [b"HTTP/1.1 200"] * 10
+
+
+@pytest.mark.linux("addresses besides 127.0.0.1 on the loopback interface")
+@pytest.mark.parametrize(("flooder", "sent"), [("127.0.0.1", b""), ("127.0.0.2", b""), ("127.0.0.2", HEALTH_CHECK)])
+def test_a_flood_of_http_connections_does_not_close_a_health_check(tmp_path: Path, flooder: str, sent: bytes) -> None:
+    def check_health(connection: socket.socket) -> None:
+        connection.sendall(HEALTH_CHECK)
+        with http.client.HTTPResponse(connection) as response:
+            response.begin()
+            response.read()
+            assert response.status == 200
+
+    with shared_node(tmp_path, run_with=open_files_limit(800)) as node, ExitStack() as stack:
+        address = "127.0.0.1", int(node.server.http_url.rpartition(":")[2])
+        checker = stack.enter_context(socket.create_connection(address, 100))
+        check_health(checker)
+        flood = []
+        for _ in range(150):
+            flood.append(stack.enter_context(socket.create_connection(address, 100, (flooder, 0))))
+            if sent:
+                check_health(flood[-1])
+        assert flood[0].recv(1) == b""
+        check_health(checker)
 
 
 def test_invented_assignments_do_not_harm_those_who_look_at_groups(tmp_path: Path) -> None:

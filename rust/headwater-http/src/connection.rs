@@ -68,7 +68,7 @@ pub(crate) async fn accept(app: Arc<App>, listener: TcpListener, mut certificate
             Some(certificate) => Some(certificate.current(&app).await),
             None => None,
         };
-        let (certificate_user, is_accepted, evicted) = Default::default();
+        let (certificate_user, has_request, is_accepted, evicted) = Default::default();
         let address = address.ip().to_canonical();
         let user = Mutex::new(user_at(address).into());
         let peer = Arc::new(Peer {
@@ -76,6 +76,7 @@ pub(crate) async fn accept(app: Arc<App>, listener: TcpListener, mut certificate
             app: Arc::clone(&app),
             address,
             certificate_user,
+            has_request,
             is_accepted,
             is_busy: true.into(),
             evicted,
@@ -106,19 +107,28 @@ fn make_room(open: &mut VecDeque<Weak<Peer>>, count_max: usize) {
     if open.len() < count_max {
         return;
     }
-    // Connections without a login count as one user, because they can come from any number of addresses.
-    let with_user = |peer: Arc<Peer>| (peer.is_accepted.load(Ordering::Relaxed).then(|| peer.user()), peer);
-    let peers: Vec<_> = open.iter().filter_map(Weak::upgrade).map(with_user).collect();
-    let mut counts = HashMap::new();
-    peers.iter().for_each(|(user, _)| *counts.entry(user).or_insert(0) += 1);
-    let newest_first = peers.iter().rev();
-    if let Some((_, peer)) =
-        newest_first.max_by_key(|(user, peer)| (counts[user], !peer.is_busy.load(Ordering::Relaxed)))
-    {
+    let mut peers: Vec<_> = open.iter().filter_map(Weak::upgrade).collect();
+    // Connections without a login first count as one user, because they can come from any number of addresses.
+    keep_largest_group(&mut peers, |peer| peer.is_accepted.load(Ordering::Relaxed).then(|| peer.user()));
+    // Among those, the silent ones count as one, and then each address. So a flood closes its own connections, and not
+    // the logins and health checks of others.
+    keep_largest_group(&mut peers, |peer| peer.has_request.load(Ordering::Relaxed).then(|| peer.user()));
+    keep_largest_group(&mut peers, |peer| Some(peer.user()));
+    if let Some(peer) = peers.iter().min_by_key(|peer| peer.is_busy.load(Ordering::Relaxed)) {
         tracing::warn!(user = &*peer.user(), "closing an HTTP connection, because too many are open");
         peer.evicted.cancel();
         open.retain(|other| other.as_ptr() != Arc::as_ptr(peer));
     }
+}
+
+/// Keeps the connections with the most frequent key, or with one of several equally frequent keys.
+fn keep_largest_group(peers: &mut Vec<Arc<Peer>>, key_of: fn(&Peer) -> Option<Arc<str>>) {
+    let keys: Vec<_> = peers.iter().map(|peer| key_of(peer)).collect();
+    let mut counts = HashMap::new();
+    keys.iter().for_each(|key| *counts.entry(key).or_insert(0) += 1);
+    let largest = counts.values().copied().max();
+    let mut sizes = keys.iter().map(|key| counts[key]);
+    peers.retain(|_| sizes.next() == largest);
 }
 
 async fn serve(peer: &Arc<Peer>, stream: TcpStream, tls: Option<Arc<Certificates>>) -> io::Result<()> {

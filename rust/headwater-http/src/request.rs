@@ -28,6 +28,8 @@ pub(crate) struct Peer {
     pub(crate) address: IpAddr,
     /// The user that its certificate names.
     pub(crate) certificate_user: OnceLock<String>,
+    /// Whether it has sent a request.
+    pub(crate) has_request: AtomicBool,
     /// Whether it has passed the login.
     pub(crate) is_accepted: AtomicBool,
     /// The user of its last request; at first its address.

@@ -104,6 +104,7 @@ pub(crate) async fn respond(peer: Arc<Peer>, mut request: Request<Incoming>) -> 
     let asks_for_password = matches!(peer.app.config.login, Login::User(_))
         && !request.headers().contains_key("x-requested-with");
     request.extensions_mut().insert(Arc::clone(&peer));
+    peer.has_request.store(true, Ordering::Relaxed);
     peer.is_busy.store(true, Ordering::Relaxed);
     let mut response = route(&peer, request).await.into_response();
     peer.is_busy.store(response.body().size_hint().exact().is_none(), Ordering::Relaxed);
