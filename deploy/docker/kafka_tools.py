@@ -56,15 +56,18 @@ def add_settings(*names: str) -> None:
     parser.add_argument(*names, action="append", default=[], type=setting, metavar="KEY=VALUE")
 
 
-def add_choice(destination: str, *names: str, required: bool = True) -> None:
+def add_choice(destination: str, *names: str) -> None:
     """Adds a flag for each name. The flags exclude each other, and store their name in `destination`."""
-    flags = parser.add_mutually_exclusive_group(required=required)
+    flags = parser.add_mutually_exclusive_group()
     for name in names:
         flags.add_argument(f"--{name}", dest=destination, action="store_const", const=name)
 
 
 def check_options(given: argparse.Namespace, own_options: dict[str, set[str]]) -> None:
-    """Rejects the options that only belong to other actions."""
+    """Requires an action, and rejects the options that only belong to other actions."""
+    # argparse could require it too, but would then not name an action that is unsupported.
+    if given.action is None:
+        parser.error(f"an action is required: use one of {', '.join(f'--{action}' for action in own_options)}")
     for name in sorted(set().union(*own_options.values()) - own_options[given.action]):
         if value := getattr(given, name):
             flag = value if name in ("view", "mode") else name.replace("_", "-")
@@ -242,9 +245,9 @@ def consumer_groups() -> None:
     }
     add_choice("action", *own_options)
     # `headwater group describe` always shows all three.
-    add_choice("view", "offsets", "members", "state", required=False)
+    add_choice("view", "offsets", "members", "state")
     parser.add_argument("--verbose", action="store_true", help="changes nothing: assignments are always shown")
-    add_choice("mode", "dry-run", "execute", required=False)
+    add_choice("mode", "dry-run", "execute")
     for one, every in (("--group", "--all-groups"), ("--topic", "--all-topics")):
         scope = parser.add_mutually_exclusive_group()
         scope.add_argument(one, action="append")

@@ -94,6 +94,8 @@ def test_topics_alters_and_deletes_what_matches(start: Start, server: Server) ->
         ("console-producer --topic a --property parse.headers=true", "unsupported property `parse.headers`"),
         ("console-consumer --topic a --formatter Other", "--formatter"),
         ("consumer-groups --delete --group a --execute", "`--execute` cannot be used with `--delete`"),
+        ("consumer-groups --delete-offsets --group a", "unrecognized arguments: --delete-offsets"),
+        ("consumer-groups --group a", "use one of --list, --describe"),
         ("consumer-groups --reset-offsets --group a --to-offset 0", "needs `--topic` or `--all-topics`"),
         ("configs --alter --entity-type brokers --add-config a=1", "needs `--entity-name`"),
         ("configs --describe --entity-type users --entity-type clients", "exactly one entity type"),
