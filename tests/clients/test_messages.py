@@ -317,7 +317,7 @@ CASES: dict[str, tuple[Case, list[str]]] = {
     ),
     "misspelled topic setting": (
         lambda b: headwater.Admin(b).create_topic("never", topic_config={"retention_ms": 1}),
-        ["retention_ms", "did you mean retention.ms?", "Admin.describe_topic_config()"],
+        ["retention_ms", "did you mean retention.ms?", "describe_topic_config()"],
     ),
     "misspelled topic setting later": (
         lambda b: headwater.Admin(b).alter_topic_config("orders", {"cleanup.polcy": "compact"}),

@@ -101,7 +101,9 @@ fn of_code(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::InvalidReplicationFactor => {
             "leave replication_factor out for the broker's default, or start more brokers"
         }
-        ErrorCode::InvalidConfig => "Admin.describe_topic_config() shows the settings of a topic",
+        ErrorCode::InvalidConfig => {
+            "describe_topic_config(), describe_broker_config() and describe_group_config() of Admin show the settings"
+        }
         ErrorCode::OffsetOutOfRange => "Admin.list_offsets() returns the first and the last offset",
         ErrorCode::MessageTooLarge => {
             "send smaller records, or raise max.message.bytes of the topic and max_request_size of the Producer"

@@ -72,7 +72,7 @@ pub(crate) struct Produce {
     /// Send null for a key or value that is exactly this text
     #[arg(short = 'Z', long, value_name = "TEXT", value_parser = escape::argument, conflicts_with = "json", help_heading = "Input")]
     null: Option<Unescaped>,
-    /// Byte that ends a line
+    /// Byte that ends a line; `\n` also removes a `\r` before it
     #[arg(short = 'D', long, value_name = "BYTE", default_value = "\\n", value_parser = escape::delimiter, help_heading = "Input")]
     delimiter: u8,
     /// Read each line as a JSON object

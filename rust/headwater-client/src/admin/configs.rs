@@ -175,7 +175,9 @@ impl Admin {
             known.extend(self.config_names(ConfigResource::Broker(Some(node.id))).await?);
         }
         let Some(name) = first_unknown(&known) else { return Ok(()) };
-        let message = match nearest(name, known.iter().map(String::as_str)) {
+        // Many settings of a topic have the name of the broker's default, without `log.`.
+        let of_topic = name.strip_prefix("log.").filter(|name| known.iter().any(|known| known == name));
+        let message = match nearest(of_topic.unwrap_or(name), known.iter().map(String::as_str)) {
             Some(similar) => format!("there is no setting {name} to reset; did you mean {similar}?"),
             None => format!("there is no setting {name} to reset"),
         };
