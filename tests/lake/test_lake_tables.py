@@ -7,6 +7,7 @@ from datetime import UTC, date, datetime
 from decimal import Decimal
 from importlib.metadata import version
 from pathlib import Path
+from typing import Any
 
 import deltalake
 import duckdb
@@ -73,6 +74,61 @@ def test_durations_of_any_unit_become_microseconds(local: Lake) -> None:
         with pytest.warns(RuntimeWarning, match="`wait` becomes a number of microseconds"):
             local.export(value_schema=f"wait duration[{unit}], ...")
     assert local.column("wait") == [1_500_000] * 2
+
+
+@pytest.mark.filterwarnings("ignore:.*becomes a number of microseconds")
+@pytest.mark.parametrize("kind", ["{}", "array<{}>", "struct<a {}>", "map<string, {}>"])
+def test_numbers_and_durations_never_share_a_column(local: Lake, kind: str) -> None:
+    def nested(value: object) -> object:
+        return value if kind == "{}" else [value] if kind.startswith("array") else {"a": value}
+
+    def export(type: str, **options: Any) -> None:
+        local.export(value_schema=f"wait {kind.format(type)}, ...", **options)
+
+    def stored() -> list[object]:
+        return [dict(value) if kind.startswith("map") else value for value in local.column("wait")]
+
+    local.send([{"wait": nested(1500)}])
+    export("long")
+    local.send([{"wait": nested(2500)}])
+    with pytest.raises(MisuseError, match=r"(?s)cannot change from long to duration.*retype=True"):
+        export("duration[ms]")
+    export("duration[ms]", retype=True)
+    assert stored() == [nested(1_500_000), nested(2_500_000)]
+
+    local.send([{"wait": nested(3)}])
+    with pytest.raises(MisuseError, match="cannot change from duration to long"):
+        export("long")
+    with pytest.raises(MisuseError, match=r"PT1\.5S"):
+        export("long", retype=True)
+    export("duration[s]", retype=True)
+    assert stored() == [nested(1_500_000), nested(2_500_000), nested(3_000_000)]
+    export("string", retype=True)
+    assert stored() == [nested("PT1.5S"), nested("PT2.5S"), nested("PT3S")]
+
+
+@pytest.mark.filterwarnings("ignore:.*becomes a number of microseconds")
+def test_durations_keep_their_length_in_another_container(local: Lake) -> None:
+    local.send([{"waits": {"a": 1500}}])
+    local.export(value_schema="waits struct<a duration[ms]>, ...")
+    local.export(value_schema="waits map<string, duration[ms]>, ...", retype=True)
+    assert local.column("waits") == [[("a", 1_500_000)]]
+    with pytest.raises(MisuseError, match=r"PT1\.5S"):
+        local.export(value_schema="waits struct<a long>, ...", retype=True)
+    local.export(value_schema="waits struct<a string>, ...", retype=True)
+    assert local.column("waits") == [{"a": "PT1.5S"}]
+
+
+@pytest.mark.parametrize(
+    ("value", "kind"),
+    [(1500, "duration[ns]"), (2**63 - 1, "duration[ms]"), (1500, "timestamp[ns]"), ([1500], "array<duration[ns]>")],
+)
+def test_retyping_refuses_times_that_microseconds_would_change(local: Lake, value: object, kind: str) -> None:
+    local.send([{"wait": value}])
+    local.export()
+    with pytest.raises(MisuseError, match="does not hold all stored values in the microseconds of a table"):
+        local.export(value_schema=f"wait {kind}, ...", retype=True)
+    assert local.column("wait") == [value]
 
 
 def test_types_that_not_every_format_has(local: Lake) -> None:

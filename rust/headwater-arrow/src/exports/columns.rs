@@ -12,7 +12,7 @@ use crate::types::fields;
 use crate::types::retype::map_types;
 use crate::types::type_names::data_type as type_name;
 use crate::types::widening::{stored, wider};
-use crate::values::encoding::{is_json, json_field};
+use crate::values::encoding::{is_json, is_stored_duration, json_field, stored_duration_field};
 
 /// The columns of a table or of one of its files.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +39,8 @@ impl TableColumns {
         TableColumns::new(distinct_fields(self.0.fields(), earlier, taken))
     }
 
-    /// Returns these columns with strings instead of JSON, for a format or a reader that lacks that type.
+    /// Returns these columns with strings instead of JSON, for a format or a reader that lacks that type. Stored
+    /// durations become plain numbers.
     pub fn without_json(&self) -> TableColumns {
         let fields: Fields = self.0.fields().iter().map(without_json).collect();
         TableColumns(Arc::new(Schema::new_with_metadata(fields, self.0.metadata().clone())))
@@ -99,7 +100,15 @@ fn add_types(field: &Field, parent: &[String], found: &mut Vec<(Vec<String>, Str
 }
 
 pub(super) fn name_of(field: &Field) -> String {
-    if is_json(field) { "variant".to_owned() } else { type_name(field.data_type()) }
+    match field.data_type() {
+        _ if is_json(field) => "variant".to_owned(),
+        _ if is_stored_duration(field) => "duration".to_owned(),
+        other => type_name(other),
+    }
+}
+
+fn is_duration(field: &Field) -> bool {
+    is_stored_duration(field) || matches!(field.data_type(), DataType::Duration(_))
 }
 
 fn without_json(field: &FieldRef) -> FieldRef {
@@ -107,7 +116,9 @@ fn without_json(field: &FieldRef) -> FieldRef {
         DataType::Struct(fields) => DataType::Struct(fields.iter().map(without_json).collect()),
         DataType::List(item) => DataType::List(without_json(item)),
         DataType::Map(entries, is_sorted) => DataType::Map(without_json(entries), *is_sorted),
-        other if is_json(field) => return Arc::new(Field::new(field.name(), other.clone(), true)),
+        other if is_json(field) || is_stored_duration(field) => {
+            return Arc::new(Field::new(field.name(), other.clone(), true));
+        }
         other => other.clone(),
     };
     Arc::new(Field::clone(field).with_data_type(data_type))
@@ -133,6 +144,11 @@ fn wider_field(old: &Field, new: &Field, path: &str) -> Result<Field, ExportErro
     let data_type = match (old.data_type(), new.data_type()) {
         (own, _) if is_json(new) && (*own == Utf8 || may_be_empty) => return Ok(json_field(old.name())),
         _ if is_json(old) || is_json(new) => return Err(incompatible()),
+        (own, _) if is_duration(new) && (*own == Utf8 || is_duration(old)) => {
+            return Ok(stored_duration_field(old.name()));
+        }
+        // Other numbers may have another unit.
+        _ if is_duration(old) || is_duration(new) => return Err(incompatible()),
         (Struct(old), Struct(new)) => Struct(wider_fields(old, new, &format!("{path}."))?),
         (own, Struct(new)) if *own == Utf8 || may_be_empty => {
             Struct(wider_fields(&Fields::empty(), new, &format!("{path}."))?)

@@ -350,7 +350,8 @@ fn children(array: &StructArray) -> IndexMap<String, ArrayRef> {
     array.fields().iter().map(|field| field.name().clone()).zip(array.columns().iter().cloned()).collect()
 }
 
-/// Returns a struct with the length and the nulls of `like`. Unchanged fields keep their metadata, which marks JSON.
+/// Returns a struct with the length and the nulls of `like`. Unchanged fields keep their metadata, which marks JSON
+/// and durations.
 fn struct_of(columns: IndexMap<String, ArrayRef>, like: &StructArray) -> Result<StructArray, ExportError> {
     let known: IndexMap<_, _> = like.fields().iter().map(|field| (field.name(), field)).collect();
     let field = |(name, column): (&String, &ArrayRef)| match known.get(name) {

@@ -9,14 +9,18 @@
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::{Array, ArrayRef, ListArray, MapArray, RecordBatch, StructArray, new_null_array};
-use arrow_schema::{ArrowError, DataType, Field, FieldRef, Fields};
+use arrow_array::{
+    Array, ArrayRef, ListArray, MapArray, RecordBatch, StructArray, make_array, new_null_array,
+};
+use arrow_cast::cast;
+use arrow_schema::{ArrowError, DataType, Field, FieldRef, Fields, TimeUnit};
 use arrow_select::concat::concat_batches;
 use arrow_select::interleave::interleave;
 use headwater_record::{BatchBuilder, Compression, RecordHeader};
 
 use super::ExportError;
 use super::columns::{TableColumns, name_of};
+use super::convert::microseconds;
 use super::split::{bytes, headers};
 use crate::formats::changes::{Action, unchanged};
 use crate::formats::options::{Format, Part};
@@ -32,10 +36,10 @@ use crate::tables::options::TableOptions;
 use crate::tables::poll::{RawRange, decode_fetched};
 use crate::tables::projection::{ACTION, Column, ColumnSource, Projection};
 use crate::types::ddl::map_of;
-use crate::types::retype::fields_inside;
+use crate::types::retype::{fields_inside, map_fields, with_type};
 use crate::types::shape::DEPTH_MAX;
 use crate::types::widening::stored;
-use crate::values::encoding::is_json;
+use crate::values::encoding::{is_json, is_stored_duration};
 use crate::values::json::{Json, Malformed};
 
 /// Adds the records of the bad rows in `batches` to an inference.
@@ -106,7 +110,8 @@ impl Retyping {
         let format = self.projection.typed(Part::Value).map(|typed| typed.decoding.value.format);
         let has_base64 = matches!(format, Some(Format::Json | Format::JsonSchema));
         let mut conversion = Conversion { has_base64, warnings };
-        let converted = conversion.fields(&rows.clone().into(), self.projection.schema().fields(), "")?;
+        let stored = with_durations(rows)?;
+        let converted = conversion.fields(stored.as_struct(), self.projection.schema().fields(), "")?;
         let converted = self.with_columns(&converted.into(), warnings)?;
         self.repair(converted, warnings)
     }
@@ -168,6 +173,20 @@ impl Retyping {
         }
         Ok(RecordBatch::try_new(rows.schema(), columns)?)
     }
+}
+
+/// Returns rows whose stored durations have that type again. As numbers, they would be read in the unit of a new type.
+fn with_durations(rows: &RecordBatch) -> Result<ArrayRef, ArrowError> {
+    fn restored(field: &FieldRef) -> FieldRef {
+        Arc::new(match is_stored_duration(field) {
+            true => Field::new(field.name(), DataType::Duration(TimeUnit::Microsecond), true),
+            false => Field::clone(field).with_data_type(map_fields(field.data_type(), &restored)),
+        })
+    }
+
+    let rows = StructArray::from(rows.clone());
+    let data_type = map_fields(rows.data_type(), &restored);
+    with_type(Arc::new(rows), &data_type)
 }
 
 /// Returns whether a column has the reasons or the bytes of bad rows.
@@ -312,6 +331,7 @@ impl Conversion<'_> {
         match (from.data_type(), to.data_type()) {
             (old, new) if old.is_nested() || new.is_nested() || is_json(from) != is_json(to) => false,
             (DataType::Utf8, DataType::Binary) => !self.has_base64,
+            (old, DataType::Duration(_)) => matches!(old, DataType::Duration(_)),
             (old, new) => *old == stored(new) || old.is_numeric() && new.is_numeric(),
         }
     }
@@ -350,8 +370,27 @@ impl Conversion<'_> {
                  which their records may have spelled differently"
             ));
         }
-        Ok(target.column.finish()?.remove(0))
+        let converted = target.column.finish()?.remove(0);
+        if !fits_microseconds(&converted)? {
+            let value = "all stored values in the microseconds of a table".to_owned();
+            return Err(ExportError::Unconvertible { column: path.to_owned(), to: name_of(to), value });
+        }
+        Ok(converted)
     }
+}
+
+/// Returns whether a table can store the timestamps and durations of all levels exactly.
+fn fits_microseconds(array: &ArrayRef) -> Result<bool, ArrowError> {
+    if let DataType::Timestamp(unit, _) | DataType::Duration(unit) = array.data_type() {
+        let (_, loss) = microseconds(cast(array, &DataType::Int64)?.as_primitive(), *unit);
+        return Ok(loss.is_none());
+    }
+    for child in array.to_data().child_data() {
+        if !fits_microseconds(&make_array(child.clone()))? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 fn contains(field: &Field, is_wanted: &dyn Fn(&DataType) -> bool) -> bool {

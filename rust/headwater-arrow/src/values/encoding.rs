@@ -24,6 +24,8 @@ pub(crate) const BASE64: &str = "base64";
 const JSON_EXTENSION: &str = "arrow.json";
 /// The key in the metadata of a JSON field whose type comes from inference.
 const INFERRED_KEY: &str = "headwater.inferred";
+/// The key in the metadata of a table's `long` column that holds durations. Its value is their unit.
+const DURATION_KEY: &str = "headwater.duration";
 
 /// The memory for the two members of a decimal of variable scale.
 const SCALED_DECIMAL_BYTES_MAX: usize = 8 << 10;
@@ -90,6 +92,17 @@ pub(crate) fn inferred_json_field(name: &str) -> Field {
     let mut field = json_field(name);
     field.metadata_mut().insert(INFERRED_KEY.to_owned(), "true".to_owned());
     field
+}
+
+/// Returns whether a field of a table holds durations, as numbers of microseconds.
+pub(crate) fn is_stored_duration(field: &Field) -> bool {
+    field.metadata().contains_key(DURATION_KEY)
+}
+
+/// Returns the field in which a table stores durations. Its metadata tells them from numbers with another unit.
+pub(crate) fn stored_duration_field(name: &str) -> Field {
+    let metadata = HashMap::from([(DURATION_KEY.to_owned(), "us".to_owned())]);
+    Field::new(name, DataType::Int64, true).with_metadata(metadata)
 }
 
 /// Returns the usual text of a UUID; `None` unless it has 16 bytes.
