@@ -245,11 +245,13 @@ impl Inferred {
 
     /// Returns the sentences for the user about the fields whose values no type holds.
     pub(crate) fn mixed_warnings(&self, topic: &str) -> impl Iterator<Item = String> {
+        let quoted =
+            |paths: &[String]| listed(&Vec::from_iter(paths.iter().map(|path| format!("`{path}`"))), ", ");
         let warning = |wanted: fn(&Shape) -> bool, consequence: &str| {
             let mut paths = Vec::new();
             self.fields.find_paths("", wanted, &mut paths);
             self.key.find_paths("", wanted, &mut paths);
-            let fields = listed(&paths, ", ");
+            let fields = quoted(&paths);
             (!paths.is_empty())
                 .then(|| format!("no type holds all values of {fields} in `{topic}`, so {consequence}"))
         };
@@ -266,7 +268,7 @@ impl Inferred {
             format!(
                 "the values of {} look like Debezium's decimals without their schema, and are read as structs; \
                  to get numbers, choose a type such as `decimal(38, 9)`",
-                listed(&paths, ", ")
+                quoted(&paths)
             )
         });
         let too_many_fields = self.has_data_keys().then(|| {

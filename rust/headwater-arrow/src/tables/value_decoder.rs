@@ -460,10 +460,9 @@ impl RowsInProgress<'_> {
                 ));
             }
         }
-        let durations = text_durations(fields, columns).into_iter().map(|path| format!("`{path}`"));
-        for path in durations.filter(|path| inferred_texts.contains(path)) {
+        for path in text_durations(fields, columns).iter().filter(|path| inferred_texts.contains(path)) {
             decoding.warnings.add(format!(
-                "{path} looks like durations, but is read and sorted as text; in `{}_schema`, give its values a type \
+                "`{path}` looks like durations, but is read and sorted as text; in `{}_schema`, give its values a type \
                  such as `duration[ns]`, or `string` to keep them",
                 self.decoder.part.name()
             ));

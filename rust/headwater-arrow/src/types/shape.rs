@@ -239,7 +239,7 @@ impl FieldShapes {
     pub(crate) fn find_paths(&self, prefix: &str, wanted: fn(&Shape) -> bool, paths: &mut Vec<String>) {
         for (name, shape) in &self.0 {
             if wanted(shape.element()) {
-                paths.push(format!("`{prefix}{name}`"));
+                paths.push(format!("{prefix}{name}"));
             } else if let Some(fields) = shape.inner() {
                 fields.find_paths(&format!("{prefix}{name}."), wanted, paths);
             }

@@ -25,9 +25,12 @@ pub fn parse_time(text: &str) -> Option<SignedDuration> {
 
 /// Parses a duration in a record, such as `PT26H` or `P1DT2H`. A day has 24 hours; months and years are rejected.
 pub(crate) fn record_duration(text: &str) -> Option<SignedDuration> {
-    let with_days = || text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok();
     // A `Span` has a smaller range.
-    text.parse().ok().or_else(with_days)
+    text.parse().ok().or_else(|| parse_span(text))
+}
+
+fn parse_span(text: &str) -> Option<SignedDuration> {
+    text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()
 }
 
 /// Parses a number of seconds, or text with units such as `500ms`, `1h30m` or `7d`. A day has 24 hours.
@@ -36,10 +39,7 @@ pub(crate) fn record_duration(text: &str) -> Option<SignedDuration> {
 /// What was expected. Negative and infinite durations are rejected, and so are months and years, whose length varies.
 pub fn parse_duration(text: &str) -> Result<Duration, &'static str> {
     let text = text.trim();
-    let with_units = || {
-        let span: Span = text.parse().ok()?;
-        span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.try_into().ok()
-    };
+    let with_units = || parse_span(text)?.try_into().ok();
     let duration =
         text.parse().map_or_else(|_| with_units(), |seconds| Duration::try_from_secs_f64(seconds).ok());
     duration
