@@ -1163,6 +1163,7 @@ components:
               offset: {type: [integer, "null"]}
               error_code: {type: [integer, "null"]}
               error: {type: [string, "null"]}
+        warnings: {type: array, items: {type: string}, description: "Only present if stored records are older than the retention of the topic, or over an hour old while the caller cannot read that setting."}
     Partition: {type: object, required: [topic, partition], properties: {topic: {type: string}, partition: {type: integer}}}
     Replicas:
       type: object

@@ -77,6 +77,15 @@ def test_expired_records_cause_one_warning(
         send(broker, weekly)
 
 
+def test_a_close_without_time_for_the_check_still_warns(broker: headwater.Broker, weekly: str) -> None:
+    # The check only loses the race against some of the closes.
+    for _ in range(20):
+        producer = headwater.Producer(broker, linger_ms=0)
+        with pytest.warns(RuntimeWarning, match="timestamps from 30 days ago"):  # noqa: PT031
+            producer.send(weekly, "a", timestamp=days_ago(30)).result()
+            producer.close(timeout=0)
+
+
 def test_a_program_that_only_produces_is_warned(broker: headwater.Broker, weekly: str) -> None:
     with headwater.Producer(broker) as producer, warnings.catch_warnings(record=True, action="always") as caught:
         while not caught:

@@ -105,6 +105,19 @@ def test_a_partial_failure_shows_which_records_are_stored(rest: Rest) -> None:
     assert rest.values(topic) == ["a"]
 
 
+def test_each_request_with_expired_records_gets_a_warning(rest: Rest) -> None:
+    def write(topic: str, *days_ago: int) -> Any:
+        records = [{"value": "a", "timestamp": int(time.time() - days * 86_400) * 1000} for days in days_ago]
+        return rest.call("POST", f"topics/{topic}/records", {"records": [*records, {"value": "a", "timestamp": None}]})
+
+    weekly = rest.topic(configs={"retention.ms": 7 * 86_400_000})
+    for _ in range(2):
+        (warning,) = write(weekly, 0, 30)["warnings"]
+        assert "have timestamps from 30 days ago, and the topic only keeps records for 7 days" in warning
+    assert "warnings" not in write(weekly, 6)
+    assert "warnings" not in write(rest.topic(configs={"retention.ms": -1}), 30)
+
+
 def test_an_invalid_record_does_not_fail_other_requests(rest: Rest) -> None:
     topic = rest.topic(2, configs={"cleanup.policy": "compact"})
 

@@ -128,7 +128,9 @@ pub(crate) async fn produce(call: Call, Path(target): Path<Target>, request: Req
         Ok(JsonRecord { partition, timestamp: None, key, value, headers: Vec::new() })
     })?;
     let written = write(&call, &target.topic, &records, true).await?;
-    Ok(written.respond(|offsets| answer(Produced { offsets, key_schema_id: (), value_schema_id: () })))
+    Ok(written.respond(|written| {
+        answer(Produced { offsets: written.offsets, key_schema_id: (), value_schema_id: () })
+    }))
 }
 
 fn from_base64(json: &RawValue) -> Result<Cow<'_, [u8]>, String> {

@@ -38,6 +38,8 @@ use crate::net::Bootstrap;
 
 /// The newest InitProducerId version that the producer sends, with or without transactions.
 const INIT_PRODUCER_ID_VERSION_MAX: i16 = 5;
+/// How long a close waits for a task that it has told to stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One record to send. Its fields are borrowed, and copied once into the batch.
 #[derive(Debug, Clone, Copy, Default)]
@@ -302,10 +304,20 @@ impl Producer {
     }
 
     /// Returns the warnings since the last call: one for each topic that has received records older than its retention.
-    /// They are also logged. After [`flush`](Self::flush) or [`close`](Self::close), they cover all delivered records.
+    /// They are also logged. After [`close`](Self::close), they cover all delivered records. [`flush`](Self::flush)
+    /// waits for them until its timeout, and a later call returns the others.
     #[inline]
     pub fn take_warnings(&self) -> Vec<Explanation> {
         self.inner.retention.take_warnings()
+    }
+
+    /// Returns a warning if a record with `timestamp`, in milliseconds since 1970, is older than the retention of `topic`.
+    ///
+    /// This is for a producer that serves independent requests, each of which needs its own warning. A timestamp that is
+    /// over a minute old causes a request for the topic's settings, which takes at most 5 seconds.
+    #[boxed]
+    pub async fn retention_warning(&self, topic: &str, timestamp: i64) -> Option<Explanation> {
+        self.inner.retention.warning_about(topic, timestamp).await
     }
 
     /// Returns how many records without a token or handle have failed since the last call, and the first error.
@@ -347,8 +359,10 @@ impl Producer {
         };
         // The sender completes all pending batches when it stops; the limit guards against a runtime that is shutting
         // down.
-        tokio::time::timeout(Duration::from_secs(1), completed).await.ok();
+        tokio::time::timeout(STOP_TIMEOUT, completed).await.ok();
         self.inner.client.close();
+        // The remaining checks fail now, and warn of records that may have expired.
+        self.inner.retention.finished(STOP_TIMEOUT).await;
         flushed
     }
 }

@@ -57,13 +57,9 @@ impl RetentionCheck {
 
     /// Starts a check if a delivered batch may have expired.
     pub(crate) fn delivered(self: &Arc<Self>, topic: &Arc<str>, batch: &[u8]) {
-        let env = self.admin.client().env();
         // Like the broker, use the newest record. Without timestamps, the broker uses the time of arrival.
         let timestamp = BatchHeader::parse(batch).map_or(-1, |header| header.max_timestamp);
-        let age_ms = env.wall_ms().saturating_sub(timestamp);
-        if timestamp < 0 || age_ms < CHECKED_AGE_MS_MIN {
-            return;
-        }
+        let Some(age_ms) = self.age_to_check(timestamp) else { return };
         let mut topics = self.topics.lock();
         match topics.get_mut(topic) {
             Some(Topic::Checking { age_ms: oldest }) => *oldest = age_ms.max(*oldest),
@@ -71,9 +67,22 @@ impl RetentionCheck {
             _ => {
                 topics.insert(Arc::clone(topic), Topic::Checking { age_ms });
                 let check = Arc::clone(self).check(Arc::clone(topic));
-                env.spawn("client-retention-check", self.checks.track_future(check));
+                self.admin.client().env().spawn("client-retention-check", self.checks.track_future(check));
             }
         }
+    }
+
+    /// Returns the warning about one timestamp, regardless of earlier warnings.
+    pub(crate) async fn warning_about(&self, topic: &str, timestamp: i64) -> Option<Explanation> {
+        let age_ms = self.age_to_check(timestamp)?;
+        let retention_ms = self.retention_ms(topic).await.ok();
+        (age_ms > retention_ms.unwrap_or(UNKNOWN_RETENTION_MS)).then(|| warning(topic, age_ms, retention_ms))
+    }
+
+    /// Returns the age of a timestamp in milliseconds, if it is old enough for a check.
+    fn age_to_check(&self, timestamp: i64) -> Option<i64> {
+        let age_ms = self.admin.client().env().wall_ms().saturating_sub(timestamp);
+        (timestamp >= 0 && age_ms >= CHECKED_AGE_MS_MIN).then_some(age_ms)
     }
 
     async fn check(self: Arc<Self>, name: Arc<str>) {

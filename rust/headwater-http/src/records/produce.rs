@@ -97,15 +97,17 @@ pub(crate) struct Outcome {
 pub(crate) struct Written {
     #[serde(flatten)]
     error: Option<Error>,
-    offsets: Vec<Outcome>,
+    pub(crate) offsets: Vec<Outcome>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 impl Written {
     /// Returns `success` if all records are stored. REST Proxy also answers 200 if they are not, which clients miss.
-    pub(crate) fn respond(self, success: impl FnOnce(Vec<Outcome>) -> Response) -> Response {
+    pub(crate) fn respond(self, success: impl FnOnce(Self) -> Response) -> Response {
         match &self.error {
             Some(error) => (error.status, Json(&self)).into_response(),
-            None => success(self.offsets),
+            None => success(self),
         }
     }
 
@@ -150,7 +152,7 @@ pub(crate) async fn produce(call: Call, Path(topic): Path<String>, request: Requ
         }
     }
     let written = write(&call, &topic, &records, false).await?;
-    Ok(written.respond(|offsets| Json(Written { error: None, offsets }).into_response()))
+    Ok(written.respond(|written| Json(written).into_response()))
 }
 
 /// Writes the records, and waits until each is stored or has failed. After an `Err`, none is stored.
@@ -201,6 +203,13 @@ pub(crate) async fn write(
     // Drop the producer after a denial. It would keep rejecting the topic for a while after an ACL allows it.
     if written.error.as_ref().is_some_and(|error| error.status == StatusCode::FORBIDDEN) {
         call.writer.lock().forget(topic);
+    }
+    let stored = records.iter().zip(&written.offsets).filter(|(_, outcome)| outcome.error.is_none());
+    // A record without a timestamp has -1.
+    let timestamps = stored.filter_map(|(record, _)| record.timestamp).filter(|timestamp| *timestamp >= 0);
+    if let Some(oldest) = timestamps.min() {
+        let warning = target.producer.retention_warning(topic, oldest).await;
+        written.warnings.extend(warning.map(|warning| warning.to_string()));
     }
     Ok(written)
 }
