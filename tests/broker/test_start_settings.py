@@ -73,6 +73,7 @@ def test_a_missing_or_ambiguous_secret_stops_the_start(
 def test_the_variables_of_a_kubernetes_service_are_not_settings(tmp_path: Path) -> None:
     links = ["KAFKA_SERVICE_HOST=10.0.0.1", "KAFKA_SERVICE_PORT_TLS=9093", "KAFKA_PORT=tcp://10.0.0.1:9093"]
     links += ["KAFKA_AUTH_SERVICE_HOST=10.0.0.2", "KAFKA_AUTH_PORT_80_TCP_ADDR=10.0.0.2"]
+    links += ["KAFKA_PORTAL_SERVICE_HOST=10.0.0.3", "KAFKA_PORTAL_PORT=tcp://10.0.0.3:80"]
     with Server(tmp_path, run_with=["env", *links], http=FROM_ENV) as server:
         assert topics(server) == {}
     assert "unknown setting" not in server.log_text()

@@ -65,8 +65,8 @@ fn setting_name(variable: &str) -> Option<String> {
 /// `KAFKA_SERVICE_PORT_TLS`. It sets `<SERVICE>_SERVICE_HOST` for each Service.
 fn is_service_link(variable: &str) -> bool {
     ["_SERVICE_HOST", "_SERVICE_PORT", "_PORT"].iter().any(|suffix| {
-        let service = variable.split_once(suffix).map(|(service, _)| service);
-        service.is_some_and(|service| std::env::var_os(format!("{service}_SERVICE_HOST")).is_some())
+        let mut services = variable.match_indices(suffix).map(|(end, _)| &variable[..end]);
+        services.any(|service| std::env::var_os(format!("{service}_SERVICE_HOST")).is_some())
     })
 }
 
