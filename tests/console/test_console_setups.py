@@ -281,10 +281,13 @@ def test_ten_thousand_partitions(chromium):
                 assert console.page.locator("*").count() < 2000
             console.click("Next")
             console.shows("value-0.")
+            # Before the tail, which delays other requests by seconds in an unoptimized build.
+            console.submit("Produce record", {"Value": "from the form"}, "Send")
 
             console.fill({"Start at": "Live tail"})
             expect(console.page.locator(".tail .badge")).to_have_text("Live")
             console.click("Pause")
-            console.submit("Produce record", {"Value": "during the pause"}, "Send")
+            with headwater.Producer(broker) as producer:
+                producer.produce("wide", "during the pause")
             console.click("Resume")
             expect(console.rows).to_contain_text(["during the pause"])
