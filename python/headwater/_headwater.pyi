@@ -1654,8 +1654,8 @@ class TableColumns:
     def distinct(self, earlier: TableColumns | None = None, taken: str | None = None) -> TableColumns:
         """Numbers the names that differ only in case, or equal `taken`. The names of an `earlier` result stay."""
     def with_metadata(self, metadata: dict[str, str]) -> TableColumns: ...
-    def without_json(self) -> TableColumns:
-        """Returns the columns with strings instead of JSON."""
+    def with_plain_types(self) -> TableColumns:
+        """Returns the columns with strings instead of JSON, and numbers instead of stored durations."""
     def without_wide_decimals(self) -> TableColumns:
         """Returns the columns with `double` instead of decimals of over 38 digits."""
     def without_maps(self) -> TableColumns:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import random
+import warnings
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,7 @@ from unittest.mock import patch
 import headwater
 import pandas as pd
 import polars as pl
+import pyarrow as pa
 import pytest
 from headwater import connect, lake
 from headwater.errors import MisuseError
@@ -179,6 +181,32 @@ def test_the_later_of_two_partitions_has_the_row(local: Lake) -> None:
     with pytest.warns(RuntimeWarning, match="in several partitions"):
         local.export()
     assert (local.column("__partition"), local.column("__source_ts_ms")) == ([1, 1], [6, 5])
+
+
+@pytest.mark.parametrize("retype", [False, True])
+@pytest.mark.parametrize(
+    ("other", "changed"),
+    [
+        ("struct<id int, at timestamp[s]>", "at"),
+        (pa.struct([("id", pa.int32()), ("at", pa.timestamp("s"))]), "at"),
+        ("struct<id int>", "at"),
+        ("struct<id int, at timestamp[ms], zone string>", "zone"),
+    ],
+)
+def test_keys_keep_their_fields_and_units(directory: Lake, other: Any, changed: str, retype: bool) -> None:
+    def change(value: int) -> None:
+        with headwater.Producer(directory.target) as producer:
+            key = json.dumps({"id": 1, "at": 1500, "zone": "a"})
+            producer.produce(directory.topic, json.dumps({"n": 1, "v": value}), key=key)
+
+    change(1)
+    directory.export(current_state=True, key_format="json", key_schema="struct<id int, at timestamp[ms]>")
+    change(2)
+    message = f"(?s)`key_schema` changes `__key.{changed}`.*new table"
+    with warnings.catch_warnings(action="ignore"), pytest.raises(MisuseError, match=message):
+        directory.export(key_schema=other, retype=retype)
+    directory.export(key_schema="struct<id long, at timestamp[ms]>", retype=retype)
+    assert directory.column("v") == [2]
 
 
 @pytest.mark.long

@@ -68,6 +68,7 @@ def test_fields_appear_and_types_widen(local: Lake) -> None:
         assert rows.select(list(expected)).to_pydict() == expected
 
 
+@pytest.mark.filterwarnings("ignore:the stored values of")
 def test_durations_of_any_unit_become_microseconds(local: Lake) -> None:
     for unit in ("ms", "ns"):
         local.send([{"wait": "PT1.5S"}])
@@ -76,7 +77,56 @@ def test_durations_of_any_unit_become_microseconds(local: Lake) -> None:
     assert local.column("wait") == [1_500_000] * 2
 
 
-@pytest.mark.filterwarnings("ignore:.*becomes a number of microseconds")
+@pytest.mark.filterwarnings("error::RuntimeWarning", "ignore:.*becomes a number of microseconds")
+@pytest.mark.parametrize("retype", [False, True])
+@pytest.mark.parametrize(
+    ("value", "old", "new"),
+    [
+        (1500, "duration[ms]", "duration[s]"),
+        ([1500], "array<timestamp[ms]>", "array<timestamp[s]>"),
+        (1772323200, "timestamp", "timestamp[us, tz=UTC]"),
+        ({"a": "2026-03-01 10:00"}, "struct<a timestamp[us, tz=Europe/Berlin]>", "struct<a timestamp>"),
+    ],
+)
+def test_another_unit_or_zone_is_reported_once(
+    directory: Lake, value: object, old: str, new: str, retype: bool
+) -> None:
+    directory.send([{"at": value}])
+    directory.export(value_schema=f"at {old}, ...")
+    first = directory.column("at")
+    directory.send([{"at": value}])
+    with pytest.warns(RuntimeWarning, match="the stored values of `at.*` were read as (duration|timestamp)"):
+        directory.export(value_schema=f"at {new}, ...", retype=retype)
+    directory.send([{"at": value}])
+    directory.export()
+    stored = directory.column("at")
+    assert first[0] == stored[0] != stored[1] == stored[2]
+
+
+def test_options_that_are_not_stored_are_reported(directory: Lake, caplog: pytest.LogCaptureFixture) -> None:
+    directory.send([{"x": 1}])
+    directory.export()
+    directory.export(value_schema="x double, ...")
+    assert "repeat them in the next export" in caplog.text
+    caplog.clear()
+    directory.send([{"x": 2}])
+    directory.export(value_schema="x double, ...")
+    directory.export(value_schema="x double, ...")
+    directory.export()
+    assert "repeat them" not in caplog.text
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+@pytest.mark.parametrize("new", ["struct<a duration[s]>", "map<string, duration[s]>", "variant"])
+def test_a_table_remembers_the_unit_of_a_field_that_was_left_out(directory: Lake, new: str) -> None:
+    for schema in ("n long, waits struct<a duration[ms]>", "n long"):
+        directory.send([{"waits": {"a": 2000}}])
+        directory.export(value_schema=schema)
+    with pytest.warns(RuntimeWarning, match=r"`waits.a` were read as duration\[ms\]"):
+        directory.export(value_schema=f"n long, waits {new}", retype=True)
+
+
+@pytest.mark.filterwarnings("ignore:.*becomes a number of microseconds", "ignore:the stored values of")
 @pytest.mark.parametrize("kind", ["{}", "array<{}>", "struct<a {}>", "map<string, {}>"])
 def test_numbers_and_durations_never_share_a_column(local: Lake, kind: str) -> None:
     def nested(value: object) -> object:
@@ -107,7 +157,7 @@ def test_numbers_and_durations_never_share_a_column(local: Lake, kind: str) -> N
     assert stored() == [nested("PT1.5S"), nested("PT2.5S"), nested("PT3S")]
 
 
-@pytest.mark.filterwarnings("ignore:.*becomes a number of microseconds")
+@pytest.mark.filterwarnings("ignore:.*becomes a number of microseconds", "ignore:the stored values of")
 def test_durations_keep_their_length_in_another_container(local: Lake) -> None:
     local.send([{"waits": {"a": 1500}}])
     local.export(value_schema="waits struct<a duration[ms]>, ...")

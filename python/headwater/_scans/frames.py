@@ -48,7 +48,7 @@ class _Retyped:
 
 def _usable(columns: TableColumns) -> TableColumns:
     """JSON becomes text, as in `polars.read_ndjson`. Polars cannot even compare its extension type for JSON."""
-    return columns.without_json().without_wide_decimals()
+    return columns.with_plain_types().without_wide_decimals()
 
 
 def _columns(source: Source) -> TableColumns:

@@ -13,7 +13,7 @@ from headwater.lake._table import NewFile, State
 
 def table_schema(state: State) -> pa.Schema:
     """Returns the columns including the day. Neither format has a type for JSON text."""
-    schema = pa.schema(state.columns.without_json())
+    schema = pa.schema(state.columns.with_plain_types())
     return schema.append(pa.field(state.day_column, pa.date32())) if state.day_column else schema
 
 

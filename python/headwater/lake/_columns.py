@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from headwater._headwater import Inference, Plan, TableColumns
 from headwater._schemas import is_partial
 from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS, renamings
 from headwater.errors import MisuseError
-from headwater.lake._table import State, listed, warn
+from headwater.lake._table import State, Table, listed, warn
 
 # If the top-level keys are data, no other type helps.
 _DATA_KEYS_HINT = (
@@ -45,6 +47,56 @@ def check_chosen_json(old: TableColumns, new: TableColumns) -> None:
                 f"column `{'.'.join(path)}` cannot change from string to variant without changing values",
                 hint="keep it a `string`, or convert the stored values with `retype=True`",
             )
+
+
+def check_key_fields(table: Table, state: State, records: Plan) -> None:
+    """Rejects a `key_schema` with which the changes of a key would no longer find its row in the current state."""
+    if not (state.is_current and table.state and "key_schema" in state.options):
+        return
+    added_or_removed = _types_by_name(state.fields).keys() ^ _types_by_name(TableColumns().widen(records))
+    time_types = _time_types(records)
+    other_times = {name for name, old in state.time_types.items() if time_types.get(name) != old}
+    changed = [f"`{name}`" for name in sorted(added_or_removed | other_times) if _is_in_key(name, state)]
+    if changed and any(file.rows for file in table.files()):
+        raise MisuseError(
+            f"`key_schema` changes {listed(changed)}, so new records would not find the rows of their keys",
+            hint="keep the fields of the keys and the types of their times, or export to a new table",
+            arguments={"key_schema": None},
+        )
+
+
+def with_time_types(state: State, records: Plan) -> State:
+    """Returns the state with the time types of `records`, and warns if the stored values were read in other ones."""
+    columns = _types_by_name(state.fields)
+    new = _types_by_name(TableColumns(records))
+    time_types = _time_types(records)
+    for name, old in state.time_types.items():
+        # Otherwise the records themselves say what their times mean.
+        has_chosen_types = ("key_schema" if _is_in_key(name, state) else "value_schema") in state.options
+        # A type without a unit or a zone is that of its column. If the column changes, its values are converted.
+        is_converted = "[" not in old and columns.get(name) != old
+        if name in columns and name not in new:
+            time_types[name] = old
+        elif new.get(name) != old and has_chosen_types and not is_converted:
+            warn(
+                f"the stored values of `{name}` were read as {old}, and keep that meaning; the new type only decides "
+                "how new records and repaired bad rows are read",
+                hint="if the earlier unit or zone was wrong, export to a new table",
+            )
+    return replace(state, time_types=time_types)
+
+
+def _time_types(records: Plan) -> dict[str, str]:
+    types = _types_by_name(TableColumns(records))
+    return {name: type for name, type in types.items() if "timestamp" in type or "duration" in type}
+
+
+def _is_in_key(name: str, state: State) -> bool:
+    return name.partition(".")[0] == state.record.key
+
+
+def _types_by_name(columns: TableColumns) -> dict[str, str]:
+    return {".".join(path): type for path, type in columns.types().items()}
 
 
 def warn_about_misfits(records: Plan, rows: int) -> None:

@@ -146,7 +146,7 @@ class Commit:
         self._state = state
         self._scratch = scratch
         self._encoding = encoding
-        self._columns = table.begin(state).without_json()
+        self._columns = table.begin(state).with_plain_types()
         self._open: dict[_FileKey, _OpenFile] = {}
 
     def rewrite(self, files: Sequence[DataFile]) -> None:

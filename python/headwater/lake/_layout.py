@@ -128,8 +128,8 @@ class SharedTable(Table):
         names = {name.lower() for name in state.columns.names}
         if lost := [name for name in state.lost_columns if name.lower() in names and name not in self._stored.names]:
             raise self._lost_column_error((lost[0],))
-        own = _struct(pa.schema(state.columns.without_json()))
-        earlier = _struct(pa.schema(self.state.columns.without_json())) if self.state else None
+        own = _struct(pa.schema(state.columns.with_plain_types()))
+        earlier = _struct(pa.schema(self.state.columns.with_plain_types())) if self.state else None
         state = _with_names(state, own, _with_stored_spelling(own, earlier, _struct(self._stored)))
         return state if self.state or not self._partition_fields else self._with_partitioning(state)
 
@@ -341,7 +341,7 @@ def _types(state: State, stored: pa.Schema, columns: Iterable[str]) -> dict[str,
     if not (wanted := {*columns} & {*stored.names}):
         return {}
     kinds = state.fields.types()
-    pairs = zip(pa.schema(state.fields.without_json()), state.columns.names, strict=True)
+    pairs = zip(pa.schema(state.fields.with_plain_types()), state.columns.names, strict=True)
     found = {
         own.name: _declared_type((own.name,), own.type, stored.field(name).type, kinds)
         for own, name in pairs
@@ -440,7 +440,7 @@ def with_distinct_paths(state: State, stored: pa.Schema) -> State:
         return _with_children(type, fields) if fields else type
 
     known = set(paths(_struct(stored), ()))
-    own = _struct(pa.schema(state.columns.without_json()))
+    own = _struct(pa.schema(state.columns.with_plain_types()))
     taken = set(map(".".join, known))
     return _with_names(state, own, numbered(own, ()))
 

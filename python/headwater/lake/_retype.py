@@ -44,11 +44,10 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     restricted_columns = [*filter(None, [state.partition_by]), *state.fixed_columns]
     # Another exporter may have passed the ends.
     ends = {at: max(ends[at], offset) for at, offset in state.offsets.items()}
-    inference, retyping = feed.retyping(state, ends, restricted_columns, records)
+    after, retyping = feed.retyping(table, state, ends, restricted_columns, records)
 
     # The next records can bring a new version of their schema.
-    migration = Migration(state.inference, inference)
-    after = table.adapted(replace(state, inference=inference).with_fields(retyping.columns))
+    migration = Migration(state.inference, after.inference)
     changed = changed_types(state.fields, after.fields)
     fixed = [name for name in state.fixed_columns if not any(path[0] == name for path, _, _ in changed)]
     after = replace(after, fixed_columns=fixed)
@@ -74,7 +73,7 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     if after.has_bad_rows:
         warn_about_bad_rows(
             "the table still has bad rows, and `__value_error` or `__key_error` has their reasons",
-            inference,
+            after.inference,
             "if a value does not fit its column, repeat this with another type in `value_schema`",
         )
 

@@ -39,7 +39,7 @@ from headwater._sources.names import (
 from headwater._sources.options import CHANGES, ReadOptions, for_changes
 from headwater._types import Offsets
 from headwater.errors import MisuseError, OffsetError
-from headwater.lake._columns import check_chosen_json
+from headwater.lake._columns import check_chosen_json, check_key_fields, with_time_types
 from headwater.lake._files import inexact_columns
 from headwater.lake._table import SLOW_SECONDS, State, Table, listed, log, quoted, warn
 
@@ -340,8 +340,9 @@ class Feed:
             check_chosen_json(state.fields, after.fields)
         # Types alone do not tell whether a `double` holds the stored integers, and Avro's are not seen by inference.
         if records.inference and (inexact := inexact_columns(table, state, after)):
-            return self._read(table, replace(state, fixed_columns=[*state.fixed_columns, *inexact]), ends)
-        return records, after
+            records, after = self._read(table, replace(state, fixed_columns=[*state.fixed_columns, *inexact]), ends)
+        check_key_fields(table, state, records)
+        return records, with_time_types(after, records)
 
     def _read(self, table: Table, state: State, ends: dict[int, int]) -> tuple[Plan, State]:
         """One attempt of `read`, which repeats it if the table turns out to restrict the types."""
@@ -364,7 +365,8 @@ class Feed:
         if state.is_provisional:
             # Aborted transactions have offsets, but no rows.
             has_rows = has_new_offsets and not (records.inference and records.inference.records == 0)
-            state = replace(state, columns=TableColumns(), original_columns=None, is_provisional=not has_rows)
+            state = replace(state, columns=TableColumns(), original_columns=None, time_types={})
+            state = replace(state, is_provisional=not has_rows)
 
         columns = self._widened_columns(state, inference, records)
         if "__type" in columns.names:
@@ -405,9 +407,10 @@ class Feed:
         return migrated.widen(TableColumns(records).without(not_stored))
 
     def retyping(
-        self, state: State, ends: dict[int, int], kept: Sequence[str], bad_rows: Iterator[TableRows]
-    ) -> tuple[Inference | None, Retyping]:
-        """Returns the types that hold a table's rows, its `bad_rows`, and its next records up to `ends`.
+        self, table: Table, state: State, ends: dict[int, int], kept: Sequence[str], bad_rows: Iterator[TableRows]
+    ) -> tuple[State, Retyping]:
+        """Returns the state whose types hold a table's rows, its `bad_rows`, and its next records up to `ends`, and the
+        conversion to these types.
 
         The `kept` columns only change as in any export.
         """
@@ -420,8 +423,11 @@ class Feed:
             if state.is_current:
                 records = _with_source_time(records)
             inference = _inference_after(state, records)
+        check_key_fields(table, state, records)
         hidden = NOT_IN_STATE if state.is_current else ()
-        return inference, records.retyping(state.fields, hidden, state.is_current)
+        retyping = records.retyping(state.fields, hidden, state.is_current)
+        after = replace(state, inference=inference).with_fields(retyping.columns)
+        return table.adapted(with_time_types(after, records)), retyping
 
     def warn_if_decodable(self, state: State, ends: dict[int, int]) -> None:
         """Warns once if a table has bytes only because of its first records, and those up to `ends` have a format."""

@@ -136,6 +136,8 @@ class State:
     declared_types: dict[str, str] = field(default_factory=dict)
     # The columns that someone else has dropped or renamed. The export never adds them again.
     lost_columns: list[str] = field(default_factory=list)
+    # The type in which each timestamp and duration was last read. `columns` have neither its unit nor its zone.
+    time_types: dict[str, str] = field(default_factory=dict)
 
     @property
     def fields(self) -> TableColumns:

@@ -33,7 +33,7 @@ from headwater.lake._merge import merge_files
 from headwater.lake._progress import Progress
 from headwater.lake._retention import Expiry, prune
 from headwater.lake._retype import retype
-from headwater.lake._source import Feed, check_unchanged, column_name
+from headwater.lake._source import CHANGEABLE, Feed, check_unchanged, column_name
 from headwater.lake._store import StorageOptions
 from headwater.lake._table import (
     CONFLICTS_MAX,
@@ -181,12 +181,19 @@ class Transfer:
             goal = {partition: min(end, goal.get(partition, 0)) for partition, end in ends.items()}
             has_advanced = state.offsets != offsets_before
             conflicts = 0 if has_advanced else conflicts
-        if not (table.state or is_following):
+        if not is_following:
+            self._report_unstored(table, state)
+
+    def _report_unstored(self, table: Table, state: State) -> None:
+        """Reports what a run has not stored, because it had no records to commit."""
+        if not table.state:
             log.warning(
                 "no table was created, because its columns need a record or a value schema; "
                 "to continue from here, start the next export at %s",
                 self.progress.end_offsets.text,
             )
+        elif any(table.state.options.get(name) != state.options.get(name) for name in CHANGEABLE):
+            log.warning("the table only stores changed options with new records, so repeat them in the next export")
 
     def _load(self, table: Table, *, checks_compaction: bool = False) -> tuple[State, dict[int, int]]:
         """Loads the table, and returns the state to continue from and the ends of the partitions."""

@@ -10,7 +10,7 @@ use crate::tables::names::distinct_fields;
 use crate::types::ddl::map_of;
 use crate::types::fields;
 use crate::types::retype::map_types;
-use crate::types::type_names::data_type as type_name;
+use crate::types::type_names::{data_type as type_name, of_field};
 use crate::types::widening::{stored, wider};
 use crate::values::encoding::{is_json, is_stored_duration, json_field, stored_duration_field};
 
@@ -39,10 +39,10 @@ impl TableColumns {
         TableColumns::new(distinct_fields(self.0.fields(), earlier, taken))
     }
 
-    /// Returns these columns with strings instead of JSON, for a format or a reader that lacks that type. Stored
-    /// durations become plain numbers.
-    pub fn without_json(&self) -> TableColumns {
-        let fields: Fields = self.0.fields().iter().map(without_json).collect();
+    /// Returns these columns with strings instead of JSON and numbers instead of stored durations, for a format or a
+    /// reader that lacks these types.
+    pub fn with_plain_types(&self) -> TableColumns {
+        let fields: Fields = self.0.fields().iter().map(plain_field).collect();
         TableColumns(Arc::new(Schema::new_with_metadata(fields, self.0.metadata().clone())))
     }
 
@@ -100,22 +100,18 @@ fn add_types(field: &Field, parent: &[String], found: &mut Vec<(Vec<String>, Str
 }
 
 pub(super) fn name_of(field: &Field) -> String {
-    match field.data_type() {
-        _ if is_json(field) => "variant".to_owned(),
-        _ if is_stored_duration(field) => "duration".to_owned(),
-        other => type_name(other),
-    }
+    if is_stored_duration(field) { "duration".to_owned() } else { of_field(field) }
 }
 
 fn is_duration(field: &Field) -> bool {
     is_stored_duration(field) || matches!(field.data_type(), DataType::Duration(_))
 }
 
-fn without_json(field: &FieldRef) -> FieldRef {
+fn plain_field(field: &FieldRef) -> FieldRef {
     let data_type = match field.data_type() {
-        DataType::Struct(fields) => DataType::Struct(fields.iter().map(without_json).collect()),
-        DataType::List(item) => DataType::List(without_json(item)),
-        DataType::Map(entries, is_sorted) => DataType::Map(without_json(entries), *is_sorted),
+        DataType::Struct(fields) => DataType::Struct(fields.iter().map(plain_field).collect()),
+        DataType::List(item) => DataType::List(plain_field(item)),
+        DataType::Map(entries, is_sorted) => DataType::Map(plain_field(entries), *is_sorted),
         other if is_json(field) || is_stored_duration(field) => {
             return Arc::new(Field::new(field.name(), other.clone(), true));
         }

@@ -65,7 +65,7 @@ type EncodedColumn = Result<Vec<ArrowColumnChunk>, ParquetError>;
 impl TableFile {
     /// Creates the file, which must not exist. Field ids in the metadata of the columns are written too.
     ///
-    /// The columns must be [`TableColumns::without_json`], so that converting rows to them makes JSON bare text.
+    /// The columns must be [`TableColumns::with_plain_types`], so that converting rows to them makes JSON bare text.
     pub fn create(
         disk: &Disk,
         path: &Path,
@@ -193,7 +193,7 @@ fn writer<W: Write + Send>(
     properties: WriterPropertiesBuilder,
 ) -> Result<ArrowWriter<W>, ParquetError> {
     // Polars follows the Arrow schema in the footer, and has no operations for Arrow's JSON type.
-    ArrowWriter::try_new(out, columns.without_json().0, Some(properties.build()))
+    ArrowWriter::try_new(out, columns.with_plain_types().0, Some(properties.build()))
 }
 
 /// Returns the number of Parquet columns of a field.

@@ -87,8 +87,8 @@ impl TableColumns {
         Self(exports::TableColumns(self.0.0.as_ref().clone().with_metadata(metadata).into()))
     }
 
-    fn without_json(&self) -> Self {
-        Self(self.0.without_json())
+    fn with_plain_types(&self) -> Self {
+        Self(self.0.with_plain_types())
     }
 
     fn without_wide_decimals(&self) -> Self {
