@@ -231,7 +231,7 @@ def headwater(
         timeout=100,
     )
     if check:
-        assert done.returncode == 0, done.stderr.decode()
+        assert done.returncode == 0, done.stderr.decode(errors="replace")
     return done
 
 
