@@ -136,7 +136,7 @@ def test_numbers_and_durations_never_share_a_column(local: Lake, kind: str) -> N
         local.export(value_schema=f"wait {kind.format(type)}, ...", **options)
 
     def stored() -> list[object]:
-        return [dict(value) if kind.startswith("map") else value for value in local.column("wait")]
+        return [dict(value) if kind.startswith("map") else value for value in local.scan()["wait"].to_pylist()]
 
     local.send([{"wait": nested(1500)}])
     export("long")
@@ -162,7 +162,7 @@ def test_durations_keep_their_length_in_another_container(local: Lake) -> None:
     local.send([{"waits": {"a": 1500}}])
     local.export(value_schema="waits struct<a duration[ms]>, ...")
     local.export(value_schema="waits map<string, duration[ms]>, ...", retype=True)
-    assert local.column("waits") == [[("a", 1_500_000)]]
+    assert local.scan()["waits"].to_pylist() == [[("a", 1_500_000)]]
     with pytest.raises(MisuseError, match=r"PT1\.5S"):
         local.export(value_schema="waits struct<a long>, ...", retype=True)
     local.export(value_schema="waits struct<a string>, ...", retype=True)
