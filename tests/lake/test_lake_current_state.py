@@ -209,6 +209,19 @@ def test_keys_keep_their_fields_and_units(directory: Lake, other: Any, changed: 
     assert directory.column("v") == [2]
 
 
+def test_a_key_keeps_its_row_if_its_producer_changes_the_unit(directory: Lake, tmp_path: Path) -> None:
+    file = tmp_path / "key.avsc"
+    # Avro's encodings of 1,500 and 1,500,000.
+    for unit, key in [("millis", b"\xb8\x17"), ("micros", b"\xc0\x8d\xb7\x01")]:
+        field = {"name": "at", "type": {"type": "long", "logicalType": f"timestamp-{unit}"}}
+        schema = {"type": "record", "name": "Key", "fields": [field]}
+        file.write_text(json.dumps(schema))
+        with headwater.Producer(directory.target) as producer:
+            producer.produce(directory.topic, json.dumps({"n": 1, "unit": unit}), key=key)
+        directory.export(current_state=True, key_format="avro", key_schema=str(file))
+    assert directory.column("unit") == ["micros"]
+
+
 @pytest.mark.long
 def test_a_record_without_a_key_stays_bad(local: Lake) -> None:
     send(local, (1, {"v": 1}))

@@ -107,12 +107,29 @@ def test_options_that_are_not_stored_are_reported(directory: Lake, caplog: pytes
     directory.send([{"x": 1}])
     directory.export()
     directory.export(value_schema="x double, ...")
-    assert "repeat them in the next export" in caplog.text
+    assert "repeat them in each export" in caplog.text
     caplog.clear()
     directory.send([{"x": 2}])
     directory.export(value_schema="x double, ...")
     directory.export(value_schema="x double, ...")
     directory.export()
+    assert "repeat them" not in caplog.text
+
+
+def test_a_following_export_reports_once_what_is_not_stored(directory: Lake, caplog: pytest.LogCaptureFixture) -> None:
+    def follow(warning: str, **options: Any) -> None:
+        with directory.exporter(**options) as exporter:
+            exporter.catch_up()
+            assert warning in caplog.text
+            exporter.catch_up()
+            directory.send([{"x": 1}])
+            exporter.catch_up()
+        assert caplog.text.count(warning) == 1
+
+    follow("the table does not exist yet", columns=["n", "x"])
+    follow("repeat them in each export", value_schema="x double, ...")
+    caplog.clear()
+    directory.export(value_schema="x double, ...")
     assert "repeat them" not in caplog.text
 
 

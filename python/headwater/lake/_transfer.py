@@ -96,6 +96,7 @@ class Transfer:
         # Pruning lists all files, so it only happens once per run and day.
         self._pruned_for: date | None = None
         self._expiry = Expiry()
+        self._has_caught_up = False
 
     def has_full_commit(self) -> bool:
         """Updates the lag, and returns whether it has reached `commit_records`."""
@@ -181,19 +182,25 @@ class Transfer:
             goal = {partition: min(end, goal.get(partition, 0)) for partition, end in ends.items()}
             has_advanced = state.offsets != offsets_before
             conflicts = 0 if has_advanced else conflicts
-        if not is_following:
+        if not self._has_caught_up:
             self._report_unstored(table, state)
+        self._has_caught_up = True
 
     def _report_unstored(self, table: Table, state: State) -> None:
-        """Reports what a run has not stored, because it had no records to commit."""
+        """Reports what a run has not stored, because it had no records to commit.
+
+        A run that follows its topic cannot leave this until it stops, because it may be killed.
+        """
         if not table.state:
             log.warning(
-                "no table was created, because its columns need a record or a value schema; "
+                "the table does not exist yet, because its columns need a record or a value schema; "
                 "to continue from here, start the next export at %s",
                 self.progress.end_offsets.text,
             )
         elif any(table.state.options.get(name) != state.options.get(name) for name in CHANGEABLE):
-            log.warning("the table only stores changed options with new records, so repeat them in the next export")
+            log.warning(
+                "the table stores changed options with its next records; until then, repeat them in each export"
+            )
 
     def _load(self, table: Table, *, checks_compaction: bool = False) -> tuple[State, dict[int, int]]:
         """Loads the table, and returns the state to continue from and the ends of the partitions."""
