@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import random
-import warnings
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -183,43 +182,86 @@ def test_the_later_of_two_partitions_has_the_row(local: Lake) -> None:
     assert (local.column("__partition"), local.column("__source_ts_ms")) == ([1, 1], [6, 5])
 
 
-@pytest.mark.parametrize("retype", [False, True])
-@pytest.mark.parametrize(
-    ("other", "changed"),
-    [
-        ("struct<id int, at timestamp[s]>", "at"),
-        (pa.struct([("id", pa.int32()), ("at", pa.timestamp("s"))]), "at"),
-        ("struct<id int>", "at"),
-        ("struct<id int, at timestamp[ms], zone string>", "zone"),
-    ],
-)
-def test_keys_keep_their_fields_and_units(directory: Lake, other: Any, changed: str, retype: bool) -> None:
-    def change(value: int) -> None:
-        with headwater.Producer(directory.target) as producer:
-            key = json.dumps({"id": 1, "at": 1500, "zone": "a"})
-            producer.produce(directory.topic, json.dumps({"n": 1, "v": value}), key=key)
+def send_key(table: Lake, key: str | bytes, value: object) -> None:
+    with headwater.Producer(table.target) as producer:
+        producer.produce(table.topic, None if value is None else json.dumps({"n": 1, "v": value}), key=key)
 
-    change(1)
-    directory.export(current_state=True, key_format="json", key_schema="struct<id int, at timestamp[ms]>")
-    change(2)
-    message = f"(?s)`key_schema` changes `__key.{changed}`.*new table"
-    with warnings.catch_warnings(action="ignore"), pytest.raises(MisuseError, match=message):
-        directory.export(key_schema=other, retype=retype)
-    directory.export(key_schema="struct<id long, at timestamp[ms]>", retype=retype)
-    assert directory.column("v") == [2]
+
+def avro_key(name: str, type: object = "long") -> dict[str, Any]:
+    return {"type": "record", "name": "Key", "fields": [{"name": name, "type": type}]}
+
+
+@pytest.mark.parametrize("schema", ["struct<id long>", "struct<typo long>", pa.struct([("id", pa.int64())]), "float"])
+def test_chosen_types_cannot_merge_keys(directory: Lake, schema: Any) -> None:
+    for region in "ab":
+        send_key(directory, json.dumps({"id": 1, "region": region}), region)
+    options: dict[str, Any] = {"current_state": True, "key_format": "json"}
+    message = "different keys could become one row"
+    with pytest.raises(MisuseError, match=message):
+        headwater.scan(directory.topic, directory.target, key_schema=schema, **options).to_arrow()
+    with pytest.raises(MisuseError, match=message):
+        directory.export(key_schema=schema, **options)
+    directory.export(**options)
+    with pytest.raises(MisuseError, match=message):
+        directory.export(key_schema=schema, retype=True)
+    assert sorted(directory.column("v")) == ["a", "b"]
+
+
+def test_a_history_with_partial_keys_has_no_current_state(directory: Lake) -> None:
+    send_key(directory, '{"id": 1, "region": "a"}', 1)
+    directory.export(key_format="json", key_schema="struct<id long>")
+    with pytest.raises(MisuseError, match="different keys could become one row"):
+        directory.scan(current_state=True)
+
+
+@pytest.mark.parametrize("retype", [False, True])
+def test_a_field_of_the_keys_is_only_renamed_in_an_empty_table(directory: Lake, retype: bool) -> None:
+    send_key(directory, b"\2", 1)
+    directory.export(current_state=True, key_format="avro", key_schema=avro_key("id"))
+    send_key(directory, b"\2", None)
+    with pytest.raises(MisuseError, match=r"(?s)`key_schema` adds `__key.code`.*new table"):
+        directory.export(key_schema=avro_key("code"), retype=retype)
+    directory.export()
+    for value in (2, 3):
+        send_key(directory, b"\2", value)
+        directory.export(key_schema=avro_key("code"), retype=retype)
+    assert directory.column("v") == [3]
+
+
+@pytest.mark.parametrize("form", ["{}", '{{"id": {}}}'])
+@pytest.mark.parametrize("id", ['"2026-01-01T00:00:00.000+00:00"', "1.50", "7"])
+def test_a_key_finds_its_row_after_a_retype(directory: Lake, form: str, id: str) -> None:
+    send_key(directory, form.format(id), 1)
+    directory.export(current_state=True, key_format="json")
+    send_key(directory, form.format('"text"'), 2)
+    with pytest.warns(RuntimeWarning, match="do not fit"):
+        directory.export()
+    with pytest.warns(RuntimeWarning, match="(?s)still has bad rows.*bad key needs a new table"):
+        directory.export(retype=True)
+    with pytest.raises(MisuseError, match="cannot convert the keys"):
+        directory.export(retype=True, key_schema="string")
+    assert 1 in directory.column("v")
+    send_key(directory, form.format(id), None)
+    directory.export()
+    assert 1 not in directory.column("v")
+
+
+def test_keys_that_the_files_cannot_tell_apart_are_reported(directory: Lake) -> None:
+    for key in ('{"id": "2"}', '{"id": [1]}'):
+        send_key(directory, key, 1)
+    with pytest.warns(RuntimeWarning) as caught:
+        directory.export(current_state=True, key_format="json")
+    assert any("later changes can miss their rows" in str(each.message) for each in caught)
 
 
 def test_a_key_keeps_its_row_if_its_producer_changes_the_unit(directory: Lake, tmp_path: Path) -> None:
     file = tmp_path / "key.avsc"
     # Avro's encodings of 1,500 and 1,500,000.
     for unit, key in [("millis", b"\xb8\x17"), ("micros", b"\xc0\x8d\xb7\x01")]:
-        field = {"name": "at", "type": {"type": "long", "logicalType": f"timestamp-{unit}"}}
-        schema = {"type": "record", "name": "Key", "fields": [field]}
-        file.write_text(json.dumps(schema))
-        with headwater.Producer(directory.target) as producer:
-            producer.produce(directory.topic, json.dumps({"n": 1, "unit": unit}), key=key)
+        file.write_text(json.dumps(avro_key("at", {"type": "long", "logicalType": f"timestamp-{unit}"})))
+        send_key(directory, key, unit)
         directory.export(current_state=True, key_format="avro", key_schema=str(file))
-    assert directory.column("unit") == ["micros"]
+    assert directory.column("v") == ["micros"]
 
 
 @pytest.mark.long

@@ -116,6 +116,16 @@ def test_options_that_are_not_stored_are_reported(directory: Lake, caplog: pytes
     assert "repeat them" not in caplog.text
 
 
+def test_an_overwrite_without_records_does_not_call_the_table_missing(
+    directory: Lake, caplog: pytest.LogCaptureFixture
+) -> None:
+    directory.send([{"v": 1}])
+    directory.export()
+    with pytest.raises(MisuseError, match="cannot replace"):
+        directory.export(overwrite=True, start="latest", columns=["v"])
+    assert "does not exist" not in caplog.text
+
+
 def test_a_following_export_reports_once_what_is_not_stored(directory: Lake, caplog: pytest.LogCaptureFixture) -> None:
     def follow(warning: str, **options: Any) -> None:
         with directory.exporter(**options) as exporter:

@@ -27,7 +27,7 @@ from headwater._sources.names import (
     UPSERT,
     VALUE_ERRORS,
 )
-from headwater._sources.options import ReadOptions
+from headwater._sources.options import ReadOptions, check_key_schema
 from headwater._sources.order import Order
 from headwater._sources.projection import ProjectedSource, Projection, selected
 from headwater._sources.pushdown import ALL, Where
@@ -57,6 +57,7 @@ class CurrentState(ProjectedSource):
     @cached_property
     def _history(self) -> Source:
         history = self._records.changes()
+        check_key_schema(history.plan.options.get("key_schema"))
         history.check_history()
         return history
 

@@ -17,6 +17,7 @@ from typing import Any, Literal, ParamSpec, Protocol, TypeAlias, TypedDict, Type
 
 from headwater._durations import Duration
 from headwater._mistakes import explained
+from headwater._schemas import is_definition
 from headwater._sources.order import check_on_unknown_order
 from headwater._types import Position
 from headwater.errors import MisuseError
@@ -135,6 +136,24 @@ def for_changes(options: Mapping[str, Any]) -> dict[str, Any]:
         return dict(options)
     has_fields = options.get("value_format") in ("auto", "json", "avro", "protobuf", "json-schema")
     return {**options, "envelope": CHANGES if has_fields else "auto"}
+
+
+def check_key_schema(schema: object) -> None:
+    """Rejects a `key_schema` for the current state if it can make two keys equal, by dropping or rounding a field."""
+    if isinstance(schema, str):
+        is_exact = is_definition(schema) or schema in ("int", "long", "string")
+    elif isinstance(schema, Mapping):
+        # A parsed `.avsc` file.
+        is_exact = schema.get("type") == "record"
+    else:
+        is_exact = schema is None or isinstance(schema, PathLike)
+    if not is_exact:
+        raise MisuseError(
+            "the current state cannot use the types in `key_schema`, because different keys could become one row",
+            hint="leave it out to infer all fields of the keys, or pass an `.avsc` or `.proto` file, `int`, `long` or "
+            "`string`; if an exported table has these types, read its topic instead",
+            arguments={"key_schema": None},
+        )
 
 
 def accepts(options: Any) -> Callable[[Callable[_Parameters, _Result]], Callable[_Parameters, _Result]]:

@@ -50,18 +50,28 @@ def check_chosen_json(old: TableColumns, new: TableColumns) -> None:
 
 
 def check_key_fields(table: Table, state: State, records: Plan) -> None:
-    """Rejects a `key_schema` with which the changes of a key would no longer find its row in the current state."""
+    """Rejects a `key_schema` with a new or renamed field, with which a key would no longer find its current row."""
     if not (state.is_current and table.state and "key_schema" in state.options):
         return
-    added_or_removed = _types_by_name(state.fields).keys() ^ _types_by_name(TableColumns().widen(records))
-    time_types = _time_types(records)
-    other_times = {name for name, old in state.time_types.items() if time_types.get(name) != old}
-    changed = [f"`{name}`" for name in sorted(added_or_removed | other_times) if _is_in_key(name, state)]
-    if changed and any(file.rows for file in table.files()):
+    new_fields = _types_by_name(TableColumns().widen(records)).keys() - _types_by_name(state.fields).keys()
+    added = [f"`{name}`" for name in sorted(new_fields) if _is_in_key(name, state)]
+    if added and any(file.rows for file in table.files()):
         raise MisuseError(
-            f"`key_schema` changes {listed(changed)}, so new records would not find the rows of their keys",
-            hint="keep the fields of the keys and the types of their times, or export to a new table",
+            f"`key_schema` adds {listed(added)}, so new records would not find the rows of their keys",
+            hint="keep the names of the fields; if the producer has changed its keys, export to a new table",
             arguments={"key_schema": None},
+        )
+
+
+def check_key_type(stored: State, retyped: State) -> None:
+    """Rejects a retype of the current state in which another `key_schema` would convert the stored keys."""
+    has_other_schema = stored.options.get("key_schema") != retyped.options.get("key_schema")
+    changed_columns = {path[0] for path, _, _ in changed_types(stored.fields, retyped.fields)}
+    if stored.is_current and has_other_schema and stored.record.key in changed_columns:
+        raise MisuseError(
+            "`retype` cannot convert the keys of the current state, because new records might not find their rows",
+            hint="leave out `key_schema`, or export to a new table",
+            arguments={"retype": None, "key_schema": None},
         )
 
 
@@ -69,7 +79,7 @@ def with_time_types(state: State, records: Plan) -> State:
     """Returns the state with the time types of `records`, and warns if the stored values were read in other ones."""
     columns = _types_by_name(state.fields)
     new = _types_by_name(TableColumns(records))
-    time_types = _time_types(records)
+    time_types = {name: type for name, type in new.items() if "timestamp" in type or "duration" in type}
     for name, old in state.time_types.items():
         # Otherwise the records themselves say what their times mean.
         has_chosen_types = ("key_schema" if _is_in_key(name, state) else "value_schema") in state.options
@@ -84,11 +94,6 @@ def with_time_types(state: State, records: Plan) -> State:
                 hint="if the earlier unit or zone was wrong, export to a new table",
             )
     return replace(state, time_types=time_types)
-
-
-def _time_types(records: Plan) -> dict[str, str]:
-    types = _types_by_name(TableColumns(records))
-    return {name: type for name, type in types.items() if "timestamp" in type or "duration" in type}
 
 
 def _is_in_key(name: str, state: State) -> bool:

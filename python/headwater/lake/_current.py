@@ -104,6 +104,11 @@ class Upsert:
             if self._changes.nbytes > CHANGES_BYTES_MAX:
                 raise TooManyChangesError(record_count)
             rows = pa.record_batch(batch.convert(state.fields, (state.record.topic, state.topic)))
+            if TableRows(rows.select([state.record.key])).has_lookalikes():
+                warn(
+                    f'the keys of `{state.topic}` have mixed types, and the table cannot tell "80" from 80 in them, so '
+                    "later changes can miss their rows; export to a new table without `key_format`"
+                )
             actions = pa.record_batch(batch)[ACTION]
             self._changes.add(pa.table(rows), actions)
             self.has_values |= pc.equal(actions, IS_TOMBSTONE).false_count > 0

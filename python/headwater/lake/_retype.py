@@ -15,6 +15,7 @@ from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS
 from headwater.errors import MisuseError
 from headwater.lake._columns import (
     changed_types,
+    check_key_type,
     check_partitioning,
     warn_about_added_columns,
     warn_about_bad_rows,
@@ -42,9 +43,13 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     records = (rows for file in bad_files for rows in _read(table, file, state, record_columns))
     # A column of another type might have no days, and a wider one would round the fixed numbers.
     restricted_columns = [*filter(None, [state.partition_by]), *state.fixed_columns]
+    if state.is_current:
+        # A converted key, such as "1.5" from `1.50`, might differ from the key of its next change.
+        restricted_columns.append(state.record.key)
     # Another exporter may have passed the ends.
     ends = {at: max(ends[at], offset) for at, offset in state.offsets.items()}
     after, retyping = feed.retyping(table, state, ends, restricted_columns, records)
+    check_key_type(stored, after)
 
     # The next records can bring a new version of their schema.
     migration = Migration(state.inference, after.inference)
@@ -71,11 +76,11 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     warn_about_json(state, after)
     warn_about_added_columns(stored, after)
     if after.has_bad_rows:
-        warn_about_bad_rows(
-            "the table still has bad rows, and `__value_error` or `__key_error` has their reasons",
-            after.inference,
-            "if a value does not fit its column, repeat this with another type in `value_schema`",
-        )
+        problem = "the table still has bad rows, and `__value_error` or `__key_error` has their reasons"
+        hint = "if a value does not fit its column, repeat this with another type in `value_schema`"
+        if after.is_current:
+            hint += "; a row with a bad key needs a new table"
+        warn_about_bad_rows(problem, after.inference, hint)
 
 
 def _has_bad_rows(table: Table, file: DataFile, state: State) -> bool:

@@ -36,7 +36,7 @@ from headwater._sources.names import (
     VALUE_ERRORS,
     record_columns,
 )
-from headwater._sources.options import CHANGES, ReadOptions, for_changes
+from headwater._sources.options import CHANGES, ReadOptions, check_key_schema, for_changes
 from headwater._types import Offsets
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._columns import check_chosen_json, check_key_fields, with_time_types
@@ -140,6 +140,7 @@ class Feed:
             self.is_current = stored.is_current
         if self.is_current:
             require("pyarrow", "lake")
+            check_key_schema(self._given_options.get("key_schema"))
         if stored:
             options = self._options(stored)
             is_provisional = False

@@ -182,7 +182,8 @@ class Transfer:
             goal = {partition: min(end, goal.get(partition, 0)) for partition, end in ends.items()}
             has_advanced = state.offsets != offsets_before
             conflicts = 0 if has_advanced else conflicts
-        if not self._has_caught_up:
+        # An overwrite that stores nothing raises an error instead.
+        if not (self._has_caught_up or settings.overwrite):
             self._report_unstored(table, state)
         self._has_caught_up = True
 
