@@ -207,6 +207,17 @@ def test_chosen_types_cannot_merge_keys(directory: Lake, schema: Any) -> None:
     assert sorted(directory.column("v")) == ["a", "b"]
 
 
+def test_an_outdated_proto_file_cannot_merge_keys(directory: Lake) -> None:
+    # The keys differ only in field 2.
+    send_key(directory, b"\x08\x01\x10\x01", 1)
+    send_key(directory, b"\x08\x01\x10\x02", 2)
+    schema = 'syntax = "proto3"; message Key { int64 id = 1; }'
+    with pytest.raises(MisuseError, match=r"(?s)could become one row.*leave out `key_format`"):
+        directory.export(current_state=True, key_format="protobuf", key_schema=schema)
+    directory.export(current_state=True)
+    assert sorted(directory.column("v")) == [1, 2]
+
+
 def test_a_history_with_partial_keys_has_no_current_state(directory: Lake) -> None:
     send_key(directory, '{"id": 1, "region": "a"}', 1)
     directory.export(key_format="json", key_schema="struct<id long>")

@@ -17,7 +17,7 @@ from typing import Any, Literal, ParamSpec, Protocol, TypeAlias, TypedDict, Type
 
 from headwater._durations import Duration
 from headwater._mistakes import explained
-from headwater._schemas import is_definition
+from headwater._schemas import is_avro
 from headwater._sources.order import check_on_unknown_order
 from headwater._types import Position
 from headwater.errors import MisuseError
@@ -139,20 +139,18 @@ def for_changes(options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def check_key_schema(schema: object) -> None:
-    """Rejects a `key_schema` for the current state if it can make two keys equal, by dropping or rounding a field."""
-    if isinstance(schema, str):
-        is_exact = is_definition(schema) or schema in ("int", "long", "string")
-    elif isinstance(schema, Mapping):
-        # A parsed `.avsc` file.
-        is_exact = schema.get("type") == "record"
-    else:
-        is_exact = schema is None or isinstance(schema, PathLike)
-    if not is_exact:
+    """Rejects a `key_schema` for the current state if it can make two keys equal, by dropping or rounding a field.
+
+    Like chosen types, a `.proto` file skips the fields that it lacks. With an Avro schema, such a key is bad.
+    """
+    is_exact_type = isinstance(schema, str) and schema in ("int", "long", "string")
+    if not (schema is None or is_exact_type or is_avro(schema)):
         raise MisuseError(
-            "the current state cannot use the types in `key_schema`, because different keys could become one row",
-            hint="leave it out to infer all fields of the keys, or pass an `.avsc` or `.proto` file, `int`, `long` or "
-            "`string`; if an exported table has these types, read its topic instead",
-            arguments={"key_schema": None},
+            "the current state only accepts an Avro schema, `int`, `long` or `string` as `key_schema`, because "
+            "otherwise different keys could become one row",
+            hint="leave it out to infer all fields of the keys, or also leave out `key_format` to compare their bytes; "
+            "if an exported table has this schema, read its topic instead",
+            arguments={"key_schema": None, "key_format": None},
         )
 
 
