@@ -114,6 +114,7 @@ class TableSource(ProjectedSource):
             state = replace(state, has_deleted_rows=True)
         elif state.has_deleted_rows and not _begins_in_table(state, selection, files):
             note(f"rows of the table `{table.name}` have expired or were deleted, and this scan lacks them")
+        self._report_left_out(table, state)
         state, ends = self._feed.resume(state, table.gap, selection.offsets, checks_compaction=True)
         # Raises an error if the table lacks a column that the bounds need.
         _fields(state.columns, selection.columns)
@@ -137,6 +138,20 @@ class TableSource(ProjectedSource):
                 hint="compare such values as text, in SQL with `->>`",
             )
         return _Snapshot(files, TopicSource(tail.narrow(tail.ranges)), whole, state)
+
+    def _report_left_out(self, table: Table, state: State) -> None:
+        """Reports if the scan asks for records that the exports have left out, because it leaves them out too."""
+        lacks_times = intersect(state.times, self._bounds.times) != self._bounds.times
+        lacks_partitions = self._partitions is None and state.options.get("partitions") is not None
+        if lacks_times or lacks_partitions:
+            warn(
+                f"the table `{table.name}` only has some times or partitions of its topic, and this scan lacks the "
+                "other records",
+                hint="pass the `start`, `end` and `partitions` of the export, or leave out `lake`",
+                arguments={"start": None, "end": None, "partitions": None, "lake": None},
+            )
+        elif state.lacks_records and state.times[0] is None:
+            note(f"the table `{table.name}` began late or has skipped records, and a scan does not add them")
 
     def _missing(self, files: list[DataFile]) -> set[DataFile]:
         """Returns the files that someone has deleted. A file that was merged just now is not one of them."""
