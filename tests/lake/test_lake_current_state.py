@@ -191,8 +191,10 @@ def avro_key(name: str, type: object = "long") -> dict[str, Any]:
     return {"type": "record", "name": "Key", "fields": [{"name": name, "type": type}]}
 
 
-@pytest.mark.parametrize("schema", ["struct<id long>", "struct<typo long>", pa.struct([("id", pa.int64())]), "float"])
-def test_chosen_types_cannot_merge_keys(directory: Lake, schema: Any) -> None:
+@pytest.mark.parametrize(
+    "schema", ["struct<id long>", "struct<typo long>", pa.struct([("id", pa.int64())]), "float", "string"]
+)
+def test_chosen_types_cannot_confuse_keys(directory: Lake, schema: Any) -> None:
     for region in "ab":
         send_key(directory, json.dumps({"id": 1, "region": region}), region)
     options: dict[str, Any] = {"current_state": True, "key_format": "json"}
@@ -245,16 +247,34 @@ def test_a_key_finds_its_row_after_a_retype(directory: Lake, form: str, id: str)
     send_key(directory, form.format(id), 1)
     directory.export(current_state=True, key_format="json")
     send_key(directory, form.format('"text"'), 2)
-    with pytest.warns(RuntimeWarning, match="do not fit"):
+    with pytest.warns(RuntimeWarning, match="(?s)do not fit.*so export to a new table"):
         directory.export()
     with pytest.warns(RuntimeWarning, match="(?s)still has bad rows.*bad key needs a new table"):
         directory.export(retype=True)
-    with pytest.raises(MisuseError, match="cannot convert the keys"):
-        directory.export(retype=True, key_schema="string")
     assert 1 in directory.column("v")
     send_key(directory, form.format(id), None)
     directory.export()
     assert 1 not in directory.column("v")
+
+
+def test_keys_become_wider_without_a_retype(directory: Lake) -> None:
+    send_key(directory, "1", 1)
+    directory.export(current_state=True, key_format="json", key_schema="int")
+    send_key(directory, "1", 2)
+    send_key(directory, "5000000000", 3)
+    with pytest.raises(MisuseError, match=r"(?s)cannot convert the keys.*a wider number needs no `retype`"):
+        directory.export(key_schema="long", retype=True)
+    directory.export(key_schema="long")
+    assert sorted(directory.column("v")) == [2, 3]
+
+
+def test_keys_that_differ_only_in_nanoseconds_are_reported(directory: Lake) -> None:
+    for nanos in (1, 2):
+        send_key(directory, f'{{"at": "2026-01-01T00:00:00.00000000{nanos}Z"}}', nanos)
+    with pytest.warns(RuntimeWarning, match="different keys can become equal; leave out `key_format`"):
+        directory.export(current_state=True, key_format="json")
+    directory.export(current_state=True, overwrite=True)
+    assert sorted(directory.column("v")) == [1, 2]
 
 
 def test_keys_that_the_files_cannot_tell_apart_are_reported(directory: Lake) -> None:

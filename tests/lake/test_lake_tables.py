@@ -19,7 +19,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import pytest
 from headwater import lake
-from headwater.errors import MisuseError
+from headwater.errors import CorruptRecordError, MisuseError
 from support.lakes import Lake
 
 
@@ -114,6 +114,23 @@ def test_options_that_are_not_stored_are_reported(directory: Lake, caplog: pytes
     directory.export(value_schema="x double, ...")
     directory.export()
     assert "repeat them" not in caplog.text
+
+
+def test_values_that_do_not_fit_a_partial_schema_are_counted(directory: Lake) -> None:
+    directory.send([{"name": "text"}] * 20)
+    with headwater.Producer(directory.target) as producer:
+        producer.produce(directory.topic, "not JSON")
+    with pytest.warns(RuntimeWarning) as caught:
+        directory.export(value_schema="name long, ...")
+    messages = "\n".join(str(each.message) for each in caught)
+    assert "1, plus any that do not fit the chosen types" in messages
+    assert "do not fit the chosen types: 21;" in messages
+
+    directory.send([{"name": "text"}])
+    with pytest.raises(CorruptRecordError, match="expected long"):
+        directory.export(bad_rows="fail")
+    with pytest.warns(RuntimeWarning, match="do not fit the chosen types: 1;"):
+        directory.export()
 
 
 def test_an_overwrite_without_records_does_not_call_the_table_missing(
@@ -312,7 +329,8 @@ def test_history_and_tail_are_one_table(local: Lake) -> None:
 def test_bytes_a_start_and_selected_partitions(directory: Lake) -> None:
     directory.send(6, days=range(6))
     directory.export(value_format="bytes", start=date(2026, 3, 3), partitions=[1])
-    rows = pa.table(headwater.scan(directory.topic, directory.target, lake=directory.to))
+    with pytest.warns(RuntimeWarning, match="lacks the other records"):
+        rows = pa.table(headwater.scan(directory.topic, directory.target, lake=directory.to))
     assert rows["value"].to_pylist() == [b'{"n": 3}', b'{"n": 5}']
     assert rows["headers"][0].as_py() == [{"key": "h", "value": b"v"}]
 
@@ -417,7 +435,7 @@ def test_a_period_gets_its_late_records(directory: Lake) -> None:
     with pytest.raises(headwater.errors.MisuseError, match="pass the same `end`"):
         directory.export()
     directory.send(3, days=[0, 1, 2])
-    assert (directory.column(), directory.scan()["n"].to_pylist()) == ([1, 4, 7], [1, 4, 7, 10])
+    assert (directory.column(), directory.scan(**period)["n"].to_pylist()) == ([1, 4, 7], [1, 4, 7, 10])
 
 
 def test_a_first_export_is_one_commit(directory: Lake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

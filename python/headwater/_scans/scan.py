@@ -239,7 +239,7 @@ def scan(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOptions]) ->
             (`#Name` after it chooses the message), or a pair of that and the fields.
         key_format: decodes the column `__key`, with the same formats. "json" also reads numbers that are text.
         key_schema: an `.avsc` or `.proto` file, the type of `__key` or a `Scan.key_schema`, or a pair of both.
-            `current_state` only accepts an `.avsc` file, "int", "long" or "string", which never drop a part of a key.
+            `current_state` only accepts an `.avsc` file, "int" or "long", which never confuse keys.
         envelope: "auto" recognizes it, and "none" reads each value as it is. "connect" reads the payload of Kafka
             Connect's `{"schema": …, "payload": …}`. "debezium" reads the changed row of a change event, and adds the
             columns `__op` and `__source_ts_ms`.

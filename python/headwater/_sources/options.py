@@ -141,13 +141,14 @@ def for_changes(options: Mapping[str, Any]) -> dict[str, Any]:
 def check_key_schema(schema: object) -> None:
     """Rejects a `key_schema` for the current state if it can make two keys equal, by dropping or rounding a field.
 
-    Like chosen types, a `.proto` file skips the fields that it lacks. With an Avro schema, such a key is bad.
+    Like chosen types, a `.proto` file skips the fields that it lacks. With an Avro schema, such a key is bad. `string`
+    has the opposite fault: it makes two keys of an object whose fields come in another order.
     """
-    is_exact_type = isinstance(schema, str) and schema in ("int", "long", "string")
+    is_exact_type = isinstance(schema, str) and schema in ("int", "long")
     if not (schema is None or is_exact_type or is_avro(schema)):
         raise MisuseError(
-            "the current state only accepts an Avro schema, `int`, `long` or `string` as `key_schema`, because "
-            "otherwise different keys could become one row",
+            "the current state only accepts an Avro schema, `int` or `long` as `key_schema`, because otherwise "
+            "different keys could become one row, or one key two rows",
             hint="leave it out to infer all fields of the keys, or also leave out `key_format` to compare their bytes; "
             "if an exported table has this schema, read its topic instead",
             arguments={"key_schema": None, "key_format": None},

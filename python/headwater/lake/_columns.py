@@ -10,6 +10,8 @@ from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS, renamings
 from headwater.errors import MisuseError
 from headwater.lake._table import State, Table, listed, warn
 
+_RETYPE_HINT = "an export with `retype=True` gives the table types that hold all values, and repairs these rows"
+_NEW_TABLE_HINT = "the current state keeps the type of its keys, so export to a new table"
 # If the top-level keys are data, no other type helps.
 _DATA_KEYS_HINT = (
     "; fields beyond the limit of 4,096 get no column, so name the real fields in `value_schema`, and add `__value` to "
@@ -17,11 +19,7 @@ _DATA_KEYS_HINT = (
 )
 
 
-def warn_about_bad_rows(
-    problem: str,
-    inference: Inference | None,
-    hint: str = "an export with `retype=True` gives the table types that hold all values, and repairs these rows",
-) -> None:
+def warn_about_bad_rows(problem: str, inference: Inference | None, hint: str = _RETYPE_HINT) -> None:
     if inference and inference.has_data_keys:
         hint += _DATA_KEYS_HINT
     warn(problem, hint=hint, arguments={"value_schema": None, "columns": None})
@@ -70,7 +68,7 @@ def check_key_type(stored: State, retyped: State) -> None:
     if stored.is_current and has_other_schema and stored.record.key in changed_columns:
         raise MisuseError(
             "`retype` cannot convert the keys of the current state, because new records might not find their rows",
-            hint="leave out `key_schema`, or export to a new table",
+            hint="a wider number needs no `retype`; for any other type of keys, export to a new table",
             arguments={"retype": None, "key_schema": None},
         )
 
@@ -104,14 +102,27 @@ def _types_by_name(columns: TableColumns) -> dict[str, str]:
     return {".".join(path): type for path, type in columns.types().items()}
 
 
-def warn_about_misfits(records: Plan, rows: int) -> None:
+def warn_about_misfits(state: State, records: Plan, rows: int) -> None:
     """Reports the bad rows of a commit, unless inference or the user's `bad_rows` has already explained them."""
-    if rows and records.inference and (fields := records.inference.misfits):
+    if not (rows and records.inference):
+        return
+    fields = records.inference.misfits
+    has_chosen_types = "value_schema" in state.options or "key_schema" in state.options
+    if fields:
         names = ", ".join(f"`{name}`" for name in fields)
-        warn_about_bad_rows(
+        problem = (
             f"rows with values that do not fit the table's columns: {rows:,}; these values of {names} are null, and "
-            "`__value_raw` or `__key_raw` has each record",
-            records.inference,
+            "`__value_raw` or `__key_raw` has each record"
+        )
+        has_bad_keys = state.is_current and any(_is_in_key(name, state) for name in fields)
+        warn_about_bad_rows(problem, records.inference, _NEW_TABLE_HINT if has_bad_keys else _RETYPE_HINT)
+    elif has_chosen_types and "bad_rows" not in state.options:
+        # Inference does not look at the fields with chosen types, so it has not counted their bad values.
+        warn(
+            f"rows that cannot be decoded or do not fit the chosen types: {rows:,}; `__value_error` or `__key_error` "
+            "has their reasons",
+            hint='`bad_rows="fail"` stops at such a record',
+            arguments={"bad_rows": "fail"},
         )
 
 

@@ -293,7 +293,7 @@ class Transfer:
             uncommitted=0,
         )
         self._on_commit()
-        warn_about_misfits(records, commit.bad_rows)
+        warn_about_misfits(state, records, commit.bad_rows)
         if changed and isinstance(self._table, ParquetDirectory):
             warn_about_hidden_columns(self._table.name, state)
         if commit.expired_rows:

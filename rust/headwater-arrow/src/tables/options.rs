@@ -220,8 +220,11 @@ impl TableOptions {
             } else {
                 String::new()
             };
+            let has_chosen_types = self.key_type.is_some()
+                || matches!(self.fields, Some(FieldSource::Chosen(_) | FieldSource::Partial { .. }));
+            let misfits = if has_chosen_types { ", plus any that do not fit the chosen types" } else { "" };
             format!(
-                "{what}: {}; the column `{VALUE_ERROR}` has the reason, and `{VALUE_RAW}` the value{keys}{}",
+                "{what}: {}{misfits}; the column `{VALUE_ERROR}` has the reason, and `{VALUE_RAW}` the value{keys}{}",
                 inferred.bad, inferred.first_bad
             )
         });

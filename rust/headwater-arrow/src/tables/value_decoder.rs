@@ -540,12 +540,15 @@ impl RowsInProgress<'_> {
         if self.decoder.typed.lineages.is_some() {
             self.check_texts(&columns);
         }
+        let advice = match self.decoder.part {
+            Part::Value => "; choose a more precise type or `string` in `value_schema`",
+            Part::Key => {
+                ", so different keys can become equal; leave out `key_format` to keep the keys as they are"
+            }
+        };
         for name in &self.state.rounded {
-            self.decoder.typed.decoding.warnings.add(format!(
-                "values of `{name}` lose digits in the type of their column; choose a more precise type or `string` \
-                 in `{}_schema`",
-                self.decoder.part.name()
-            ));
+            let warning = format!("values of `{name}` lose digits in the type of their column{advice}");
+            self.decoder.typed.decoding.warnings.add(warning);
         }
         self.decoder.row = Some(self.columns);
         let schemas = self.schemas.map(|(mut ids, mut types)| {
