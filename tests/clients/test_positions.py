@@ -280,7 +280,9 @@ def test_a_new_consumer_can_seek_immediately(target: Target, topic: str) -> None
 
 
 def test_a_member_without_partitions_cannot_seek(target: Target, topic: str) -> None:
-    with headwater.Consumer(target, topic, group=f"early-{topic}") as consumer:
+    with headwater.Consumer(target, group=f"early-{topic}") as consumer:
+        # A member joins in the background, and would get the partitions of an existing topic at any moment.
+        consumer.subscribe(pattern="matches-no-topic")
         with pytest.raises(headwater.errors.MisuseError, match="poll until its group assigns some"):
             consumer.seek_to_end()
         with pytest.raises(headwater.errors.MisuseError, match="poll until the group assigns it"):

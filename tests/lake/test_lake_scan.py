@@ -93,10 +93,10 @@ def test_mistakes(directory: Lake) -> None:
         ({"value_format": "avro"}, "created with 'json' instead of 'avro'"),
     ]:
         with pytest.raises(MisuseError, match=message):
-            directory.scan(**selection)
+            directory.scan(**{"partitions": [0]} | selection)
     directory.send([{"n": "text"}])
     with pytest.raises(headwater.errors.CorruptRecordError):
-        headwater.Topic(directory.topic, directory.target).to_polars(lake=directory.to)
+        headwater.Topic(directory.topic, directory.target).to_polars(lake=directory.to, partitions=[0])
 
 
 def test_new_columns_do_not_make_large_batches_of_old_files(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
