@@ -8,7 +8,7 @@ from headwater._headwater import Inference, Plan, TableColumns
 from headwater._schemas import is_partial
 from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS, renamings
 from headwater.errors import MisuseError
-from headwater.lake._table import State, Table, listed, warn
+from headwater.lake._table import SCHEMAS, State, Table, listed, warn
 
 _RETYPE_HINT = "an export with `retype=True` gives the table types that hold all values, and repairs these rows"
 _NEW_TABLE_HINT = "the current state keeps the type of its keys, so export to a new table"
@@ -107,7 +107,7 @@ def warn_about_misfits(state: State, records: Plan, rows: int) -> None:
     if not (rows and records.inference):
         return
     fields = records.inference.misfits
-    has_chosen_types = "value_schema" in state.options or "key_schema" in state.options
+    has_chosen_types = any(name in state.options for name in SCHEMAS)
     if fields:
         names = ", ".join(f"`{name}`" for name in fields)
         problem = (

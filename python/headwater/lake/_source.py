@@ -41,9 +41,8 @@ from headwater._types import Offsets
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._columns import check_chosen_json, check_key_fields, with_time_types
 from headwater.lake._files import inexact_columns
-from headwater.lake._table import SLOW_SECONDS, State, Table, listed, log, quoted, warn
+from headwater.lake._table import SCHEMAS, SLOW_SECONDS, State, Table, listed, log, quoted, warn
 
-SCHEMAS = ("value_schema", "key_schema")
 # Options that a later export may change. Any other change would mix two meanings in one table.
 CHANGEABLE = (*SCHEMAS, "bad_rows", "columns", "schema_registry")
 ERROR_COLUMNS = VALUE_ERRORS + KEY_ERRORS

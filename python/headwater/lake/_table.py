@@ -44,6 +44,8 @@ EPOCH = date(1970, 1, 1)
 CONFLICTS_MAX = 20
 # A request to a cluster or a store is reported as a wait after this time.
 SLOW_SECONDS = 5.0
+# The options that choose types.
+SCHEMAS = ("value_schema", "key_schema")
 LISTED_MAX = 8
 # How long Iceberg and Delta keep the replaced files of a current state for running queries, unless a property says so.
 KEPT_SECONDS = 600
