@@ -105,12 +105,18 @@ def test_kills_with_several_partitions(broker, pipeline, pg, tmp_path, format):
     job = [sys.executable, "-m", "support.sales_job", address, pipeline.name]
     export = [sys.executable, "-m", "headwater", "export", sales.topic, "--to", sales.to, "-b", address, "--quiet"]
     export += ["--follow", "--commit-interval", "10ms", "--commit-records", "10"]
+
+    def exported():
+        return sum(lake.describe_table(sales.to).end_offsets.values())
+
     for _ in range(2):
         shop.change()
-        limit = sum(lake.describe_table(sales.to).end_offsets.values()) + shop.draw.randrange(20, 60)
+        limit = exported() + shop.draw.randrange(20, 60)
         with subprocess.Popen(job, cwd=TESTS) as instance, subprocess.Popen(export) as exporter:
             try:
-                until(lambda limit=limit: sum(lake.describe_table(sales.to).end_offsets.values()) > limit)
+                # A busy machine needs long for all batches, so each step has its own timeout.
+                while (before := exported()) <= limit:
+                    until(lambda before=before: exported() > before)
             finally:
                 instance.kill()
                 exporter.kill()
