@@ -257,6 +257,66 @@ def test_a_lost_lock_is_reported_and_does_not_fail_other_records(work):
     assert slow.accept(fresh)
 
 
+@pytest.mark.long
+@pytest.mark.unix("SIGSTOP")
+@pytest.mark.parametrize("pause", [0, 1], ids=["at once", "after a renewal"])
+def test_a_suspended_worker_learns_that_another_has_finished_its_record(work, pause):
+    work.configure({"share.record.lock.duration.ms": 3000})
+    work.add("a")
+    program = f"""
+import headwater, os, signal, time
+with headwater.ShareConsumer({work.address!r}, {work.name!r}, group={work.name!r}) as queue:
+    [record] = queue.poll()
+    os.kill(os.getpid(), signal.SIGSTOP)
+    time.sleep({pause})
+    print(queue.holds(record), queue.accept(record))
+"""
+    worker = [sys.executable, "-c", program]
+    with subprocess.Popen(worker, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as suspended:
+        try:
+            os.waitpid(suspended.pid, os.WUNTRACED)
+            time.sleep(3)
+            other = work.worker()
+            assert other.accept(take(other))
+            suspended.send_signal(signal.SIGCONT)
+            output, errors = suspended.communicate(timeout=60)
+        finally:
+            suspended.kill()
+    assert output == "False False\n"
+    assert "LockLostWarning" in errors
+
+
+@pytest.mark.long
+@pytest.mark.unix("SIGSTOP")
+def test_a_worker_that_was_suspended_in_a_poll_skips_a_record_whose_lock_has_expired(work):
+    work.configure({"share.record.lock.duration.ms": 3000})
+    work.add("first")
+    program = f"""
+import headwater
+with headwater.ShareConsumer({work.address!r}, {work.name!r}, group={work.name!r}, fetch_max_wait_ms=1000) as queue:
+    for record in queue:
+        print(record.value.decode(), queue.accept(record), flush=True)
+"""
+    worker = [sys.executable, "-c", program]
+    with hw.Producer(work.address) as producer, subprocess.Popen(worker, stdout=subprocess.PIPE, text=True) as idle:
+        try:
+            assert idle.stdout.readline() == "first True\n"
+            # Its next fetch is then waiting at the broker, and acquires the record.
+            time.sleep(0.2)
+            idle.send_signal(signal.SIGSTOP)
+            os.waitpid(idle.pid, os.WUNTRACED)
+            producer.produce_many(work.name, ["expired"])
+            time.sleep(3)
+            other = work.worker()
+            assert other.accept(take(other))
+            other.close()
+            idle.send_signal(signal.SIGCONT)
+            work.add("last")
+            assert idle.stdout.readline() == "last True\n"
+        finally:
+            idle.kill()
+
+
 def test_a_failed_deserializer_costs_only_its_own_record_a_delivery(work):
     work.configure({"share.delivery.count.limit": 2})
     work.add("1", "x", "3")

@@ -198,7 +198,7 @@ fn our_consumer_keeps_the_lock_of_a_long_task() {
             let record = slow.poll(1, long).await.unwrap().remove(0);
             let other = worker();
             assert!(other.poll(1, long).await.unwrap().is_empty());
-            assert!(record.lock.is_held(env.now()) && record.lock.acknowledge(Acknowledgement::Accept));
+            assert!(record.lock.is_held() && record.lock.acknowledge(Acknowledgement::Accept));
             record.lock.confirmed().await.unwrap();
             assert_eq!((record.delivery_count, it.offsets().await), (1, (1, 0)));
             it.broker.stop().await.unwrap();

@@ -60,7 +60,7 @@ impl Held {
     pub(super) fn due(&mut self, now: Instant) -> Option<i8> {
         let decision = self.lock.decision.get().copied();
         if let (Some(RELEASE), Release::After(delay)) = (decision, self.release)
-            && now < *self.lock.expires_at.lock()
+            && !self.lock.has_expired()
         {
             self.release = Release::At(now + delay);
             self.end(Ok(()));
@@ -100,7 +100,7 @@ impl Departures {
     /// Keeps a lock for the next leader, or ends it with `error` if it cannot move.
     pub(super) fn add(&mut self, shared: &Shared, key: Key, mut held: Held, error: ClientError) {
         let now = shared.client.env().now();
-        if held.place == Place::Fixed || !error.retriable() || now >= *held.lock.expires_at.lock() {
+        if held.place == Place::Fixed || !error.retriable() || held.lock.has_expired() {
             return held.end(Err(error));
         }
         (held.place, held.renew_at) = (Place::Moving, now);

@@ -1,10 +1,11 @@
 //! The lock of one delivery, which the application and the session task share.
 
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
 use crate::error::ClientError;
 
@@ -26,7 +27,10 @@ pub struct RecordLock(pub(super) Arc<LockState>);
 pub(super) struct LockState {
     /// The acknowledge type to send.
     pub(super) decision: OnceLock<i8>,
-    pub(super) expires_at: Mutex<Instant>,
+    env: Env,
+    /// The earliest time at which the broker may end the lock. It is a value of [`Env::uptime_ms`], because the
+    /// broker's clock continues while this machine sleeps.
+    expires_at_ms: AtomicI64,
     /// The broker's confirmation of `decision`, or why the lock was lost.
     outcome: OnceLock<Result<(), ClientError>>,
     ended: Notify,
@@ -34,15 +38,24 @@ pub(super) struct LockState {
 }
 
 impl LockState {
-    pub(super) fn new(expires_at: Instant, wake_session: Arc<Notify>) -> Self {
+    pub(super) fn new(env: Env, expires_at_ms: i64, wake_session: Arc<Notify>) -> Self {
         let (decision, outcome) = (OnceLock::new(), OnceLock::new());
         Self {
             decision,
-            expires_at: Mutex::new(expires_at),
+            env,
+            expires_at_ms: AtomicI64::new(expires_at_ms),
             outcome,
             ended: Notify::new(),
             wake_session: Mutex::new(wake_session),
         }
+    }
+
+    pub(super) fn has_expired(&self) -> bool {
+        self.env.uptime_ms() >= self.expires_at_ms.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn extend(&self, expires_at_ms: i64) {
+        self.expires_at_ms.store(expires_at_ms, Ordering::Relaxed);
     }
 
     pub(super) fn end(&self, outcome: Result<(), ClientError>) {
@@ -80,8 +93,8 @@ impl RecordLock {
     }
 
     /// Returns whether the record is not acknowledged yet, and its lock is neither expired nor known to be lost.
-    pub fn is_held(&self, now: Instant) -> bool {
-        self.0.decision.get().is_none() && self.0.outcome.get().is_none() && now < *self.0.expires_at.lock()
+    pub fn is_held(&self) -> bool {
+        self.0.decision.get().is_none() && self.0.outcome.get().is_none() && !self.0.has_expired()
     }
 }
 

@@ -216,10 +216,9 @@ impl ShareConsumer {
 impl Shared {
     /// Returns acquired records, or else the error that is waiting.
     fn take(&self, records_max: usize) -> Result<Vec<ShareRecord>, ClientError> {
-        let now = self.client.env().now();
         let mut state = self.state.lock();
         let ready = std::iter::from_fn(|| state.ready.pop_front());
-        let records: Vec<_> = ready.filter(|record| record.lock.is_held(now)).take(records_max).collect();
+        let records: Vec<_> = ready.filter(|record| record.lock.is_held()).take(records_max).collect();
         state.error.take_if(|_| records.is_empty()).map_or(Ok(records), Err)
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use headwater_env::time::sleep_until_some;
+use headwater_error::Explain;
 use headwater_protocol::messages::share_acknowledge::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch, ShareAcknowledgeRequest,
 };
@@ -39,6 +40,21 @@ const LOCK_DURATION_MIN: Duration = Duration::from_millis(100);
 const WAIT_WITH_LOCKS_MAX: Duration = Duration::from_millis(50);
 /// How long the records of a cancelled poll are kept for the next one.
 const UNCLAIMED_MAX: Duration = Duration::from_secs(30);
+
+/// The times of a lock that a request acquires or renews. They count from when the request was sent, because the
+/// response may be read much later, for example by a process that was suspended.
+#[derive(Clone, Copy)]
+struct Lease {
+    renew_at: Instant,
+    expires_at_ms: i64,
+}
+
+/// When a request was sent, by the clock of timers and by the clock of locks.
+#[derive(Clone, Copy)]
+struct SentAt {
+    instant: Instant,
+    uptime_ms: i64,
+}
 
 /// The request of a poll.
 pub(super) struct Fetch {
@@ -181,8 +197,28 @@ impl Session {
         self.shared.client.env().now()
     }
 
+    fn sent_now(&self) -> SentAt {
+        SentAt { instant: self.now(), uptime_ms: self.shared.client.env().uptime_ms() }
+    }
+
+    fn renewal_interval(&self) -> Duration {
+        self.lock_duration / RENEWALS_PER_LOCK
+    }
+
+    fn lease(&self, sent_at: SentAt) -> Lease {
+        Lease {
+            renew_at: sent_at.instant + self.renewal_interval(),
+            expires_at_ms: sent_at.uptime_ms + self.lock_duration.as_millis() as i64,
+        }
+    }
+
     fn subject(&self) -> String {
         format!("share group {}", self.shared.config.group_id)
+    }
+
+    fn lost_lock(&self, reason: &str) -> ClientError {
+        let (code, message) = (ErrorCode::InvalidRecordState, Some(reason.into()));
+        ClientError::Rejected { code, subject: self.subject(), message }
     }
 
     /// Gives up the session. The next request opens a new one.
@@ -255,7 +291,9 @@ impl Session {
         if self.shared.demand.load(Ordering::Relaxed) == 0 {
             return Ok(Found::Error);
         }
-        let wait = if self.held.is_empty() { fetch.wait } else { fetch.wait.min(WAIT_WITH_LOCKS_MAX) };
+        // The wait counts toward the lease of the records, so it must leave time for a renewal.
+        let wait_max = if self.held.is_empty() { self.renewal_interval() } else { WAIT_WITH_LOCKS_MAX };
+        let wait = fetch.wait.min(wait_max);
         let request = ShareFetchRequest {
             max_wait_ms: wait.as_micros().div_ceil(1000) as i32,
             min_bytes: 1,
@@ -266,6 +304,7 @@ impl Session {
             is_busy: self.shared.tasks.is_busy(),
             ..self.set_partitions(&fetch.partitions)
         };
+        let sent_at = self.sent_now();
         let response = self.send(request, wait).await?;
         ClientError::check_with(response.error_code, response.error_message.as_deref(), || self.subject())?;
         self.set_lock_duration(response.acquisition_lock_timeout_ms);
@@ -275,11 +314,11 @@ impl Session {
         state.needs_idle_consumer =
             retries.is_some_and(|retries| retries.needs_idle_consumer).then_some(self.node);
         drop(state);
-        Ok(self.receive(&fetch.partitions, &response))
+        Ok(self.receive(&fetch.partitions, &response, self.lease(sent_at)))
     }
 
     /// Keeps the locks of a response, and passes its records to the polls.
-    fn receive(&mut self, partitions: &Partitions, response: &ShareFetchResponse) -> Found {
+    fn receive(&mut self, partitions: &Partitions, response: &ShareFetchResponse, lease: Lease) -> Found {
         let (shared, acquired_at) = (Arc::clone(&self.shared), self.now());
         let place = if response.retries.is_some() { Place::Movable } else { Place::Fixed };
         let is_alone = response.retries.as_ref().is_some_and(|retries| retries.is_alone);
@@ -299,7 +338,7 @@ impl Session {
                 for (offset, last_offset, content) in reader.read(source, data) {
                     has_acquired = true;
                     let count = if let Content::Record(.., count) = content { Some(count) } else { None };
-                    let lock = self.hold((id, offset), last_offset, count, is_alone, place, acquired_at);
+                    let lock = self.hold((id, offset), last_offset, count, is_alone, place, lease);
                     if let Content::Record(header, encoded, delivery_count) = content {
                         let (source, lock) = (source.clone(), RecordLock(lock));
                         records.push(ShareRecord {
@@ -318,6 +357,9 @@ impl Session {
                 }
             }
         }
+        if records.first().is_some_and(|record| record.lock.0.has_expired()) {
+            self.warn_of_late_records();
+        }
         shared.state.lock().ready.extend(records);
         if let Some(error) = reader.error {
             shared.report(error);
@@ -329,6 +371,15 @@ impl Session {
         }
     }
 
+    fn warn_of_late_records(&self) {
+        let group = &self.shared.config.group_id;
+        let warning = format!(
+            "records of share group `{group}` arrived after their locks had expired, so this delivery is skipped"
+        );
+        let hint = "if the network is slow, raise the group's `share.record.lock.duration.ms`";
+        self.shared.state.lock().warnings.insert(warning.with_hint(hint));
+    }
+
     /// Keeps the lock of acquired offsets. They have a delivery count if they are a record.
     fn hold(
         &mut self,
@@ -337,10 +388,11 @@ impl Session {
         delivery_count: Option<i16>,
         is_alone: bool,
         place: Place,
-        now: Instant,
+        lease: Lease,
     ) -> Arc<LockState> {
-        let lock = Arc::new(LockState::new(now + self.lock_duration, Arc::clone(&self.decided)));
-        let renew_at = now + self.lock_duration / RENEWALS_PER_LOCK;
+        let Lease { renew_at, expires_at_ms } = lease;
+        let env = self.shared.client.env().clone();
+        let lock = Arc::new(LockState::new(env, expires_at_ms, Arc::clone(&self.decided)));
         let state = self.shared.state.lock();
         let task = delivery_count.map(|_| self.shared.tasks.start(is_alone));
         let release = delivery_count
@@ -364,9 +416,7 @@ impl Session {
 
     fn insert(&mut self, key: Key, held: Held) {
         if let Some(mut earlier) = self.held.insert(key, held) {
-            let (code, message) =
-                (ErrorCode::InvalidRecordState, Some("the record was delivered again".into()));
-            earlier.end(Err(ClientError::Rejected { code, subject: self.subject(), message }));
+            earlier.end(Err(self.lost_lock("the record was delivered again")));
         }
     }
 
@@ -395,7 +445,7 @@ impl Session {
         if self.epoch == 0 {
             Box::pin(self.fetch_nothing(&Partitions::new())).await?;
         }
-        let (request, sent_at) = (self.acknowledge_request(&due), self.now());
+        let (request, sent_at) = (self.acknowledge_request(&due), self.sent_now());
         let response = self.send(request, Duration::ZERO).await?;
         ClientError::check_with(response.error_code, response.error_message.as_deref(), || self.subject())?;
         self.set_lock_duration(response.acquisition_lock_timeout_ms);
@@ -405,7 +455,7 @@ impl Session {
                 let outcome = ClientError::check_with(data.error_code, data.error_message.as_deref(), || {
                     self.subject()
                 });
-                self.apply_result(id, &due.remove(&id).unwrap_or_default(), &outcome, sent_at);
+                self.apply_result(id, &due.remove(&id).unwrap_or_default(), &outcome, self.lease(sent_at));
             }
         }
         if due.is_empty() {
@@ -440,7 +490,7 @@ impl Session {
         id: PartitionId,
         sent: &[(i64, i64, i8)],
         outcome: &Result<(), ClientError>,
-        sent_at: Instant,
+        lease: Lease,
     ) {
         let code = outcome.as_ref().err().and_then(ClientError::code);
         let has_moved = matches!(
@@ -458,14 +508,23 @@ impl Session {
                 self.decided.notify_one();
                 continue;
             }
+            // Apache Kafka confirms anything for a record that another member has finished. So its confirmation only
+            // counts while the lock lasts.
+            if outcome.is_ok() && held.place == Place::Fixed && held.lock.has_expired() {
+                if let Some(mut held) = self.held.remove(&(id, offset)) {
+                    held.end(Err(self.lost_lock("the broker's confirmation came too late")));
+                }
+                continue;
+            }
             if kind == RENEW && outcome.is_ok() {
-                *held.lock.expires_at.lock() = sent_at + self.lock_duration;
+                held.lock.extend(lease.expires_at_ms);
                 held.place = if held.place == Place::Moving { Place::Movable } else { held.place };
             }
             let is_leaving = has_moved || held.place == Place::Moving;
             // A lock can outlast a failed renewal, for example if the group does not allow renewals.
-            if kind == RENEW && !is_leaving && sent_at < *held.lock.expires_at.lock() {
-                held.renew_at = sent_at + self.lock_duration / RENEWALS_PER_LOCK;
+            let may_be_held = outcome.is_ok() || !held.lock.has_expired();
+            if kind == RENEW && !is_leaving && may_be_held {
+                held.renew_at = lease.renew_at;
             } else if let Some(mut held) = self.held.remove(&(id, offset)) {
                 match outcome {
                     Err(error) if is_leaving => {

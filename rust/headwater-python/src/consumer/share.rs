@@ -58,7 +58,7 @@ impl Drop for Lock {
         if !self.owner.is_current() {
             // The release would wake a task of the parent's runtime.
             std::mem::forget(Arc::clone(&self.inner));
-        } else if self.inner.is_held(now().into()) {
+        } else if self.inner.is_held() {
             self.forgotten.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -155,7 +155,7 @@ impl ShareConsumer {
 
     fn holds(&self, record: &Bound<'_, Record>) -> PyResult<bool> {
         self.owner.check("ShareConsumer")?;
-        Ok(self.lock_of(record.py(), record.get())?.is_held(now().into()))
+        Ok(self.lock_of(record.py(), record.get())?.is_held())
     }
 
     fn _abandon(&self, record: &Bound<'_, Record>) -> PyResult<bool> {
