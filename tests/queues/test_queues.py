@@ -24,7 +24,7 @@ from support.cluster import until
 from support.java import java, java_command
 from support.programs import GO_CLIENTS, PROGRAMS, running
 from support.secured_server import SERVERS
-from support.server import HEADWATER, QUICK_GROUPS, shared_server
+from support.server import HEADWATER, QUICK_GROUPS, Server, shared_server
 from support.server import headwater as command
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning", "ignore:share group .* has no back-off")
@@ -259,8 +259,10 @@ def test_a_lost_lock_is_reported_and_does_not_fail_other_records(work):
 
 @pytest.mark.long
 @pytest.mark.unix("SIGSTOP")
-@pytest.mark.parametrize("pause", [0, 1], ids=["at once", "after a renewal"])
-def test_a_suspended_worker_learns_that_another_has_finished_its_record(work, pause):
+@pytest.mark.parametrize(
+    ("pause", "is_deleted"), [(0, False), (1, False), (1, True)], ids=["at once", "after a renewal", "deleted"]
+)
+def test_a_suspended_worker_learns_that_another_has_finished_its_record(work, pause, is_deleted):
     work.configure({"share.record.lock.duration.ms": 3000})
     work.add("a")
     program = f"""
@@ -278,6 +280,8 @@ with headwater.ShareConsumer({work.address!r}, {work.name!r}, group={work.name!r
             time.sleep(3)
             other = work.worker()
             assert other.accept(take(other))
+            if is_deleted:
+                work.admin.delete_records({(work.name, 0): 1})
             suspended.send_signal(signal.SIGCONT)
             output, errors = suspended.communicate(timeout=60)
         finally:
@@ -315,6 +319,23 @@ with headwater.ShareConsumer({work.address!r}, {work.name!r}, group={work.name!r
             assert idle.stdout.readline() == "last True\n"
         finally:
             idle.kill()
+
+
+@pytest.mark.long
+def test_a_stalled_broker_costs_a_waiting_worker_no_delivery(tmp_path):
+    settings = (f"{name}={value}" for name, value in SETTINGS.items())
+    with Server(tmp_path / "data", *settings) as server, ExitStack() as stack:
+        work = Work(server.bootstrap, "stalled", stack)
+        work.configure({"share.record.lock.duration.ms": 3000})
+        work.add("first")
+        queue = work.worker()
+        assert queue.accept(take(queue))
+        work.add("second")
+        server.pause()
+        threading.Timer(3.5, server.resume).start()
+        records = take(queue)
+        assert deliveries(records) == [(1, 1)]
+        assert queue.accept(records)
 
 
 def test_a_failed_deserializer_costs_only_its_own_record_a_delivery(work):

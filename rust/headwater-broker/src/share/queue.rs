@@ -310,14 +310,13 @@ impl Queue {
         settings: &ShareSettings,
         acknowledgements: &Acknowledgements,
     ) -> Result<u64, Failure> {
-        let log_start = self.partition.log().log_start();
         let step = |records: &mut SharePartition, now_ms| {
             records.rules = settings.rules();
             let version = records.version();
             // Without room, only acknowledgements that need no more memory may stay.
             let earlier =
                 (!self.has_room(records, 2 * acknowledgements.range_count())).then(|| records.clone());
-            if let Err(error) = records.acknowledge(now_ms, holder, acknowledgements, log_start) {
+            if let Err(error) = records.acknowledge(now_ms, holder, acknowledgements) {
                 return Err((error.code(), Some(error.to_string())));
             }
             if let Some(earlier) =

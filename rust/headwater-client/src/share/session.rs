@@ -308,17 +308,23 @@ impl Session {
         let response = self.send(request, wait).await?;
         ClientError::check_with(response.error_code, response.error_message.as_deref(), || self.subject())?;
         self.set_lock_duration(response.acquisition_lock_timeout_ms);
-        let (mut state, retries) = (self.shared.state.lock(), response.retries.as_ref());
-        let warning = state.setup.update(&self.shared.config.group_id, retries);
-        state.warnings.extend(warning);
-        state.needs_idle_consumer =
-            retries.is_some_and(|retries| retries.needs_idle_consumer).then_some(self.node);
-        drop(state);
-        Ok(self.receive(&fetch.partitions, &response, self.lease(sent_at)))
+        {
+            let (mut state, retries) = (self.shared.state.lock(), response.retries.as_ref());
+            let warning = state.setup.update(&self.shared.config.group_id, retries);
+            state.warnings.extend(warning);
+            state.needs_idle_consumer =
+                retries.is_some_and(|retries| retries.needs_idle_consumer).then_some(self.node);
+        }
+        Ok(self.receive(&fetch.partitions, &response, self.lease(sent_at)).await)
     }
 
     /// Keeps the locks of a response, and passes its records to the polls.
-    fn receive(&mut self, partitions: &Partitions, response: &ShareFetchResponse, lease: Lease) -> Found {
+    async fn receive(
+        &mut self,
+        partitions: &Partitions,
+        response: &ShareFetchResponse,
+        lease: Lease,
+    ) -> Found {
         let (shared, acquired_at) = (Arc::clone(&self.shared), self.now());
         let place = if response.retries.is_some() { Place::Movable } else { Place::Fixed };
         let is_alone = response.retries.as_ref().is_some_and(|retries| retries.is_alone);
@@ -358,7 +364,7 @@ impl Session {
             }
         }
         if records.first().is_some_and(|record| record.lock.0.has_expired()) {
-            self.warn_of_late_records();
+            Box::pin(self.confirm_late_records(&mut records)).await;
         }
         shared.state.lock().ready.extend(records);
         if let Some(error) = reader.error {
@@ -371,7 +377,18 @@ impl Session {
         }
     }
 
-    fn warn_of_late_records(&self) {
+    /// Renews the locks of records that have arrived after their lease, and skips the records whose locks are lost.
+    /// The locks can still be valid, because a stalled broker acquires the records long after the request was sent.
+    async fn confirm_late_records(&mut self, records: &mut Vec<ShareRecord>) {
+        let now = self.now();
+        for held in self.held.values_mut() {
+            held.renew_at = now;
+        }
+        self.acknowledge_due().await;
+        if records.iter().all(|record| record.lock.is_held()) {
+            return;
+        }
+        records.retain(|record| record.lock.is_held());
         let group = &self.shared.config.group_id;
         let warning = format!(
             "records of share group `{group}` arrived after their locks had expired, so this delivery is skipped"

@@ -85,7 +85,7 @@ impl Leader {
     ) -> Result<(), AcknowledgeError> {
         let mut acknowledgements = Acknowledgements::default();
         acknowledgements.push(offsets.start, offsets.end - 1, &[kind as i8])?;
-        self.records.acknowledge(self.now, holder, &acknowledgements, self.log_start)
+        self.records.acknowledge(self.now, holder, &acknowledgements)
     }
 
     fn advance(&mut self, ms: i64) {
@@ -254,13 +254,16 @@ fn a_closed_session_releases_only_its_part_of_a_batch() {
 
 /// KAFKA-19859.
 #[test]
-fn records_can_be_acknowledged_after_the_log_start_has_passed_them() {
+fn only_their_holder_can_acknowledge_records_after_the_log_start_has_passed_them() {
     let mut leader = Leader::new(&[10, 10]);
     leader.fetch(about(A, 1));
     leader.acknowledge(A, 0..2, Release).unwrap();
     leader.log_start = 5;
     assert_eq!(leader.fetch(exactly(B, 1)), [(10..11, 1)]);
-    leader.acknowledge(A, 0..10, Accept).unwrap();
+    assert_eq!(leader.acknowledge(A, 0..2, Accept), Err(AcknowledgeError::NotHeld(0)));
+    assert_eq!(leader.acknowledge(B, 2..5, Renew), Err(AcknowledgeError::NotHeld(2)));
+    leader.acknowledge(A, 2..10, Renew).unwrap();
+    leader.acknowledge(A, 2..10, Accept).unwrap();
     assert_eq!(
         (leader.start_offset(), leader.records.counts.accepted, leader.records.counts.removed),
         (10, 8, 2)

@@ -388,7 +388,7 @@ impl SharePartition {
     /// Restarts the locks of an acquisition just before it is sent. Returns false if the holder has lost any of them.
     pub fn deliver(&mut self, now_ms: i64, holder: Holder, acquired: &[Acquired]) -> bool {
         let renewals = acquired.iter().map(|range| (range.offsets.clone(), AcknowledgeType::Renew));
-        self.acknowledge(now_ms, holder, &Acknowledgements(renewals.collect()), 0).is_ok()
+        self.acknowledge(now_ms, holder, &Acknowledgements(renewals.collect())).is_ok()
     }
 
     /// Undoes an acquisition that was never sent, so it does not count as a delivery.
@@ -404,16 +404,15 @@ impl SharePartition {
     /// Applies all acknowledgements, or none.
     ///
     /// # Errors
-    /// If `holder` does not hold one of the records, unless it lies below `log_start`.
+    /// If `holder` does not hold one of the records.
     pub fn acknowledge(
         &mut self,
         now_ms: i64,
         holder: Holder,
         acknowledgements: &Acknowledgements,
-        log_start: i64,
     ) -> Result<(), AcknowledgeError> {
         for (offsets, _) in &acknowledgements.0 {
-            let mut offset = offsets.start.max(log_start);
+            let mut offset = offsets.start;
             while offset < offsets.end {
                 let run = self.run_at(offset).filter(|run| run.belongs_to(holder));
                 offset = run.ok_or(AcknowledgeError::NotHeld(offset))?.end;
