@@ -322,17 +322,20 @@ with headwater.ShareConsumer({work.address!r}, {work.name!r}, group={work.name!r
 
 
 @pytest.mark.long
-def test_a_stalled_broker_costs_a_waiting_worker_no_delivery(tmp_path):
+@pytest.mark.parametrize("is_busy", [False, True], ids=["idle", "busy"])
+def test_a_stalled_broker_costs_a_waiting_worker_no_delivery(tmp_path, is_busy):
     settings = (f"{name}={value}" for name, value in SETTINGS.items())
     with Server(tmp_path / "data", *settings) as server, ExitStack() as stack:
         work = Work(server.bootstrap, "stalled", stack)
-        work.configure({"share.record.lock.duration.ms": 3000})
+        # The back-off keeps the first record away after its lock has expired.
+        work.configure({"share.record.lock.duration.ms": 4000, BACKOFF: 60_000})
         work.add("first")
         queue = work.worker()
-        assert queue.accept(take(queue))
+        first = take(queue)
+        assert is_busy or queue.accept(first)
         work.add("second")
         server.pause()
-        threading.Timer(3.5, server.resume).start()
+        threading.Timer(5, server.resume).start()
         records = take(queue)
         assert deliveries(records) == [(1, 1)]
         assert queue.accept(records)

@@ -330,6 +330,7 @@ impl Session {
         let is_alone = response.retries.as_ref().is_some_and(|retries| retries.is_alone);
         let mut reader = Reader::new(&shared.config);
         let (mut records, mut has_acquired, mut has_failed) = (Vec::new(), false, false);
+        let mut late = Due::new();
         for topic in &response.responses {
             for data in &topic.partitions {
                 let id = (topic.topic_id, data.partition_index);
@@ -346,6 +347,9 @@ impl Session {
                     let count = if let Content::Record(.., count) = content { Some(count) } else { None };
                     let lock = self.hold((id, offset), last_offset, count, is_alone, place, lease);
                     if let Content::Record(header, encoded, delivery_count) = content {
+                        if lock.has_expired() {
+                            late.entry(id).or_default().push((offset, last_offset, RENEW));
+                        }
                         let (source, lock) = (source.clone(), RecordLock(lock));
                         records.push(ShareRecord {
                             source,
@@ -363,8 +367,8 @@ impl Session {
                 }
             }
         }
-        if records.first().is_some_and(|record| record.lock.0.has_expired()) {
-            Box::pin(self.confirm_late_records(&mut records)).await;
+        if !late.is_empty() {
+            Box::pin(self.confirm_late_records(late, &mut records)).await;
         }
         shared.state.lock().ready.extend(records);
         if let Some(error) = reader.error {
@@ -379,12 +383,11 @@ impl Session {
 
     /// Renews the locks of records that have arrived after their lease, and skips the records whose locks are lost.
     /// The locks can still be valid, because a stalled broker acquires the records long after the request was sent.
-    async fn confirm_late_records(&mut self, records: &mut Vec<ShareRecord>) {
-        let now = self.now();
-        for held in self.held.values_mut() {
-            held.renew_at = now;
+    /// They get their own request, because an older lock that has expired would make it fail.
+    async fn confirm_late_records(&mut self, renewals: Due, records: &mut Vec<ShareRecord>) {
+        if let Err(error) = self.acknowledge(renewals).await {
+            self.end(&error);
         }
-        self.acknowledge_due().await;
         if records.iter().all(|record| record.lock.is_held()) {
             return;
         }
