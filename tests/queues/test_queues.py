@@ -355,6 +355,23 @@ def test_a_failed_deserializer_costs_only_its_own_record_a_delivery(work):
     work.until_finished()
 
 
+def test_records_that_no_poll_takes_go_to_another_worker(work, request):
+    work.add("1", "x", "3")
+    queue = work.worker(value_deserializer=int)
+    held = take(queue)
+    with pytest.raises(ValueError, match="invalid literal"):
+        queue.poll(max_records=2)
+    records = take(work.worker(), 2)
+    if request.node.callspec.params["address"] == "kafka":
+        assert deliveries(records) == [(1, 2), (2, 2)]
+        with pytest.warns(RuntimeWarning, match="waited 30 s for a poll, which uses up a delivery"):
+            queue.poll(timeout=0)
+    else:
+        assert deliveries(records) == [(1, 2), (2, 1)]
+        assert not queue.poll(timeout=0)
+    assert queue.accept(held)
+
+
 def test_a_new_queue_backs_off_and_keeps_what_it_gives_up(work):
     work.add("a")
     group = f"{work.name}-new"

@@ -20,8 +20,8 @@ class ShareConsumer(Client):
     """[`headwater.ShareConsumer`][headwater.ShareConsumer] for asyncio. Read it with `async for` or `poll`.
 
     Several tasks can each run their own loop, and each record goes to one of them. A task that is cancelled in its loop
-    releases its record. The records of a cancelled `poll` go to the next one, and an acknowledgement that has started
-    is still sent.
+    releases its record. The records of a cancelled `poll` go to the next one, or back to the group. An acknowledgement
+    that has started is still sent.
     """
 
     def __init__(

@@ -46,7 +46,7 @@ pub(super) async fn run(
         }
     };
     // Dropped after the requests, which first give back the records that they have not sent.
-    let _share_sessions = server.shares.sessions.guard(context);
+    let _share_sessions = server.shares.sessions.guard(context, &client_stop);
     let requests = Mutex::new(Requests::new(server.clone(), context.clone()));
     let handlers = poll_fn(|task| match requests.lock().poll_handlers(task) {
         Ok(()) => Poll::Pending,

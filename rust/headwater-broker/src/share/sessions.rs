@@ -11,12 +11,13 @@ use std::time::Duration;
 
 use headwater_controller::MetadataImage;
 use headwater_coordinator::Name;
-use headwater_coordinator::share::{AcknowledgeType, Acknowledgements, Holder, Rules};
+use headwater_coordinator::share::{AcknowledgeType, Acknowledgements, Holder, Rules, SharePartition};
 use headwater_env::sync::Mutex;
 use headwater_protocol::ErrorCode;
 use headwater_record::crc32c;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use super::{Failure, PartitionId, Queue, over_budget};
 use crate::budgets::{Budget, Lease};
@@ -78,14 +79,25 @@ struct State {
 }
 
 /// Closes the sessions of a connection when it is dropped.
-pub(crate) struct ConnectionGuard<'a>(&'a Sessions, &'a ConnectionContext);
+pub(crate) struct ConnectionGuard<'a> {
+    sessions: &'a Sessions,
+    connection: &'a ConnectionContext,
+    /// Cancelled if the broker disconnects its clients, because it stops or is cut off. No member has failed then.
+    client_stop: &'a CancellationToken,
+}
 
 impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
-        let ConnectionGuard(sessions, connection) = self;
+        let ConnectionGuard { sessions, connection, client_stop } = self;
         let own: Vec<_> =
             sessions.open.lock().values().filter(|session| session.belongs_to(connection)).cloned().collect();
-        own.iter().for_each(|session| sessions.close(session));
+        for session in own {
+            if client_stop.is_cancelled() {
+                sessions.close_with(&session, |records, _| records.detach_all(session.holder));
+            } else {
+                sessions.close(&session);
+            }
+        }
     }
 }
 
@@ -97,8 +109,12 @@ impl Sessions {
     }
 
     /// Ties the sessions that a connection opens to the returned value.
-    pub(crate) fn guard<'a>(&'a self, connection: &'a ConnectionContext) -> ConnectionGuard<'a> {
-        ConnectionGuard(self, connection)
+    pub(crate) fn guard<'a>(
+        &'a self,
+        connection: &'a ConnectionContext,
+        client_stop: &'a CancellationToken,
+    ) -> ConnectionGuard<'a> {
+        ConnectionGuard { sessions: self, connection, client_stop }
     }
 
     /// Checks the epoch of a request, and returns its session. A fetch of that session stops waiting.
@@ -219,6 +235,11 @@ impl Sessions {
 
     /// Closes a session, and releases the records that it holds.
     pub(crate) fn close(&self, session: &Session) {
+        self.close_with(session, |records, now_ms| records.release_all(now_ms, session.holder));
+    }
+
+    /// Closes a session, and calls `end_locks` for each queue in which it may hold records.
+    fn close_with(&self, session: &Session, end_locks: impl Fn(&mut SharePartition, i64)) {
         if session.is_closed.swap(true, Ordering::SeqCst) {
             return;
         }
@@ -232,7 +253,7 @@ impl Sessions {
         let mut state = session.state.lock();
         state.stop_waiting();
         for queue in std::mem::take(&mut state.queues).into_values() {
-            queue.free(|records, now_ms| records.release_all(now_ms, session.holder));
+            queue.free(&end_locks);
             queue.flush();
         }
     }

@@ -136,8 +136,7 @@ impl Writer<'_> {
                 continue;
             };
             // After the copy, so that everything in it was read from the log of this epoch.
-            // A broker that stops closes all sessions. Their locks must stay stored for the next leader.
-            (queue.is_led() && !shares.context.tasks.stop.is_cancelled()).then_some(())?;
+            queue.is_led().then_some(())?;
             let GivenUp { dead_letters, dropped, removed, last_at_ms } = progress.given_up;
             if last_at_ms != logged_ms && env.now() >= log_at {
                 (logged_ms, log_at) = (last_at_ms, env.now() + IDLE);

@@ -28,6 +28,8 @@ pub struct ShareRecord {
     /// Acknowledges the record.
     pub lock: RecordLock,
     pub(super) acquired_at: Instant,
+    /// Whether its broker takes it back without counting the delivery.
+    pub(super) can_withdraw: bool,
 }
 
 impl ShareRecord {

@@ -17,6 +17,8 @@ use crate::error::ClientError;
 pub(super) const GAP: i8 = 0;
 pub(super) const RELEASE: i8 = Acknowledgement::Release as i8;
 pub(super) const RENEW: i8 = 4;
+/// A release that does not use up a delivery. Only Headwater has this type.
+pub(super) const WITHDRAW: i8 = 92;
 /// How often a lock tries to reach its leader.
 const MOVE_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -59,6 +61,9 @@ impl Held {
     /// Returns the acknowledge type to send now, if any.
     pub(super) fn due(&mut self, now: Instant) -> Option<i8> {
         let decision = self.lock.decision.get().copied();
+        if decision == Some(WITHDRAW) && self.place == Place::Fixed {
+            return Some(RELEASE);
+        }
         if let (Some(RELEASE), Release::After(delay)) = (decision, self.release)
             && !self.lock.has_expired()
         {

@@ -42,8 +42,12 @@ impl Tasks {
         Task { tasks: Arc::clone(self), is_alone }
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.running.load(Ordering::SeqCst)
+    }
+
     pub(super) fn is_busy(&self) -> bool {
-        self.running.load(Ordering::SeqCst) > 0
+        self.count() > 0
     }
 }
 

@@ -7,6 +7,7 @@ use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use tokio::sync::Notify;
 
+use super::held::WITHDRAW;
 use crate::error::ClientError;
 
 /// What a member decides about a record. The discriminant is Kafka's acknowledge type.
@@ -50,6 +51,12 @@ impl LockState {
         }
     }
 
+    fn decide(&self, kind: i8) {
+        if self.decision.set(kind).is_ok() {
+            self.wake_session.lock().notify_one();
+        }
+    }
+
     pub(super) fn has_expired(&self) -> bool {
         self.env.uptime_ms() >= self.expires_at_ms.load(Ordering::Relaxed)
     }
@@ -67,10 +74,13 @@ impl LockState {
 impl RecordLock {
     /// Sends an acknowledgement in the background. Returns false if the record already has a different one.
     pub fn acknowledge(&self, acknowledgement: Acknowledgement) -> bool {
-        if self.0.decision.set(acknowledgement as i8).is_ok() {
-            self.0.wake_session.lock().notify_one();
-        }
+        self.0.decide(acknowledgement as i8);
         self.allows(acknowledgement)
+    }
+
+    /// Gives back a record that the application never got.
+    pub(super) fn withdraw(&self) {
+        self.0.decide(WITHDRAW);
     }
 
     /// Returns whether the record has no acknowledgement yet, or this one.

@@ -10,6 +10,8 @@
 //!
 //! Nothing is fetched ahead. A surplus record would wait while other members are idle, and releasing it would use up
 //! one of its deliveries. For the same reason the brokers are asked in turn: parallel fetches could all succeed.
+//!
+//! A surplus still arises if a poll is cancelled, or has moved on from a slow broker. Such records are withdrawn.
 
 mod acquired;
 mod held;
@@ -37,6 +39,7 @@ pub use lock::{Acknowledgement, RecordLock};
 use rotation::Rotation;
 use setup::Setup;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::client::Client;
@@ -44,6 +47,11 @@ use crate::config::{ClientConfig, ShareConsumerConfig};
 use crate::error::ClientError;
 use crate::metadata::Scope;
 use crate::net::Bootstrap;
+
+/// How long a surplus record is kept for the next poll. Short polls of a slow broker only get records in this way.
+const SURPLUS_WAIT_MAX: Duration = Duration::from_secs(30);
+/// The same while the application works on another record, if giving it back does not use up a delivery.
+const SURPLUS_WAIT_MIN: Duration = Duration::from_secs(1);
 
 /// A topic id and a partition number.
 type PartitionId = (Uuid, i32);
@@ -170,7 +178,7 @@ impl ShareConsumer {
     }
 
     /// Acquires up to `records_max` records. Returns none if there are none within `timeout`, which is extended to ask
-    /// each broker once. If the call is cancelled, the next poll gets its records.
+    /// each broker once. If the call is cancelled, its records go to the next poll, or back to the group.
     ///
     /// A record whose last delivery follows a crash is alone: no poll returns another one until it is acknowledged.
     #[boxed]
@@ -220,6 +228,30 @@ impl Shared {
         let ready = std::iter::from_fn(|| state.ready.pop_front());
         let records: Vec<_> = ready.filter(|record| record.lock.is_held()).take(records_max).collect();
         state.error.take_if(|_| records.is_empty()).map_or(Ok(records), Err)
+    }
+
+    /// Gives back the records that have waited too long for a poll. Returns when to call this again.
+    fn withdraw_surplus(&self) -> Option<Instant> {
+        let now = self.client.env().now();
+        let State { ready, warnings, .. } = &mut *self.state.lock();
+        let is_polling = self.demand.load(Ordering::Relaxed) > 0;
+        let is_working = self.tasks.count() > ready.len();
+        let is_due = |record: &mut ShareRecord| {
+            let wait = if is_working && record.can_withdraw { SURPLUS_WAIT_MIN } else { SURPLUS_WAIT_MAX };
+            !is_polling && now >= record.acquired_at + wait
+        };
+        while let Some(record) = ready.pop_front_if(is_due) {
+            if !record.can_withdraw && record.lock.is_held() {
+                let (group, seconds) = (&self.config.group_id, SURPLUS_WAIT_MAX.as_secs());
+                let warning = format!(
+                    "released records of group `{group}` that waited {seconds} s for a poll, which uses up a delivery"
+                );
+                let hint = "this happens after a cancelled poll, or if a broker is slow";
+                warnings.insert(warning.with_hint(hint));
+            }
+            record.lock.withdraw();
+        }
+        (!ready.is_empty()).then(|| now + SURPLUS_WAIT_MIN)
     }
 
     /// Passes an error to the next poll, unless a retry can solve it. The tasks keep trying in both cases.

@@ -38,8 +38,6 @@ const RENEWALS_PER_LOCK: u32 = 3;
 const LOCK_DURATION_MIN: Duration = Duration::from_millis(100);
 /// The longest wait of a fetch while records are held, because their acknowledgements queue behind it.
 const WAIT_WITH_LOCKS_MAX: Duration = Duration::from_millis(50);
-/// How long the records of a cancelled poll are kept for the next one.
-const UNCLAIMED_MAX: Duration = Duration::from_secs(30);
 
 /// The times of a lock that a request acquires or renews. They count from when the request was sent, because the
 /// response may be read much later, for example by a process that was suspended.
@@ -147,9 +145,10 @@ impl Session {
     ) {
         let (shared, decided) = (Arc::clone(&self.shared), Arc::clone(&self.decided));
         loop {
+            let surplus_due_at = shared.withdraw_surplus();
             self.acknowledge_due().await;
             let connection = self.connection.clone();
-            let due_at = self.held.values().map(Held::due_at).min();
+            let due_at = self.held.values().map(Held::due_at).chain(surplus_due_at).min();
             tokio::select! {
                 biased;
                 () = shared.leaving.cancelled() => break,
@@ -170,10 +169,7 @@ impl Session {
                     fetch.done.send(found).ok();
                 }
                 () = decided.notified() => {}
-                () = sleep_until_some(due_at) => {
-                    let now = self.now();
-                    shared.state.lock().ready.retain(|record| now < record.acquired_at + UNCLAIMED_MAX);
-                }
+                () = sleep_until_some(due_at) => {}
                 Some(partitions) = announcements.recv() => {
                     if let Err(error) = self.fetch_nothing(&partitions).await {
                         self.end(&error);
@@ -181,6 +177,7 @@ impl Session {
                 }
             }
         }
+        shared.state.lock().ready.drain(..).for_each(|record| record.lock.withdraw());
         // Closing the session would not release the records of partitions that have left it.
         for held in self.held.values_mut() {
             held.release = Release::AtOnce;
@@ -308,14 +305,17 @@ impl Session {
         let response = self.send(request, wait).await?;
         ClientError::check_with(response.error_code, response.error_message.as_deref(), || self.subject())?;
         self.set_lock_duration(response.acquisition_lock_timeout_ms);
-        {
-            let (mut state, retries) = (self.shared.state.lock(), response.retries.as_ref());
-            let warning = state.setup.update(&self.shared.config.group_id, retries);
-            state.warnings.extend(warning);
-            state.needs_idle_consumer =
-                retries.is_some_and(|retries| retries.needs_idle_consumer).then_some(self.node);
-        }
+        self.update_retries(&response);
         Ok(self.receive(&fetch.partitions, &response, self.lease(sent_at)).await)
+    }
+
+    /// Keeps what a response says about the retries of the group.
+    fn update_retries(&self, response: &ShareFetchResponse) {
+        let (mut state, retries) = (self.shared.state.lock(), response.retries.as_ref());
+        let warning = state.setup.update(&self.shared.config.group_id, retries);
+        state.warnings.extend(warning);
+        state.needs_idle_consumer =
+            retries.is_some_and(|retries| retries.needs_idle_consumer).then_some(self.node);
     }
 
     /// Keeps the locks of a response, and passes its records to the polls.
@@ -359,6 +359,7 @@ impl Session {
                             encoded,
                             lock,
                             acquired_at,
+                            can_withdraw: place != Place::Fixed,
                         });
                     } else {
                         lock.decision
@@ -388,10 +389,11 @@ impl Session {
         if let Err(error) = self.acknowledge(renewals).await {
             self.end(&error);
         }
-        if records.iter().all(|record| record.lock.is_held()) {
+        let arrived = records.len();
+        records.retain(|record| record.lock.is_held());
+        if records.len() == arrived {
             return;
         }
-        records.retain(|record| record.lock.is_held());
         let group = &self.shared.config.group_id;
         let warning = format!(
             "records of share group `{group}` arrived after their locks had expired, so this delivery is skipped"

@@ -20,6 +20,8 @@ pub enum AcknowledgeType {
     Reject = 3,
     /// The member needs more time (KIP-1222).
     Renew = 4,
+    /// The application never got it, so the delivery does not count. Only Headwater has this type.
+    Withdraw = 92,
 }
 
 /// Why none of the acknowledgements for a partition was applied.
@@ -64,8 +66,9 @@ impl Acknowledgements {
         }
         let mut start = first;
         for equal in types.chunk_by(|a, b| a == b) {
-            let known =
-                [Gap, Accept, Release, Reject, Renew].into_iter().find(|kind| *kind as i8 == equal[0]);
+            let known = [Gap, Accept, Release, Reject, Renew, Withdraw]
+                .into_iter()
+                .find(|kind| *kind as i8 == equal[0]);
             let Some(kind) = known else { return invalid("unknown type") };
             let end = start + if types.len() == 1 { count } else { equal.len() as i64 };
             match self.0.last_mut() {

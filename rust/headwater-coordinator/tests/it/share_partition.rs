@@ -212,6 +212,22 @@ fn an_acquisition_that_is_not_sent_costs_no_delivery() {
 }
 
 #[test]
+fn a_session_that_the_broker_ends_costs_no_delivery() {
+    let (mut leader, first) = (Leader::new(&[2, 3]), Holder { session: 2, member: Some(7) });
+    leader.fetch(exactly(first, 2));
+    leader.fetch(exactly(A, 3));
+    let stored = leader.records.progress();
+    leader.records.detach_all(first);
+    leader.records.detach_all(A);
+    assert_eq!(leader.records.progress(), stored);
+    assert_eq!(leader.fetch(exactly(B, 5)), [(2..5, 1)]);
+    let (next, kept) = (Holder { session: 3, ..first }, [Acquired { offsets: 0..1, delivery_count: 1 }]);
+    assert!(leader.records.deliver(700, next, &kept));
+    leader.advance(1000);
+    assert_eq!(leader.fetch(exactly(B, 1)), [(1..2, 1)]);
+}
+
+#[test]
 fn malformed_acknowledgements_are_rejected() {
     let cases: [(i64, i64, &[i8]); 7] = [
         (4, 9, &[1]),

@@ -364,6 +364,81 @@ fn the_task_of_a_worker_that_dies_with_its_leader_returns() {
 }
 
 #[test]
+fn a_task_survives_the_loss_of_the_quorum() {
+    run(|mut it| {
+        Box::pin(async move {
+            it.add(0..1).await;
+            let worker = it.worker();
+            let record = take(&worker).await;
+            // The leader stays, and disconnects its clients because it is cut off.
+            let others = [1, 2].map(|step| (it.cluster.leader(0).unwrap() + step) % 3);
+            for index in others {
+                it.cluster.kill(index).await;
+            }
+            sleep(15 * SECOND).await;
+            it.cluster.start(&others).await;
+            sleep(60 * SECOND).await;
+            finish(&record, Accept).await;
+            assert_eq!(it.finished().await, [0; 3]);
+        })
+    });
+}
+
+#[test]
+fn the_surplus_record_of_a_stalled_broker_goes_to_an_idle_worker() {
+    run(|it| {
+        Box::pin(async move {
+            let busy = it.worker();
+            assert!(busy.poll(1, 5 * SECOND).await.unwrap().is_empty());
+            it.add(0..3).await;
+            // The poll asks all brokers, because none responds in time.
+            it.cluster.machines.iter().for_each(|machine| machine.env.pause());
+            let (_held, ()) = tokio::join!(take(&busy), async {
+                sleep(3 * SECOND).await;
+                it.cluster.machines.iter().for_each(|machine| machine.env.resume());
+            });
+            let (idle, mut others) = (it.worker(), Vec::new());
+            for _ in 0..2 {
+                others.extend(idle.poll(1, 5 * SECOND).await.unwrap());
+            }
+            assert_eq!(Vec::from_iter(others.iter().map(|record| record.delivery_count)), [1, 1]);
+        })
+    });
+}
+
+#[test]
+fn rare_polls_that_are_shorter_than_a_round_trip_still_get_records() {
+    run(|it| {
+        Box::pin(async move {
+            it.add(0..1).await;
+            for Machine { env, .. } in &it.cluster.machines {
+                env.network().set_delay(env.ip(), SECOND / 10);
+            }
+            let worker = it.worker();
+            while timeout(SECOND / 20, take(&worker)).await.is_err() {
+                sleep(5 * SECOND).await;
+            }
+        })
+    });
+}
+
+#[test]
+fn closing_costs_no_delivery_of_a_record_that_no_poll_has_returned() {
+    run(|it| {
+        Box::pin(async move {
+            let closing = it.worker_with(&[("group.id", GROUP), ("fetch.max.wait.ms", "24000")]);
+            // The fetch of this poll continues to wait at the first node.
+            assert!(timeout(5 * SECOND, take(&closing)).await.is_err());
+            let (closed, ()) = tokio::join!(closing.close(LONG), it.add(0..3));
+            closed.unwrap();
+            let worker = it.worker();
+            let records = [take(&worker).await, take(&worker).await, take(&worker).await];
+            assert_eq!(records.map(|record| record.delivery_count), [1; 3]);
+        })
+    });
+}
+
+#[test]
 fn a_purge_ends_the_lag_and_is_counted() {
     run(|it| {
         Box::pin(async move {

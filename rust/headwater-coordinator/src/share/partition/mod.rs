@@ -110,7 +110,7 @@ enum State {
         holder: Holder,
         until_ms: i64,
     },
-    /// Locked by an earlier leader, and not renewed here yet.
+    /// Locked by an earlier leader, or in a session that the broker has ended, and not renewed since.
     Inherited {
         member: u32,
         until_ms: i64,
@@ -433,6 +433,7 @@ impl SharePartition {
                         self.archive(now_ms, run, Cause::Rejected);
                     }
                     AcknowledgeType::Renew => self.put(Run { state: self.lock_of(holder, now_ms), ..run }),
+                    AcknowledgeType::Withdraw => self.put(Run { state: State::Available, ..run }),
                 }
                 self.version += u64::from(*kind != AcknowledgeType::Renew);
             }
@@ -445,6 +446,18 @@ impl SharePartition {
         for run in self.take(0..i64::MAX, &|run| run.is_held_by(holder)) {
             self.counts.released += run.count() as u64;
             self.fail(now_ms, Run { has_crashed: true, ..run });
+        }
+    }
+
+    /// Treats the locks of a session that the broker has ended as a new leader would: their deliveries do not count as
+    /// failed, and a member that keeps its locks can renew them in its next session.
+    pub fn detach_all(&mut self, holder: Holder) {
+        for run in self.take(0..i64::MAX, &|run| run.is_held_by(holder)) {
+            let state = match (holder.member, run.deadline()) {
+                (Some(member), Some(until_ms)) => State::Inherited { member, until_ms },
+                _ => State::Available,
+            };
+            self.put(Run { state, ..run });
         }
     }
 
@@ -475,7 +488,7 @@ impl SharePartition {
                 self.counts.expired += run.count() as u64;
                 self.fail(now_ms, Run { has_crashed: true, ..run });
             } else {
-                // An inherited lock costs no delivery: the earlier leader may never have sent the record.
+                // An inherited lock costs no delivery: the member may never have got the record.
                 self.put(Run { state: State::Available, ..run });
                 self.version += 1;
             }
