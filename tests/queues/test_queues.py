@@ -356,20 +356,25 @@ def test_a_failed_deserializer_costs_only_its_own_record_a_delivery(work):
 
 
 def test_records_that_no_poll_takes_go_to_another_worker(work, request):
-    work.add("1", "x", "3")
+    work.add("x", "2")
     queue = work.worker(value_deserializer=int)
-    held = take(queue)
     with pytest.raises(ValueError, match="invalid literal"):
         queue.poll(max_records=2)
     records = take(work.worker(), 2)
     if request.node.callspec.params["address"] == "kafka":
-        assert deliveries(records) == [(1, 2), (2, 2)]
+        assert deliveries(records) == [(0, 2), (1, 2)]
         with pytest.warns(RuntimeWarning, match="waited 30 s for a poll, which uses up a delivery"):
             queue.poll(timeout=0)
     else:
-        assert deliveries(records) == [(1, 2), (2, 1)]
+        assert deliveries(records) == [(0, 2), (1, 1)]
         assert not queue.poll(timeout=0)
-    assert queue.accept(held)
+
+
+def test_a_deserializer_that_ends_the_program_costs_its_record_a_delivery(work):
+    work.add("a")
+    with pytest.raises(SystemExit), work.worker(value_deserializer=sys.exit) as queue:
+        queue.poll()
+    assert deliveries(take(work.worker())) == [(0, 2)]
 
 
 def test_a_new_queue_backs_off_and_keeps_what_it_gives_up(work):

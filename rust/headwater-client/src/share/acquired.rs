@@ -27,6 +27,7 @@ pub struct ShareRecord {
     pub encoded: Bytes,
     /// Acknowledges the record.
     pub lock: RecordLock,
+    pub(super) requested_at: Instant,
     pub(super) acquired_at: Instant,
     /// Whether its broker takes it back without counting the delivery.
     pub(super) can_withdraw: bool,

@@ -42,12 +42,8 @@ impl Tasks {
         Task { tasks: Arc::clone(self), is_alone }
     }
 
-    pub(super) fn count(&self) -> usize {
-        self.running.load(Ordering::SeqCst)
-    }
-
     pub(super) fn is_busy(&self) -> bool {
-        self.count() > 0
+        self.running.load(Ordering::SeqCst) > 0
     }
 }
 

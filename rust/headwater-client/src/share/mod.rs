@@ -50,7 +50,7 @@ use crate::net::Bootstrap;
 
 /// How long a surplus record is kept for the next poll. Short polls of a slow broker only get records in this way.
 const SURPLUS_WAIT_MAX: Duration = Duration::from_secs(30);
-/// The same while the application works on another record, if giving it back does not use up a delivery.
+/// The same if its poll has returned other records instead, and giving it back does not use up a delivery.
 const SURPLUS_WAIT_MIN: Duration = Duration::from_secs(1);
 
 /// A topic id and a partition number.
@@ -87,6 +87,8 @@ struct State {
     assignment: BTreeSet<PartitionId>,
     /// Acquired records that no poll has returned yet.
     ready: VecDeque<ShareRecord>,
+    /// When a poll has last returned records.
+    returned_at: Option<Instant>,
     /// The error for the next poll.
     error: Option<ClientError>,
     warnings: BTreeSet<Explanation>,
@@ -227,17 +229,20 @@ impl Shared {
         let mut state = self.state.lock();
         let ready = std::iter::from_fn(|| state.ready.pop_front());
         let records: Vec<_> = ready.filter(|record| record.lock.is_held()).take(records_max).collect();
+        if !records.is_empty() {
+            state.returned_at = Some(self.client.env().now());
+        }
         state.error.take_if(|_| records.is_empty()).map_or(Ok(records), Err)
     }
 
     /// Gives back the records that have waited too long for a poll. Returns when to call this again.
     fn withdraw_surplus(&self) -> Option<Instant> {
         let now = self.client.env().now();
-        let State { ready, warnings, .. } = &mut *self.state.lock();
+        let State { ready, returned_at, warnings, .. } = &mut *self.state.lock();
         let is_polling = self.demand.load(Ordering::Relaxed) > 0;
-        let is_working = self.tasks.count() > ready.len();
         let is_due = |record: &mut ShareRecord| {
-            let wait = if is_working && record.can_withdraw { SURPLUS_WAIT_MIN } else { SURPLUS_WAIT_MAX };
+            let is_replaced = *returned_at > Some(record.requested_at);
+            let wait = if is_replaced && record.can_withdraw { SURPLUS_WAIT_MIN } else { SURPLUS_WAIT_MAX };
             !is_polling && now >= record.acquired_at + wait
         };
         while let Some(record) = ready.pop_front_if(is_due) {

@@ -306,7 +306,7 @@ impl Session {
         ClientError::check_with(response.error_code, response.error_message.as_deref(), || self.subject())?;
         self.set_lock_duration(response.acquisition_lock_timeout_ms);
         self.update_retries(&response);
-        Ok(self.receive(&fetch.partitions, &response, self.lease(sent_at)).await)
+        Ok(self.receive(&fetch.partitions, &response, sent_at).await)
     }
 
     /// Keeps what a response says about the retries of the group.
@@ -323,9 +323,9 @@ impl Session {
         &mut self,
         partitions: &Partitions,
         response: &ShareFetchResponse,
-        lease: Lease,
+        sent_at: SentAt,
     ) -> Found {
-        let (shared, acquired_at) = (Arc::clone(&self.shared), self.now());
+        let (shared, acquired_at, lease) = (Arc::clone(&self.shared), self.now(), self.lease(sent_at));
         let place = if response.retries.is_some() { Place::Movable } else { Place::Fixed };
         let is_alone = response.retries.as_ref().is_some_and(|retries| retries.is_alone);
         let mut reader = Reader::new(&shared.config);
@@ -358,6 +358,7 @@ impl Session {
                             header,
                             encoded,
                             lock,
+                            requested_at: sent_at.instant,
                             acquired_at,
                             can_withdraw: place != Place::Fixed,
                         });

@@ -12,7 +12,7 @@ use headwater_client::{
 };
 use headwater_error::Explain;
 use headwater_macros::from_stub;
-use pyo3::exceptions::{PyException, PyRuntimeWarning};
+use pyo3::exceptions::{PyKeyboardInterrupt, PyRuntimeWarning};
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyTuple};
 use pyo3::{PyTraverseError, PyVisit};
@@ -253,7 +253,8 @@ impl ShareConsumer {
             match Record::of_share_group(py, next, &self.deserializers) {
                 Ok(record) => records.push(record),
                 Err(error) => {
-                    if error.is_instance_of::<PyException>(py) {
+                    // Ctrl-C is no fault of the record. Anything else is, even if it ends the program.
+                    if !error.is_instance_of::<PyKeyboardInterrupt>(py) {
                         acquired.remove(records.len());
                     }
                     self.inner.put_back(acquired);

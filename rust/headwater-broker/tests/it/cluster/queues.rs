@@ -410,11 +410,12 @@ fn the_surplus_record_of_a_stalled_broker_goes_to_an_idle_worker() {
 fn rare_polls_that_are_shorter_than_a_round_trip_still_get_records() {
     run(|it| {
         Box::pin(async move {
-            it.add(0..1).await;
+            it.add(0..2).await;
+            let worker = it.worker();
+            let _held = take(&worker).await;
             for Machine { env, .. } in &it.cluster.machines {
                 env.network().set_delay(env.ip(), SECOND / 10);
             }
-            let worker = it.worker();
             while timeout(SECOND / 20, take(&worker)).await.is_err() {
                 sleep(5 * SECOND).await;
             }
