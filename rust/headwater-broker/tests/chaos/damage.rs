@@ -89,7 +89,9 @@ pub(super) fn check_nothing_is_damaged(nodes: &Nodes) -> Result<(), Violation> {
                 log_start: log.log_start(),
                 ..OpenHints::default()
             };
-            let report = verify_partition(node.env.disk(), log.folder(), hints).unwrap();
+            // The simulated scanner can hold a file for a while, so the caller tries again.
+            let report = verify_partition(node.env.disk(), log.folder(), hints)
+                .map_err(|error| format!("cannot verify node {}: {error}", node.id))?;
             if !report.has_no_errors() || !log.damage().is_empty() {
                 return Err(format!("node {} is damaged: {:?} {:?}", node.id, report.findings, log.damage()));
             }

@@ -9,8 +9,9 @@ use super::{Invariant, NodeState, Nodes, Violation};
 
 /// The time over which packets are counted.
 const WINDOW_SECONDS: u64 = 3;
-/// Packets per node and second, including those of the waiting consumers.
-const RATE_MAX: u64 = 50;
+/// Packets per node and second, including those of the waiting consumers. The repeated logins of a secured run add
+/// about 16.
+const RATE_MAX: u64 = 70;
 
 pub(super) struct TheClusterComesToRest {
     env: SimEnv,
