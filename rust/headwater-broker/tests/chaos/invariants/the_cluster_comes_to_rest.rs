@@ -9,9 +9,10 @@ use super::{Invariant, NodeState, Nodes, Violation};
 
 /// The time over which packets are counted.
 const WINDOW_SECONDS: u64 = 3;
-/// Packets per node and second, including those of the waiting consumers. The repeated logins of a secured run add
-/// about 16.
-const RATE_MAX: u64 = 70;
+/// Packets per node and second, including those of the waiting consumers.
+const RATE_MAX: u64 = 50;
+/// The same in a secured run, whose repeated logins add about 16.
+const SECURED_RATE_MAX: u64 = 70;
 
 pub(super) struct TheClusterComesToRest {
     env: SimEnv,
@@ -34,7 +35,8 @@ impl Invariant for TheClusterComesToRest {
         let before = self.packets.values().nth_back(WINDOW_SECONDS as usize).unwrap_or(&0);
         let rate = (self.packets.values().last().unwrap() - before) / WINDOW_SECONDS / nodes.all.len() as u64;
         tracing::info!(rate, "packets per node and second");
-        if rate <= RATE_MAX {
+        let rate_max = if nodes.login.is_empty() { RATE_MAX } else { SECURED_RATE_MAX };
+        if rate <= rate_max {
             Ok(())
         } else {
             Err(format!("each node still sends {rate} packets per second"))
