@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from headwater import _progress
 from headwater._headwater import set_stop_check
+from headwater._warnings import for_caller
 
 if TYPE_CHECKING:
     import duckdb
@@ -38,7 +39,7 @@ class Interruption:
     def run(self, work: Callable[[], T], connection: duckdb.DuckDBPyConnection) -> T:
         """Returns the result of `work`. The exception of a signal handler is raised once `work` has ended."""
         outcome: Future[T] = Future()
-        arguments = self._complete, outcome, work
+        arguments = for_caller(self._complete), outcome, work
         try:
             threading.Thread(target=copy_context().run, args=arguments, name="headwater-sql", daemon=True).start()
             # Polars installs a signal handler that restarts system calls, so a wait without a timeout would not end.

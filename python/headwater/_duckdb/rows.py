@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable, Collection, Iterator
 from typing import Any
 
@@ -11,6 +10,7 @@ import pyarrow as pa
 from headwater._headwater import TableColumns
 from headwater._sources.source import Source
 from headwater._variants import converted, with_leaves
+from headwater._warnings import warn
 
 
 class Rows:
@@ -77,7 +77,7 @@ class Rows:
         except pa.ArrowInvalid:
             self._cut.add(field.name)
         message = f"in SQL, times with a zone have microseconds, so `{field.name}` loses its nanoseconds"
-        warnings.warn(message, RuntimeWarning, stacklevel=1)
+        warn(message)
         return column.cast(field.type, safe=False)
 
 

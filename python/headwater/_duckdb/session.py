@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shutil
 import tempfile
-import warnings
 import weakref
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -25,6 +24,7 @@ from headwater._sources.options import ReadOptions, TableOptions, accepts
 from headwater._sources.source import Source
 from headwater._topic import Topic
 from headwater._types import ClusterOrFiles
+from headwater._warnings import warn
 from headwater.errors import MisuseError, QueryError
 from headwater.lake._formats import open_existing
 
@@ -107,11 +107,9 @@ def _warn_of_json(result: duckdb.DuckDBPyRelation) -> None:
     """DuckDB's methods lose the type without a word, and we cannot wrap them."""
     names = [f"`{name}`" for name, kind in zip(result.columns, result.types, strict=True) if "JSON" in str(kind)]
     if names:
-        warnings.warn(
+        warn(
             f"`pl()`, `df()` and `to_arrow_table()` return the JSON in {', '.join(names)} as text with quotes, which "
-            "`send_arrow` would send as strings; to keep the values, pass it the result itself",
-            RuntimeWarning,
-            stacklevel=1,
+            "`send_arrow` would send as strings; to keep the values, pass it the result itself"
         )
 
 

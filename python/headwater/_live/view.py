@@ -14,6 +14,7 @@ from headwater._headwater import set_stop_check
 from headwater._live import status
 from headwater._live.outputs import Bundle, MarimoOutput, Output, open_output
 from headwater._runtime.waits import Stopped
+from headwater._warnings import for_caller
 from headwater.errors import ClosedError
 
 # How long `stop` waits for a refresh that has begun.
@@ -66,7 +67,7 @@ class BackgroundThread:
                 clean_up()
                 self.ended.set()
 
-        self._thread = threading.Thread(target=run, name="headwater-view", daemon=True)
+        self._thread = threading.Thread(target=for_caller(run), name="headwater-view", daemon=True)
         _running.add(self)
         self._thread.start()
 

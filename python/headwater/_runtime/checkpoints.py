@@ -5,11 +5,11 @@ A reader stores `Offsets`. It passes them to `resume`, passes the losses to `acc
 
 from __future__ import annotations
 
-import warnings
 from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
+from headwater import _warnings
 from headwater._headwater import Admin, Consumer, Loss, Plan, accept_losses
 from headwater._runtime.clients import Clients
 from headwater._types import Offsets, Position
@@ -105,7 +105,7 @@ def describe_expired_keys(topic: str) -> str:
 
 
 def warn_of_loss(message: str) -> None:
-    warnings.warn(message, DataLossWarning, stacklevel=1)
+    _warnings.warn(message, DataLossWarning)
 
 
 def accept(

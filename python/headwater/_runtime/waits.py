@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from headwater._headwater import set_stop_check
+from headwater._warnings import for_caller
 
 # A shorter wait is normal, and is not logged.
 SILENT_SECONDS_MAX = 2.0
@@ -177,7 +178,7 @@ def watched(name: str, action: Callable[[], T], log: logging.Logger) -> T:
             errors.append(error)
         ended.set()
 
-    threading.Thread(target=run, name=f"headwater-{name}", daemon=True).start()
+    threading.Thread(target=for_caller(run), name=f"headwater-{name}", daemon=True).start()
     try:
         waits.watch(ended)
     finally:

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 
 from headwater import _notebook
 from headwater._runtime.waits import Stopped, Waits
+from headwater._warnings import for_caller
 from headwater.errors import HeadwaterError
 
 BACKOFF_SECONDS_MIN = 0.2
@@ -78,7 +79,7 @@ class Worker(ABC):
 
     def start(self) -> None:
         atexit.register(self._stop_at_exit)
-        threading.Thread(target=self._run, name=f"headwater-{self.name}", daemon=True).start()
+        threading.Thread(target=for_caller(self._run), name=f"headwater-{self.name}", daemon=True).start()
         threading.Thread(target=self.waits.watch, args=[self.ended], daemon=True).start()
 
     def stop(self) -> None:

@@ -8,7 +8,6 @@ own.
 from __future__ import annotations
 
 import operator
-import warnings
 from collections.abc import Iterator
 from functools import partial
 from typing import Any
@@ -19,6 +18,7 @@ from headwater._headwater import TableColumns, TableRows
 from headwater._sources.names import RecordColumns, columns_with
 from headwater._sources.pushdown import ALL, Condition, where_of
 from headwater._sources.source import Source
+from headwater._warnings import warn
 
 pl = require("polars", "polars")
 
@@ -78,11 +78,7 @@ def _warn_of_lost_types(columns: TableColumns) -> None:
         lost["map"] = "1 has no maps, so it reads {} as lists of keys and values"
     for kind, problem in lost.items():
         if names := columns_with(columns, kind):
-            warnings.warn(
-                f"Polars {problem.format(names)}, and `send_arrow` would send the values in that form; {KEEP_RECORDS}",
-                RuntimeWarning,
-                stacklevel=1,
-            )
+            warn(f"Polars {problem.format(names)}, and `send_arrow` would send the values in that form; {KEEP_RECORDS}")
 
 
 def data_frame(source: Source) -> Any:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-import warnings
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -19,6 +18,7 @@ from headwater._sources.names import DECODED, TOMBSTONE, renamings
 from headwater._sources.options import ReadOptions, ScanOptions, accepts
 from headwater._sources.source import Source, TopicSource, converted, describe_sample
 from headwater._types import ClusterOrFiles, Offsets
+from headwater._warnings import warn
 from headwater.errors import HeadwaterError, MisuseError
 
 if TYPE_CHECKING:
@@ -317,11 +317,9 @@ def open_scan(topic: str, cluster: Any, options: ReadOptions) -> Scan:
 
 def _warn_of_similar_names(fields: TableColumns) -> None:
     if renamed := renamings(fields, fields.distinct()):
-        warnings.warn(
+        warn(
             "some fields differ only in case, so a query of your own DuckDB connection can read the wrong one; use "
-            f"`headwater.sql`, in which {', '.join(renamed[:2])}",
-            RuntimeWarning,
-            stacklevel=1,
+            f"`headwater.sql`, in which {', '.join(renamed[:2])}"
         )
 
 

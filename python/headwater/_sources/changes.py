@@ -7,7 +7,6 @@ the end, and so does the last value of each field that a later event leaves out.
 
 from __future__ import annotations
 
-import warnings
 from collections import Counter
 from collections.abc import Iterable
 from functools import reduce
@@ -30,6 +29,7 @@ from headwater._sources.names import (
     record_columns_of,
 )
 from headwater._sources.order import MOVES_CHECKED_MAX, ChangeTime, Move, Order, Truncation
+from headwater._warnings import warn
 from headwater.errors import CorruptRecordError
 
 # New rows are collected until they are as large as the state, but at least this large.
@@ -43,10 +43,6 @@ _ERROR, _RAW = VALUE_ERRORS
 _WRAPPED_KEY = r'^(?:\{"[^"]*":"?([^",]*)"?\}|"([^"]*)")$'
 # A smaller share of keys that seem to name a schema is more likely chance, as among hashes.
 _FRAMED_SHARE_MIN = 0.01
-
-
-def warn(message: str) -> None:
-    warnings.warn(message, RuntimeWarning, stacklevel=1)
 
 
 def mark_bad_records(rows: pa.RecordBatch, plan: Plan, hint: str | None) -> pa.RecordBatch:

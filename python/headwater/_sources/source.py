@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Self, TypeVar
@@ -23,6 +22,7 @@ from headwater._sources.names import (
 from headwater._sources.options import for_changes
 from headwater._sources.pushdown import ALL, Where
 from headwater._types import Offsets
+from headwater._warnings import warn
 
 # Also the default of `batch_size`.
 BATCH_ROWS_MAX = 65_536
@@ -342,4 +342,4 @@ def warn_of_missing_records(plan: Plan) -> None:
         return
     accept(plan.losses, "warn")
     for shortfall in plan.shortfalls:
-        warnings.warn(shortfall, RuntimeWarning, stacklevel=1)
+        warn(shortfall)

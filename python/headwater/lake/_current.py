@@ -17,9 +17,10 @@ import pyarrow.compute as pc
 
 from headwater._headwater import Plan, TableColumns, TableRows
 from headwater._runtime.waits import sleep
-from headwater._sources.changes import IS_DELETED, KEEP_BAD_ROWS, KEY, Changes, mark_bad_records, row_numbers, warn
+from headwater._sources.changes import IS_DELETED, KEEP_BAD_ROWS, KEY, Changes, mark_bad_records, row_numbers
 from headwater._sources.names import ACTION, IS_TOMBSTONE, SOURCE_TIME
 from headwater._sources.order import ChangeTime, Order, Truncation
+from headwater._warnings import warn
 from headwater.lake._files import Commit, read_listed
 from headwater.lake._table import DataFile, State, Table, TooManyChangesError
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+from headwater import _warnings
 from headwater._extras import require
 from headwater._headwater import (
     Inference,
@@ -160,7 +160,7 @@ class Feed:
         # An export that follows gets the records of open transactions later.
         if not is_following:
             for shortfall in plan.shortfalls:
-                warnings.warn(shortfall, RuntimeWarning, stacklevel=1)
+                _warnings.warn(shortfall)
         if stored and end is not None and any(stored.offsets.get(at, 0) > ends[at] for at in ends):
             log.warning("the table already has records after the end")
         if stored and not partition_by:

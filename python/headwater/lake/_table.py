@@ -11,7 +11,6 @@ from __future__ import annotations
 import json
 import logging
 import re
-import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
@@ -19,6 +18,7 @@ from datetime import date
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, ClassVar, Literal
 
+from headwater import _warnings
 from headwater._headwater import Inference, TableColumns, TableRows
 from headwater._sources.names import DECODED, RecordColumns, record_columns
 from headwater._types import Offsets
@@ -56,7 +56,7 @@ class ExportWarning(HeadwaterError, RuntimeWarning):
 
 
 def warn(message: str, **details: Any) -> None:
-    warnings.warn(ExportWarning(message, **details), stacklevel=1)
+    _warnings.warn(ExportWarning(message, **details))
 
 
 def listed(items: list[str]) -> str:

@@ -31,6 +31,7 @@ mod runtime;
 mod signals;
 mod tables;
 mod wait;
+mod warnings;
 
 use pyo3::prelude::*;
 

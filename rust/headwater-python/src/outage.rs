@@ -3,17 +3,16 @@
 //! A warning and not an exception: like Kafka's clients, ours keep retrying, since the broker may start and the topic
 //! may be created.
 
-use std::ffi::CString;
 use std::time::Duration;
 
 use headwater_client::{Client, ClientError};
 use headwater_env::sync::Mutex;
 use headwater_error::Explain;
 use headwater_protocol::ErrorCode;
-use pyo3::exceptions::PyRuntimeWarning;
 use pyo3::prelude::*;
 
 use crate::hints;
+use crate::warnings::warn;
 
 /// How long a call waits before each look at its cause.
 pub(crate) const EXPLAIN_AFTER: Duration = Duration::from_secs(3);
@@ -36,7 +35,7 @@ impl Outage {
         let cause = self.cause();
         let before = std::mem::replace(&mut *self.reported.lock(), cause.clone());
         match cause.filter(|cause| before.as_ref() != Some(cause)) {
-            Some(cause) if is_users_thread(py)? => warn(py, format!("still waiting: {cause}")),
+            Some(cause) if is_users_thread(py)? => warn(py, &format!("still waiting: {cause}")),
             _ => Ok(()),
         }
     }
@@ -58,9 +57,4 @@ impl Outage {
 pub(crate) fn is_users_thread(py: Python<'_>) -> PyResult<bool> {
     let name: String = py.import("threading")?.call_method0("current_thread")?.getattr("name")?.extract()?;
     Ok(!name.starts_with("headwater"))
-}
-
-/// Issues a `RuntimeWarning` at the caller's line.
-pub(crate) fn warn(py: Python<'_>, message: String) -> PyResult<()> {
-    PyErr::warn(py, &py.get_type::<PyRuntimeWarning>(), &CString::new(message)?, 1)
 }

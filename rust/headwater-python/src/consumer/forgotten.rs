@@ -15,8 +15,9 @@ use pyo3::prelude::*;
 
 use super::poll_warning::note;
 use crate::call::{Style, now};
-use crate::outage::{is_users_thread, warn};
+use crate::outage::is_users_thread;
 use crate::runtime::OwnerProcess;
+use crate::warnings::warn;
 
 /// How long a consumer must be without a poll to count as forgotten.
 const IDLE_MIN: Duration = Duration::from_secs(3);
@@ -125,7 +126,7 @@ impl Member {
                 continue;
             };
             if !has_partitions {
-                warn(py, self.blocked_by(py, &other)?)?;
+                warn(py, &self.blocked_by(py, &other)?)?;
             } else if !member.assignment.is_empty() {
                 // A lesson may poll two consumers in turn, so this is no warning.
                 let (name, seconds) = (other.name(py)?, other.duration.as_secs());

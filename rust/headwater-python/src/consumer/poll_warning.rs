@@ -13,7 +13,8 @@ use pyo3::prelude::*;
 
 use crate::call::Style;
 use crate::hints;
-use crate::outage::{is_users_thread, warn};
+use crate::outage::is_users_thread;
+use crate::warnings::warn;
 
 /// How long polls may return nothing before the warning about unreachable brokers.
 const UNREACHABLE_AFTER: Duration = Duration::from_millis(900);
@@ -117,7 +118,7 @@ impl PollWarning {
             }
         };
         self.state.lock().last = Some(reason);
-        warn(py, message)
+        warn(py, &message)
     }
 
     /// Explains once why a member of a group gets none of the records that its topics have.
@@ -166,7 +167,7 @@ impl PollWarning {
                     "no records yet: the new group {group:?} starts at the end, and skips {skipped} earlier records"
                 );
                 let hint = "call seek_to_beginning() to read them; a new group with auto_offset_reset=\"earliest\" starts with them, and with \"latest\" it waits without this warning";
-                warn(py, problem.with_hint(hint).to_lines())
+                warn(py, &problem.with_hint(hint).to_lines())
             }
             (0, read @ 1..) => note(
                 py,

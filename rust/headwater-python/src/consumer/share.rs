@@ -3,7 +3,6 @@
 //! Only `accept` accepts a record. Accepting it when the program asks for the next one would lose the work of a program
 //! that catches an exception, or passes records to other threads. `headwater/_share.py` has the loops.
 
-use std::ffi::CString;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -12,7 +11,7 @@ use headwater_client::{
 };
 use headwater_error::Explain;
 use headwater_macros::from_stub;
-use pyo3::exceptions::{PyKeyboardInterrupt, PyRuntimeWarning};
+use pyo3::exceptions::PyKeyboardInterrupt;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyTuple};
 use pyo3::{PyTraverseError, PyVisit};
@@ -242,8 +241,7 @@ impl ShareConsumer {
                     .with_hint("call accept(), release() or reject() for each record"),
             );
         }
-        let category = py.get_type::<PyRuntimeWarning>();
-        warnings.iter().try_for_each(|text| PyErr::warn(py, &category, &CString::new(text.to_lines())?, 1))
+        warnings.iter().try_for_each(|text| crate::warnings::warn(py, &text.to_lines()))
     }
 
     /// Creates the records of a poll. If a deserializer fails, its record is released, and the next poll gets the others.
@@ -305,8 +303,7 @@ impl ShareConsumer {
             let others = if lost.len() > 1 { format!(" and {} more", lost.len() - 1) } else { String::new() };
             let record = records[*index].get().describe();
             let message = format!("lost the lock of {record}{others}, which may be delivered again: {error}");
-            let category = py.import("headwater.errors")?.getattr("LockLostWarning")?;
-            PyErr::warn(py, &category, &CString::new(message)?, 1)?;
+            crate::warnings::warn_as_own(py, "LockLostWarning", &message)?;
             Ok(false)
         })
     }

@@ -1,6 +1,5 @@
 //! The settings of a client: those of a `client.properties` file, keyword arguments, and the OAuth token callback.
 
-use std::ffi::CString;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
@@ -142,7 +141,7 @@ configs!(AdminConfig, ConsumerConfig, ProducerConfig, ShareConsumerConfig);
 /// Raises a `UserWarning` for each sentence.
 pub(crate) fn warn(py: Python<'_>, warnings: &[String]) -> PyResult<()> {
     let category = py.get_type::<PyUserWarning>();
-    warnings.iter().try_for_each(|warning| PyErr::warn(py, &category, &CString::new(warning.as_str())?, 1))
+    warnings.iter().try_for_each(|warning| crate::warnings::warn_as(&category, warning))
 }
 
 /// Returns `config_file`, or else the path in the environment, which only applies to addresses. Empty means none.

@@ -1,7 +1,6 @@
 //! Delivers the records of producers that the program forgot to close: before a broker of this process stops, and
 //! before the process ends. `headwater._exit` knows the ways in which that happens.
 
-use std::ffi::CString;
 use std::io::{self, Write};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -10,7 +9,6 @@ use futures_util::future::join_all;
 use headwater_client::{ClientError, Producer};
 use headwater_env::sync::Mutex;
 use headwater_error::Explain;
-use pyo3::exceptions::PyRuntimeWarning;
 use pyo3::prelude::*;
 
 use crate::hints;
@@ -80,10 +78,7 @@ pub(crate) fn loss(producer: &Producer, reports: &Reports, sent: Result<(), Clie
 
 /// Issues a `RuntimeWarning` where no exception can be raised.
 pub(crate) fn warn(py: Python<'_>, message: String) {
-    let warned = CString::new(message)
-        .map_err(PyErr::from)
-        .and_then(|message| PyErr::warn(py, &py.get_type::<PyRuntimeWarning>(), &message, 1));
-    if let Err(error) = warned {
+    if let Err(error) = crate::warnings::warn(py, &message) {
         error.write_unraisable(py, None);
     }
 }

@@ -1,12 +1,11 @@
 //! Data loss, for the readers that are written in Python.
 
-use std::ffi::CString;
-
 use headwater_arrow::accept;
 use pyo3::prelude::*;
 use pyo3::types::PyFrozenSet;
 
 use crate::errors::{IntoPyErr, choice};
+use crate::warnings::warn_as_own;
 
 /// One loss of a reader.
 #[pyclass(frozen, module = "headwater._headwater")]
@@ -48,10 +47,7 @@ pub(crate) fn accept_losses(
 
 /// Issues a `DataLossWarning` for each sentence.
 pub(crate) fn warn(py: Python<'_>, warnings: &[String]) -> PyResult<()> {
-    warnings.iter().try_for_each(|text| {
-        let category = py.import("headwater.errors")?.getattr("DataLossWarning")?;
-        PyErr::warn(py, &category, &CString::new(text.as_str())?, 1)
-    })
+    warnings.iter().try_for_each(|text| warn_as_own(py, "DataLossWarning", text))
 }
 
 /// Sets `kinds` of a `DataLossError`.

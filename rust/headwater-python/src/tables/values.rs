@@ -1,7 +1,6 @@
 //! Reads the arguments that choose the columns of a table, and shows inferred schemas.
 
 use std::collections::hash_map::DefaultHasher;
-use std::ffi::CString;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
@@ -12,7 +11,6 @@ use headwater_arrow::{
 };
 use headwater_error::Explain;
 use headwater_macros::from_stub;
-use pyo3::exceptions::PyRuntimeWarning;
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyString, PyType};
 
@@ -105,8 +103,7 @@ pub(crate) fn warn(py: Python<'_>, warnings: &[String]) -> PyResult<()> {
     if warnings.is_empty() || py.import("headwater._notebook")?.call_method0("is_quiet")?.is_truthy()? {
         return Ok(());
     }
-    let category = py.get_type::<PyRuntimeWarning>();
-    warnings.iter().try_for_each(|text| PyErr::warn(py, &category, &CString::new(text.as_str())?, 1))
+    warnings.iter().try_for_each(|text| crate::warnings::warn(py, text))
 }
 
 /// Reads a schema: a DDL string, a mapping of names to types, or any object with an Arrow schema.
