@@ -201,11 +201,13 @@ def bootstrap_target(bootstrap_servers: Any) -> Broker | str:
 
 
 def _with_port(server: str) -> str:
-    # kafka-python accepts a protocol before the host.
-    host = server.rpartition("://")[2]
+    # kafka-python ignores any scheme. One that names TLS or SASL stays, so that the client checks it.
+    scheme, _, host = server.rpartition("://")
+    prefix = f"{scheme}://" if re.search("ssl|tls|sasl", scheme, re.IGNORECASE) else ""
     if host.count(":") > 1 and not host.startswith("["):
         host = f"[{host}]"
-    return host if re.search(r":\d+$", host) else f"{host}:9092"
+    port = "" if re.search(r":\d+$", host) else ":9092"
+    return f"{prefix}{host}{port}"
 
 
 def check_topic_name(topic: str) -> None:

@@ -24,6 +24,8 @@ pub use connection::ConnectionId;
 pub(crate) use connection::{Connection, LATE_AFTER, Reply, api_versions_request};
 pub(crate) use connector::Connector;
 use headwater_env::net::MemoryNetwork;
+use headwater_error::Explain;
+use headwater_security::{ClientSecurity, SecurityProtocol};
 pub(crate) use pool::{Address, Lane, Member, Pool, Target};
 
 use crate::config::ConfigError;
@@ -32,7 +34,7 @@ use crate::metadata::Node;
 /// Where to find the cluster.
 #[derive(Clone, Debug)]
 pub enum Bootstrap {
-    /// Addresses `host:port`; one reachable server is enough.
+    /// Addresses `host:port` or `PROTOCOL://host:port`; one reachable server is enough.
     Servers(Vec<String>),
     /// Brokers in this process, addressed by node id.
     Memory(MemoryNetwork),
@@ -86,14 +88,43 @@ impl Bootstrap {
         }
         Ok(self)
     }
+
+    /// Fails if an address names TLS or SASL, and the client would connect without it.
+    ///
+    /// As in other clients, only the settings choose the protocol. Kafka's Java client ignores the one in an address,
+    /// and librdkafka rejects any difference.
+    fn check_security(&self, security: &ClientSecurity) -> Result<(), ConfigError> {
+        for server in self.servers().unwrap_or_default() {
+            let Some((protocol, _)) = split_protocol(server) else { continue };
+            let lacks_tls = protocol.has_tls() && security.tls.is_none();
+            let lacks_sasl = protocol.has_sasl() && security.sasl.is_none();
+            if lacks_tls || lacks_sasl {
+                let name = protocol.name();
+                let problem =
+                    format!("the address `{server}` asks for {name}, but `security.protocol` does not");
+                return Err(ConfigError::Conflict(
+                    problem.with_hint(&format!("set `security.protocol` to {name}")),
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Splits off the security protocol that an address starts with. Returns `None` for any other scheme.
+fn split_protocol(address: &str) -> Option<(SecurityProtocol, &str)> {
+    match address.split_once("://") {
+        Some((name, rest)) => Some((SecurityProtocol::from_name(name)?, rest)),
+        None => Some((SecurityProtocol::Plaintext, address)),
+    }
 }
 
 /// Splits `host:port`, also `[::1]:9092` and `PLAINTEXT://host:port`.
 fn split_address(address: &str) -> Option<(String, u16)> {
-    let address = address.split_once("://").map_or(address, |(_, rest)| rest);
+    let (_, address) = split_protocol(address)?;
     let (host, port) = address.rsplit_once(':')?;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    if host.is_empty() {
+    if host.is_empty() || host.contains('/') {
         return None;
     }
     Some((host.to_owned(), port.parse().ok().filter(|port| *port != 0)?))
@@ -108,7 +139,9 @@ mod tests {
         assert_eq!(split_address("broker:9092"), Some(("broker".into(), 9092)));
         assert_eq!(split_address("[::1]:9092"), Some(("::1".into(), 9092)));
         assert_eq!(split_address("PLAINTEXT://b:1"), Some(("b".into(), 1)));
-        for bad in ["broker", ":9092", "broker:", "broker:0", "broker:99999", "broker:x"] {
+        for bad in
+            ["broker", ":9092", "broker:", "broker:0", "broker:99999", "broker:x", "a/b:1", "tls://b:1"]
+        {
             assert_eq!(split_address(bad), None, "{bad}");
         }
         let error = Bootstrap::parse("one:9092, two").unwrap_err();

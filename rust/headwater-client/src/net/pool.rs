@@ -129,6 +129,7 @@ impl Pool {
         let first_server = bootstrap.servers().and_then(|servers| split_address(servers.first()?));
         let (host, _) = first_server.unwrap_or_default();
         let security = ClientSecurity::for_cluster(&env, &config.security, &host)?;
+        bootstrap.check_security(&security)?;
         let recycler = Recycler::new(FREE_BYTES_MAX);
         let (memory, own_cluster) = match bootstrap {
             Bootstrap::Servers(_) => (None, None),

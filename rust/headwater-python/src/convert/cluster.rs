@@ -39,7 +39,7 @@ fn parse(py: Python<'_>, servers: &str) -> PyResult<Bootstrap> {
     let hint = if headwater_bucket::is_remote(servers) {
         "clients need a broker: restore the backup, or read it with scan, sql or export"
     } else if servers.contains("://") {
-        "omit the scheme"
+        "write host and port, such as \"localhost:9092\", and omit the scheme unless it is a security protocol of Kafka"
     } else if servers.contains(['/', '\\']) {
         "to read a data directory, open it with headwater.Broker(directory), or pass a pathlib.Path to scan or Topic, \
          which also read the directory of a backup, with its backup.json"
@@ -50,9 +50,6 @@ fn parse(py: Python<'_>, servers: &str) -> PyResult<Bootstrap> {
         let message = format!("cluster expects a Broker or \"host:port,…\", got {servers:?}").with_hint(hint);
         ExceptionClass::Config.error(py, &message, None, false, false)
     };
-    if servers.contains('/') {
-        return Err(invalid());
-    }
     start_log();
     Bootstrap::parse(servers).map_err(|_| invalid())
 }
