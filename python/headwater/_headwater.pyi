@@ -790,6 +790,21 @@ class Consumer:
             MisuseError: the format is ambiguous; the next poll returns the same records.
             CorruptRecordError: a value does not match and `bad_rows` is "fail"; the next poll returns the same records.
         """
+    def until_idle(self, timeout: Duration = 1) -> Iterator[Record]:
+        """Iterates over the records, and ends when all are read and no new one has arrived for `timeout`.
+
+        >>> with headwater.Consumer(broker, "orders") as consumer:
+        ...     [record.offset for record in consumer.until_idle()]
+        [0, 1, 2]
+
+        The time for connecting and for joining the group does not count. Only the partitions of this consumer matter,
+        except for paused ones. A later loop continues with the next record.
+
+        Raises:
+            BrokerError: a topic still does not exist after `timeout`.
+            ConnectionFailedError, TimedOutError: the cluster has not answered for `default_api_timeout_ms` (60 s).
+        """
+    def _next_unless_idle(self, timeout: Duration) -> Record | None: ...
     def __iter__(self) -> Iterator[Record]: ...
     def __next__(self) -> Record: ...
     def _read_ahead(self, max_records: int, timeout: Duration | None, convert: Callable[[Record], object]) -> bool:
@@ -1002,6 +1017,7 @@ class Admin:
         replication_factor: int | None = None,
         assignment: Mapping[int, Sequence[int]] | None = None,
         topic_config: Mapping[str, Any] | None = None,
+        exist_ok: bool = False,
         validate_only: bool = False,
     ) -> None:
         """Creates a topic and waits until its partitions have leaders. Counts default to the broker's settings.
@@ -1015,6 +1031,7 @@ class Admin:
             assignment: node ids of the replicas of each partition, the preferred leader first; replaces `partitions`
                 and `replication_factor`.
             topic_config: settings of the topic by their Kafka names, such as `{"cleanup.policy": "compact"}`.
+            exist_ok: do not raise if the topic exists. It keeps its records, partitions and settings.
             validate_only: only check whether the topic could be created.
         """
     def delete_topics(self, topics: str | Sequence[str]) -> None:
@@ -1037,8 +1054,20 @@ class Admin:
             assignment: node ids of the replicas of each new partition.
             validate_only: only check whether the partitions could be added.
         """
-    def delete_records(self, before: Mapping[_PartitionKey, int]) -> dict[TopicPartition, int]:
-        """Deletes all records before these offsets (-1: up to the high watermark); returns the new first offsets."""
+    def delete_records(self, records: str | Mapping[_PartitionKey, int]) -> dict[TopicPartition, int]:
+        """Empties a topic, or deletes the records before some offsets. Returns the new first offsets.
+
+        >>> headwater.Admin(broker).delete_records("orders")
+        {TopicPartition(topic='orders', partition=0): 3}
+
+        The topic keeps its partitions and settings, and new records continue its offsets.
+
+        Args:
+            records: a topic, or for each partition the first offset to keep; -1 keeps none.
+
+        Raises:
+            BrokerError: the topic does not exist, or its `cleanup.policy` is only `compact`.
+        """
     def describe_topic_config(self, topic: str) -> dict[str, ConfigValue]:
         """All settings of a topic."""
     def describe_broker_config(self, node: int | None = None) -> dict[str, ConfigValue]:

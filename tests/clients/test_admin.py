@@ -184,3 +184,32 @@ def test_reading_does_not_recreate_a_deleted_topic(broker: headwater.Broker, tar
         with headwater.Producer(target) as producer:
             producer.produce(topic, b"new")
         assert [record.value for record in alone.poll(timeout=20)] == [b"new"]
+
+
+def test_exist_ok_keeps_a_topic(target: Target, topic: str) -> None:
+    admin = headwater.Admin(target)
+    with pytest.raises(headwater.errors.BrokerError, match="exist_ok=True"):
+        admin.create_topic(topic)
+    admin.create_topic(topic, partitions=5, exist_ok=True)
+    admin.create_topic(f"{topic}-new", partitions=5, exist_ok=True)
+    assert [len(admin.describe_topic(name).partitions) for name in (topic, f"{topic}-new")] == [3, 5]
+    with pytest.raises(headwater.errors.BrokerError):
+        admin.create_topic("not a name", exist_ok=True)
+
+
+def test_delete_records_empties_a_topic(target: Target, topic: str) -> None:
+    admin = headwater.Admin(target)
+    with headwater.Producer(target) as producer:
+        for partition in (0, 0, 2):
+            producer.produce(topic, "old", partition=partition)
+    assert admin.delete_records(topic) == {(topic, 0): 2, (topic, 1): 0, (topic, 2): 1}
+    assert headwater.Topic(topic, target).count() == 0
+    with pytest.raises(headwater.errors.BrokerError, match="ordres"):
+        admin.delete_records("ordres")
+    admin.alter_topic_config(topic, {"cleanup.policy": "compact"})
+    with pytest.raises(headwater.errors.BrokerError) as error:
+        admin.delete_records(topic)
+    assert error.value.code == "POLICY_VIOLATION"
+    wrong: Any = [topic]
+    with pytest.raises(headwater.errors.MisuseError, match="expects a topic"):
+        admin.delete_records(wrong)

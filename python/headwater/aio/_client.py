@@ -41,7 +41,7 @@ def immediate(
 
 
 def documented_by(native: type) -> Callable[[T], T]:
-    """Gives the function of a property the docstring of the native one."""
+    """Gives a method, or the function of a property, the docstring of the native one."""
 
     def document(function: Any) -> Any:
         function.__doc__ = getattr(native, function.__name__).__doc__

@@ -8,7 +8,7 @@ import inspect
 import sys
 import time
 import weakref
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING, Any, Literal, cast
 
@@ -75,6 +75,10 @@ class Consumer(Client):
             return record
         self._callbacks.forbid_poll()
         return cast(Record, await run(next(self._native)))
+
+    @documented_by(Native)
+    def until_idle(self, timeout: Duration = 1) -> AsyncIterator[Record]:
+        return _UntilIdle(self, seconds("timeout", timeout))
 
     def _subscribe(self, *args: Any, **keywords: Any) -> None:
         for name in ("on_assign", "on_revoke", "on_lost"):
@@ -155,6 +159,27 @@ class Consumer(Client):
     @documented_by(Native)
     def group_metadata(self) -> GroupMetadata:
         return cast(Native, self._native).group_metadata
+
+
+class _UntilIdle:
+    """The loop of `until_idle`. Not an asynchronous generator, which a cancellation would end."""
+
+    def __init__(self, consumer: Consumer, timeout: float) -> None:
+        self._consumer = consumer
+        self._timeout = timeout
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Record:
+        native = self._consumer._native
+        record: Record | None = native._next_ready()
+        if record is None:
+            self._consumer._callbacks.forbid_poll()
+            record = await run(native._next_unless_idle(self._timeout))
+        if record is None:
+            raise StopAsyncIteration
+        return record
 
 
 class _Callbacks:

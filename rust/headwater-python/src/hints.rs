@@ -89,7 +89,9 @@ fn general(error: &ClientError) -> Option<&'static str> {
 fn of_code(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::UnknownTopicOrPartition => UNKNOWN_TOPIC,
-        ErrorCode::TopicAlreadyExists => "use it as it is, or delete it first with Admin.delete_topics()",
+        ErrorCode::TopicAlreadyExists => {
+            "exist_ok=True keeps it as it is, and Admin.delete_topics() deletes it"
+        }
         ErrorCode::GroupIdNotFound => "Admin.list_groups() lists the groups",
         ErrorCode::NonEmptyGroup => "close its consumers first; Admin.describe_group() shows them",
         ErrorCode::UnknownMemberId

@@ -253,6 +253,11 @@ impl Consumer {
         self.shared().state().subscription.topics().into_iter().collect()
     }
 
+    /// Returns whether the group decides which partitions the consumer reads.
+    pub fn is_assigned_by_group(&self) -> bool {
+        self.shared().state().subscription.is_membership()
+    }
+
     /// Returns whether there is nothing to poll: neither a subscription nor an assignment.
     pub fn reads_nothing(&self) -> bool {
         let state = self.shared().state();

@@ -30,6 +30,9 @@ use crate::hints;
 use crate::mistakes;
 use crate::runtime::{OwnerProcess, env};
 
+/// The offset with which `delete_records` deletes all records of a partition.
+const HIGH_WATERMARK: i64 = -1;
+
 /// Administers a cluster.
 #[from_stub]
 #[pyclass(frozen, module = "headwater")]
@@ -68,7 +71,7 @@ impl Admin {
 
     #[pyo3(signature = (
         topic, *extra, partitions=None, replication_factor=None, assignment=None, topic_config=None,
-        validate_only=false, **unknown
+        exist_ok=false, validate_only=false, **unknown
     ))]
     #[expect(clippy::too_many_arguments, reason = "the options of a topic")]
     fn create_topic(
@@ -80,6 +83,7 @@ impl Admin {
         replication_factor: Option<i16>,
         assignment: Option<BTreeMap<i32, Vec<i32>>>,
         topic_config: Option<&Bound<'_, PyDict>>,
+        exist_ok: bool,
         validate_only: bool,
         unknown: Option<&Bound<'_, PyDict>>,
     ) -> Outcome {
@@ -92,7 +96,11 @@ impl Admin {
             configs: text_map(topic_config)?,
         };
         call(slf, async move |py, this| {
-            let created = this.style.wait(py, this.inner.create_topics(&[topic], validate_only)).await?;
+            let mut created = this.style.wait(py, this.inner.create_topics(&[topic], validate_only)).await?;
+            if exist_ok {
+                let exists = |error: &ClientError| error.is(ErrorCode::TopicAlreadyExists);
+                created.retain(|_, outcome| !outcome.as_ref().is_err_and(exists));
+            }
             all_or_error(py, created).map(|_| ())
         })
     }
@@ -140,12 +148,25 @@ impl Admin {
         })
     }
 
-    fn delete_records(slf: &Bound<'_, Self>, before: &Bound<'_, PyDict>) -> Outcome {
-        let before = before
-            .iter()
-            .map(|(partition, offset)| Ok((read_partition(&partition)?, offset.extract()?)))
-            .collect::<PyResult<BTreeMap<TopicPartition, i64>>>()?;
+    fn delete_records(slf: &Bound<'_, Self>, records: &Bound<'_, PyAny>) -> Outcome {
+        let topic = records.extract::<String>().ok();
+        let mut before = BTreeMap::new();
+        if let Ok(offsets) = records.cast::<PyDict>() {
+            for (partition, offset) in offsets {
+                before.insert(read_partition(&partition)?, offset.extract()?);
+            }
+        } else if topic.is_none() {
+            let message =
+                format!("delete_records expects a topic, or a dict of offsets by partition, got {records:?}");
+            return Err(misuse(slf.py(), &message));
+        }
         call(slf, async move |py, this| {
+            if let Some(topic) = topic {
+                let described = this.style.wait(py, this.inner.describe_topics(&[&topic])).await?;
+                for one in only(py, all_or_error(py, described)?)?.partitions {
+                    before.insert(TopicPartition::new(topic.as_str(), one.partition), HIGH_WATERMARK);
+                }
+            }
             let starts = all_or_error(py, this.style.wait(py, this.inner.delete_records(&before)).await?)?;
             by_partition(py, starts, |start| Ok(start.into_pyobject(py)?.into_any()))
         })

@@ -6,6 +6,7 @@
 mod close;
 mod forgotten;
 mod formats;
+mod idle;
 pub(crate) mod listener;
 mod poll;
 pub(crate) mod poll_arrow;
@@ -55,6 +56,8 @@ use crate::tables::values::TableKeywords;
 
 /// Default number of records per poll, as in Kafka's `max.poll.records`.
 const RECORDS_MAX: usize = 500;
+/// Default time without records after which `until_idle` ends.
+const IDLE_TIMEOUT: Timeout = Timeout(Duration::from_secs(1));
 /// Default time that `close` waits for the last commit and for leaving the group.
 const CLOSE_TIMEOUT: Timeout = Timeout(Duration::from_secs(30));
 
@@ -294,17 +297,27 @@ impl Consumer {
         }
         call(slf, async move |py, this| {
             loop {
-                let Some(turn) = this.turn(py, deadline(None)).await? else { continue };
-                let take = || this.ahead.take_one(|record| record.clone_ref(py));
-                if let Some(record) = take() {
-                    return Ok(record);
-                }
-                this.ahead.extend(this.poll_records(py, turn, RECORDS_MAX, deadline(None), None).await?);
-                if let Some(record) = take() {
+                if let Some(record) = this.next_record(py, deadline(None)).await? {
                     return Ok(record);
                 }
             }
         })
+    }
+
+    #[pyo3(signature = (timeout=IDLE_TIMEOUT))]
+    fn until_idle<'py>(slf: &Bound<'py, Self>, timeout: Timeout) -> PyResult<Bound<'py, PyAny>> {
+        let py = slf.py();
+        let arguments = (slf.getattr("_next_unless_idle")?, timeout.0.as_secs_f64());
+        let next = py.import("functools")?.call_method1("partial", arguments)?;
+        // Unlike a generator, this iterator can continue after an exception.
+        py.import("builtins")?.call_method1("iter", (next, py.None()))
+    }
+
+    fn _next_unless_idle(slf: &Bound<'_, Self>, timeout: Timeout) -> Outcome {
+        if let Some(record) = slf.get()._next_ready(slf.py())? {
+            return Ok(record.into_any());
+        }
+        call(slf, async move |py, this| this.next_unless_idle(py, timeout.0).await)
     }
 
     fn _next_ready(&self, py: Python<'_>) -> PyResult<Option<Py<Record>>> {

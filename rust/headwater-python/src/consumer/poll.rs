@@ -16,10 +16,10 @@ use pyo3::exceptions::{PyBaseException, PyException};
 use pyo3::prelude::*;
 use tokio::sync::MutexGuard;
 
-use super::Consumer;
 use super::poll_arrow::Decoding;
 use super::poll_warning::CHECK_INTERVAL;
 use super::record::{Record, decode};
+use super::{Consumer, RECORDS_MAX};
 use crate::call::now;
 use crate::convert::duration::Timeout;
 use crate::errors::{IntoPyErr, misuse};
@@ -47,6 +47,21 @@ impl Consumer {
         let locked = self.style.wait_for_records(py, locked).await?;
         self.check_open(py)?;
         Ok(locked.ok().map(|guard| Turn(Some(guard))))
+    }
+
+    /// Returns the next record of a loop, and reads more ahead if needed. Returns `None` at the deadline.
+    pub(super) async fn next_record(
+        &self,
+        py: Python<'_>,
+        deadline: Instant,
+    ) -> PyResult<Option<Py<Record>>> {
+        let Some(turn) = self.turn(py, deadline).await? else { return Ok(None) };
+        let take = || self.ahead.take_one(|record| record.clone_ref(py));
+        if let Some(record) = take() {
+            return Ok(Some(record));
+        }
+        self.ahead.extend(self.poll_records(py, turn, RECORDS_MAX, deadline, None).await?);
+        Ok(take())
     }
 
     /// Polls after all records that were read ahead have been returned.

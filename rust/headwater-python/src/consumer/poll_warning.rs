@@ -121,7 +121,7 @@ impl PollWarning {
         warn(py, &message)
     }
 
-    /// Explains once why a member of a group gets none of the records that its topics have.
+    /// Calls [`explain_empty_start`](Self::explain_empty_start) after a long wait at the end of all partitions.
     pub(crate) async fn explain_start(
         &self,
         py: Python<'_>,
@@ -132,23 +132,38 @@ impl PollWarning {
         let is_due = |state: &State| {
             !state.has_started && state.since.is_some_and(|since| now >= since + MISSING_AFTER)
         };
-        let (Some(group), true) = (&consumer.config().group_id, is_due(&self.state.lock())) else {
+        if consumer.config().group_id.is_none() || !is_due(&self.state.lock()) {
             return Ok(());
-        };
-        let (assigned, positions) = (consumer.assignment(), consumer.positions());
+        }
+        let assigned = consumer.assignment();
         // A new member briefly has no partitions.
         let waits_for_partitions = assigned.is_empty()
             && (consumer.group_membership().is_none()
                 || !consumer.missing_topics().is_empty()
                 || self.state.lock().since.is_some_and(|since| now < since + UNASSIGNED_AFTER));
         let is_at_end = assigned.iter().all(|partition| consumer.lag(partition) == Some(0));
-        if waits_for_partitions || !is_at_end || !consumer.paused().is_empty() {
+        if waits_for_partitions || !is_at_end {
             return Ok(());
         }
-        self.state.lock().has_started = true;
-        if !is_users_thread(py)? {
+        self.explain_empty_start(py, style, consumer).await
+    }
+
+    /// Explains once why a member of a group gets none of the records that its topics have.
+    pub(crate) async fn explain_empty_start(
+        &self,
+        py: Python<'_>,
+        style: &Style,
+        consumer: &Consumer,
+    ) -> PyResult<()> {
+        let Some(group) = &consumer.config().group_id else { return Ok(()) };
+        if !consumer.paused().is_empty() {
             return Ok(());
         }
+        let has_started = std::mem::replace(&mut self.state.lock().has_started, true);
+        if has_started || !is_users_thread(py)? {
+            return Ok(());
+        }
+        let (assigned, positions) = (consumer.assignment(), consumer.positions());
         if assigned.is_empty() {
             return note(
                 py,
