@@ -32,7 +32,11 @@ def columns_of(data: Any, count: int) -> Columns:
 
 
 def _parsed(text: str | bytes) -> Any:
-    return json.loads(text, parse_float=NumberText, parse_int=NumberText)
+    return json.loads(text, parse_float=NumberText, parse_int=NumberText, parse_constant=_constant)
+
+
+def _constant(word: str) -> float | None:
+    return None if word == "NaN" else float(word)
 
 
 class NumberText(str):

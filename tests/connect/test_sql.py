@@ -219,7 +219,7 @@ def test_truncate_empties_the_table(pipeline, sql):
     assert sql("select id from t") == [(2,)]
 
 
-def test_nan_does_not_become_null(pipeline, sql):
-    pipeline.send((None, {"n": float("nan")}))
+def test_a_bare_nan_is_null(pipeline, sql):
+    pipeline.send((None, {"id": 1, "n": 0.5}), (None, {"id": 2, "n": float("nan")}))
     pipeline.run(SqlSink(url=sql.url, topic=pipeline.name, table="t"))
-    assert sql("select cast(n as text) from t") == [("NaN",)]
+    assert sql("select n from t order by id") == [(0.5,), (None,)]

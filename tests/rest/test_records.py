@@ -84,6 +84,7 @@ def test_filters(rest):
         "to != null": [0, 1],
         '__key = "a b"': [2],
         "__value = null": [3],
+        "ratio != null": [],
     }
     assert {text: offsets(rest, topic, filter=text) for text in cases} == cases
     for invalid in [

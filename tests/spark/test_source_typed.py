@@ -281,7 +281,7 @@ def test_unusual_values_match_from_json(spark: SparkSession, read: Read, bootstr
     odd = [
         '{"d": 1e400, "l": -0}',
         '{"d": NaN, "s": {"x": NaN}}',
-        '{"d": -Infinity, "l": NaN, "s": "kept"}',
+        '{"d": -Infinity, "l": Infinity, "s": "kept"}',
         '{"l": 18446744073709551615, "m": 18446744073709551615}',
         '{"a": [1, "x"], "inner": {"a": "x", "b": 2}}',
         '{"l": 1.5, "unknown": [1e999]}',
@@ -295,8 +295,9 @@ def test_unusual_values_match_from_json(spark: SparkSession, read: Read, bootstr
         .orderBy("__offset")
     )
     rows = ours.drop("__offset", "__value_error").collect()
-    # from_json turns a number that is too large into infinity. We report it as a bad value.
-    texts = spark.createDataFrame([(text.replace("1e400", "null"),) for text in odd], "value string")
+    # from_json turns a number that is too large into infinity. We report it as a bad value, and read `NaN` as null.
+    nulls = [(text.replace("1e400", "null").replace("NaN", "null"),) for text in odd]
+    texts = spark.createDataFrame(nulls, "value string")
     assert repr(rows) == repr(texts.selectExpr(f"from_json(value, '{schema}') v").select("v.*").collect())
     assert [row["__value_error"] is None for row in ours.collect()] == [False, True, False, False, False, False, False]
 

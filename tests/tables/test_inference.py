@@ -111,11 +111,34 @@ def test_an_empty_range_has_the_columns_of_the_topic(broker: headwater.Broker, t
     assert (table.num_rows, table.schema) == (0, pa.schema([("a", pa.int64())]))
 
 
-def test_a_nan_among_strings_gets_no_quotes(broker: headwater.Broker, topic: str) -> None:
-    # `json.dumps` writes this for a missing string of pandas.
-    fill(broker, topic, ['{"sex": "male"}', '{"sex": NaN}', '{"sex": -Infinity}'])
+def test_an_infinity_among_strings_gets_no_quotes(broker: headwater.Broker, topic: str) -> None:
+    fill(broker, topic, ['{"sex": "male"}', '{"sex": -Infinity}'])
     with pytest.warns(RuntimeWarning, match="read as text"):
-        assert broker.topics[topic].to_arrow(**JSON)["sex"].to_pylist() == ["male", "NaN", "-Infinity"]
+        assert broker.topics[topic].to_arrow(**JSON)["sex"].to_pylist() == ["male", "-Infinity"]
+
+
+@pytest.mark.parametrize(
+    "schema",
+    [None, "n long, x double, s string, b boolean, d date, l array<long>, o struct<a long>, m map<string, long>"],
+)
+@pytest.mark.parametrize("nan_first", [False, True])
+def test_a_bare_nan_is_null(broker: headwater.Broker, topic: str, schema: str | None, nan_first: bool) -> None:
+    # `json.dumps` writes this token for each missing value of pandas.
+    full = {"n": 1, "x": 0.5, "s": "a", "b": True, "d": "2026-01-02", "l": [1], "o": {"a": 1}, "m": {"k": 1}}
+    nan = float("nan")
+    rows = [full, dict.fromkeys(full, nan), full | {"l": [nan, 2], "o": {"a": nan}, "m": {"k": nan}}]
+    texts = [json.dumps(row) for row in (rows[::-1] if nan_first else rows)] * 2
+    fill(broker, topic, texts)
+    fill(broker, f"{topic}-nulls", [text.replace("NaN", "null") for text in texts])
+    found, expected = (broker.topics[name].to_arrow(**JSON, value_schema=schema) for name in (topic, f"{topic}-nulls"))
+    assert found.equals(expected)
+    assert (found["n"].type, found["s"].null_count) == (pa.int64(), 2)
+
+
+def test_only_the_string_nan_is_a_value(broker: headwater.Broker, topic: str) -> None:
+    fill(broker, topic, ['{"x": "NaN", "s": "NaN", "v": ["NaN", NaN]}', '{"x": NaN, "s": NaN, "v": NaN}'])
+    table = broker.topics[topic].to_arrow(**JSON, value_schema="x double, s string, v variant")
+    assert repr(table.to_pydict()) == repr({"x": [float("nan"), None], "s": ["NaN", None], "v": ['["NaN",null]', None]})
 
 
 def test_numbers_keep_their_digits_and_text_is_reported(broker: headwater.Broker, topic: str) -> None:

@@ -312,19 +312,19 @@ def test_unusual_values_are_accepted(broker: headwater.Broker, target: Target, t
 
 
 def test_non_finite_numbers_are_doubles(broker: headwater.Broker, target: Target, topic: str) -> None:
-    numbers = [1.5, float("inf"), float("-inf"), float("nan")]
+    numbers = [1.5, float("inf"), float("-inf")]
     fill(broker, topic, [json.dumps({"x": number}) for number in numbers])
     read = pa.table(headwater.scan(topic, target, value_format="json", columns=["x"])).column("x").to_pylist()
     assert repr(read) == repr(numbers)
 
 
 def test_a_bad_field_does_not_affect_the_others(broker: headwater.Broker, target: Target, topic: str) -> None:
-    fill(broker, topic, ['{"a": NaN, "b": "kept", "c": {"d": "x", "e": 2}}', '{"a": 1, "b": "good", "c": {"d": 1}}'])
+    fill(broker, topic, ['{"a": 1.5, "b": "kept", "c": {"d": "x", "e": 2}}', '{"a": 1, "b": "good", "c": {"d": 1}}'])
     schema = "a long, b string, c struct<d: int, e: int>"
     options: dict[str, Any] = {"value_format": "json", "value_schema": schema, "columns": ["__fields"]}
     bad, good = pa.table(headwater.scan(topic, target, bad_rows="column", **options)).to_pylist()
-    reason = 'field `a`: expected long, got NaN, field `c.d`: expected int, got "x"'
-    assert bad.pop("__value_raw").startswith(b'{"a": NaN')
+    reason = 'field `a`: expected long, got 1.5, field `c.d`: expected int, got "x"'
+    assert bad.pop("__value_raw").startswith(b'{"a": 1.5')
     assert bad == {"a": None, "b": "kept", "c": {"d": None, "e": 2}, "__value_error": reason}
     assert good == {"a": 1, "b": "good", "c": {"d": 1, "e": None}, "__value_error": None, "__value_raw": None}
     with pytest.raises(Exception, match="offset 0 is bad: field `a`"):

@@ -4,8 +4,8 @@
 //! object at its closing brace, and anything else at the next comma, bracket or space. An invalid value therefore does
 //! not affect others, and a field that is not selected is skipped without parsing it.
 //!
-//! Beyond the standard it accepts what Python and JavaScript write: `NaN`, `Infinity` and `-Infinity` (as words,
-//! interpreted by the column type), and a byte order mark at the start.
+//! Beyond the standard it accepts what Python writes: the words `Infinity`, `-Infinity` and `NaN`, and a byte order
+//! mark at the start. `NaN` is how a missing value of pandas arrives, so the reader returns it as `null`.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -201,16 +201,20 @@ impl<'a> Json<'a> {
         if self.take(b':') { Ok(name) } else { Err(self.malformed("expected `:`")) }
     }
 
-    /// Skips `null` if it comes next, and returns whether it did.
+    /// Skips a null if it comes next, and returns whether it did.
     #[inline]
     pub(crate) fn null(&mut self) -> bool {
-        let found = self.peek() == Some(b'n') && word(&self.text[self.at..]) == b"null";
-        self.at += if found { 4 } else { 0 };
+        if !matches!(self.peek(), Some(b'n' | b'N')) {
+            return false;
+        }
+        let word = word(&self.text[self.at..]);
+        let found = matches!(word, b"null" | b"NaN");
+        self.at += if found { word.len() } else { 0 };
         found
     }
 
-    /// Reads `NaN` or an infinity, if one comes next.
-    pub(crate) fn not_finite(&mut self) -> Option<&'a str> {
+    /// Reads an infinity, if one comes next. The caller has ruled out a null.
+    pub(crate) fn infinity(&mut self) -> Option<&'a str> {
         self.peek();
         let word = word(&self.text[self.at..]);
         numbers::not_finite(word)?;
@@ -259,7 +263,7 @@ impl<'a> Json<'a> {
             return Err(self.malformed("expected a value"));
         }
         self.at += word.len();
-        Ok(word)
+        Ok(if word == b"NaN" { b"null" } else { word })
     }
 
     /// Reads a string; the current byte is its opening quote.

@@ -26,10 +26,7 @@ fn json_of_common_writers_is_accepted() {
     let good = [
         (r#"{"c": "\ud83d\ude00\u0041"}"#, json!({"c": "😀A"})),
         (r#"{"c": "\u0000\"\\\/\b\f\n\r\t"}"#, json!({"c": "\0\"\\/\u{8}\u{c}\n\r\t"})),
-        (
-            r#"{"c": {"k": [NaN, -0, 1e400], "n": null}}"#,
-            json!({"c": "{\"k\":[\"NaN\",-0,1e400],\"n\":null}"}),
-        ),
+        (r#"{"c": {"k": [NaN, -0, 1e400], "n": null}}"#, json!({"c": "{\"k\":[null,-0,1e400],\"n\":null}"})),
         (r#"{"g": {"\u0061": -0}}"#, json!({"g": {"a": 0}})),
         (r#"{"\u0061": 1, "\ud83d": 2, "\ud83e": 3}"#, json!({"a": 1})),
         (r#"{"a": 1e3, "e": [1.0, -20E-1]}"#, json!({"a": 1000, "e": [1, -2]})),
@@ -43,7 +40,7 @@ fn json_of_common_writers_is_accepted() {
 
 #[test]
 fn doubles_accept_non_finite_numbers() {
-    let texts = values(&[r#"{"b": NaN}"#, r#"{"b": Infinity}"#, r#"{"b": -Infinity}"#, r#"{"b": -0}"#]);
+    let texts = values(&[r#"{"b": "NaN"}"#, r#"{"b": Infinity}"#, r#"{"b": -Infinity}"#, r#"{"b": -0}"#]);
     let batches = read(&texts, Some(&["b"]), BadRows::Fail, 10, BytesLayout::Binary).unwrap();
     let found = batches[0].column(0).as_primitive::<Float64Type>().values().to_vec();
     assert!(found[0].is_nan());
@@ -54,7 +51,7 @@ fn doubles_accept_non_finite_numbers() {
 #[test]
 fn a_bad_value_only_affects_its_own_field() {
     let bad: [(&[u8], Value, &str); 20] = [
-        (br#"{"a": NaN, "d": true}"#, json!({"d": true}), "field `a`: expected long, got NaN"),
+        (br#"{"a": NaNa, "d": true}"#, json!({"d": true}), "field `a`: expected long, got NaNa"),
         (br#"{"a": nul, "d": true}"#, json!({"d": true}), "field `a`: expected long, got nul"),
         (br#"{"a": 01, "d": true}"#, json!({"d": true}), "field `a`: expected long, got 01"),
         (
@@ -178,7 +175,7 @@ fn numbers_get_the_type_that_keeps_most_digits() {
         (&["{\"b\": 18446744073709551615}", "{\"b\": 1}"], "struct<b: decimal(20, 0)>"),
         (&[&large], "decimal256(76, 0)"),
         (&["1", "1.5"], "double"),
-        (&["1", "NaN"], "double"),
+        (&["1", "NaN"], "long"),
         (&["1.5", "\"NaN\"", "\"-Infinity\""], "double"),
         (&["\"NaN\"", "\"Infinity\"", "\"Ann\""], "string"),
         (&["\"NaN\"", "9007199254740993"], "double"),

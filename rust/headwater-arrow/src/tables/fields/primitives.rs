@@ -3,7 +3,7 @@
 //! | type | accepts |
 //! |---|---|
 //! | integers | numbers in range without a fraction, also `11.0` and `1.1e1` |
-//! | `float`, `double` | numbers, `NaN`, `Infinity` and `-Infinity`; the last three also as strings, like Spark |
+//! | `float`, `double` | numbers, `Infinity` and `-Infinity`; these two and `NaN` as strings, like Spark |
 //! | `decimal` | numbers and strings with numbers, rounded to the scale; with scale 0, only integers; the forms of [`encoding`] |
 //! | `boolean` | `true`, `false` |
 //! | `string` | strings; anything else as its JSON text, like Spark |
@@ -477,7 +477,7 @@ impl Values for Strings {
         if self.is_json || !json.at_text() {
             // Only JSON needs quotes around these words.
             if !self.is_json
-                && let Some(word) = json.not_finite()
+                && let Some(word) = json.infinity()
             {
                 return self.push_str(word);
             }

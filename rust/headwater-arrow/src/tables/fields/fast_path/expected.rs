@@ -169,12 +169,17 @@ impl Expected {
         column: Option<&mut Column>,
     ) -> Option<usize> {
         let text = record.text;
-        if eight_bytes(text, at).to_le_bytes().starts_with(b"null")
+        let null_length = match eight_bytes(text, at).to_le_bytes() {
+            [b'n', b'u', b'l', b'l', ..] => Some("null".len()),
+            [b'N', b'a', b'N', ..] => Some("NaN".len()),
+            _ => None,
+        };
+        if let Some(length) = null_length
             && !matches!(self.shape, Some(Shape::Chosen(_)))
         {
             record.state.originals.has_nulls |= column.is_some();
             column.into_iter().for_each(Column::null);
-            return Some(at + "null".len());
+            return Some(at + length);
         }
         if after_space(text, at) > at {
             return self.read(record, after_space(text, at), column);

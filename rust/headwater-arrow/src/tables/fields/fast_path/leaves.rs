@@ -92,7 +92,7 @@ pub(super) fn word_as_text(text: &[u8], at: usize, content: Option<&mut Content>
 /// Reads any value but null for a column of JSON text.
 pub(super) fn json_text(text: &[u8], at: usize, content: Option<&mut Content>) -> Option<usize> {
     // A null may also follow after spaces.
-    text.get(at).filter(|first| **first > b' ' && **first != b'n')?;
+    text.get(at).filter(|first| **first > b' ' && !matches!(first, b'n' | b'N'))?;
     with_text(text, at, content, read_json)
 }
 
