@@ -37,7 +37,7 @@ include tools/make/checks.mk
 include tools/make/release.mk
 include tools/make/benchmarks.mk
 
-.PHONY: help demo lab test test-changed test-all test-slow lint fix verify docs wheel bench
+.PHONY: help demo libraries lab solutions test test-changed test-all test-slow lint fix verify docs wheel bench
 
 help:
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-13s %s\n", $$1, $$2}' Makefile
@@ -49,8 +49,15 @@ ifeq ($(BUILD),dev)
 	@echo 'these rates are those of a development build; `make demo BUILD=release` compiles longer and shows the real speed'
 endif
 
-lab: .venv/$(BUILD).stamp .venv/spark.stamp ## open the course in JupyterLab
+# It keeps the wheel that is installed, whichever build that is.
+libraries: $(or $(wildcard $(WHEELS)),.venv/$(BUILD).stamp) .venv/libraries.stamp ## add pandas, SQL, JupyterLab and Spark to .venv
+	@echo 'continue with `source .venv/bin/activate`'
+
+lab: .venv/$(BUILD).stamp .venv/libraries.stamp ## open the course in JupyterLab
 	@cd notebooks && jupyter lab $(LAB_ARGS)
+
+solutions: libraries ## write the course with solved exercises into solutions/
+	@$(PY) notebooks/check.py --solve solutions
 
 test: test-setup ## run the quick tests, which need only Rust, Python and a C compiler
 	@$(SUITES) $(QUICK_SUITES) --note '$(NOT_IN_TEST)'

@@ -393,6 +393,33 @@ def strip(paths: list[Path]) -> int:
     return bool(failed)
 
 
+def with_solutions(notebook: nbformat.NotebookNode) -> nbformat.NotebookNode:
+    """Moves the code of each solution into the cell of its exercise."""
+    cells = notebook.cells
+    for index, cell in enumerate(cells):
+        if part(cell) == "exercise":
+            cell.source = solution(cells[index + 2])
+    notebook.cells = [cell for cell in cells if part(cell) != "solution"]
+    return notebook
+
+
+def solve(paths: list[Path], directory: Path) -> int:
+    """Writes solved notebooks into a new directory, with the modules and pictures that they need."""
+    if directory.exists():
+        print(f"error: `{directory}` already exists\nhint: delete it, or move it away", file=sys.stderr)
+        return 1
+    directory.mkdir(parents=True)
+    for module in HERE.glob("*.py"):
+        if module.name != Path(__file__).name:
+            shutil.copy(module, directory)
+    for folder in ("checks", "pictures"):
+        shutil.copytree(HERE / folder, directory / folder)
+    for path in paths:
+        (directory / path.name).write_text(canonical(with_solutions(read(path))), "utf-8")
+    print(f"the solved notebooks are in `{directory}`; open them with `jupyter lab {directory}`")
+    return 0
+
+
 def main() -> int:
     """Parses the command line and returns the exit code."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").split("\n", 1)[0])
@@ -400,6 +427,7 @@ def main() -> int:
     parser.add_argument("--strip", action="store_true", help="remove outputs and extra metadata, run nothing")
     parser.add_argument("--form", action="store_true", help="only check the format, run nothing")
     parser.add_argument("--keep", type=Path, metavar="DIR", help="save the executed notebooks in DIR")
+    parser.add_argument("--solve", type=Path, metavar="DIR", help="write solved notebooks into DIR, run nothing")
     arguments = parser.parse_args()
     paths = [
         p for p in sorted(HERE.glob("*.ipynb")) if not arguments.names or p.name.startswith(tuple(arguments.names))
@@ -408,6 +436,8 @@ def main() -> int:
         parser.error(f"no notebook in {HERE} begins with {' or '.join(arguments.names)}")
     if arguments.strip:
         return strip(paths)
+    if arguments.solve:
+        return solve(paths, arguments.solve)
     problems = [f"{path.name}: {fault}" for path in paths for fault in faults(path)]
     for fault in problems:
         print(f"error: {fault}", file=sys.stderr)

@@ -513,6 +513,23 @@ def test_unknown_notebooks(course: Path) -> None:
     assert done.stderr.splitlines()[-1] == f"check.py: error: no notebook in {course} begins with 07 or 08"
 
 
+def test_solved_notebooks_have_the_solutions_and_their_modules(
+    course: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(check, "HERE", course)
+    (course / "checks").mkdir()
+    path, solutions = write(course, lesson()), tmp_path / "solutions"
+    assert check.solve([path], solutions) == 0
+    assert {each.name for each in solutions.iterdir()} == {path.name, "course.py", "checks", "pictures"}
+    notebook = check.read(solutions / path.name)
+    sources = [each.source for each in notebook.cells if check.part(each)]
+    assert sources == ["one = 1", ONE_CHECK, "two = one + 1", TWO_CHECK]
+
+    (solutions / path.name).write_text("with the notes of a teacher")
+    assert check.solve([path], solutions) == 1
+    assert (solutions / path.name).read_text() == "with the notes of a teacher"
+
+
 def test_ports_for_kafka_are_free_and_not_ephemeral() -> None:
     with check.free_port_pair() as port, check.free_port_pair() as other:
         assert abs(other - port) >= 2

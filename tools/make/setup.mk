@@ -74,8 +74,11 @@ demo-packages: .venv/pip.stamp
 	@$(STEP) "mkdocs" $(PIP) --group docs
 	@touch $@
 
-.venv/spark.stamp: .venv/tools.stamp $(call files,spark-connector)
-	@$(STEP) "spark and jupyter" $(PIP) --group spark --group notebooks
+# The same packages, for users and for tests. Users need none of the tools.
+.venv/libraries.stamp: .venv/demo-tools.stamp
+.venv/spark.stamp: .venv/tools.stamp
+.venv/libraries.stamp .venv/spark.stamp: $(call files,spark-connector)
+	@$(STEP) "libraries, jupyter and spark" $(PIP) --group libraries --group notebooks --group spark
 	@$(STEP) "spark connector" $(PIP) --force-reinstall --no-deps ./spark-connector
 	@touch $@
 
