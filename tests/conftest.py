@@ -106,8 +106,6 @@ def pytest_itemcollected(item: pytest.Function) -> None:
         item.add_marker(pytest.mark.external)
     if item.get_closest_marker("strict_warnings"):
         ignored = ["ignore::DeprecationWarning:kafka.*", "ignore::DeprecationWarning:importlib.*"]
-        # For rows without `__topic`, this one depends on the topics that earlier tests have read.
-        ignored.append("ignore:whole numbers among fractions")
         # Before the filters of the test, because later ones take precedence.
         item.add_marker(pytest.mark.filterwarnings("error", *ignored), append=False)
 

@@ -78,7 +78,6 @@ __all__ = [
     "exchange_paths",
     "first_rows",
     "forget_inferences",
-    "forget_originals",
     "has_registry_url",
     "is_backup",
     "is_bucket_url",
@@ -284,7 +283,7 @@ class Producer:
 
     Args:
         cluster: a `Broker`, or the address of any Kafka-compatible cluster: `"host:port,host:port"`.
-        key_serializer, value_serializer: functions that convert your objects to bytes.
+        key_serializer, value_serializer: functions that convert your objects to bytes, in place of text and JSON.
         config: Kafka's producer settings by name, with dots or underscores.
             This includes those for TLS and SASL, and `config_file`, the path of a `client.properties` file.
         settings: the same as keywords, such as `linger_ms=20` or `compression_type="zstd"`. They override `config`.
@@ -333,14 +332,17 @@ class Producer:
         """Adds one record to a batch and returns without waiting for delivery.
 
         >>> with headwater.Producer(broker) as producer:
-        ...     producer.produce("visits", '{"page": "/home"}', key="ann")
-        >>> broker.topics["visits"].head()[0].key
-        b'ann'
+        ...     producer.produce("visits", {"page": "/home"}, key="ann")
+        >>> broker.topics["visits"].head()[0].json()
+        {'page': '/home'}
 
         Blocks (up to `max_block_ms`) only while the topic's partitions are unknown or `buffer_memory` is full.
 
         Args:
-            value, key: bytes, bytearray, memoryview, str (as UTF-8) or None; other types need a serializer.
+            value: bytes are sent unchanged, a str as UTF-8, and None as a tombstone. Anything else, such as a dict, a
+                list, a dataclass or a Pydantic model, is sent as JSON. Times, decimals, UUIDs, bytes and NumPy's
+                values in it are written as by `send_arrow`. NaN, `NaT` and `pandas.NA` become null.
+            key: like `value`, but a number, a time or a UUID is plain text, such as `7`. None and NaN mean no key.
             headers: pairs of name and value; order and duplicates are kept.
             partition: default: chosen by the murmur2 hash of the key, as in the Java client; records without a key go
                 to the same partition until their batch is full.
@@ -351,6 +353,9 @@ class Producer:
                 `close` raises that exception. `send_arrow` also runs callbacks and raises their exceptions.
 
         `flush` and `close` report failed records that have no `on_delivery`.
+
+        Raises:
+            MisuseError: the record is too large, or JSON has no form for a part of it, which the message names.
         """
     def send(
         self,
@@ -365,7 +370,7 @@ class Producer:
         """Like `produce`, but returns a `Delivery` to wait for with `result()`, or in `headwater.aio` with `await`.
 
         >>> with headwater.Producer(broker) as producer:
-        ...     producer.send("orders", '{"id": 4}').result().offset
+        ...     producer.send("orders", {"id": 4}).result().offset
         3
 
         If you drop the `Delivery` without doing so, `flush` and `close` report the failure of the record.
@@ -379,7 +384,7 @@ class Producer:
         partition: int | None = None,
         timestamps: Iterable[int | datetime | None] | None = None,
     ) -> int:
-        """Produces one record per value and returns their number. Much faster than one call per record.
+        """Like `produce` for each value, but much faster. Returns the number of records.
 
         >>> with headwater.Producer(broker) as producer:
         ...     producer.produce_many("letters", ["a", "b", "c"])
@@ -411,8 +416,9 @@ class Producer:
 
         A table that was read from a topic can be sent as it is. Without `value`, the columns of the record do not
         become fields: `__key`, `__headers` and `__timestamp` are the defaults of those arguments, and `__tombstone`
-        marks tombstones. To keep the partitions, pass `partition="__partition"`. With `value="__value"`, which sends
-        the original bytes, the three defaults apply too.
+        marks tombstones. So the records get the current time unless the table has `__timestamp`. To keep the
+        partitions, read `__partition`, and pass `partition="__partition"`. With `value="__value"`, which sends the
+        original bytes, the three defaults apply too.
 
         Args:
             topic: name of the topic; None reads it from the column `__topic`, or with `value` also from `topic`.
@@ -437,7 +443,7 @@ class Producer:
 
         In JSON, bytes are base64, decimals are numbers with all their digits, NaN and infinities are strings. Dates and
         times are ISO 8601 at full precision; timestamps with a time zone are written in UTC (`…Z`). UUIDs are text.
-        Null fields are only left out of rows that were read from a topic.
+        Null fields are written as `null`.
 
         `key_serializer` and `value_serializer` are not applied. Blocks like `produce`, with the GIL released. `flush`
         and `close` report records that fail later.
@@ -665,6 +671,18 @@ class Record:
     @property
     def headers(self) -> list[tuple[str, bytes | None]]:
         """Pairs of name and value, in order and with duplicates."""
+    def json(self) -> Any:
+        """Parses the value as JSON. Returns None for a tombstone.
+
+        >>> headwater.Record("orders", 0, 0, value=b'{"id": 7, "tip": NaN}').json()
+        {'id': 7, 'tip': None}
+
+        A bare `NaN`, which Python writes for a missing number, is None. Times and decimals stay strings and floats.
+
+        Raises:
+            MisuseError: the value is not JSON, or a `value_deserializer` has already converted it. This is a
+                `ValueError`.
+        """
     def _repr_html_(self) -> str: ...
 
 @final
@@ -673,9 +691,9 @@ class Consumer:
 
     >>> with headwater.Consumer(broker, "orders", group="billing", auto_offset_reset="earliest") as consumer:
     ...     for record in consumer:
-    ...         print(record.offset, record.value)
+    ...         print(record.offset, record.json())
     ...         break
-    0 b'{"id": 1, "shop": "north", "amount": 9.5}'
+    0 {'id': 1, 'shop': 'north', 'amount': 9.5}
 
     Args:
         cluster: a `Broker`, or the address of any Kafka-compatible cluster.
@@ -1603,9 +1621,6 @@ def first_rows(data: _ArrowData, count: int) -> list[tuple[str, list[bytes | str
 
 def forget_inferences() -> None:
     """Makes the next inference read all records again. Internal, for benchmarks and tests."""
-
-def forget_originals(topic: str) -> None:
-    """Makes `send_arrow` assume that this topic's records had nulls, zones and both `1` and `1.0`. Internal."""
 
 def partition_bounds(
     topic: str, cluster: ClusterOrFiles, config: Mapping[str, Any] | None

@@ -68,7 +68,7 @@ def replay(
             A row whose time is null, or earlier than one before it, follows at once, as a late event does.
         speed: how many times faster than `time` says; 3600 sends an hour each second. Default: 1.
         key, value, headers, partition, value_format, schema_registry: as in `Producer.send_arrow`.
-        timestamp: the column with the timestamps of the records; default: the current time.
+        timestamp: the column with the timestamps of the records; default: `__timestamp`, or else the current time.
         config: settings of the `Producer`.
 
     Raises:

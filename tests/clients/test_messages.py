@@ -5,9 +5,11 @@ from __future__ import annotations
 import datetime as dt
 import json
 import os
+import re
 import traceback
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import headwater
 import pyarrow as pa
@@ -203,12 +205,12 @@ def poll_of_no_partitions(broker: headwater.Broker) -> object:
 CASES: dict[str, tuple[Case, list[str]]] = {
     # Serializers
     "value of a wrong type": (
-        lambda b: headwater.Producer(b).produce("orders", {"a": 1}),
-        ["value expects bytes", "got dict", "value_serializer", "json.dumps"],
+        lambda b: headwater.Producer(b).produce("orders", {"a": 1j}),
+        ["cannot send the value as JSON", "`value['a']` has the type `complex`", "convert it"],
     ),
     "key of a wrong type": (
-        lambda b: headwater.Producer(b).produce("orders", b"", key=7),
-        ["key expects bytes", "got int", "key_serializer"],
+        lambda b: headwater.Producer(b).produce("orders", b"", key=object()),
+        ["`key` has the type `object`"],
     ),
     "header of a wrong type": (
         lambda b: headwater.Producer(b).produce("orders", b"", headers={"h": 7}),
@@ -288,7 +290,7 @@ CASES: dict[str, tuple[Case, list[str]]] = {
     ),
     "record too large": (
         lambda b: headwater.Producer(b).produce("orders", os.urandom(2_000_000)),
-        ["max.request.size=1048576", "send a smaller record, or raise that setting"],
+        ["max.request.size=1048576", "`max_request_size=3000000`", "max.message.bytes"],
     ),
     # Settings
     "misspelled producer setting": (
@@ -384,9 +386,32 @@ def test_records_that_are_too_large_for_the_topic(broker: headwater.Broker) -> N
     headwater.Admin(broker).create_topic("small", topic_config={"max.message.bytes": 1_000})
     with headwater.Producer(broker) as producer:
         delivery = producer.send("small", os.urandom(5_000))
-        expect(lambda _: delivery.result(30), broker, "MESSAGE_TOO_LARGE", "raise max.message.bytes")
+        expect(lambda _: delivery.result(30), broker, "MESSAGE_TOO_LARGE", "raise the topic's limit")
         producer.produce("small", os.urandom(5_000))
-        expect(lambda _: producer.flush(30), broker, "1 records were not delivered", "raise max.message.bytes")
+        expect(lambda _: producer.flush(30), broker, "1 records were not delivered", "raise the topic's limit")
+
+
+@pytest.mark.parametrize("is_table", [False, True], ids=["produce", "send_arrow"])
+@pytest.mark.parametrize("settings", [{}, {"buffer_memory": 1_500_000}], ids=["default", "small buffer"])
+def test_the_hint_for_a_large_record_is_enough(
+    broker: headwater.Broker, topic: str, settings: dict[str, Any], *, is_table: bool
+) -> None:
+    value = os.urandom(2_000_000)
+
+    def send(**more: Any) -> None:
+        with headwater.Producer(broker, **settings | more) as producer:
+            if is_table:
+                producer.send_arrow(topic, pa.table({"photo": [value]}), value="photo")
+            else:
+                producer.produce(topic, value)
+
+    with pytest.raises(headwater.errors.MisuseError) as raised:
+        send()
+    arguments, call = re.findall("`(.*?)`", str(raised.value.hint))
+    with headwater.Admin(broker) as admin:
+        eval(call, {"Admin": admin})
+    send(**eval(f"dict({arguments})"))
+    assert [record.value for record in broker.topics[topic].head()] == [value]
 
 
 def test_a_deserializer_that_fails_names_the_record(broker: headwater.Broker) -> None:

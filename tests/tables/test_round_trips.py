@@ -86,7 +86,6 @@ def test_avro_rejects_a_number_that_it_cannot_hold(broker: headwater.Broker, top
 @pytest.mark.parametrize("value_format", ["json", "avro"])
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.filterwarnings("ignore:Polars 1 has no maps")
-@pytest.mark.filterwarnings("ignore:null fields are left out")
 def test_a_frame_that_was_read_can_be_sent(broker: Any, topic: str, seed: int, value_format: Any, method: str) -> None:
     # Polars has no decimals with more than 38 digits.
     table = random_table(seed, [kind for kind in TYPES[value_format] if not pa.types.is_decimal256(kind)])

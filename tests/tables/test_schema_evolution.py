@@ -22,7 +22,7 @@ from headwater._sources.source import TopicSource
 
 pytestmark = [
     pytest.mark.strict_warnings,
-    pytest.mark.filterwarnings("error::RuntimeWarning", "ignore:null fields are left out", "ignore:whole numbers"),
+    pytest.mark.filterwarnings("error::RuntimeWarning"),
 ]
 UTC = dt.UTC
 

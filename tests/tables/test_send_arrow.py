@@ -335,7 +335,7 @@ def test_a_value_of_any_type(broker: headwater.Broker, topic: str, read_all: Rea
         nothing=pa.nulls(3),
     )
     expected: dict[str, list[Any]] = {
-        "struct": [{"a": 1}, None, {}],
+        "struct": [{"a": 1}, None, {"a": None}],
         "number": [1.5, None, 2.0],
         "list": [["x"], None, []],
         "text": ["plain", None, '"'],
@@ -405,7 +405,8 @@ def test_wrong_tables(broker: headwater.Broker, topic: str) -> None:
     ):
         send(broker, topic, pa.table({"__key": ["a"]}))
     with pytest.raises(
-        headwater.errors.MisuseError, match="topic is None, and the data has no column `__topic`\nhint: it has `k`"
+        headwater.errors.MisuseError,
+        match=r"topic is None, and the data has no column `__topic`\nhint: name a topic.*it has `k`",
     ):
         send(broker, None, pa.table({"k": ["a"]}))
     with pytest.raises(

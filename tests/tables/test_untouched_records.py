@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 from decimal import Decimal
 from typing import Any
 
@@ -15,7 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
 
-pytestmark = [pytest.mark.strict_warnings, pytest.mark.filterwarnings("ignore:no type holds", "ignore:null fields are")]
+pytestmark = [pytest.mark.strict_warnings, pytest.mark.filterwarnings("ignore:no type holds")]
 
 EMPTY = [{"n": 1, "tags": {}, "inner": {"tags": {}}, "items": [{}]}, {}, None]
 MIXED = [
@@ -46,11 +44,18 @@ def filtered(broker: Any, topic: str, library: str, **options: Any) -> Any:
     return (scan.lazy() if library == "lazy" else scan.to_polars()).filter(pl.col("__offset") > 0)
 
 
-def sent_on(broker: Any, topic: str, rows: Any, **options: Any) -> list[Any]:
+def records_sent_on(broker: Any, topic: str, rows: Any, **options: Any) -> list[headwater.Record]:
+    with headwater.Admin(broker) as admin:
+        admin.create_topic(f"{topic}-copy", partitions=1, topic_config={"retention.ms": -1})
     with headwater.Producer(broker) as producer:
         producer.send_arrow(f"{topic}-copy", rows, **options)
-    copy = headwater.scan(f"{topic}-copy", broker, value_format="bytes").to_arrow().sort_by("key")
-    return [value and json.loads(value, parse_float=Decimal) for value in copy["value"].to_pylist()]
+    return sorted(broker.topics[f"{topic}-copy"].head(), key=lambda record: record.key)
+
+
+def sent_on(broker: Any, topic: str, rows: Any, **options: Any) -> list[Any]:
+    """Returns the values of the new records."""
+    records = records_sent_on(broker, topic, rows, **options)
+    return [record.value and json.loads(record.value, parse_float=Decimal) for record in records]
 
 
 @pytest.mark.parametrize(
@@ -59,7 +64,7 @@ def sent_on(broker: Any, topic: str, rows: Any, **options: Any) -> list[Any]:
 )
 def test_empty_objects_and_tombstones(broker: Any, topic: str, library: str) -> None:
     fill(broker, topic, EMPTY)
-    assert sent_on(broker, topic, filtered(broker, topic, library)) == EMPTY
+    assert sent_on(broker, topic, filtered(broker, topic, library)) == [EMPTY[0], dict.fromkeys(EMPTY[0] or {}), None]
 
 
 @pytest.mark.parametrize("library", ["arrow", "pandas"])
@@ -72,7 +77,7 @@ def test_mixed_values(broker: Any, topic: str, library: str) -> None:
 def test_long_numbers(broker: Any, topic: str, library: str) -> None:
     texts = ['{"s":[0.12345678901234567890123],"big":1' + "0" * 44 + "1}", '{"s":"x"}']
     fill(broker, topic, texts)
-    expected = [json.loads(text, parse_float=Decimal) for text in texts]
+    expected = [{"n": None, "big": None} | json.loads(text, parse_float=Decimal) for text in texts]
     assert sent_on(broker, topic, filtered(broker, topic, library)) == expected
 
 
@@ -108,86 +113,57 @@ def test_a_changed_column_of_pandas_loses_no_field(broker: Any, topic: str) -> N
     assert [value["inner"] for value in sent_on(broker, topic, frame)] == [{"other": 1}, {"other": 2}]
 
 
-@pytest.mark.filterwarnings("error:null fields are")
-@pytest.mark.parametrize("field", [None, {"a": None}, [{"a": None}]], ids=str)
-def test_explicit_nulls_are_reported_and_can_be_kept(broker: Any, topic: str, field: Any) -> None:
-    values = [{"n": 1, "x": json.loads(json.dumps(field).replace("null", "1"))}, None, {"n": 2, "x": field}]
-    fill(broker, topic, values)
-    rows = filtered(broker, topic, "arrow", columns=["__fields", "__key", "__offset", "__value", "__tombstone"])
-    assert sent_on(broker, f"{topic}-full", rows[:2]) == values[:2]
-    with pytest.warns(RuntimeWarning, match="null fields are left out, also.*`value=.__value.`"):
-        assert sent_on(broker, f"{topic}-fields", rows) != values
-    assert sent_on(broker, topic, rows, key="__key", value="__value") == values
-
-
-@pytest.mark.filterwarnings("error:null fields are")
 @pytest.mark.parametrize("library", ["arrow", "pandas", "sql", "polars"])
-def test_absent_fields_and_times_in_utc_cause_no_warning(broker: Any, topic: str, library: str) -> None:
-    values = [{"n": 1, "at": "2026-01-01T10:00:00Z"}, {"n": 2.5, "inner": {"a": 1}}, {"inner": {"b": 1}}]
-    fill(broker, topic, values)
-    assert sent_on(broker, topic, filtered(broker, topic, library)) == values
+def test_fields_are_encoded_from_their_columns(broker: Any, topic: str, library: str) -> None:
+    fill(broker, topic, [{"n": 1, "x": 10, "at": "2026-01-01T10:00:00+02:00"}, {"n": 2, "x": 20.5}])
+    assert [record.value for record in records_sent_on(broker, topic, filtered(broker, topic, library))] == [
+        b'{"n":1,"x":10.0,"at":"2026-01-01T08:00:00Z"}',
+        b'{"n":2,"x":20.5,"at":null}',
+    ]
 
 
-@pytest.mark.parametrize("library", ["arrow", "pandas", "sql", "polars"])
 @pytest.mark.parametrize(
-    ("more", "options", "message"),
-    [
-        ({}, {}, "^times are written in UTC"),
-        ({}, {"value_schema": "n long, inner struct<at timestamp>"}, "^times are written in UTC"),
-        ({"n": None}, {}, "^null fields are left out and times are written in UTC"),
-    ],
-    ids=["inferred", "chosen", "with a null"],
+    "more", [{}, {"__key": ["k"]}, {"__key": [b"k"]}, {"__offset": [0], "__partition": [0]}], ids=str
 )
-def test_another_zone_is_reported_once(
-    broker: Any, topic: str, library: str, *, more: Any, options: Any, message: str
-) -> None:
-    fill(broker, topic, [{"n": 1, "inner": {"at": "2026-01-01T10:00:00+02:00"}} | more] * 3)
-    with pytest.warns(RuntimeWarning, match=message) as caught:
-        sent = sent_on(broker, topic, filtered(broker, topic, library, **options))
-    assert (len(caught), sent[0]["inner"]) == (1, {"at": "2026-01-01T08:00:00Z"})
+def test_a_value_depends_only_on_the_fields(broker: Any, topic: str, more: Any) -> None:
+    fill(broker, topic, [{"share": 10}, {"share": 20.5}])
+    headwater.scan(topic, broker).to_arrow()
+    rows = pa.table({"share": [1.0], "note": [None], "inner": [{"a": None}], **more})
+    [record] = records_sent_on(broker, topic, rows)
+    assert record.value == b'{"share":1.0,"note":null,"inner":{"a":null}}'
 
 
-def texts_sent_on(broker: Any, topic: str, rows: Any) -> list[str]:
-    sent_on(broker, topic, rows)
-    copy = headwater.scan(f"{topic}-copy", broker, value_format="bytes").to_arrow().sort_by("key")
-    return [value.decode() for value in copy["value"].to_pylist()]
+@pytest.mark.parametrize("has_timestamp", [False, True])
+@pytest.mark.parametrize("way", ["scan", "pandas", "polars", "sql", "replay"])
+def test_the_parts_of_a_record_are_kept(broker: Any, topic: str, way: str, *, has_timestamp: bool) -> None:
+    fields = {"key": "field", "value": 1, "timestamp": 5, "headers": "none"}
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, fields, key="Tromsø", headers={"trace": b"\xff"}, timestamp=1_000)
+        producer.produce(topic, None, key="Tromsø", timestamp=2_000)
+    columns = ["__fields", "__key", "__headers", "__tombstone", *["__timestamp"] * has_timestamp]
+    scan = headwater.scan(topic, broker, columns=columns)
+    if way == "replay":
+        headwater.replay(scan, broker, f"{topic}-copy", rate=1_000).wait()
+        copy = broker.topics[f"{topic}-copy"].head()
+    elif way == "sql":
+        names = ", ".join([*fields, *columns[1:]])
+        copy = records_sent_on(broker, topic, headwater.sql(f'SELECT {names} FROM "{topic}"', broker))
+    else:
+        copy = records_sent_on(broker, topic, scan if way == "scan" else getattr(scan, f"to_{way}")())
+    assert [(record.key.decode(), record.json(), record.headers) for record in copy] == [
+        ("Tromsø", fields, [("trace", b"\xff")]),
+        ("Tromsø", None, []),
+    ]
+    assert [record.timestamp <= 2_000 for record in copy] == [has_timestamp] * 2
 
 
-@pytest.mark.filterwarnings("error:whole numbers")
-@pytest.mark.parametrize("library", ["arrow", "pandas", "sql", "polars"])
-@pytest.mark.parametrize(
-    ("texts", "options"),
-    [
-        (['{"x":1}', '{"x":2.5}', '{"x":-12345678901}', '{"y":[0.5,100]}'], {}),
-        (['{"x":1.0}', '{"x":2.5}'], {}),
-        (['{"x":100}', '{"x":2.25}'], {"value_schema": "x decimal(9, 2)"}),
-    ],
-    ids=["integers", "fractions", "decimals"],
-)
-def test_whole_numbers_keep_their_form(broker: Any, topic: str, library: str, texts: list[str], options: Any) -> None:
-    fill(broker, topic, texts * 2)
-    assert texts_sent_on(broker, topic, filtered(broker, topic, library, **options)) == texts * 2
-
-
-@pytest.mark.filterwarnings("error:whole numbers")
-def test_both_forms_of_whole_numbers_are_reported(broker: Any, topic: str) -> None:
-    fill(broker, topic, ['{"x":1}', '{"x":2.0}', '{"x":2.5}'])
-    rows = filtered(broker, topic, "arrow")
-    sent_on(broker, f"{topic}-fraction", rows[2:])
-    with pytest.warns(RuntimeWarning, match="written like `1.0`, also where the original record had `1`"):
-        assert texts_sent_on(broker, topic, rows) == ['{"x":1.0}', '{"x":2.0}', '{"x":2.5}']
-    with pytest.warns(RuntimeWarning, match="written like `1.0`"):
-        sent_on(broker, f"{topic}-unnamed", rows.drop_columns("__topic"))
-
-
-def test_rows_of_an_exported_table_are_reported(broker: Any, topic: str, tmp_path: Any) -> None:
-    fill(broker, topic, [{"n": None, "at": "2026-01-01T10:00:00+02:00"}])
-    # This process must only decode the later record.
-    export = ["export", topic, "-b", broker.bootstrap_servers, "--to", tmp_path]
-    subprocess.run([sys.executable, "-m", "headwater", *export], check=True, capture_output=True)
-    fill(broker, topic, [{"n": 1}])
-    with pytest.warns(RuntimeWarning, match="null fields are left out and times are written in UTC"):
-        sent_on(broker, topic, filtered(broker, topic, "arrow", lake=tmp_path))
+def test_only_a_raw_table_is_copied_as_records(broker: Any, topic: str) -> None:
+    with headwater.Producer(broker) as producer:
+        producer.produce(topic, "text", key="k")
+    raw = headwater.scan(topic, broker, value_format="bytes").to_polars().cast({"key": pl.String, "value": pl.String})
+    assert [(record.key, record.value) for record in records_sent_on(broker, topic, raw)] == [(b"k", b"text")]
+    fields = dict.fromkeys(raw.columns, 1) | {"value": "text"}
+    assert [record.json() for record in records_sent_on(broker, f"{topic}-fields", pl.DataFrame([fields]))] == [fields]
 
 
 def test_the_original_value_keeps_the_whole_record(broker: Any, topic: str) -> None:
@@ -208,7 +184,10 @@ def test_the_original_value_keeps_the_whole_record(broker: Any, topic: str) -> N
 def test_a_tombstone_without_its_column_is_reported(broker: Any, topic: str) -> None:
     fill(broker, topic, [{"n": 1}, None])
     with pytest.warns(RuntimeWarning, match="does not delete their key.*`__tombstone` in `columns`"):
-        assert sent_on(broker, topic, filtered(broker, topic, "arrow", value_schema="n long")) == [{"n": 1}, {}]
+        assert sent_on(broker, topic, filtered(broker, topic, "arrow", value_schema="n long")) == [
+            {"n": 1},
+            {"n": None},
+        ]
 
 
 def test_the_files_of_an_export_keep_tombstones(broker: Any, topic: str, tmp_path: Any) -> None:
@@ -216,16 +195,13 @@ def test_the_files_of_an_export_keep_tombstones(broker: Any, topic: str, tmp_pat
     headwater.export(topic, broker, tmp_path, progress=False)
     assert sent_on(
         broker, topic, duckdb.sql(f"FROM '{tmp_path}/*/*.parquet' WHERE __offset > 0").select("n, __key, __action")
-    ) == [{}, None]
+    ) == [{"n": None}, None]
 
 
 def test_tombstones_in_exported_files_without_their_action_are_reported(broker: Any, topic: str, tmp_path: Any) -> None:
     fill(broker, topic, [{"n": 1}, None])
-    # This process must only decode the first record.
-    export = ["export", topic, "-b", broker.bootstrap_servers, "--to", tmp_path]
-    subprocess.run([sys.executable, "-m", "headwater", *export], check=True, capture_output=True)
-    headwater.scan(topic, broker, end=1).to_arrow()
-    rows = duckdb.sql(f"SELECT n, __key, __topic FROM '{tmp_path}/*/*.parquet' WHERE __offset > 0")
+    headwater.export(topic, broker, tmp_path, progress=False)
+    rows = duckdb.sql(f"SELECT n, __key FROM '{tmp_path}/*/*.parquet' WHERE __offset > 0")
     with pytest.warns(RuntimeWarning, match="does not delete their key"):
         sent_on(broker, topic, rows)
 

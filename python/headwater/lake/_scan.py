@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 
 from headwater import _progress
 from headwater._durations import seconds
-from headwater._headwater import Loss, Plan, TableColumns, forget_originals
+from headwater._headwater import Loss, Plan, TableColumns
 from headwater._notebook import note
 from headwater._runtime.checkpoints import accept, warn_of_loss
 from headwater._sources.names import ACTION, IS_TOMBSTONE, MARKERS, OPTIONAL_COLUMNS, TOMBSTONE
@@ -216,8 +216,6 @@ class TableSource(ProjectedSource):
         fields = _fields(whole.fields, [*names, *selection.columns])
         columns = whole.columns_of(fields)
         files = [file for file in files if _may_match(whole, selection, file)]
-        if files:
-            forget_originals(stored.topic)
         done = 0
         total = sum(file.rows for file in files)
         with closing(_progress.Meter("reading", table.name)) as meter:

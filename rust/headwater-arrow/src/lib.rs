@@ -65,7 +65,6 @@ pub use tables::error::DecodeError;
 pub use tables::inferred::{Coverage, Inference, Inferred};
 pub use tables::key_set::KeySet;
 pub use tables::options::{FieldSource, TableOptions};
-pub use tables::originals::forget_originals;
 pub use tables::poll::{RawRange, Unread, decode_fetched};
 pub use tables::projection::{BytesLayout, Column, Projection, ProjectionError};
 pub use tables::requested_types::{as_requested, cast_batch};

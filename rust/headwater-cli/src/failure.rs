@@ -130,7 +130,10 @@ impl From<ConfigError> for Failure {
 
 /// Returns the hint for a record that is larger than `setting` allows.
 pub(crate) fn larger_record(setting: &str) -> String {
-    format!("raise it with `-X {setting}=BYTES`; the topic's `max.message.bytes` must allow it too")
+    format!(
+        "raise it with `-X {setting}=BYTES`, and the topic's limit with \
+         `headwater config alter --topic TOPIC -c max.message.bytes=BYTES`"
+    )
 }
 
 fn hint(error: &ClientError) -> Option<&'static str> {

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use headwater_client::{ClientError, ConfigError, ProduceError};
+use headwater_client::{ClientError, ConfigError, ProduceError, ProducerConfig};
 use headwater_error::{Explain, Explanation};
 use headwater_protocol::ErrorCode;
 use pyo3::prelude::*;
@@ -194,7 +194,6 @@ impl IntoPyErr for ProduceError {
                 let class = if other.retriable() { ExceptionClass::TimedOut } else { ExceptionClass::Misuse };
                 let code = other.code().map(|code| code.name());
                 let hint = match &other {
-                    Self::RecordTooLarge { .. } => Some("send a smaller record, or raise that setting"),
                     Self::NoSuchPartition { .. } => {
                         Some("give no partition to have one chosen, or add partitions to the topic")
                     }
@@ -205,6 +204,14 @@ impl IntoPyErr for ProduceError {
             }
         }
     }
+}
+
+/// Converts the error for a record that a producer with these settings has not accepted.
+#[cold]
+pub(crate) fn not_appended(py: Python<'_>, error: ProduceError, config: &ProducerConfig) -> PyErr {
+    let ProduceError::RecordTooLarge { topic, size, .. } = &error else { return error.into_py_err(py) };
+    let message = error.with_hint(&hints::larger_record(topic, *size, config));
+    ExceptionClass::Misuse.error(py, &message, error.code().map(|code| code.name()), false, false)
 }
 
 impl IntoPyErr for ConfigError {

@@ -2,7 +2,7 @@
 //!
 //! The client crate is independent of Python; its own messages only name Kafka's settings.
 
-use headwater_client::ClientError;
+use headwater_client::{ClientError, ProducerConfig};
 use headwater_env::{LockError, descriptors};
 use headwater_error::{Explain, Explanation};
 use headwater_protocol::ErrorCode;
@@ -108,7 +108,7 @@ fn of_code(code: ErrorCode) -> Option<&'static str> {
         }
         ErrorCode::OffsetOutOfRange => "Admin.list_offsets() returns the first and the last offset",
         ErrorCode::MessageTooLarge => {
-            "send smaller records, or raise max.message.bytes of the topic and max_request_size of the Producer"
+            r#"raise the topic's limit with `Admin.alter_topic_config(TOPIC, {"max.message.bytes": BYTES})`"#
         }
         ErrorCode::LeaderNotAvailable | ErrorCode::NotLeaderOrFollower => "try again in a moment",
         ErrorCode::ProducerFenced => {
@@ -121,6 +121,20 @@ fn of_code(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::UnsupportedVersion => "this feature needs a newer broker",
         _ => return None,
     })
+}
+
+/// Returns every change that a record of `size` bytes needs. The producer does not know the limit of the topic.
+pub(crate) fn larger_record(topic: &str, size: usize, config: &ProducerConfig) -> String {
+    // The next record is often a little larger.
+    let limit = (size + size / 4).next_multiple_of(1_000_000);
+    let settings = [("max_request_size", config.max_request_size), ("buffer_memory", config.buffer_memory)];
+    let too_low = settings.iter().filter(|(_, current)| *current < size);
+    let arguments: Vec<String> = too_low.map(|(name, _)| format!("{name}={limit}")).collect();
+    format!(
+        "create the Producer with `{}`, and unless the topic already allows that much, call \
+         `Admin.alter_topic_config({topic:?}, {{\"max.message.bytes\": {limit}}})`",
+        arguments.join(", ")
+    )
 }
 
 /// The hint for a value that does not fit its schema.

@@ -92,8 +92,7 @@ mod _headwater {
     use super::tables::engine::forget_inferences;
     #[pymodule_export]
     use super::tables::export::{
-        Migration, Retyping, TableColumns, TableFile, TableReader, TableRows, forget_originals,
-        manifest_file, manifest_text,
+        Migration, Retyping, TableColumns, TableFile, TableReader, TableRows, manifest_file, manifest_text,
     };
     #[pymodule_export]
     use super::tables::inference::{Inference, Recognition, sql_type_of_text, wider_sql_type};

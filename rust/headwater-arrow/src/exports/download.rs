@@ -324,7 +324,7 @@ fn csv_column(column: ArrayRef) -> Result<ArrayRef, ArrowError> {
 }
 
 fn for_each_json(array: ArrayRef, mut visit: impl FnMut(Option<&[u8]>)) -> Result<(), ArrowError> {
-    let json = Json::with_nulls();
+    let json = Json::of_downloads();
     let count = array.len();
     let field = Arc::new(Field::new("", array.data_type().clone(), true));
     let column = json.column(&field, array);

@@ -344,7 +344,7 @@ impl Conversion<'_> {
         path: &str,
     ) -> Result<ArrayRef, ExportError> {
         let unwritable = |problem: String| ArrowError::JsonError(problem);
-        let format = JsonFormat::of_records(false);
+        let format = JsonFormat::without_null_fields();
         let field = Arc::new(from.clone());
         let column = format.column(&field, array.clone());
         let mut texts = column.rows()?;
@@ -439,7 +439,7 @@ impl Target {
     fn count_kept(&self) -> Option<usize> {
         let mut alone = Row::new(&vec![self.field.clone()].into()).ok()?;
         alone.read(&mut Json::new(&self.object), &mut RowState::unlimited()).ok()?;
-        let format = JsonFormat::of_records(false);
+        let format = JsonFormat::without_null_fields();
         let column = format.column(&self.field, alone.finish().ok()?.pop()?);
         count_values(column.rows().ok()?.of(0).ok()??)
     }

@@ -79,8 +79,11 @@ impl Explain for PlanError {
             Self::NoColumn { role, column, present } => format!("{role}: there is no column `{column}`")
                 .with_hint(&format!("the data has {}", listed(present))),
             Self::NoTopic { column, present } => {
-                format!("topic is None, and the data has no column `{column}`")
-                    .with_hint(&format!("it has {}", listed(present)))
+                let hint = format!(
+                    "name a topic, or read the rows with `include_metadata=True`; it has {}",
+                    listed(present)
+                );
+                format!("topic is None, and the data has no column `{column}`").with_hint(&hint)
             }
             Self::Extension { column, extension } => {
                 format!("column `{column}` has the type `{extension}`, whose meaning a record cannot keep")

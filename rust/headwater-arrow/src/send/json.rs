@@ -1,13 +1,12 @@
 //! Encodes rows as JSON in the format of Spark's `to_json`: bytes are base64, and non-finite numbers are the strings
-//! `"NaN"`, `"Infinity"` and `"-Infinity"`. The caller chooses whether objects have their null fields.
+//! `"NaN"`, `"Infinity"` and `"-Infinity"`. Null fields are written as `null`.
 //!
 //! Based on arrow-json, with one encoder per batch and one buffer for all rows; types with a different format have
 //! their own encoders here. Unlike Spark, timestamps keep all their digits, and those with a time zone are written in
 //! UTC, because the bytes of a record must not depend on the time zone of the sending machine.
 
 use std::fmt::Display;
-use std::io::Write;
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use arrow_array::cast::AsArray;
 use arrow_array::temporal_conversions::{as_date, as_datetime, as_time};
@@ -21,19 +20,14 @@ use arrow_buffer::OffsetBuffer;
 use arrow_json::writer::{NullableEncoder, make_encoder};
 use arrow_json::{Encoder, EncoderFactory, EncoderOptions};
 use arrow_schema::{ArrowError, DataType, FieldRef, TimeUnit};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use headwater_error::{Explain, Explanation};
 
 use super::bytes::{BytesColumn, has_duplicates, is_text};
 use super::error::RowProblem;
-use crate::tables::originals::{holds_fractions, is_whole};
+use super::spelling;
 use crate::types::retype::fields_inside;
 use crate::values::encoding::{DAY, DAYS, is_json, nanos_of};
 use crate::values::json::compact_json;
-
-/// arrow-json's own format, for the types without an encoder here.
-static PLAIN: LazyLock<EncoderOptions> = LazyLock::new(EncoderOptions::default);
 
 /// The first value that an encoder could not write. The `Encoder` trait cannot return errors, so they are reported
 /// here.
@@ -42,37 +36,29 @@ type FirstError = Arc<OnceLock<String>>;
 /// The JSON format, with the errors of its encoders.
 pub(crate) struct Json {
     options: EncoderOptions,
-    /// Whether a whole number is `1` instead of `1.0`.
-    writes_integers: bool,
     first_error: FirstError,
 }
 
 impl Json {
-    fn new(options: EncoderOptions, is_strict: bool, writes_integers: bool) -> Self {
+    fn new(options: EncoderOptions, is_strict: bool) -> Self {
         let first_error = FirstError::default();
-        let encoders = SparkEncoders { is_strict, writes_integers, first_error: Arc::clone(&first_error) };
-        Self { options: options.with_encoder_factory(Arc::new(encoders)), writes_integers, first_error }
+        let encoders = SparkEncoders { is_strict, first_error: Arc::clone(&first_error) };
+        Self { options: options.with_encoder_factory(Arc::new(encoders)), first_error }
     }
 
-    /// Returns the format of record values. Unless `has_nulls` is set, objects omit their null fields; lists and maps
-    /// never do.
-    pub(crate) fn of_records(has_nulls: bool) -> Self {
-        Self::new(EncoderOptions::default().with_explicit_nulls(has_nulls), true, false)
+    /// Returns the format of record values, which rejects times that a scan would not read back.
+    pub(super) fn of_records() -> Self {
+        Self::new(EncoderOptions::default().with_explicit_nulls(true), true)
     }
 
-    /// Returns the same format, except that a whole float or decimal is written without a fraction.
-    pub(super) fn with_integers(&self) -> Self {
-        Self::new(self.options.clone(), true, true)
+    /// Returns the format of downloads, which also shows those times.
+    pub(crate) fn of_downloads() -> Self {
+        Self::new(EncoderOptions::default().with_explicit_nulls(true), false)
     }
 
-    /// Returns the same format for another thread, with its own errors.
-    pub(super) fn fork(&self) -> Self {
-        Self::new(self.options.clone(), true, self.writes_integers)
-    }
-
-    /// Returns the format of downloads, in which objects include their null fields.
-    pub(crate) fn with_nulls() -> Self {
-        Self::new(EncoderOptions::default().with_explicit_nulls(true), false, false)
+    /// Like [`Json::of_records`], but objects leave out their null fields.
+    pub(crate) fn without_null_fields() -> Self {
+        Self::new(EncoderOptions::default(), true)
     }
 
     /// Checks whether a column can be written as JSON. The error is the reason.
@@ -100,7 +86,7 @@ impl Json {
 /// # Errors
 /// JSON has no form for the type, or for a value.
 pub fn json_texts(field: &FieldRef, array: &ArrayRef) -> Result<Vec<Option<String>>, ArrowError> {
-    let json = Json::with_nulls();
+    let json = Json::of_downloads();
     let column = json.column(field, array.clone());
     let mut rows = column.rows()?;
     let text = |row| Ok(rows.of(row)?.map(|text| String::from_utf8_lossy(text).into_owned()));
@@ -126,50 +112,6 @@ impl JsonColumn<'_> {
     /// Returns false if all rows can certainly be written. This is far quicker than writing them.
     pub(super) fn may_fail(&self) -> bool {
         may_fail(self.field, &self.array)
-    }
-
-    /// Returns whether an object has a null field.
-    pub(super) fn has_null_field(&self) -> bool {
-        has_null_field(&self.array)
-    }
-
-    /// Returns whether the column has timestamps that are written in UTC.
-    pub(super) fn has_zoned_times(&self) -> bool {
-        has_zoned_times(self.array.data_type())
-    }
-
-    /// Returns whether a float or a decimal is a whole number.
-    pub(super) fn has_whole_numbers(&self) -> bool {
-        has_whole_numbers(&self.array)
-    }
-}
-
-fn has_whole_numbers(array: &ArrayRef) -> bool {
-    if holds_fractions(array.data_type()) {
-        let doubles = arrow_cast::cast(array, &DataType::Float64);
-        return doubles.is_ok_and(|all| all.as_primitive::<Float64Type>().iter().flatten().any(is_whole));
-    }
-    array.to_data().child_data().iter().any(|child| has_whole_numbers(&make_array(child.clone())))
-}
-
-fn has_zoned_times(data_type: &DataType) -> bool {
-    matches!(data_type, DataType::Timestamp(_, Some(_)))
-        || fields_inside(data_type).into_iter().any(|field| has_zoned_times(field.data_type()))
-}
-
-fn has_null_field(array: &ArrayRef) -> bool {
-    let is_omitted = |field: &ArrayRef| {
-        let nulls = field.logical_nulls().filter(|nulls| nulls.null_count() > 0);
-        nulls.is_some_and(|nulls| (0..array.len()).any(|row| array.is_valid(row) && nulls.is_null(row)))
-    };
-    match array.as_struct_opt() {
-        Some(objects) => objects.columns().iter().any(|field| is_omitted(field) || has_null_field(field)),
-        None => match array.as_map_opt() {
-            Some(maps) => has_null_field(maps.values()),
-            None => {
-                array.to_data().child_data().iter().any(|items| has_null_field(&make_array(items.clone())))
-            }
-        },
     }
 }
 
@@ -217,7 +159,6 @@ impl JsonRows<'_> {
 struct SparkEncoders {
     /// Whether to reject times that a scan would not read back. Downloads show them.
     is_strict: bool,
-    writes_integers: bool,
     first_error: FirstError,
 }
 
@@ -264,11 +205,10 @@ impl EncoderFactory for SparkEncoders {
             DataType::BinaryView => bytes(array.as_binary_view()),
             DataType::FixedSizeBinary(_) => bytes(array.as_fixed_size_binary()),
             DataType::Float16 => {
-                self.float::<Float16Type>(field, array, |value| f64::from(value.to_f32()))?
+                float::<Float16Type>(array, |out, value| spelling::float(out, value.to_f32()))
             }
-            DataType::Float32 => self.float::<Float32Type>(field, array, f64::from)?,
-            DataType::Float64 => self.float::<Float64Type>(field, array, |value| value)?,
-            decimal if self.writes_integers && holds_fractions(decimal) => short_decimal(field, array)?,
+            DataType::Float32 => float::<Float32Type>(array, spelling::float),
+            DataType::Float64 => float::<Float64Type>(array, spelling::double),
             DataType::Dictionary(..) => return dictionary(field, array, options).map(Some),
             DataType::Map(..) => self.map(field, array, options)?,
             other => match self.temporal(other, field, array) {
@@ -296,37 +236,22 @@ fn encoder<'a>(write: impl FnMut(usize, &mut Vec<u8>) + 'a) -> BoxedEncoder<'a> 
 }
 
 fn bytes<'a, A: ArrayAccessor<Item = &'a [u8]> + 'a>(array: A) -> BoxedEncoder<'a> {
-    encoder(move |index, out| {
-        let value = array.value(index);
-        out.push(b'"');
-        let start = out.len();
-        out.resize(start + value.len().div_ceil(3) * 4, 0);
-        let written = STANDARD.encode_slice(value, &mut out[start..]).unwrap_or(0);
-        out.truncate(start + written);
-        out.push(b'"');
-    })
+    encoder(move |index, out| spelling::bytes(out, array.value(index)))
 }
 
-/// Returns an encoder for decimals that leaves out a fraction of zeros.
-fn short_decimal<'a>(field: &'a FieldRef, array: &'a dyn Array) -> Result<BoxedEncoder<'a>, ArrowError> {
-    let mut plain = make_encoder(field, array, &PLAIN)?;
-    Ok(encoder(move |index, out| {
-        plain.encode(index, out);
-        if let Some(last) = out.iter().rposition(|byte| *byte != b'0').filter(|last| out[*last] == b'.') {
-            out.truncate(last);
-        }
-    }))
+fn float<'a, T: ArrowPrimitiveType>(
+    array: &'a dyn Array,
+    write: impl Fn(&mut Vec<u8>, T::Native) + 'a,
+) -> BoxedEncoder<'a> {
+    let values = array.as_primitive::<T>();
+    encoder(move |index, out| write(out, values.value(index)))
 }
 
 /// Returns an encoder for durations in ISO 8601.
 fn duration<'a>(array: &dyn Array, unit: TimeUnit) -> Result<BoxedEncoder<'a>, ArrowError> {
     let counts = arrow_cast::cast(array, &DataType::Int64)?.as_primitive::<Int64Type>().clone();
-    let per_second = nanos_of(TimeUnit::Second) / nanos_of(unit);
-    Ok(encoder(move |index, out| {
-        let count = counts.value(index);
-        let nanos = count % per_second * nanos_of(unit);
-        drop(write!(out, "\"{}\"", jiff::SignedDuration::new(count / per_second, nanos as i32)));
-    }))
+    let unit_nanos = i128::from(nanos_of(unit));
+    Ok(encoder(move |index, out| spelling::duration(out, i128::from(counts.value(index)) * unit_nanos)))
 }
 
 /// Returns whether a date or a time is one that a scan reads back: in the years 1 to 9999, or within a day.
@@ -355,24 +280,6 @@ fn dictionary<'a>(
 }
 
 impl SparkEncoders {
-    fn float<'a, T: ArrowPrimitiveType>(
-        &self,
-        field: &'a FieldRef,
-        array: &'a dyn Array,
-        widened: fn(T::Native) -> f64,
-    ) -> Result<BoxedEncoder<'a>, ArrowError> {
-        let mut plain = make_encoder(field, array, &PLAIN)?;
-        let values = array.as_primitive::<T>();
-        let writes_integers = self.writes_integers;
-        Ok(encoder(move |index, out| match widened(values.value(index)) {
-            value if value.is_nan() => out.extend_from_slice(b"\"NaN\""),
-            f64::INFINITY => out.extend_from_slice(b"\"Infinity\""),
-            f64::NEG_INFINITY => out.extend_from_slice(b"\"-Infinity\""),
-            value if writes_integers && is_whole(value) => drop(write!(out, "{value}")),
-            _ => plain.encode(index, out),
-        }))
-    }
-
     /// Returns an encoder for strings that already are JSON.
     fn json_text<'a>(&self, field: &'a FieldRef, array: &dyn Array) -> Result<BoxedEncoder<'a>, ArrowError> {
         let texts = BytesColumn::new(&make_array(array.to_data()))?;
@@ -493,8 +400,7 @@ impl SparkEncoders {
             let value = values.value(index);
             let is_allowed = !is_strict || is_in_range(value.into(), values.data_type());
             match convert(i64::from(value)).filter(|_| is_allowed) {
-                // chrono's Debug format is ISO 8601 with only the necessary digits. Writing to a Vec cannot fail.
-                Some(time) => drop(write!(out, "\"{time:?}{suffix}\"")),
+                Some(time) => spelling::iso_8601(out, &time, suffix),
                 None => drop(
                     first_error.set(format!("column `{name}` is {value}, out of range for {}", T::DATA_TYPE)),
                 ),

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::{ArrayRef, LargeStringArray};
+use arrow_array::{ArrayRef, Float64Array, LargeStringArray};
 use arrow_cast::cast;
 use arrow_schema::{ArrowError, DataType, Field};
 
@@ -35,6 +35,12 @@ pub(super) fn key_column(array: &ArrayRef) -> Result<BytesColumn, ArrowError> {
         _ => cast(array, &DataType::LargeUtf8)?,
     };
     BytesColumn::new(&texts)
+}
+
+/// Returns the text of a float as a key.
+pub fn float_key(value: f64) -> String {
+    let array: ArrayRef = Arc::new(Float64Array::from(vec![value]));
+    float_texts(&array).map_or_else(|_| value.to_string(), |texts| texts.value(0).to_owned())
 }
 
 /// Equal numbers must have equal keys, so `-0.0` becomes `0.0`.

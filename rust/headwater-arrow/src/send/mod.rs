@@ -26,6 +26,7 @@ pub(crate) mod json;
 mod keys;
 mod numbers;
 mod plan;
+pub mod spelling;
 mod topics;
 
 #[cfg(test)]

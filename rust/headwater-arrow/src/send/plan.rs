@@ -21,7 +21,6 @@ use super::numbers::{PartitionColumn, TimestampColumn, is_partition, is_timestam
 use crate::formats::schemas::Schemas;
 use crate::pool::Pool;
 use crate::tables::names::{KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, field_of_column};
-use crate::tables::originals::Originals;
 use crate::tables::projection::{ACTION, Column, KEY_BYTES, TOMBSTONE};
 use crate::types::warnings::Warnings;
 
@@ -71,7 +70,10 @@ impl SendColumns {
         let fields = schema.fields().iter().filter(|field| index_level(schema, field).is_none());
         let names = || fields.clone().map(|field| field.name().as_str());
         let keeps_bytes = matches!(self.value_format, ValueFormat::ByType);
-        let is_raw = keeps_bytes && names().eq(Column::ALL.map(Column::name));
+        // The fields of a decoded table can have the same names, but inference never chooses `int32`.
+        let partition = schema.field_with_name(Column::Partition.name());
+        let has_raw_partition = partition.is_ok_and(|field| *field.data_type() == DataType::Int32);
+        let is_raw = keeps_bytes && has_raw_partition && names().eq(Column::ALL.map(Column::name));
         let roles = [&self.key, &self.headers, &self.partition, &self.timestamp];
         let has_role = |name: &str| roles.iter().any(|role| role.as_deref() == Some(name));
         let is_only_field = |name: &str| Column::from_prefixed_name(name).is_none() && !has_role(name);
@@ -126,12 +128,9 @@ pub(super) struct SendPlan {
     /// The bytes of the keys and the values that a scan could not decode. They replace the other columns of their row.
     bad_keys: Option<SourceColumn>,
     bad_values: Option<SourceColumn>,
-    is_from_scan: bool,
-    /// Whether the rows come from a scan, and no column distinguishes tombstones from values without fields.
+    /// Whether the keys come from a scan, and no column distinguishes tombstones from values without fields.
     hides_tombstones: bool,
     json: Json,
-    /// For the rows of topics that write whole numbers without a fraction.
-    json_with_integers: Json,
     format: ValueFormat,
     /// The topic of all rows; empty if a column names it.
     pub(super) only_topic: String,
@@ -142,7 +141,6 @@ const SCALAR: &str = "a string, binary, number, boolean, date or time type";
 const UNDECODED: &str = "a string or binary type, or the column `__key_bytes` beside it";
 const HEADERS: &str = "list<struct<key: string, value: binary>> or map<string, binary>";
 const TIMESTAMP: &str = "a timestamp type, or int64 (milliseconds since the epoch)";
-const KEEP_RECORDS: &str = r#"to send records unchanged, read them with `columns=["__fields", "__key", "__value", "__headers", "__timestamp"]`, and pass `value="__value"`"#;
 
 impl SendPlan {
     pub(super) fn new(schema: &Schema, columns: &SendColumns) -> Result<Self, PlanError> {
@@ -181,18 +179,15 @@ impl SendPlan {
         let tombstone = tombstone.or(action);
         let bad_keys = find("key", &scan_column(KEY_RAW).filter(|_| is_decoded_key), is_bytes, BYTES)?;
         let bad_values = find("value", &scan_column(VALUE_RAW), is_bytes, BYTES)?;
-        // With its nulls, a table comes back with all its columns, in their order. The nulls in a table from a scan
-        // mostly stand for fields that the records did not have.
-        let is_from_scan =
-            schema.fields().iter().any(|field| Column::from_prefixed_name(field.name()).is_some());
-        let json = Json::of_records(columns.value.is_none() && !is_from_scan);
+        let json = Json::of_records();
         let value = value_plan(schema, columns, &json)?;
         if let (ValueFormat::Avro(_), ValuePlan::Column(_, field) | ValuePlan::Object(_, field)) =
             (&columns.value_format, &value)
         {
             avro::check(&new_empty_array(field.data_type())).map_err(PlanError::NoAvro)?;
         }
-        let hides_tombstones = is_from_scan && key.is_some() && tombstone.is_none();
+        let has_scanned_key = is_decoded_key || columns.key.as_deref() == Some(KEY_BYTES);
+        let hides_tombstones = has_scanned_key && tombstone.is_none();
         let format = columns.value_format.clone();
         let only_topic = columns.topic.clone().unwrap_or_default();
         Ok(Self {
@@ -205,9 +200,7 @@ impl SendPlan {
             tombstone,
             bad_keys,
             bad_values,
-            is_from_scan,
             hides_tombstones,
-            json_with_integers: json.with_integers(),
             json,
             format,
             only_topic,
@@ -230,7 +223,7 @@ impl SendPlan {
         Ok(Readers {
             topic: reader(&self.topic, batch, BytesColumn::new)?.map(|(column, _)| column),
             key: reader(&self.key, batch, key_column)?.map(|(column, _)| column),
-            value: self.value_column(batch, self.json_for(batch))?,
+            value: self.value_column(batch, &self.json)?,
             bad_keys: reader(&self.bad_keys, batch, BytesColumn::new)?.map(|(column, _)| column),
             bad_values: reader(&self.bad_values, batch, BytesColumn::new)?.map(|(column, _)| column),
             headers: headers.and_then(|(column, name)| Some((column?, name))),
@@ -250,30 +243,6 @@ impl SendPlan {
                  fields, drop that column"
             ));
         }
-        if self.is_from_scan
-            && let Ok(ValueColumn::Json(json)) = self.value_column(batch, &self.json)
-        {
-            let originals = originals_of(batch);
-            let omits_nulls = originals.has_nulls && json.has_null_field();
-            let moves_times = originals.has_offsets && json.has_zoned_times();
-            // The text does not depend on the nulls of this batch, so that it appears once.
-            let changes = match (originals.has_nulls, moves_times) {
-                (true, true) => {
-                    "null fields are left out and times are written in UTC, also where the original record had `null` or another zone"
-                }
-                (false, true) => "times are written in UTC, also where the original record had another zone",
-                (_, false) => "null fields are left out, also where the original record had `null`",
-            };
-            if omits_nulls || moves_times {
-                warnings.add(format!("{changes}; {KEEP_RECORDS}"));
-            }
-            if originals.has_integers && originals.has_whole_fractions && json.has_whole_numbers() {
-                warnings.add(format!(
-                    "whole numbers among fractions are written like `1.0`, also where the original record had `1`; \
-                     {KEEP_RECORDS}"
-                ));
-            }
-        }
         if !self.hides_tombstones {
             return;
         }
@@ -282,7 +251,7 @@ impl SendPlan {
         let Some(nulls) = nulls else { return };
         if (0..batch.num_rows()).any(|row| nulls.iter().all(|column| column.is_null(row))) {
             warnings.add(format!(
-                "rows whose fields are all null are sent with an empty value, which does not delete their key; if \
+                "rows whose fields are all null are sent as a value with null fields, which does not delete their key; if \
                  they were tombstones, read them with `{TOMBSTONE}` in `columns`, and keep that column"
             ));
         }
@@ -304,7 +273,8 @@ impl SendPlan {
 
     /// Encodes the values of a batch on any thread. `None` if one of them fails, or needs a request to the registry.
     pub(super) fn encode(&self, batch: &RecordBatch) -> Option<EncodedValues> {
-        let json = self.json_for(batch).fork();
+        // Each thread has its own errors.
+        let json = Json::of_records();
         let mut encoded = EncodedValues::default();
         let topics = self
             .topic
@@ -320,16 +290,6 @@ impl SendPlan {
             encoded.push(values.of(row, topic).ok()?, batch.num_rows())?;
         }
         Some(encoded)
-    }
-
-    fn json_for(&self, batch: &RecordBatch) -> &Json {
-        let has_fields = self.is_from_scan && matches!(self.value, ValuePlan::Object(..));
-        let originals = if has_fields { originals_of(batch) } else { Originals::UNKNOWN };
-        if originals.has_integers && !originals.has_whole_fractions {
-            &self.json_with_integers
-        } else {
-            &self.json
-        }
     }
 
     fn value_column<'a>(
@@ -357,22 +317,6 @@ impl SendPlan {
             }
         })
     }
-}
-
-/// Returns the JSON notation of the records that these rows were read from.
-fn originals_of(batch: &RecordBatch) -> Originals {
-    // Every exported table has `__action`, and another program may have read its files.
-    if batch.column_by_name(ACTION).is_some() {
-        return Originals::UNKNOWN;
-    }
-    let column = batch.column_by_name(Column::Topic.prefixed_name());
-    let Some(topics) = column.and_then(|column| BytesColumn::new(column).ok()) else {
-        return Originals::of_any_topic();
-    };
-    let changes = (0..batch.num_rows()).filter(|row| *row == 0 || topics.get(*row) != topics.get(*row - 1));
-    changes
-        .map(|row| topics.get(row).map_or(Originals::UNKNOWN, Originals::of))
-        .fold(Originals::default(), Originals::and)
 }
 
 /// Reads `__tombstone`, or the column `__action` of an exported table.

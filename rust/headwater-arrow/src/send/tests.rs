@@ -198,7 +198,7 @@ fn long_batches_can_be_interrupted() {
 }
 
 #[test]
-fn nulls_are_omitted_only_from_the_objects_of_a_scanned_table() {
+fn nulls_are_written_whichever_columns_a_table_has() {
     let mut list = ListBuilder::new(StringBuilder::new());
     list.append_value([Some("x"), None]);
     list.append_null();
@@ -209,7 +209,7 @@ fn nulls_are_omitted_only_from_the_objects_of_a_scanned_table() {
     let expected = [r#"{"l":["x",null],"s":{"b":null},"i":null}"#, r#"{"l":null,"s":{"b":"y"},"i":1}"#];
     assert_eq!(objects(own), expected);
     let scanned = batch([("l", list), ("s", inner), ("i", numbers), ("__key", strings([None, Some("k")]))]);
-    assert_eq!(objects(scanned), [r#"{"l":["x",null],"s":{}}"#, r#"{"s":{"b":"y"},"i":1}"#]);
+    assert_eq!(objects(scanned), expected);
 }
 
 #[test]

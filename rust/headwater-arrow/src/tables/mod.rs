@@ -22,7 +22,6 @@ pub(crate) mod inferrer;
 pub(crate) mod key_set;
 pub(crate) mod names;
 pub(crate) mod options;
-pub(crate) mod originals;
 pub(crate) mod poll;
 pub(crate) mod prefilter;
 pub(crate) mod projection;

@@ -296,7 +296,6 @@ impl PartFilter {
             return Ok(None);
         };
         let columns = row.finish()?;
-        state.originals.remember(&self.resolver.topic);
         // Rows that need a warning are not cached, because only the scan's decoder reports warnings.
         let is_encoded = state.has_plain_events && !encoded_decimals(fields, &columns).is_empty();
         let may_warn =

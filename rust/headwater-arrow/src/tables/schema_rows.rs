@@ -92,7 +92,6 @@ impl SchemaRows {
         let Content::Datum { mut datum, has_invalid } = content else { return None };
         self.resolver.conversion(index).ok()?.apply(&mut datum, length, writer.limit()).ok()?;
         let Datum::Record(names, fields) = &datum else { return None };
-        state.originals.has_nulls = true;
         row.put(names, fields, state);
         (state.problems.is_empty() && state.rounded.is_empty()).then_some(Content::Consumed { has_invalid })
     }

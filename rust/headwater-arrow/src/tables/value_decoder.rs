@@ -326,8 +326,6 @@ impl ValueDecoder {
                         None => state.problems.add(name, reason.clone()),
                     }
                 }
-                // A record with a schema has no absent fields, so every null was written explicitly.
-                state.originals.has_nulls = true;
                 columns.put(names, fields, state);
             }
         }
@@ -365,16 +363,8 @@ impl RowsInProgress<'_> {
     /// Sets the topic of the following rows.
     pub(crate) fn enter(&mut self, topic: &Arc<str>) {
         if self.decoder.resolver.topic != *topic {
-            self.leave_topic();
             self.decoder.resolver.enter(topic, &self.decoder.typed.lineages.clone().unwrap_or_default());
             self.decoder.record_types.clear();
-        }
-    }
-
-    fn leave_topic(&mut self) {
-        let originals = std::mem::take(&mut self.state.originals);
-        if self.decoder.part == Part::Value {
-            originals.remember(&self.decoder.resolver.topic);
         }
     }
 
@@ -524,7 +514,6 @@ impl RowsInProgress<'_> {
 
     /// Ends the batch, whose values were those with the indexes `rows`.
     pub(crate) fn finish(mut self, rows: Range<usize>) -> Result<Decoded, ArrowError> {
-        self.leave_topic();
         let count = rows.len();
         let columns = self.columns.finish()?;
         if self.decoder.typed.bad_rows == BadRows::Column {

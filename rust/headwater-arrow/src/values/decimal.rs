@@ -148,12 +148,6 @@ impl WideDecimal<'_> {
         Some((WideDecimal { is_negative, whole, fraction, whole_digits, places }, end))
     }
 
-    /// Returns whether a digit after the point is not zero.
-    #[inline]
-    pub(crate) fn has_fraction(self) -> bool {
-        self.fraction.iter().any(|digit| *digit != b'0')
-    }
-
     /// Returns the stored value in a column of `decimal128`, if that has room for all digits.
     #[inline]
     pub(crate) fn scaled(self, precision: u8, scale: i8) -> Option<i128> {

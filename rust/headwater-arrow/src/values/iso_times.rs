@@ -42,8 +42,6 @@ pub(crate) struct Times {
 #[derive(Clone, Copy)]
 pub(crate) struct Moment {
     pub(crate) times: Times,
-    /// Whether the text has another zone than UTC.
-    pub(crate) has_offset: bool,
     day: NaiveDate,
     /// Since the start of the day; in UTC if the text has a zone.
     seconds: i32,
@@ -74,7 +72,6 @@ impl Moment {
         let allows_nanos = NANOSECOND_YEARS.contains(&day.year());
         Some(Moment {
             times: Times { kind, needs_nanos, allows_nanos },
-            has_offset: offset != 0,
             day,
             seconds: seconds - offset,
             nanos,

@@ -7,19 +7,20 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use headwater_arrow::{Part, SchemaHeader};
+use headwater_arrow::{Part, SchemaHeader, has_schema_id};
 use headwater_client::{FetchedPartition, RecordFormat, ShareRecord};
+use headwater_error::Explain;
 use headwater_macros::from_stub;
 use headwater_record::{BatchHeader, Compression, RecordView, TopicPartition};
-use pyo3::exceptions::PyBaseException;
+use pyo3::exceptions::{PyBaseException, PyRecursionError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList, PyString, PyTuple, PyType};
 
 use super::share::Lock;
-use crate::convert::bytes_like;
 use crate::convert::serializer::Serializer;
+use crate::convert::{bytes_like, json};
 use crate::display;
-use crate::errors::IntoPyErr;
+use crate::errors::{IntoPyErr, misuse};
 
 /// The bytes of a field in its batch.
 #[derive(Clone, Copy)]
@@ -154,6 +155,22 @@ impl Record {
         SchemaHeader::find(part, self.headers.iter().flatten().map(pair))
     }
 
+    /// Parses the bytes of the value as JSON.
+    fn parse_json<'py>(&self, py: Python<'py>, value: &[u8]) -> PyResult<Bound<'py, PyAny>> {
+        json::decode(py, value).map_err(|error| {
+            if !error.is_instance_of::<PyValueError>(py) && !error.is_instance_of::<PyRecursionError>(py) {
+                return error;
+            }
+            let hint = if has_schema_id(value, self.schema_header(Part::Value)) {
+                "it starts with a schema id, so decode it with `poll_arrow`, `scan` or a `value_deserializer`"
+            } else {
+                "`record.value` has its bytes"
+            };
+            let message = format!("the value of {} is not JSON: {}", self.describe(), error.value(py));
+            misuse(py, &message.with_hint(hint))
+        })
+    }
+
     /// Returns the arguments of the constructor.
     fn fields<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyTuple>> {
         let Batch { topic, source, leader_epoch, timestamp_type, .. } = &*self.batch;
@@ -275,6 +292,25 @@ impl Record {
             (PyString::new(py, &name), self.batch.bytes(py, header.value))
         });
         PyList::new(py, headers.collect::<Vec<_>>())
+    }
+
+    fn json<'py>(&self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyAny>>> {
+        let object = match &self.value {
+            Field::Raw(span) => {
+                return self.batch.slice(*span).map(|value| self.parse_json(py, value)).transpose();
+            }
+            Field::Deserialized(object) => object.bind(py),
+        };
+        match bytes_like::bytes_like(object)? {
+            Some(value) => self.parse_json(py, &value).map(Some),
+            None if object.is_none() => Ok(None),
+            None => {
+                let class = object.get_type().name()?;
+                let message =
+                    format!("the value of {} is already deserialized, to a `{class}`", self.describe());
+                Err(misuse(py, &message.with_hint("use `record.value`, or remove the `value_deserializer`")))
+            }
+        }
     }
 
     fn _repr_html_<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {

@@ -1,41 +1,51 @@
-//! Converts keys, values and headers from Python: bytes-like objects, str (as UTF-8) or None.
+//! Converts keys, values and headers from Python. Bytes are sent unchanged, and a str as UTF-8.
 
 use std::borrow::Cow;
 
-use headwater_error::{Explain, Explanation};
+use headwater_error::Explain;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyString};
+use pyo3::types::{PyByteArray, PyBytes, PyMemoryView, PyString};
 
+use crate::convert::json;
 use crate::errors::misuse;
 
-/// Borrows from `bytes` and `str`; copies from `bytearray` and `memoryview`.
-pub(crate) fn bytes_like<'a>(value: &'a Bound<'_, PyAny>, what: &str) -> PyResult<Option<Cow<'a, [u8]>>> {
+/// Borrows from `bytes` and `str`, and copies from `bytearray` and `memoryview`. `None` for all other objects.
+#[inline]
+pub(crate) fn bytes_like<'a>(value: &'a Bound<'_, PyAny>) -> PyResult<Option<Cow<'a, [u8]>>> {
     if let Ok(bytes) = value.cast::<PyBytes>() {
         return Ok(Some(Cow::Borrowed(bytes.as_bytes())));
-    }
-    if value.is_none() {
-        return Ok(None);
     }
     if let Ok(text) = value.cast::<PyString>() {
         return Ok(Some(Cow::Borrowed(text.to_str()?.as_bytes())));
     }
-    let py = value.py();
-    let is_buffer = ["bytearray", "memoryview"].contains(&value.get_type().name()?.to_str()?);
-    if !is_buffer {
-        let kind = value.get_type().name()?;
-        let hint = matches!(what, "key" | "value").then(|| {
-            format!("pass a {what}_serializer to the Producer, such as lambda x: json.dumps(x).encode()")
-        });
-        let expected = "bytes, bytearray, memoryview, str or None";
-        return Err(misuse(py, &Explanation::new(format!("{what} expects {expected}, got {kind}"), hint)));
+    if !value.is_instance_of::<PyByteArray>() && !value.is_instance_of::<PyMemoryView>() {
+        return Ok(None);
     }
-    let copied = py.get_type::<PyBytes>().call1((value,))?;
+    let copied = value.py().get_type::<PyBytes>().call1((value,))?;
     Ok(Some(Cow::Owned(copied.cast::<PyBytes>()?.as_bytes().to_vec())))
+}
+
+/// Returns the bytes of a record's key. Scalars become text, and other objects JSON.
+#[inline]
+pub(crate) fn key_bytes<'a>(key: &'a Bound<'_, PyAny>) -> PyResult<Option<Cow<'a, [u8]>>> {
+    match bytes_like(key)? {
+        None if !key.is_none() => Ok(json::encode_key(key)?.map(Cow::Owned)),
+        bytes => Ok(bytes),
+    }
+}
+
+/// Returns the bytes of a record's value. Other objects become JSON, and only None is a tombstone.
+#[inline]
+pub(crate) fn value_bytes<'a>(value: &'a Bound<'_, PyAny>) -> PyResult<Option<Cow<'a, [u8]>>> {
+    match bytes_like(value)? {
+        None if !value.is_none() => Ok(Some(Cow::Owned(json::encode_value(value)?))),
+        bytes => Ok(bytes),
+    }
 }
 
 /// Fails with an error that names the serializer if it did not return bytes.
 pub(crate) fn check_serialized(made: &Bound<'_, PyAny>, serializer: &str) -> PyResult<()> {
-    if made.is_instance_of::<PyBytes>() || bytes_like(made, "").is_ok() {
+    if made.is_none() || bytes_like(made)?.is_some() {
         return Ok(());
     }
     let kind = made.get_type().name()?;
@@ -58,8 +68,13 @@ pub(crate) fn headers(value: Option<&Bound<'_, PyAny>>) -> PyResult<OwnedHeaders
     let mut headers = OwnedHeaders::new();
     for pair in pairs.try_iter().map_err(|_| wrong())? {
         let (name, value): (String, Bound<'_, PyAny>) = pair?.extract().map_err(|_| wrong())?;
-        let value = bytes_like(&value, "a header's value")?.map(Cow::into_owned);
-        headers.push((name, value));
+        let bytes = bytes_like(&value)?.map(Cow::into_owned);
+        if bytes.is_none() && !value.is_none() {
+            let class = value.get_type().name()?;
+            let expected = "bytes, bytearray, memoryview, str or None";
+            return Err(misuse(py, &format!("a header's value expects {expected}, got {class}")));
+        }
+        headers.push((name, bytes));
     }
     Ok(headers)
 }

@@ -5,6 +5,7 @@ pub(crate) mod client_settings;
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod duration;
+pub(crate) mod json;
 pub(crate) mod offset_spec;
 pub(crate) mod serializer;
 pub(crate) mod tokens;

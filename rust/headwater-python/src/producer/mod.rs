@@ -25,7 +25,7 @@ use pyo3::types::{PyDict, PyList, PyString, PyTuple};
 
 use crate::call::{Client, Outcome, Style, call, now};
 use crate::consumer::Consumer;
-use crate::convert::bytes_like::{OwnedHeaders, bytes_like, check_serialized, headers};
+use crate::convert::bytes_like::{OwnedHeaders, check_serialized, headers, key_bytes, value_bytes};
 use crate::convert::client_settings::{ClientSettings, merged, warn};
 use crate::convert::cluster;
 use crate::convert::duration::Timeout;
@@ -33,7 +33,7 @@ use crate::convert::offset_spec::read_timestamp;
 use crate::convert::serializer::Serializer;
 use crate::convert::tuples::{read_group_metadata, read_offsets};
 use crate::dropped;
-use crate::errors::{ExceptionClass, IntoPyErr};
+use crate::errors::{ExceptionClass, IntoPyErr, not_appended};
 use crate::hints;
 use crate::mistakes;
 use crate::producer::delivery::{Delivery, Reports};
@@ -569,7 +569,7 @@ impl Producer {
                 Delivery::new(handle, Arc::clone(&self.reports), &self.style).into_py_any(py).map(Some)
             }
             Err(ProduceError::WouldBlock(_)) => Ok(None),
-            Err(error) => Err(error.into_py_err(py)),
+            Err(error) => Err(not_appended(py, error, self.inner.config())),
         }
     }
 
@@ -738,8 +738,8 @@ impl<'a> RecordArguments<'a> {
         timestamp: Option<i64>,
     ) -> PyResult<Self> {
         Ok(Self {
-            key: key.map(|key| bytes_like(key, "key")).transpose()?.flatten(),
-            value: value.map(|value| bytes_like(value, "value")).transpose()?.flatten(),
+            key: key.map(key_bytes).transpose()?.flatten(),
+            value: value.map(value_bytes).transpose()?.flatten(),
             headers: headers(of)?,
             partition,
             timestamp,

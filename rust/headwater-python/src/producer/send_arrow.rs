@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::call::Style;
-use crate::errors::{ExceptionClass, IntoPyErr, in_context, misuse, with_kind};
+use crate::errors::{ExceptionClass, IntoPyErr, in_context, misuse, not_appended, with_kind};
 use crate::producer::delivery::Reports;
 use crate::runtime::{env, runtime};
 use crate::signals;
@@ -191,7 +191,9 @@ impl RecordSink for Sink<'_> {
                         }),
                     }
                 })?,
-                Err(error) => return Err(Python::attach(|py| error.into_py_err(py))),
+                Err(error) => {
+                    return Err(Python::attach(|py| not_appended(py, error, self.producer.config())));
+                }
             }
         }
     }

@@ -21,11 +21,6 @@ use crate::tables::scan::RunningScan;
 use crate::tables::{capsule, engine, values};
 use crate::wait::without_gil;
 
-#[pyfunction]
-pub(crate) fn forget_originals(topic: &str) {
-    headwater_arrow::forget_originals(topic);
-}
-
 /// Runs `work` without the GIL, and issues the warnings that it adds to its argument.
 pub(super) fn run<T: Send>(
     py: Python<'_>,

@@ -31,11 +31,10 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::row_state::RowState;
 use super::values::{Offsets, Values};
-use crate::tables::originals::holds_fractions;
 use crate::types::type_names;
 use crate::values::datum::Datum;
 use crate::values::encoding;
-use crate::values::iso_times::{Moment, date};
+use crate::values::iso_times::date;
 use crate::values::json::{Json, Text, Value, float, mismatch, shown};
 use crate::values::numbers::{Numbers, integer, is_number, is_whole};
 use crate::values::time_zone::Zone;
@@ -320,17 +319,10 @@ impl<P: ArrowPrimitiveType> Values for Primitive<P> {
         {
             let time = if let [b'"', text @ .., b'"'] = value.source() { text } else { value.source() };
             state.is_rounded |= encoding::loses_digits(time, self.number_unit, encoding::nanos_of(unit));
-            state.originals.has_offsets |= Moment::parse(time).is_some_and(|moment| moment.has_offset);
         } else if self.data_type.is_decimal() {
             let text = if let Value::Text(text) = &value { text.plain() } else { Some(value.source()) };
             let number = text.and_then(Numbers::of).filter(|_| !self.is_base64);
             state.is_rounded |= number.is_some_and(|number| !number.keep_digits_in(&self.data_type));
-        }
-        if holds_fractions(&self.data_type)
-            && let Value::Word(word) = value
-            && let Some(number) = float(&value, |double| double)
-        {
-            state.originals.note_number(number, word.iter().all(|byte| matches!(byte, b'-' | b'0'..=b'9')));
         }
         Ok(())
     }

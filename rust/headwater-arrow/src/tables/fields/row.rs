@@ -138,7 +138,6 @@ impl Row {
             " occurs twice".to_owned()
         } else if json.null() {
             column.null();
-            state.originals.has_nulls = true;
             return Ok(());
         } else {
             let read = column.read(json, state);

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use arrow_schema::{DataType, FieldRef};
 
-use crate::tables::originals::Originals;
 use crate::types::problems::Problems;
 use crate::values::limit::{DecodeLimit, TOO_LARGE};
 
@@ -43,8 +42,6 @@ pub(crate) struct RowState {
     pub(crate) rounded: BTreeSet<String>,
     /// Whether the batch has a change event in plain JSON, which does not say how its values are encoded.
     pub(crate) has_plain_events: bool,
-    /// Details of the batch's JSON that the columns do not preserve.
-    pub(crate) originals: Originals,
 }
 
 impl RowState {

@@ -57,8 +57,6 @@ impl Row {
         let is_valid =
             state.problems.is_empty() && state.added_bytes <= added_bytes_max(bytes.len(), writer.limit());
         if let (Ok(has_invalid), true) = (decoded, is_valid) {
-            // A record with a schema has no absent fields, so every null was written explicitly.
-            state.originals.has_nulls = true;
             return Some(has_invalid);
         }
         self.truncate(rows);

@@ -177,7 +177,6 @@ impl Expected {
         if let Some(length) = null_length
             && !matches!(self.shape, Some(Shape::Chosen(_)))
         {
-            record.state.originals.has_nulls |= column.is_some();
             column.into_iter().for_each(Column::null);
             return Some(at + length);
         }

@@ -30,11 +30,7 @@ pub(super) fn number(
     match content {
         None => {}
         Some(Content::Leaf(Leaf::Longs(longs))) => longs.values.push(number.long()?),
-        Some(Content::Leaf(Leaf::Doubles(doubles))) => {
-            let (value, _) = number.double()?;
-            record.state.originals.note_number(value, number.long().is_some());
-            doubles.values.push(value);
-        }
+        Some(Content::Leaf(Leaf::Doubles(doubles))) => doubles.values.push(number.double()?.0),
         Some(Content::Leaf(Leaf::Ints(ints))) => ints.values.push(number.long()?.try_into().ok()?),
         Some(_) => return None,
     }
@@ -56,11 +52,7 @@ pub(super) fn decimal(
     match content {
         None => {}
         Some(Content::Leaf(Leaf::Decimals(decimals))) => {
-            decimals.values.push(number.scaled(precision, scale)?);
-            if scale > 0 {
-                record.state.originals.has_integers |= number.places == 0;
-                record.state.originals.has_whole_fractions |= number.places > 0 && !number.has_fraction();
-            }
+            decimals.values.push(number.scaled(precision, scale)?)
         }
         Some(_) => return None,
     }
@@ -133,7 +125,6 @@ pub(super) fn time(
             let (count, is_rounded) = moment.count(*unit)?;
             counts.values.push(count);
             record.state.is_rounded |= is_rounded;
-            record.state.originals.has_offsets |= moment.has_offset;
         }
         _ => return None,
     }
