@@ -5,7 +5,8 @@
     make bench NAME=clients BENCH_ARGS="--only produce"      one part
 
 Produce uses one call per record, idempotent, acks=all, with the same linger, batch size and codec for all clients, and
-confirms every delivery. Consume reads key, value, offset and timestamp of every record in Python. Arrow reduces every
+confirms every delivery. Dicts have eight fields and a text key, and confluent-kafka gets them from orjson.
+Consume reads key, value, offset and timestamp of every record in Python. Arrow reduces every
 column. Each row says whether the reader checks CRCs, and how Headwater reads: over TCP, local (reads the server's
 segments through file descriptors, the default for consumers on the same machine), or embedded (the broker runs in the
 same process). Ratios compare with the fastest other client.
@@ -23,6 +24,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -169,6 +171,63 @@ def produce_kafka_python(bootstrap: str, topic: str, value: bytes, count: int) -
     return delivered
 
 
+# --- dicts: as produce, but each value is a dict that is sent as JSON ----------------------------------------------
+
+Events = list[tuple[str, dict[str, object]]]
+
+
+def events(count: int, *, has_datetimes: bool) -> Events:
+    """Returns keys and values of about 170 bytes."""
+    start = datetime(2026, 1, 1, tzinfo=UTC)
+    made: Events = []
+    for number in range(count):
+        time = start + timedelta(milliseconds=137 * number)
+        value = {
+            "id": number,
+            "time": time if has_datetimes else time.isoformat(),
+            "customer": f"customer-{number % 1000}",
+            "city": ("Oslo", "Tromsø", "Bergen")[number % 3],
+            "price": number % 10_000 / 100,
+            "is_paid": number % 2 == 0,
+            "coupon": None,
+            "items": ["tea", "cake"],
+        }
+        made.append((f"customer-{number % 1000}", value))
+    return made
+
+
+def dicts_headwater(bootstrap: str, topic: str, records: Events) -> int:
+    with headwater.Producer(bootstrap, linger_ms=LINGER_MS, batch_size=BATCH_BYTES) as producer:
+        for key, value in records:
+            producer.produce(topic, value, key=key)
+    return len(records)
+
+
+def dicts_confluent(bootstrap: str, topic: str, records: Events) -> int:
+    """Like Headwater's `flush`, it reports only the records that fail."""
+    from confluent_kafka import Producer
+    from orjson import dumps
+
+    failures = []
+    producer = Producer(
+        {
+            "bootstrap.servers": bootstrap,
+            "enable.idempotence": True,
+            "linger.ms": LINGER_MS,
+            "batch.size": BATCH_BYTES,
+            "queue.buffering.max.messages": 0,
+            "delivery.report.only.error": True,
+            "on_delivery": lambda error, _: failures.append(error),
+        }
+    )
+    # Without this, the first records can wait a second for the metadata.
+    producer.list_topics(topic)
+    for key, value in records:
+        producer.produce(topic, dumps(value), key=key)
+    assert producer.flush(120) == 0
+    return len(records) - len(failures)
+
+
 # --- consume: key, value, offset and timestamp of every record are read in Python ---------------------------------
 
 
@@ -289,6 +348,17 @@ def bench_produce(server: Server, arguments: argparse.Namespace) -> list[Row]:
     return rows
 
 
+def bench_dicts(server: Server, arguments: argparse.Namespace) -> list[Row]:
+    rows: list[Row] = []
+    for workload, has_datetimes in [("produce dicts", False), ("produce dicts with a datetime", True)]:
+        records = events(arguments.records, has_datetimes=has_datetimes)
+        for client, produce in [("headwater over TCP", dicts_headwater), ("confluent-kafka, orjson", dicts_confluent)]:
+            with scratch_topic(server.bootstrap, f"dicts-{len(rows)}", 6, "fsync") as topic:
+                run = partial(produce, server.bootstrap, topic, records)
+                rows.append(timed(workload, client, len(records), 170, run))
+    return rows
+
+
 @contextmanager
 def scratch_topic(bootstrap: str, name: str, partitions: int, flush: str) -> Iterator[str]:
     admin = headwater.Admin(bootstrap)
@@ -403,7 +473,7 @@ def start_time(data: Path) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--records", type=int, default=1_000_000, help="records of 100 B per row (1 KB: a tenth)")
-    parser.add_argument("--only", choices=["produce", "consume", "idle"], help="one part")
+    parser.add_argument("--only", choices=["produce", "dicts", "consume", "idle"], help="one part")
     parser.add_argument("--json", type=Path, help="also write the rows to this file")
     arguments = parser.parse_args()
     rows: list[Row] = []
@@ -414,6 +484,8 @@ def main() -> None:
             idle(server)
             if arguments.only in (None, "produce"):
                 rows += bench_produce(server, arguments)
+            if arguments.only in (None, "dicts"):
+                rows += bench_dicts(server, arguments)
             if arguments.only in (None, "consume"):
                 rows += bench_consume(server, arguments)
         if arguments.only in (None, "consume"):

@@ -59,7 +59,9 @@ PARTS = {
     "nodes": Part("nodes.py"),
     "storage": Part("storage.py"),
     "failover": Part("compare_apache_kafka.py --rounds 2 --nodes 3 --only failures", "acknowledgements"),
-    "clients": Part("compare_python_clients.py --records 2000000", "100 B:|100 B, flush fsync, 16 ", "consume|produce"),
+    "clients": Part(
+        "compare_python_clients.py --records 2000000", "100 B:|100 B, flush fsync, 16 |dicts", "consume|produce"
+    ),
     "decoding": Part("decoding.py --confluent-records 100000"),
     "tables": Part("tables.py --rounds 3"),
     "untidy": Part("tables.py --untidy --rounds 2", "^(varying order|labels of|mixed types|.*zstd)"),

@@ -11,7 +11,7 @@ benchmark-%:
 	@echo 'hint: `make bench NAME=list` lists the benchmarks' >&2
 	@exit 1
 
-benchmark-clients: .venv/release.stamp ## compare the Python client and the decoders with other libraries
+benchmark-clients: .venv/release.stamp .venv/benches.stamp ## compare the Python client and the decoders with other libraries
 	@$(PY) tools/benches/compare_python_clients.py $(BENCH_ARGS)
 	@$(PY) tools/benches/decoding.py
 
