@@ -48,9 +48,9 @@ with (
 
     shop.execute("insert into orders values (1, 'tea', '2024-05-01T09:00:00Z')")
     shop.execute("insert into orders values (2, 'cake', '2024-05-01T09:01:00Z')")
-    till.produce("payments", '{"id": 1, "euros": 4, "at": "2024-05-01T09:02:00Z"}')
+    till.produce("payments", {"id": 1, "euros": 4, "at": "2024-05-01T09:02:00Z"})
     print("first round:", update_lake(is_closing_time=False))
 
     shop.execute("insert into orders values (3, 'soup', '2024-05-01T09:05:00Z')")
-    till.produce("payments", '{"id": 2, "euros": 6, "at": "2024-05-01T09:08:00Z"}')
+    till.produce("payments", {"id": 2, "euros": 6, "at": "2024-05-01T09:08:00Z"})
     print("second round:", update_lake(is_closing_time=True))

@@ -22,7 +22,7 @@ with headwater.Broker() as broker, tempfile.TemporaryDirectory() as table:
         exporter.catch_up()
 
     with headwater.Producer(broker) as producer:
-        producer.produce("flights", '{"distance": 187}')
+        producer.produce("flights", {"distance": 187})
 
     print(pl.read_delta(table).height, "rows in the table")
     print(headwater.scan("flights", broker, lake=table).count(), "with the log")

@@ -49,17 +49,17 @@ with (
         connect.Runner({"report": sink}, broker).catch_up()
         return sorted(database.execute("select country, total from revenue"))
 
-    shop.produce("customers", '{"country": "DE"}', key="ann")
-    shop.produce("customers", '{"country": "FR"}', key="bob")
-    shop.produce("orders", '{"customer": "ann", "price": 10}', key="1")
-    shop.produce("orders", '{"customer": "ann", "price": 20}', key="2")
-    shop.produce("orders", '{"customer": "bob", "price": 5}', key="3")
+    shop.produce("customers", {"country": "DE"}, key="ann")
+    shop.produce("customers", {"country": "FR"}, key="bob")
+    shop.produce("orders", {"customer": "ann", "price": 10}, key="1")
+    shop.produce("orders", {"customer": "ann", "price": 20}, key="2")
+    shop.produce("orders", {"customer": "bob", "price": 5}, key="3")
     print("at first:", report())
 
     shop.produce("orders", None, key="1")
     print("order 1 is deleted:", report())
 
-    shop.produce("customers", '{"country": "FR"}', key="ann")
+    shop.produce("customers", {"country": "FR"}, key="ann")
     print("ann has moved:", report())
 
     headwater.export("sales", broker, f"{folder}/lake", current_state=True)

@@ -10,7 +10,6 @@ Prints:
     11:00 UA 1 30.0
 """
 
-import json
 import os
 import sys
 
@@ -37,7 +36,7 @@ with headwater.Broker() as broker:
     with headwater.Producer(broker) as producer:
         for time, carrier, delay in FLIGHTS:
             flight = {"time": time, "carrier": carrier, "delay": delay}
-            producer.produce("flights", json.dumps(flight))
+            producer.produce("flights", flight)
 
     flights = (
         spark.readStream.format("headwater")

@@ -17,10 +17,10 @@ QUERY = """
 
 with headwater.Broker() as broker:
     with headwater.Producer(broker) as producer:
-        producer.produce("customers", '{"city": "Oslo"}', key="ada")
-        producer.produce("customers", '{"city": "Rome"}', key="ada")
-        producer.produce("orders", '{"amount": 20}', key="ada")
-        producer.produce("orders", '{"amount": 30}', key="ada")
+        producer.produce("customers", {"city": "Oslo"}, key="ada")
+        producer.produce("customers", {"city": "Rome"}, key="ada")
+        producer.produce("orders", {"amount": 20}, key="ada")
+        producer.produce("orders", {"amount": 30}, key="ada")
 
     print(headwater.sql(QUERY, broker).fetchall())
 

@@ -11,15 +11,11 @@ Prints:
     [('DL', -3.0), ('UA', 7.5)]
 """
 
-import json
-
 import headwater
 import polars as pl
 
 with headwater.Broker() as broker:
-    with headwater.Producer(
-        broker, value_serializer=lambda value: json.dumps(value).encode()
-    ) as producer:
+    with headwater.Producer(broker) as producer:
         for carrier, delay in [("UA", 11), ("DL", -3), ("UA", 4)]:
             producer.produce(
                 "flights", {"carrier": carrier, "delay": delay}, key=carrier

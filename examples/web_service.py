@@ -57,7 +57,7 @@ app.state.kafka = os.environ.get("KAFKA", "localhost:9092")
 
 @app.post("/orders", status_code=201)
 async def add_order(order: Order) -> dict[str, int]:
-    delivery = await app.state.producer.send("orders", order.model_dump_json())
+    delivery = await app.state.producer.send("orders", order)
     return {"offset": (await delivery).offset}
 
 
