@@ -14,6 +14,7 @@ from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql.types import StructType
 from pyspark_headwater.errors import OptionError
 from pyspark_headwater.options import WriteOptions
+from pyspark_headwater.schema import HEADERS
 from pyspark_headwater.writer import BatchWriter, Columns
 from support.spark.rows import scan_rows, write_events
 
@@ -214,6 +215,20 @@ def test_a_typed_write_only_uses_the_partition_on_request() -> None:
         assert (columns.partition, [field.name for field in columns.encoded]) == (name, ["n", "p"])
     with pytest.raises(OptionError, match="there is no column `q`"):
         Columns.of(schema, WriteOptions.parse(options | {"partitionColumn": "q"}))
+
+
+def test_typed_rows_keep_keys_headers_and_tombstones(bootstrap: str, copy: str) -> None:
+    options = WriteOptions.parse({"kafka.bootstrap.servers": bootstrap, "topic": copy, "valueFormat": "json"})
+    schema = StructType().add("value", "long").add("timestamp", "long").add("__key", "string")
+    schema = schema.add("__headers", HEADERS).add("__tombstone", "boolean")
+    row = {"value": None, "timestamp": 5, "__key": "k", "__headers": [{"key": "h", "value": b"1"}]}
+    rows = [row | {"__tombstone": False}, row | {"__tombstone": True}]
+    BatchWriter(schema, options).write(iter([pa.RecordBatch.from_pylist(rows)]))
+    records = headwater.Topic(copy, bootstrap).head()
+    assert [record.value for record in records] == [b'{"value":null,"timestamp":5}', None]
+    assert [(record.key, record.headers, record.timestamp > 5) for record in records] == [
+        (b"k", [("h", b"1")], True)
+    ] * 2
 
 
 def test_rows_that_are_older_than_the_retention_cause_a_warning(

@@ -331,7 +331,7 @@ def test_the_state_in_sql_has_the_selected_columns(broker: headwater.Broker, top
 @pytest.mark.parametrize("options", [{}, {"value_format": "bytes"}, {"value_schema": "id long"}], ids=str)
 def test_a_scan_that_is_sent_on_keeps_its_tombstones(broker: headwater.Broker, topic: str, options: Any) -> None:
     with headwater.Producer(broker) as producer:
-        producer.produce_many(topic, ['{"id":1}', "{}", None], keys=["1", "2", "1"], partition=0)
+        producer.produce_many(topic, ['{"id":1}', '{"id":null}', None], keys=["1", "2", "1"], partition=0)
         producer.flush()
         producer.send_arrow(f"{topic}-copy", headwater.scan(topic, broker, **options))
-    assert [record.value for record in broker.topics[f"{topic}-copy"].head()] == [b'{"id":1}', b"{}", None]
+    assert [record.value for record in broker.topics[f"{topic}-copy"].head()] == [b'{"id":1}', b'{"id":null}', None]
