@@ -24,7 +24,7 @@ from typing import Any
 
 import headwater
 import pytest
-from headwater import _platform
+from headwater import _notebook, _platform
 from headwater.testing import fresh_topic, wait_for_records
 from support.distance import Relay, distant_broker
 from support.server import QUICK_GROUPS, shared_server
@@ -226,3 +226,9 @@ def s3() -> Iterator[str]:
 @pytest.fixture(params=["disk", pytest.param("s3", marks=pytest.mark.external)])
 def store(request: pytest.FixtureRequest) -> str:
     return request.param
+
+
+@pytest.fixture(autouse=True)
+def _forget_notes() -> None:
+    """A process shows a note once, but many tests use the same names of topics."""
+    _notebook.shown_notes.clear()

@@ -780,6 +780,7 @@ class Consumer:
         *,
         max_records: int | None = None,
         columns: Sequence[str] | None = None,
+        include_metadata: bool | None = False,
         value_format: DataFormat | None = "auto",
         value_schema: Schema | None = None,
         key_format: DataFormat | None = "bytes",
@@ -795,8 +796,11 @@ class Consumer:
         >>> len(batch)
         3
 
-        The options and the columns are those of `headwater.scan`. The first values of each topic decide its format,
-        and topics with different formats come in different batches. Without a `value_schema`, the schema grows with
+        The options and the columns are those of `headwater.scan`, except that a batch always has `__key` and
+        `__headers`, and that keys and values without a format are bytes. The first values of each topic decide its
+        format, and topics with different formats come in different batches.
+
+        Without a `value_schema`, the schema grows with
         the records: a batch can have new columns and wider types than the one before, and a note reports each change.
         A field that was always null so far has Arrow's null type. Pass a schema, or `value_format="bytes"`, if your
         program depends on the columns.
@@ -1338,8 +1342,8 @@ class Recognition:
     def envelope(self) -> str:
         """Is "auto" if the values have none to open."""
     @property
-    def note(self) -> str | None:
-        """Tells the user how the topic is read; None if the options say so already."""
+    def description(self) -> str | None:
+        """The format, for the user; None if the options say so already."""
     @property
     def has_values(self) -> bool:
         """Whether a value or a registered schema was found."""
@@ -1351,10 +1355,12 @@ class Plan:
     It looks up its offsets and infers its columns when they are first needed. Derived plans keep both.
 
     Args:
-        options: those of `scan` for a topic alone, but a plan recognizes nothing by itself, and reads bytes by default.
+        options: those of `scan` for a topic alone, but a plan recognizes nothing by itself, and decodes nothing by
+            default. `recognized` describes the format for the note about the inferred fields.
             `needs` is "state" or "history" if `losses` should say whether compaction has removed tombstones, or also
             earlier versions, after the checkpoint in `start`. With `is_schema_exact`, a `value_schema` of change events
-            does not get `__op` and `__source_ts_ms`. `keys` selects records by their stored keys, as in `narrow`.
+            does not get `__op` and `__source_ts_ms`, and the record's own columns do not depend on the records.
+            `keys` selects records by their stored keys, as in `narrow`.
     """
     def __new__(cls, topic: str, cluster: ClusterOrFiles, **options: Any) -> Self: ...
     @property
@@ -1416,6 +1422,12 @@ class Plan:
         The names may be unknown, and their case is ignored. Without `keeps_all`, the rows take at most 256 MiB.
         """
     @property
+    def infers_values(self) -> bool:
+        """Whether the types of the fields come from the records."""
+    @property
+    def unused_columns(self) -> list[str]:
+        """Those of `__key` and `__headers` that no record fills."""
+    @property
     def needs_recognition(self) -> bool:
         """Whether the options decode the values, but leave their format or their envelope open."""
     def recognize(self) -> Recognition | None:
@@ -1436,10 +1448,12 @@ class Plan:
 
         Without `nanoseconds`, which exported tables and Spark lack, timestamps of plain JSON have microseconds.
         """
-    def for_table(self, inference: Inference | None, columns: Sequence[str], fixed: Sequence[str]) -> Plan:
+    def for_table(
+        self, inference: Inference | None, stored: TableColumns, columns: Sequence[str], fixed: Sequence[str]
+    ) -> Plan:
         """Like `after`, but the `columns` of a table only get types that keep their values. Other values are bad.
 
-        The numbers in the `fixed` columns do not widen.
+        The numbers in the `fixed` columns do not widen. The keys and headers in `stored` count like those of records.
         """
     def with_bad_rows(self, batches: Iterator[TableRows]) -> Plan:
         """Continues the inference of `for_table` with the records in `__value_raw` and `__key_raw` of these rows."""

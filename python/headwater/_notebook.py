@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from enum import IntEnum
@@ -16,6 +16,8 @@ from typing import Any
 
 # A note, such as a schema with thousands of fields, is cut after this many characters.
 NOTE_CHARACTERS_MAX = 1000
+# How many notes a process remembers, so that it does not repeat them.
+SHOWN_NOTES_MAX = 10_000
 
 
 class _Hidden(IntEnum):
@@ -84,6 +86,8 @@ def _notes_logger() -> logging.Logger:
 
 
 _notes = _notes_logger()
+# The hashes of the notes that `note_once` has shown.
+shown_notes: set[int] = set()
 
 
 def note(text: str) -> None:
@@ -93,6 +97,26 @@ def note(text: str) -> None:
     if (more := len(text) - NOTE_CHARACTERS_MAX) > 0:
         text = f"{text[:NOTE_CHARACTERS_MAX]}… ({more:,} more characters)"
     _notes.info(text)
+
+
+def note_once(text: str, subject: Hashable = None) -> None:
+    """Like `note`, unless this process has already shown that text, or another one about the same `subject`."""
+    key = hash(subject or text)
+    if key in shown_notes or is_quiet():
+        return
+    if len(shown_notes) >= SHOWN_NOTES_MAX:
+        shown_notes.clear()
+    shown_notes.add(key)
+    note(text)
+
+
+def note_topic(topic: str, format: str | None, fields: str | None = None) -> None:
+    """Shows the recognized format and the inferred fields of a topic: once, and again only if they change."""
+    reading = f"reading {topic} as {format}" if format else f"reading {topic}"
+    if fields is not None:
+        note_once(f"{reading}; value schema: {fields or 'no fields'}", subject=(topic, fields))
+    elif format:
+        note_once(reading)
 
 
 def shows_progress() -> bool:

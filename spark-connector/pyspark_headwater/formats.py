@@ -7,8 +7,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 FORMATS = ("json", "avro", "protobuf", "json-schema", "auto", "string", "short", "int", "long", "float", "double")
-#: The columns that a typed read has on request.
-OPTIONAL_COLUMNS = ("__key_bytes", "__value", "__tombstone", "__action", "__schema_id", "__type")
+#: The columns that a typed read has on request. `includeMetadata` adds the first five.
+METADATA_COLUMNS = ("__topic", "__partition", "__offset", "__timestamp", "__timestampType")
+OPTIONAL_COLUMNS = (*METADATA_COLUMNS, "__key_bytes", "__value", "__tombstone", "__action", "__schema_id", "__type")
 
 
 def key_type(schema: str) -> str:

@@ -16,7 +16,7 @@ from typing import Any
 
 from pyspark_headwater.cores import THREADS_MAX
 from pyspark_headwater.errors import OptionError, import_headwater
-from pyspark_headwater.formats import FORMATS, OPTIONAL_COLUMNS, Decoding, key_type
+from pyspark_headwater.formats import FORMATS, METADATA_COLUMNS, OPTIONAL_COLUMNS, Decoding, key_type
 from pyspark_headwater.kafka_settings import PREFIX, consumer_settings, producer_settings
 from pyspark_headwater.offsets import (
     EARLIEST,
@@ -378,6 +378,13 @@ OPTIONS = (
         Relation.ADDED,
     ),
     Option(
+        "includeMetadata",
+        Use.READ,
+        "`false`",
+        "Whether a typed read has the topic, the partition, the offset and the time of each record.",
+        Relation.ADDED,
+    ),
+    Option(
         "timeZone",
         Use.READ,
         "that of the session",
@@ -446,7 +453,7 @@ _KNOWN = {name.lower(): replace(option, name=name) for option in OPTIONS for nam
 _PASSED_ON = (PREFIX, STORAGE, f"{REGISTRY}ssl.", f"{REGISTRY}bearer.auth.")
 _NEED_A_FORMAT = (
     *("valueSchema", "valueSample", "badRows", "keyFormat", "keySchema"),
-    *("envelope", "includeColumns", "timeZone", "schemaRegistry.url"),
+    *("envelope", "includeColumns", "includeMetadata", "timeZone", "schemaRegistry.url"),
 )
 
 
@@ -538,7 +545,7 @@ class ReadOptions:
             value_format=_one_of(options, "valueFormat", FORMATS),
             value_schema=None if definition else options.get("valueSchema"),
             key_schema=key_type(keys) if keys and not is_definition(keys) else None,
-            include_columns=_some_of(options, "includeColumns", OPTIONAL_COLUMNS),
+            include_columns=_included_columns(options),
             time_zone=checked_zone(options["timeZone"]) if "timeZone" in options else None,
             value_sample=_count(options, "valueSample"),
             bad_rows=_one_of(options, "badRows", ("fail", "column")),
@@ -615,6 +622,11 @@ class WriteOptions:
             value_format=_one_of(options, "valueFormat", ("json", "avro")),
             registry=registry_settings(options),
         )
+
+
+def _included_columns(options: Mapping[str, str]) -> tuple[str, ...]:
+    metadata = METADATA_COLUMNS if _flag(options, "includeMetadata", default=False) else ()
+    return (*_some_of(options, "includeColumns", OPTIONAL_COLUMNS), *metadata)
 
 
 def _check_known(options: Mapping[str, str], use: Use) -> None:
@@ -729,10 +741,11 @@ def _one_of(options: Mapping[str, str], name: str, allowed: tuple[str, ...]) -> 
 
 
 def _some_of(options: Mapping[str, str], name: str, allowed: tuple[str, ...]) -> tuple[str, ...]:
-    chosen = tuple(dict.fromkeys(options.get(name, "").lower().replace(",", " ").split()))
-    if not set(chosen) <= set(allowed):
+    spellings = {each.lower(): each for each in allowed}
+    chosen = dict.fromkeys(options.get(name, "").lower().replace(",", " ").split())
+    if not chosen.keys() <= spellings.keys():
         raise OptionError(f'option {name} expects some of {", ".join(allowed)}, got "{options[name]}"')
-    return chosen
+    return tuple(spellings[each] for each in chosen)
 
 
 #: The units that only spark-sql-kafka has. There, a number without a unit is milliseconds.

@@ -28,8 +28,9 @@ Reads return the columns of spark-sql-kafka, in the same order and with the same
 `topic` string, `partition` int, `offset` bigint, `timestamp` timestamp, `timestampType` int, and with `includeHeaders`
 also `headers` array<struct<key: string, value: binary>>.
 
-With `valueFormat`, the fields of the value replace the column `value` and [keep their names](columns.md). The
-record's columns follow them, with `__` as in `__key` and `__timestampType`. With `.schema("delay long, __offset long")`
+With `valueFormat`, the fields of the value replace the column `value` and [keep their names](columns.md). They
+are followed by `__key`, which is binary unless you set `keyFormat`, and with `includeHeaders` by `__headers`. These two
+do not depend on the records, because `load()` may start a stream. With `.schema("delay long, __offset long")`
 a DataFrame has only the given columns. Inferred fields that differ only in case get numbers and a warning: `userId_1`
 and `userID_2`. The schema of a DataFrame can be given to another query: its metadata stores the original names. A
 null value (a tombstone) becomes a row of nulls.
@@ -38,6 +39,7 @@ A typed read can have these optional columns. Name them in `includeColumns` or i
 
 | column | type | content |
 |---|---|---|
+| `__topic`, `__partition`, `__offset`, `__timestamp`, `__timestampType` | as above | `includeMetadata` adds all five |
 | `__key_bytes`, `__value` | binary | the bytes of the key and the value |
 | `__tombstone` | boolean | whether the value is null; added by default if inference finds a tombstone |
 | `__action` | string | `upsert`, `delete`, `tombstone` or `truncate`; null if that is unknown |

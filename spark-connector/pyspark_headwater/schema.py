@@ -36,6 +36,7 @@ from pyspark_headwater.conversion import (
     without_inferred_json,
 )
 from pyspark_headwater.errors import OptionError, warn
+from pyspark_headwater.formats import METADATA_COLUMNS
 from pyspark_headwater.zones import driver_zone, in_zone
 
 if TYPE_CHECKING:
@@ -93,12 +94,14 @@ def typed_schema(fields: Fields, read: ReadOptions) -> StructType:
         )
     by_default = ["__type"] if len(fields.values.record_types) > 1 else []
     by_default += ["__tombstone"] if fields.values.has_tombstones else []
-    found += [StructField(name, _OPTIONAL[name]) for name in dict.fromkeys([*by_default, *read.include_columns])]
+    optional = dict.fromkeys([*by_default, *read.include_columns])
+    found += [StructField(name, _OPTIONAL[name]) for name in optional if name in _OPTIONAL]
+    # Spark does not say whether `load()` is for a stream, whose first key may come later.
     found.append(key if fields.keys is None else _with_json_names(key, spark_schema(pa.schema(fields.keys))[0], "key"))
     if keeps_bad_rows and fields.keys is not None:
         found += [StructField(name, kind) for name, kind in _BAD_KEYS.items()]
-    record = [column for column in fixed_schema(headers=read.include_headers) if column.name not in ("key", "value")]
-    found += [StructField(f"__{column.name}", column.dataType) for column in record]
+    record = [name for name in METADATA_COLUMNS if name in optional] + (["__headers"] if read.include_headers else [])
+    found += [StructField(name, _BY_LOWER_NAME[name.lower()][1]) for name in record]
     if keeps_bad_rows:
         found += [StructField(name, kind) for name, kind in _BAD_ROWS.items()]
     return StructType(found)
@@ -212,7 +215,8 @@ class Layout:
             )
         only_type = None
         if known is None:
-            if read.value_schema or read.key_schema or read.value_sample or set(read.include_columns) - set(sources):
+            lacks_included = {*map(str.lower, read.include_columns)} - {*map(str.lower, schema.names)}
+            if read.value_schema or read.key_schema or read.value_sample or lacks_included:
                 warn("`.schema(…)` overrides includeColumns, valueSample, and the types in valueSchema and keySchema")
             values = pa.schema(map(headwater_field, fields)) if fields or has_reports else None
             keys = (

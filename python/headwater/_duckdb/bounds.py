@@ -95,7 +95,7 @@ class Bounds:
         return None
 
     def _found_keys(self, source: Source, conditions: list[Condition]) -> list[Any] | None:
-        records = source.without_values() or source
+        records = source.without_values([source.record.key]) or source
         if source.plan.value_format == "bytes" or "__key_bytes" not in records.optional_columns:
             return None
         table = self._show(records.narrow([source.record.key, "__key_bytes"]))

@@ -109,7 +109,7 @@ class Reader:
 
     def _open(self, view: View, need: Need) -> Source:
         whole = self._open_view(view)
-        return whole if _uses_fields(need) else whole.without_values() or whole
+        return whole if _uses_fields(need) else whole.without_values(need.columns) or whole
 
     def _select(self, whole: Source, where: Where, need: Need, effort: Effort) -> Part:
         """Returns the records within `where` that the limit needs, and infers their types."""

@@ -207,9 +207,10 @@ def scan(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOptions]) ->
     >>> headwater.scan("orders", broker, start=-1, columns=["id", "__offset"]).to_arrow().to_pylist()
     [{'id': 3, '__offset': 2}]
 
-    JSON, Avro, Protobuf and Debezium's change events are recognized. Each field of the values is then a column, beside
-    `__key`, `__topic`, `__partition`, `__offset`, `__timestamp`, `__timestamp_type` and `__headers`. Other values stay
-    bytes in the column `value`, and the record's columns have no `__`.
+    JSON, Avro, Protobuf and Debezium's change events are recognized. Each field of the values is then a column. The
+    table also has `__key` if a record has a key, and `__headers` if one has headers. Other values are in the column
+    `value`, beside all columns of the record without their `__`. Keys and such values are strings if all of them are
+    text, and otherwise bytes.
 
     The scan ends at the last committed record that exists when you first use it. `Topic`, `sql`, `infer_schema` and
     `export` take the same options. For each of them, None means the default.
@@ -217,9 +218,10 @@ def scan(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOptions]) ->
     Args:
         cluster: a `Broker`, the address of any Kafka-compatible cluster, the data directory of a stopped broker as a
             `Path`, or a backup: its directory, its URL, or a `BackupSnapshot`.
-        columns: the columns to return, in this order; default: all. Only these fields are decoded. `a.b` selects a
-            nested field, and `__fields` all fields. `__key_bytes`, `__value`, `__tombstone`, `__action`, `__schema_id`
-            and `__type` exist only on request, except that inference adds `__tombstone` if it finds one.
+        columns: the columns to return, in this order. Only these fields are decoded. `a.b` selects a nested field, and
+            `__fields` all fields. You can also name the columns of `include_metadata`, `__key_bytes`, `__value`,
+            `__tombstone`, `__action`, `__schema_id` and `__type`. Inference adds `__tombstone` if it finds one.
+        include_metadata: add `__topic`, `__partition`, `__offset`, `__timestamp` and `__timestamp_type`.
         start, end: "earliest", "latest", an offset for all partitions, -5 for five offsets before the end of each,
             `{partition: offset}`, a datetime with a time zone, a date (midnight UTC), or one of them as text, such as
             "0:17,1:4", "2013-07-01T10:15Z" or "@MILLISECONDS". A number is never a time. `end` is exclusive. Times
@@ -237,7 +239,8 @@ def scan(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOptions]) ->
             schema; default: inferred from all records of the scan. `"price decimal(10, 2), ..."` fixes some fields and
             infers the others. For Avro or Protobuf without a registry: the path or text of an `.avsc` or `.proto` file
             (`#Name` after it chooses the message), or a pair of that and the fields.
-        key_format: decodes the column `__key`, with the same formats. "json" also reads numbers that are text.
+        key_format: decodes the column `__key`, with the same formats; default: text or bytes. "json" also reads
+            numbers that are text.
         key_schema: an `.avsc` or `.proto` file, the type of `__key` or a `Scan.key_schema`, or a pair of both.
             `current_state` only accepts an `.avsc` file, "int" or "long", which never confuse keys.
         envelope: "auto" recognizes it, and "none" reads each value as it is. "connect" reads the payload of Kafka

@@ -20,6 +20,7 @@ from headwater._headwater import Plan
 from headwater._sources.changes import IS_DELETED, KEEP_BAD_ROWS, Changes, mark_bad_records
 from headwater._sources.names import (
     ACTION,
+    DECODED,
     IS_TOMBSTONE,
     KEY_ERRORS,
     SOURCE_TIME,
@@ -82,10 +83,16 @@ class CurrentState(ProjectedSource):
             # Reading raises the error that says why no value has fields. A query would only report an unknown column.
             self._rows([])
         optional = [name for name in self._columns or () if name in self._history.optional_columns]
+        optional += self.optional_columns
         # No row of the state is a tombstone.
         available = [name for name in self._history.columns if name != TOMBSTONE]
         columns = selected(available, self._columns, self.record)
         return Projection(pa.schema(self._part([*self._history.columns, *optional])), columns)
+
+    @property
+    def optional_columns(self) -> Sequence[str]:
+        own = self._history.optional_columns if self.record == DECODED else ()
+        return [name for name in own if name in DECODED and name != DECODED.value]
 
     def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> CurrentState:
         part = copy.copy(self)
@@ -173,7 +180,7 @@ class CurrentState(ProjectedSource):
                 hint="export to a new table whose `columns` have it",
             )
         optional = (record.timestamp, SOURCE_TIME, VALUE_ERRORS[0], KEY_ERRORS[0])
-        return [*needed, *(name for name in optional if name in names)]
+        return [*needed, *(name for name in optional if name in available)]
 
     def _check_complete(self, state: pa.Table) -> None:
         fingerprint = [len(state), pc.sum(state[self.record.offset]).as_py()]

@@ -53,7 +53,7 @@ def mark_bad_records(rows: pa.RecordBatch, plan: Plan, hint: str | None) -> pa.R
     """
     record = record_columns_of(plan)
     names = rows.schema.names
-    lacks_key = _are_missing(rows[record.key])
+    lacks_key = _are_missing(rows[record.key], plan)
     if KEY_ERRORS[0] in names:
         lacks_key = pc.or_(lacks_key, rows[KEY_ERRORS[0]].is_valid())
     lacks_key = pc.and_(lacks_key, pc.not_equal(rows[ACTION], TRUNCATE).fill_null(True))
@@ -84,11 +84,17 @@ def mark_bad_records(rows: pa.RecordBatch, plan: Plan, hint: str | None) -> pa.R
     return pa.record_batch(list(columns.values()), schema=pa.schema(fields))
 
 
-def _are_missing(keys: pa.Array) -> pa.Array:
+def _are_missing(keys: pa.Array, plan: Plan) -> pa.Array:
     """Marks the missing keys. A null inside Kafka Connect's envelope counts too."""
+    keys = _as_compared(keys, plan)
     if pa.types.is_binary(keys.type) and pc.any(pc.match_substring(keys, "null")).as_py():
         return pa.record_batch(canonical_keys(pa.table({KEY: keys}), has_schemas=False))[0].is_null()
     return keys.is_null()
+
+
+def _as_compared(keys: Any, plan: Plan) -> Any:
+    """Returns undecoded keys as bytes, also if the table shows them as text."""
+    return keys.cast(pa.binary()) if plan.key_format == "bytes" else keys
 
 
 def _with_nulls(column: Any, is_removed: Any) -> Any:
@@ -175,7 +181,7 @@ class Changes:
             )
 
     def keys_of(self, rows: pa.Table) -> pa.Array:
-        keys = rows.select([self._record.key])
+        keys = pa.table({KEY: _as_compared(rows[self._record.key], self._plan)})
         may_have_schemas = self.has_key_schemas is None and pa.types.is_binary(keys[0].type)
         if may_have_schemas and pc.any(pc.starts_with(keys[0], "\0")).as_py():
             self.has_key_schemas = self._plan.has_key_schemas()
@@ -195,7 +201,7 @@ class Changes:
         self._reduce()
         rows = self._reduced.pop()
         changes = self._without_moves(self.fill_placeholders(rows.filter(self.survive_truncations(rows))))
-        if pa.types.is_binary(changes[self._record.key].type):
+        if self._plan.key_format == "bytes":
             self.check_spellings(changes[KEY])
         return pa.concat_tables([changes, *self._unkeyed])
 

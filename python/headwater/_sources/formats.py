@@ -5,12 +5,12 @@ Rust reads a sample of the records, and has the rules (`formats/recognize.rs` in
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import Any, NamedTuple
 
 from headwater._headwater import Plan
-from headwater._notebook import note
+from headwater._notebook import note_topic
 from headwater._sources.options import ReadOptions, for_changes
 from headwater._sources.source import TopicSource
 
@@ -23,25 +23,26 @@ class Formats(NamedTuple):
     envelope: str
     # False if the topic has no values or schema yet, so that the formats are only a default.
     is_final: bool = True
+    # What was recognized, for the user.
+    description: str | None = None
 
     def replace_in(self, options: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the options of a `Plan` with these formats.
 
-        Defaults are left out. Otherwise options such as `sample` would be rejected if the values turn out to be bytes.
+        Defaults are left out. Otherwise options such as `sample` would be rejected if the values turn out to have no
+        fields, and text would stay bytes.
         """
         defaults = {"value_format": "bytes", "key_format": "bytes", "envelope": "auto"}
         named = {name: getattr(self, name) for name in FORMAT_OPTIONS if getattr(self, name) != defaults[name]}
-        return {name: value for name, value in options.items() if name not in FORMAT_OPTIONS} | named
+        return {name: value for name, value in options.items() if name not in ("value_format", "envelope")} | named
 
 
-def resolve(plan: Plan, report: Callable[[str], object] = note) -> Formats:
-    """Returns the formats of a plan. Recognizes and reports those that the user has not named."""
+def resolve(plan: Plan) -> Formats:
+    """Returns the formats of a plan. Recognizes those that the user has not named."""
     found = plan.recognize()
     if found is None:
         return Formats(plan.value_format, plan.key_format, plan.envelope)
-    if found.note:
-        report(found.note)
-    return Formats(found.value_format, plan.key_format, found.envelope, found.has_values)
+    return Formats(found.value_format, plan.key_format, found.envelope, found.has_values, found.description)
 
 
 def open_topic(topic: str, cluster: Any, options: ReadOptions) -> TopicSource:
@@ -63,12 +64,13 @@ class _RecognizedSource(TopicSource):
         self._options = options
 
     @cached_property
-    def _formats(self) -> Formats:
-        return resolve(self._records)
-
-    @cached_property
     def plan(self) -> Plan:
-        return self._records.with_options(**self._formats.replace_in(self._options))
+        formats = resolve(self._records)
+        plan = self._records.with_options(**formats.replace_in(self._options), recognized=formats.description)
+        # Otherwise the note about the inferred fields also names the format.
+        if not plan.infers_values:
+            note_topic(plan.topic, formats.description)
+        return plan
 
     @property
     def selection(self) -> Sequence[str] | None:

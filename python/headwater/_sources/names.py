@@ -41,13 +41,16 @@ class RecordColumns(NamedTuple):
 
 RAW = RecordColumns(*RecordColumns._fields)
 DECODED = RecordColumns(*(f"__{name}" for name in RAW))
+# The columns that say where and when a record was stored. `include_metadata` adds them to a decoded table.
+METADATA = (DECODED.topic, DECODED.partition, DECODED.offset, DECODED.timestamp, DECODED.timestamp_type)
 # A topic has these columns on request.
 OPTIONAL_COLUMNS = (*DECODED, "__key_bytes", TOMBSTONE, ACTION, "__schema_id", "__type")
 
 
 def record_columns(options: Mapping[str, Any]) -> RecordColumns:
-    """Returns the names in a table that has stored these options, which name no default."""
-    return DECODED if any(options.get(name) for name in ("value_format", "key_format", "envelope")) else RAW
+    """Returns the names in a table that has stored these options."""
+    formats = {options.get(name) for name in ("value_format", "key_format", "envelope")}
+    return RAW if formats <= {None, "bytes"} else DECODED
 
 
 def record_columns_of(plan: Plan) -> RecordColumns:

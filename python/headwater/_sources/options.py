@@ -9,7 +9,7 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from difflib import get_close_matches
 from os import PathLike
 from types import EllipsisType
@@ -18,6 +18,7 @@ from typing import Any, Literal, ParamSpec, Protocol, TypeAlias, TypedDict, Type
 from headwater._durations import Duration
 from headwater._mistakes import explained
 from headwater._schemas import is_avro
+from headwater._sources.names import METADATA
 from headwater._sources.order import check_on_unknown_order
 from headwater._types import Position
 from headwater.errors import MisuseError
@@ -57,6 +58,7 @@ class TableOptions(FormatOptions, total=False):
     key_schema: Schema | None
     bad_rows: Literal["fail", "column"] | None
     columns: Sequence[str] | None
+    include_metadata: bool | None
     start: Position | None
     end: Position | None
     partitions: Sequence[int] | None
@@ -84,6 +86,7 @@ class ReadOptions:
     """What the user has asked for, in the order of the signatures. Rust checks the values when a `Plan` is created."""
 
     columns: Sequence[str] | None = None
+    include_metadata: bool | None = None
     start: Position | None = None
     end: Position | None = None
     grace: Duration | None = None
@@ -91,7 +94,7 @@ class ReadOptions:
     current_state: bool | None = None
     value_format: str = "auto"
     value_schema: Any = None
-    key_format: str = "bytes"
+    key_format: str | None = None
     key_schema: Any = None
     envelope: str = "auto"
     schema_registry: Any = None
@@ -117,12 +120,16 @@ class ReadOptions:
     @classmethod
     def of(cls, keywords: Mapping[str, Any]) -> ReadOptions:
         """Reads the keyword arguments of a public function, where None means the default."""
-        return cls(**{name: value for name, value in keywords.items() if value is not None})
+        options = cls(**{name: value for name, value in keywords.items() if value is not None})
+        if not (options.include_metadata and options.columns is not None):
+            return options
+        missing = [name for name in METADATA if name not in options.columns]
+        return replace(options, columns=[*options.columns, *missing])
 
     def named_formats(self) -> dict[str, str]:
         """Returns the formats and the envelope that differ from their defaults."""
         formats = {"value_format": self.value_format, "key_format": self.key_format, "envelope": self.envelope}
-        return {name: value for name, value in formats.items() if value != getattr(ReadOptions, name)}
+        return {name: value for name, value in formats.items() if value and value != getattr(ReadOptions, name)}
 
     def for_plan(self) -> dict[str, Any]:
         """Returns the options that a `Plan` takes: those that are set, without the ones that need more than a topic."""

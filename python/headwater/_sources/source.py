@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any, Self, TypeVar
 
 from headwater import _notebook, _progress
@@ -97,8 +97,8 @@ class Source(ABC):
         """Like `restrict`, for at least this many rows with the largest offsets in any partition."""
         return self
 
-    def without_values(self) -> Source | None:
-        """Returns the record's own columns, which need no look at the values; None if that saves no inference."""
+    def without_values(self, columns: Collection[str]) -> Source | None:
+        """Returns these columns of the record, which need no look at the values; None if that saves no inference."""
         return None
 
     def prepare(self, columns: Sequence[str] | None = None, *, keeps_all: bool = False) -> None:
@@ -220,7 +220,7 @@ class TopicSource(Source):
         first_rows = self._pinned().look(min(rows, sys.maxsize))
         if first_rows is None:
             return self
-        _notebook.note(describe_sample(first_rows.topic, hint))
+        _notebook.note_once(describe_sample(first_rows.topic, hint))
         return TopicSource(first_rows)
 
     def sample(self) -> TopicSource | None:
@@ -253,12 +253,12 @@ class TopicSource(Source):
             length *= 4
         return self.restrict(Where(offsets=(start, None)))
 
-    def without_values(self) -> TopicSource | None:
+    def without_values(self, columns: Collection[str]) -> TopicSource | None:
         plan = self._pinned()
         if plan.has_columns or plan.selection is not None or plan.options.get("sample"):
             return None
-        names = [name for name in DECODED if name != DECODED.value]
-        if plan.key_format == "bytes":
+        names = list(dict.fromkeys([self.record.offset, *(name for name in DECODED if name in columns)]))
+        if plan.key_format == "bytes" or DECODED.key not in names:
             return TopicSource(plan.select([]).select(names))._after(self)
         # Given fields need no inference. The envelope stays, because it also applies to the keys.
         options = {"value_format": "auto", "value_schema": "unread string", "columns": names}

@@ -52,12 +52,13 @@ class LakeSink(Connector):
     retention: Duration | None = None
     zstd_level: int = 1
     columns: list[str] | None = None
+    include_metadata: bool | None = None
     start: Position | None = None
     partitions: list[int] | None = None
     current_state: bool | None = None
     value_format: DataFormat | None = "auto"
     value_schema: Schema | None = None
-    key_format: DataFormat | None = "bytes"
+    key_format: DataFormat | None = None
     key_schema: Schema | None = None
     envelope: Envelope | None = "auto"
     schema_registry: str | dict[str, Any] | None = field(default=None, repr=False)

@@ -3,7 +3,7 @@
 The changes are in memory, and the table is not. The keys of every file are read, and a file that has a changed key is
 written again without it. This is copy-on-write, so readers need no delete files, and a row can move to another day.
 
-Keys that are bytes are stored in their canonical form, so that a commit compares them without parsing them.
+Undecoded keys are stored in their canonical form, so that a commit compares them without parsing them.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class Upsert:
             has_key_schemas=self._changes.has_key_schemas,
         )
         key_type = pa.schema(state.fields).field(state.record.key).type
-        self._stores_canonical_keys = pa.types.is_binary(key_type)
+        self._stores_canonical_keys = plan.key_format == "bytes" or pa.types.is_binary(key_type)
 
         latest = self._changes.finish()
         self._complete_changes, self._partial_changes = self._split_partial(latest)
@@ -234,7 +234,7 @@ class Upsert:
         rows = self._changes.without_placeholders(changes).drop_columns([KEY, IS_DELETED])
         if self._stores_canonical_keys:
             index = rows.column_names.index(self.state.record.key)
-            rows = rows.set_column(index, rows.field(index), changes[KEY].cast(pa.binary()))
+            rows = rows.set_column(index, rows.field(index), changes[KEY].cast(rows.field(index).type))
         return _batches(rows)
 
 

@@ -14,10 +14,10 @@ import pyarrow.compute as pc
 
 from headwater import _progress
 from headwater._durations import seconds
-from headwater._headwater import Loss, Plan, TableColumns
+from headwater._headwater import Loss, Plan, TableColumns, TableRows
 from headwater._notebook import note
 from headwater._runtime.checkpoints import accept, warn_of_loss
-from headwater._sources.names import ACTION, IS_TOMBSTONE, MARKERS, OPTIONAL_COLUMNS, TOMBSTONE
+from headwater._sources.names import ACTION, DECODED, IS_TOMBSTONE, MARKERS, METADATA, OPTIONAL_COLUMNS, TOMBSTONE
 from headwater._sources.options import ReadOptions
 from headwater._sources.projection import ProjectedSource, Projection, selected
 from headwater._sources.pushdown import ALL, Where, intersect
@@ -51,6 +51,7 @@ class TableSource(ProjectedSource):
         self._catalog = options.catalog
         self._storage_options = options.storage_options
         self._columns = options.columns
+        self._includes_metadata = options.include_metadata
         self._partitions = options.partitions
         self._batch_size = options.batch_size or BATCH_ROWS_MAX
         self._on_data_loss = options.on_data_loss
@@ -60,9 +61,8 @@ class TableSource(ProjectedSource):
         if options.grace is not None:
             # The table is searched by its days, so the result is exact without it.
             seconds("grace", options.grace)
-        self._feed = Feed(
-            topic, cluster, replace(options, columns=None, partitions=None, current_state=None, grace=None)
-        )
+        of_scan = dict.fromkeys(("columns", "include_metadata", "partitions", "current_state", "grace"))
+        self._feed = Feed(topic, cluster, replace(options, **of_scan))
 
     @cached_property
     def _table(self) -> tuple[Table, State]:
@@ -166,7 +166,20 @@ class TableSource(ProjectedSource):
 
     @property
     def optional_columns(self) -> Sequence[str]:
-        return (ACTION, TOMBSTONE) if ACTION in self._rows.whole.fields.names else ()
+        return [name for name in self._fields.names if name in OPTIONAL_COLUMNS] + self._derived_columns
+
+    @property
+    def _derived_columns(self) -> list[str]:
+        return [TOMBSTONE] if ACTION in self._fields.names and TOMBSTONE not in self._fields.names else []
+
+    @cached_property
+    def _fields(self) -> TableColumns:
+        """The columns of the table, and those of the record that it does not store because all rows have one value."""
+        whole = self._rows.whole
+        if not whole.is_decoded or "columns" in whole.options:
+            return whole.fields
+        constant = [name for name in (DECODED.key, DECODED.topic, DECODED.headers) if name not in whole.fields.names]
+        return whole.fields.widen(self.plan.select(constant))
 
     def changes(self) -> TableSource:
         whole = self._copy()
@@ -194,14 +207,17 @@ class TableSource(ProjectedSource):
 
     def _projection(self, chosen: Sequence[str] | None) -> Projection:
         whole = self._rows.whole
-        schema = pa.schema(whole.fields)
-        names = [name for name in schema.names if name != ACTION or name in whole.options.get("columns", ())]
-        if self.optional_columns and TOMBSTONE not in names:
+        schema = pa.schema(self._fields)
+        names = [name for name in whole.fields.names if name != ACTION or name in whole.options.get("columns", ())]
+        if self._derived_columns:
             schema = schema.append(pa.field(TOMBSTONE, pa.bool_()))
-        if "columns" not in whole.options:
-            # A table adds new fields at its end, but a scan has all fields first.
-            names = sorted(names, key=lambda name: name in (*OPTIONAL_COLUMNS, *ERROR_COLUMNS))
-            inferred = self.plan.value_schema if chosen is None and self.optional_columns else None
+        if whole.is_decoded and "columns" not in whole.options:
+            names = [name for name in names if name not in METADATA]
+            names += [name for name in METADATA if self._includes_metadata and name in schema.names]
+            # A table adds new columns at its end, but a scan has all fields first.
+            order = [*DECODED, *OPTIONAL_COLUMNS, *ERROR_COLUMNS]
+            names.sort(key=lambda name: order.index(name) if name in order else -1)
+            inferred = self.plan.value_schema if chosen is None and ACTION in schema.names else None
             if inferred and inferred.has_tombstones and TOMBSTONE not in names:
                 names.append(TOMBSTONE)
         return Projection(schema, selected(names, chosen, self.record))
@@ -213,7 +229,8 @@ class TableSource(ProjectedSource):
     def _history(self, selection: Selection, names: Sequence[str]) -> Iterator[pa.RecordBatch]:
         table, _ = self._table
         files, _, whole, stored = self._rows
-        fields = _fields(whole.fields, [*names, *selection.columns])
+        # A batch without columns would lose its number of rows.
+        fields = _fields(whole.fields, [*names, *selection.columns] or whole.fields.names[:1])
         columns = whole.columns_of(fields)
         files = [file for file in files if _may_match(whole, selection, file)]
         done = 0
@@ -231,25 +248,26 @@ class TableSource(ProjectedSource):
                     ) from None
 
     def batches(self, expected_rows: int | None = None) -> Iterator[pa.RecordBatch]:
-        whole = self._rows.whole.fields
-        # A batch without columns would lose its number of rows.
-        needed = _fields(whole, self._stored_columns or whole.names[:1])
-        tail = (pa.record_batch(rows.convert(needed)) for rows in self._rows.tail.batches())
-        derives_tombstones = TOMBSTONE in self.projection.sources and TOMBSTONE not in whole.names
-        for stored in chain(self._history(self._selection, needed.names), tail):
-            rows = self.projection.apply(_with_tombstones(stored) if derives_tombstones else stored)
+        whole = self._rows.whole
+        needed = _fields(self._fields, self._source_columns or whole.fields.names[:1])
+        stored = self._history(self._selection, [name for name in needed.names if name in whole.fields.names])
+        derives_tombstones = TOMBSTONE in self.projection.sources and self._derived_columns
+        for batch in chain(map(TableRows, stored), self._rows.tail.batches()):
+            rows = _with_header_lists(pa.record_batch(batch.convert(needed, (DECODED.topic, whole.topic))))
+            rows = self.projection.apply(_with_tombstones(rows) if derives_tombstones else rows)
             yield from (rows.slice(first, self._batch_size) for first in range(0, len(rows), self._batch_size))
 
     @property
-    def _stored_columns(self) -> list[str]:
-        """The columns of the table that the selected ones come from."""
-        names = self._rows.whole.fields.names
+    def _source_columns(self) -> list[str]:
+        """The columns of `_fields` that the selected ones come from."""
+        names = self._fields.names
         return [*dict.fromkeys(name if name in names else ACTION for name in self.projection.sources)]
 
     def _copy(self) -> TableSource:
         """Returns a source with the same pinned rows."""
         part = TableSource.__new__(TableSource)
         part._rows = self._rows
+        part._fields = self._fields
         vars(part).update(vars(self))
         return part
 
@@ -261,7 +279,7 @@ class TableSource(ProjectedSource):
         part = self._copy()
         tail = self._rows.tail
         part.projection = self.projection.only(columns)
-        decoded = [name for name in part._stored_columns if name in tail.columns]
+        decoded = [name for name in part._source_columns if name in tail.columns]
         tail = tail.narrow(decoded or None, where)
         if where.newest is not None and self.record.timestamp in self._rows.whole.fields.names:
             # If the tail has that many rows, the table's older ones cannot be among the newest.
@@ -278,7 +296,8 @@ class TableSource(ProjectedSource):
     def __getstate__(self) -> dict[str, Any]:
         """Pins the rows, but leaves out the open table."""
         settings = ("_location", "_catalog", "_storage_options", "_columns", "_batch_size", "_on_data_loss")
-        return {name: getattr(self, name) for name in (*settings, "_selection", "_rows", "projection")}
+        pinned = ("_includes_metadata", "_selection", "_rows", "projection")
+        return {name: getattr(self, name) for name in (*settings, *pinned)}
 
     def count(self) -> int:
         if self._selection.columns:
@@ -299,6 +318,14 @@ class TableSource(ProjectedSource):
                     at = first[record.partition]
                     ends[at] = min(ends[at], first[f"{record.offset}_min"])
         return Offsets(ends, self._rows.whole.topic_id, tail.last_records)
+
+
+def _with_header_lists(rows: pa.RecordBatch) -> pa.RecordBatch:
+    """Gives an empty list to the rows that were exported before the first header."""
+    index = rows.schema.get_field_index(DECODED.headers)
+    if index < 0 or not rows[index].null_count:
+        return rows
+    return rows.set_column(index, rows.field(index), rows[index].fill_null(pa.scalar([], rows[index].type)))
 
 
 def _with_tombstones(rows: pa.RecordBatch) -> pa.RecordBatch:

@@ -44,7 +44,7 @@ from headwater.lake._files import inexact_columns
 from headwater.lake._table import SCHEMAS, SLOW_SECONDS, State, Table, listed, log, quoted, warn
 
 # Options that a later export may change. Any other change would mix two meanings in one table.
-CHANGEABLE = (*SCHEMAS, "bad_rows", "columns", "schema_registry")
+CHANGEABLE = (*SCHEMAS, "bad_rows", "columns", "include_metadata", "schema_registry")
 ERROR_COLUMNS = VALUE_ERRORS + KEY_ERRORS
 # Every row of the current state is an upsert.
 NOT_IN_STATE = (ACTION, TOMBSTONE)
@@ -188,7 +188,9 @@ class Feed:
             formats = for_changes(formats)
         plan = self._plan(formats, start=start, end=end, on_data_loss="warn", columns=None)
         with waiting(f"the cluster to return the first records of `{self.topic}`", after=SLOW_SECONDS):
-            found = resolve(plan, log.info)
+            found = resolve(plan)
+        if found.description:
+            log.info("reading %s as %s", self.topic, found.description)
         resolved = found.replace_in(options)
         if not found.is_final:
             # The first values will decide the envelope, even if the table has stored tombstones by then.
@@ -264,6 +266,8 @@ class Feed:
             if name not in CHANGEABLE:
                 check_unchanged(name, state.options.get(name), value)
         options = state.options | self._stored
+        if self._named_formats.get("key_format") == "bytes":
+            options["key_format"] = "bytes"
         # A table that recognizes the envelope of each record also accepts a named one.
         if state.options.get("envelope") == CHANGES and "envelope" in self._named_formats:
             options["envelope"] = self._named_formats["envelope"]
@@ -381,7 +385,8 @@ class Feed:
         """Returns the records from the offsets of `state` up to `ends`, and reports their losses."""
         options = self._with_dead_letters(state) if self.has_dead_letters else state.options
         records = self._plan(options, **_next_records_options(state, ends), on_data_loss=self._on_data_loss_for(state))
-        records = records.for_table(state.inference, state.fields.names, state.fixed_columns)
+        stored = TableColumns() if state.is_provisional else state.fields
+        records = records.for_table(state.inference, stored, state.fields.names, state.fixed_columns)
         if self._pin(records).topic_id != state.topic_id:
             raise OffsetError(f"the topic `{self.topic}` was recreated while it was read", retriable=True)
         self.accept(records.losses, state)
@@ -398,11 +403,9 @@ class Feed:
 
     def _widened_columns(self, state: State, inference: Inference | None, records: Plan) -> TableColumns:
         """Returns the columns that hold both the rows of a table and `records`."""
-        not_stored: list[str] = []
+        not_stored = _not_stored(state, records)
         if self.has_dead_letters:
             not_stored += ERROR_COLUMNS
-        if state.is_current:
-            not_stored += NOT_IN_STATE
         migrated = Migration(state.inference, inference).columns(state.fields)
         return migrated.widen(TableColumns(records).without(not_stored))
 
@@ -417,15 +420,14 @@ class Feed:
         records = self._plan(
             state.options, **_next_records_options(state, ends), bad_rows="column", on_data_loss="warn"
         )
-        records = records.for_table(state.inference, kept, state.fixed_columns)
+        records = records.for_table(state.inference, state.fields, kept, state.fixed_columns)
         with waiting("the inference of the columns, which reads all bad rows", after=6 * SLOW_SECONDS):
             records = records.with_bad_rows(bad_rows)
             if state.is_current:
                 records = _with_source_time(records)
             inference = _inference_after(state, records)
         check_key_fields(table, state, records)
-        hidden = NOT_IN_STATE if state.is_current else ()
-        retyping = records.retyping(state.fields, hidden, state.is_current)
+        retyping = records.retyping(state.fields, _not_stored(state, records), state.is_current)
         after = replace(state, inference=inference).with_fields(retyping.columns)
         return table.adapted(with_time_types(after, records)), retyping
 
@@ -441,7 +443,7 @@ class Feed:
             self._has_reported_bytes = bool(found and found.has_values and found.value_format != "bytes")
         if self._has_reported_bytes:
             warn(
-                "the table stores its values as bytes, because its first records had no known format, but the new "
+                "the table does not decode its values, because its first records had no known format, but the new "
                 "ones could be decoded",
                 hint='export to a new table for a column per field; `value_format="bytes"` ends this warning',
                 arguments={"value_format": "bytes"},
@@ -502,6 +504,15 @@ def _inference_after(state: State, records: Plan) -> Inference | None:
     return records.inference.without_counts() if records.inference else state.inference
 
 
+def _not_stored(state: State, records: Plan) -> list[str]:
+    """Returns the columns of `records` that a table does not get. The first key or header adds its column."""
+    names = list(NOT_IN_STATE) if state.is_current else []
+    if state.is_decoded and "columns" not in state.options:
+        needs_keys = state.is_current or records.key_format != "bytes"
+        names += [name for name in records.unused_columns if not (needs_keys and name == DECODED.key)]
+    return names
+
+
 def _warn_about_new_type_column(state: State, inference: Inference | None) -> None:
     """Warns if the user adds `__type` to a table with rows. If inference adds it, the migration fills the old rows."""
     is_inferred = inference is not None and len(inference.record_types) > 1
@@ -522,6 +533,8 @@ def _next_records_options(state: State, ends: dict[int, int]) -> dict[str, Any]:
     start = (state.checkpoint, since)
     end = (Offsets(ends, state.topic_id), until)
     options = {"start": start, "end": end, "columns": _columns_to_read(state)}
+    if state.has_chosen_bytes:
+        options["value_format"] = "bytes"
     if state.declared_types and "value_schema" not in state.options:
         fields = [f"{quoted(name)} {type}" for name, type in state.declared_types.items()]
         return options | {"value_schema": ", ".join([*fields, "..."])}
@@ -545,8 +558,8 @@ def _with_source_time(records: Plan) -> Plan:
     return records
 
 
-def _columns_to_read(state: State) -> list[str] | None:
-    """Returns the chosen columns, and those with which the records can be applied to a table. None is the default."""
+def _columns_to_read(state: State) -> list[str]:
+    """Returns the chosen columns, and those with which the records can be applied to a table."""
     record = state.record
     chosen = state.options.get("columns")
     # Only the raw bytes of a bad row preserve the values that do not fit.
@@ -554,14 +567,25 @@ def _columns_to_read(state: State) -> list[str] | None:
         if chosen and error in chosen and raw not in chosen:
             chosen = [*chosen, raw]
     has_fields = "value_format" in state.options
-    defaults = [ALL_FIELDS, *(name for name in record if name != record.value)] if has_fields else list(record)
+    defaults = _default_columns(state)
     identity = [record.key, record.partition, record.offset]
     if state.is_current:
         return list(dict.fromkeys([*(chosen or defaults), *identity, record.timestamp, ACTION]))
     # In decoded rows, only `ACTION` marks a deletion. It is only useful beside the columns that identify a change.
     if has_fields and (chosen is None or {*identity} <= {*chosen}):
         return list(dict.fromkeys([*(chosen or defaults), ACTION]))
-    return None if chosen is None else list(chosen)
+    return defaults if chosen is None else list(chosen)
+
+
+def _default_columns(state: State) -> list[str]:
+    """Returns the columns to read without `columns`. A table keeps those of the record that it has already."""
+    if not state.is_decoded:
+        return list(state.record)
+    on_request = () if state.options.get("include_metadata") else (DECODED.topic, DECODED.timestamp_type)
+    names = [name for name in DECODED if name not in on_request or name in state.fields.names]
+    if "value_format" not in state.options:
+        return names
+    return [ALL_FIELDS, *(name for name in names if name != DECODED.value)]
 
 
 def _stored(name: str, value: object) -> Any:

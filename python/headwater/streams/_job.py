@@ -279,7 +279,7 @@ class Job(Runnable[Instance, Progress]):
         if isinstance(schema, InferredSchema) and has_changes and not {*EVENT_FIELDS} <= {*schema.names}:
             # The decoder adds these fields only to a schema of the user's own.
             schema = str(schema)
-        decodes_keys = read.key_format != "bytes"
+        decodes_keys = read.key_format not in (None, "bytes")
         options = {
             "value_format": read.value_format,
             "value_schema": schema,

@@ -31,7 +31,7 @@ pub(crate) struct FormatFlags {
     /// long`. With `, ...` at the end, the other fields are inferred [default: from the registry and the records]
     #[arg(long, value_name = "SCHEMA")]
     value_schema: Option<String>,
-    /// Decode the keys, with the same formats [default: `bytes`]
+    /// Decode the keys, with the same formats [default: text or bytes for a table, `bytes` for `consume`]
     #[arg(long, value_name = "FORMAT")]
     key_format: Option<ReadAs>,
     /// An `.avsc` or `.proto` file for the keys; for a table also a type
@@ -173,9 +173,14 @@ pub(crate) struct TableFlags {
         help_heading = "Records to read"
     )]
     partitions: Option<Vec<i32>>,
-    /// Columns to read, in this order; `__fields` selects all fields of typed values [default: all]
+    /// Columns to read, in this order; `__fields` selects all fields of typed values [default: the fields,
+    /// and `__key` and `__headers` if records have them]
     #[arg(long, value_name = "NAME[,NAME…]", value_delimiter = ',', help_heading = "Records to read")]
     columns: Option<Vec<String>>,
+    /// Add the columns `__topic`, `__partition`, `__offset`, `__timestamp` and `__timestamp_type`
+    #[arg(long, help_heading = "Records to read")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    include_metadata: bool,
     /// Keep only the last row of each key, and remove deleted keys; needs pyarrow
     #[arg(long, help_heading = "Records to read")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -114,5 +114,8 @@ pub(super) fn headers(column: &dyn Array, row: usize) -> Vec<(&str, Bytes<'_>)> 
 }
 
 pub(super) fn bytes(array: &dyn Array, row: usize) -> Bytes<'_> {
-    array.is_valid(row).then(|| array.as_binary::<i32>().value(row))
+    array.is_valid(row).then(|| match array.as_string_opt::<i32>() {
+        Some(texts) => texts.value(row).as_bytes(),
+        None => array.as_binary::<i32>().value(row),
+    })
 }

@@ -61,13 +61,6 @@ pub struct Recognized {
     pub description: Option<String>,
 }
 
-impl Recognized {
-    /// Returns the note that tells the user how `topic` is read.
-    pub fn note(&self, topic: &str) -> Option<String> {
-        self.description.as_ref().map(|description| format!("reading {topic} as {description}"))
-    }
-}
-
 /// Why the user must choose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ambiguity {
@@ -311,7 +304,8 @@ impl Recognizer {
     /// [`Ambiguity`].
     pub fn finish(&self) -> Result<Recognized, Ambiguity> {
         if !self.is_decoded()? {
-            let description = "bytes, because its values are not JSON objects and name no schema".to_owned();
+            let description =
+                "plain text or bytes, because its values are not JSON objects and name no schema".to_owned();
             return Ok(Recognized { format: None, envelope: None, description: Some(description) });
         }
         let mut formats = Vec::from_iter(self.formats.iter().copied()).join(" and ");

@@ -9,6 +9,7 @@ use super::inference_cache::{InferenceCache, SourceId};
 use super::progress::{Activity, Progress};
 use crate::interrupt::Interrupt;
 use crate::sources::Source;
+use crate::tables::value_schema::ValueSchema;
 
 /// Whether opening a topic refreshes its metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +36,9 @@ pub trait Host: Send + Sync {
 
     /// Tells the user what was guessed.
     fn note(&self, text: &str) -> Result<(), ScanError>;
+
+    /// Shows the user the inferred fields of a topic, and its format if that was recognized.
+    fn note_fields(&self, topic: &str, format: Option<&str>, fields: &ValueSchema) -> Result<(), ScanError>;
 
     /// Issues a warning for each sentence.
     fn warn(&self, warnings: &[String]) -> Result<(), ScanError>;

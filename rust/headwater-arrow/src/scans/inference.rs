@@ -26,6 +26,7 @@ use crate::tables::options::TableOptions;
 use crate::tables::prefilter::Prefilter;
 use crate::tables::projection::Projection;
 use crate::tables::selection::{CachedRows, Selection};
+use crate::tables::survey::Survey;
 
 /// Keep up to this many raw bytes in addition to the decoded rows, so that a small topic is never fetched twice.
 const EXTRA_RAW_BYTES_MAX: usize = 16 << 20;
@@ -122,6 +123,7 @@ impl<'a> InferenceScan<'a> {
         let is_whole_topic = plan.whole_topic().is_none();
         inferrer.add_subjects(is_whole_topic)?;
         inferrer.end();
+        inferred.survey.merge(summary.survey);
         if let Some((cache, key)) = cache {
             for (summarized, whole) in summary.partitions.iter_mut().zip(&extent.partitions) {
                 summarized.offsets.end = whole.range.end;
@@ -136,6 +138,8 @@ impl<'a> InferenceScan<'a> {
 struct BatchResult {
     rows: usize,
     first_tombstone: Option<usize>,
+    /// Also covers the earlier batches of the worker.
+    survey: Survey,
     /// The batch and the indexes of its candidates for a type change, if there are any.
     candidates: Option<(RecordBatch, Vec<usize>)>,
     decoded: Option<CachedRows>,
@@ -177,7 +181,8 @@ impl InferenceWorker {
             _ => None,
         };
         let candidates = (!filtered.candidates.is_empty()).then_some((batch, filtered.candidates));
-        Ok(Some(BatchResult { rows, first_tombstone: filtered.first_tombstone, candidates, decoded }))
+        let survey = self.decoder.survey();
+        Ok(Some(BatchResult { rows, first_tombstone: filtered.first_tombstone, survey, candidates, decoded }))
     }
 }
 
@@ -272,7 +277,7 @@ impl Pass<'_, '_> {
         let limits = BatchLimits { rows: rows.min(self.scan.sample.unwrap_or(rows)), ..plan.limits };
         let decoder = plan.decoder(Projection::viewing(&self.inferrer.columns(), records), limits);
         InferenceWorker {
-            decoder,
+            decoder: decoder.surveying(Survey::new(self.scan.table.record)),
             prefilter: self.inferrer.prefilter(selection.as_ref()),
             selection,
             end_offsets: self.end_offsets.clone(),
@@ -350,10 +355,11 @@ impl Pass<'_, '_> {
     /// Adds the records of a batch. Returns its decoded rows, if they match the current types.
     fn add(
         &mut self,
-        BatchResult { rows, first_tombstone, candidates, decoded }: BatchResult,
+        BatchResult { rows, first_tombstone, survey, candidates, decoded }: BatchResult,
     ) -> Result<Option<CachedRows>, DecodeError> {
         let count = rows.min(self.records_left);
         self.records_left -= count;
+        self.summary.survey.merge(survey);
         let has_tombstones = first_tombstone.is_some_and(|row| row < count);
         let summary = &mut self.summary.partitions[self.partitions_begun - 1];
         summary.records += count as u64;

@@ -25,6 +25,7 @@ use crate::sources::error::SourceError;
 use crate::sources::{Reading, TopicSource};
 use crate::tables::BadRows;
 use crate::tables::options::{FieldSource, TableOptions};
+use crate::tables::survey::{RecordOptions, Survey};
 use crate::types::partial::PartialSchema;
 use crate::values::limit::DecodeLimit;
 
@@ -59,6 +60,8 @@ pub(super) struct Key {
     infers: [bool; 2],
     chosen: Option<PartialSchema>,
     bad_rows: Option<BadRows>,
+    /// Whether the survey examines keys and values.
+    finds_text: [bool; 2],
     limit: DecodeLimit,
     topic: (Arc<str>, Uuid),
     /// The first partition. Reads that begin elsewhere have their own entries.
@@ -69,6 +72,7 @@ pub(super) struct Key {
 #[derive(Clone)]
 pub(super) struct Summary {
     pub(super) partitions: Vec<PartitionSummary>,
+    pub(super) survey: Survey,
     pub(super) stored_bytes: usize,
     example_bytes: usize,
     /// Whether it covers every record of its offsets.
@@ -97,7 +101,13 @@ impl Summary {
             has_tombstones: false,
             examples: Vec::new(),
         });
-        Summary { partitions: partitions.collect(), stored_bytes: 0, example_bytes: 0, is_complete }
+        Summary {
+            partitions: partitions.collect(),
+            survey: Survey::default(),
+            stored_bytes: 0,
+            example_bytes: 0,
+            is_complete,
+        }
     }
 
     /// Copies `rows` of the first `columns` columns of `batch` into the examples of the partition at `index`.
@@ -166,6 +176,7 @@ impl Key {
         if key.iter().chain([value]).any(|encoding| encoding.definition.is_some()) {
             return None;
         }
+        let RecordOptions { text_keys, text_values, .. } = table.record;
         let chosen = match &table.fields {
             Some(FieldSource::Partial { chosen, .. }) => Some(chosen.clone()),
             _ => None,
@@ -176,6 +187,7 @@ impl Key {
             infers: [Part::Key, Part::Value].map(|part| table.infers(part)),
             chosen,
             bad_rows: table.bad_rows,
+            finds_text: [text_keys, text_values],
             limit: *limit,
             topic: (extent.topic.clone(), extent.topic_id),
             first: extent.partitions.first().map(|first| (first.partition, first.range.start)),

@@ -5,6 +5,9 @@
 //! | computes something | exactly the records that it selects: [`Table::restrict`] |
 //! | only looks | a bounded sample, and the rows that it shows: [`Table::look`] |
 //! | continues a table that has its types | nothing more: [`Table::narrow`], [`Table::select`] |
+//!
+//! Its [`Survey`] comes from the same records. But a user who has given all types expects no pass before the read, so
+//! a bounded sample decides then.
 
 use std::sync::{Arc, OnceLock};
 
@@ -19,6 +22,7 @@ use crate::formats::recognize::Recognizer;
 use crate::tables::inferred::{Coverage, Inference, Inferred};
 use crate::tables::options::{FieldSource, TableOptions};
 use crate::tables::projection::Projection;
+use crate::tables::survey::Survey;
 
 /// If the selected records have no values, this many records of the whole topic decide the format and the columns.
 const SAMPLE_IF_EMPTY: usize = 10_000;
@@ -44,6 +48,8 @@ pub struct Table {
     /// Whether the target of the rows has timestamps with nanoseconds.
     nanoseconds: bool,
     inferred: OnceLock<Arc<Inferred>>,
+    /// The result of a pass that has inferred no types.
+    survey: OnceLock<Survey>,
     projection: OnceLock<Projection>,
 }
 
@@ -56,6 +62,7 @@ impl Table {
             earlier: None,
             nanoseconds: true,
             inferred: OnceLock::new(),
+            survey: OnceLock::new(),
             projection: known_projection(&options)?,
             options,
         })
@@ -81,11 +88,18 @@ impl Table {
         if let Some(known) = self.projection.get() {
             return Ok(known);
         }
+        if !self.options.needs_types() {
+            let mut inferred = Inferred::default();
+            inferred.survey = self.survey()?;
+            let projection = self.options.inferred(&inferred, Coverage::Sample)?;
+            return Ok(self.projection.get_or_init(|| projection));
+        }
         let inferred = self.inferred()?;
         let host = &self.records.host;
         let projection = self.options.inferred(inferred, self.coverage)?;
-        if self.earlier.is_none() {
-            host.note(&inferred.note(self.records.topic(), self.coverage))?;
+        if self.earlier.is_none() && self.options.infers(Part::Value) {
+            let format = self.options.recognized.as_deref();
+            host.note_fields(self.records.topic(), format, &inferred.schema(self.coverage))?;
         }
         host.warn(&self.new_warnings(inferred))?;
         Ok(self.projection.get_or_init(|| projection))
@@ -94,6 +108,22 @@ impl Table {
     /// Returns the result of inference, and runs it if necessary.
     pub fn inferred(&self) -> Result<&Arc<Inferred>, ScanError> {
         self.infer_with(FETCHED_ONLY)
+    }
+
+    /// Returns the survey of the records, and takes it if necessary.
+    pub fn survey(&self) -> Result<Survey, ScanError> {
+        self.survey_with(FETCHED_ONLY)
+    }
+
+    /// Returns the survey if it has been taken.
+    pub fn known_survey(&self) -> Option<Survey> {
+        self.survey.get().copied().or_else(|| Some(self.inferred.get()?.survey))
+    }
+
+    /// Returns the table with a survey that another process has taken.
+    #[must_use]
+    pub fn with_survey(self, survey: Survey) -> Table {
+        Table { survey: survey.into(), ..self }
     }
 
     /// Returns the inference behind the columns; `None` if they need none.
@@ -108,11 +138,13 @@ impl Table {
     /// Infers the types, and meanwhile decodes and caches `columns` for the next read. The cache stays within the
     /// decoding limit, unless `keeps_all` says that the reader will hold all rows in memory anyway.
     pub fn prepare(&self, columns: Option<Vec<String>>, keeps_all: bool) -> Result<(), ScanError> {
-        if self.projection.get().is_none() {
-            let bytes_max = if keeps_all { usize::MAX } else { self.options.decoding.limit.0 };
-            self.infer_with(CachePolicy { rows: true, columns, bytes_max })?;
+        let bytes_max = if keeps_all { usize::MAX } else { self.options.decoding.limit.0 };
+        let cache_policy = CachePolicy { rows: true, columns, bytes_max };
+        match self.projection.get() {
+            Some(_) => Ok(()),
+            None if self.options.needs_types() => self.infer_with(cache_policy).map(drop),
+            None => self.survey_with(cache_policy).map(drop),
         }
-        Ok(())
     }
 
     /// Returns a recognizer that has examined a sample of the values; `None` if the options fix both format and
@@ -180,16 +212,12 @@ impl Table {
     /// already.
     pub fn look(&self, rows: usize) -> Result<Option<Table>, ScanError> {
         let has_types = self.projection.get().is_some() || self.inferred.get().is_some();
-        if has_types || self.options.sample().is_some() {
+        let has_survey = self.survey.get().is_some() && !self.options.needs_types();
+        if has_types || has_survey || self.options.sample().is_some() || self.surveys_sample() {
             return Ok(None);
         }
+        let Some(record_bytes) = self.record_bytes_if_large(rows)? else { return Ok(None) };
         let mut unread = self.records.extent()?.ranges();
-        let record_bytes = RECORD_BYTES + self.records.pass(Activity::Searching, Peek::read)?.value_bytes();
-        let offsets =
-            unread.iter().fold(0, |sum: u64, (_, range)| sum.saturating_add(range.end.abs_diff(range.start)));
-        if offsets <= rows.max(SMALL_BYTES / record_bytes) as u64 {
-            return Ok(None);
-        }
 
         let mut inferred = self.earlier();
         let sampled = self.records.with_copied_cache();
@@ -208,8 +236,7 @@ impl Table {
         }
         let first_rows =
             self.records.within(unread.iter().map(|(partition, range)| (*partition, 0..range.start)))?;
-        let per_end = |partitions: usize| 1 + (SAMPLE_BYTES / record_bytes / (2 * partitions)) as i64;
-        for ranges in peek::ends(unread, per_end) {
+        for ranges in sample_of(unread, record_bytes) {
             self.add_part(&sampled.within(ranges)?, &mut inferred, CachePolicy::default())?;
         }
         let table = Table { records: first_rows, ..self.clone() };
@@ -225,6 +252,7 @@ impl Table {
             earlier: Some(Arc::new(earlier)),
             nanoseconds,
             inferred: OnceLock::new(),
+            survey: OnceLock::new(),
             projection: known_projection(&self.options)?,
             ..self.clone()
         })
@@ -239,6 +267,40 @@ impl Table {
     pub fn with_inference(self, Inference { inferred, coverage }: Inference) -> Result<Table, ScanError> {
         let projection = self.options.inferred(&inferred, coverage)?;
         Ok(Table { coverage, inferred: inferred.into(), projection: projection.into(), ..self })
+    }
+
+    /// Returns the estimated size of a record; `None` if the table is small, or has at most `rows` rows.
+    fn record_bytes_if_large(&self, rows: usize) -> Result<Option<usize>, ScanError> {
+        let record_bytes = RECORD_BYTES + self.records.pass(Activity::Searching, Peek::read)?.value_bytes();
+        let lengths =
+            self.records.extent()?.ranges().into_iter().map(|(_, range)| range.end.abs_diff(range.start));
+        let offsets = lengths.fold(0, u64::saturating_add);
+        Ok((offsets > rows.max(SMALL_BYTES / record_bytes) as u64).then_some(record_bytes))
+    }
+
+    /// Returns whether a bounded sample suffices for the survey. A table that continues another one must be exact.
+    fn surveys_sample(&self) -> bool {
+        let has_given_fields = self.options.fields.is_some() && !self.options.infers(Part::Value);
+        has_given_fields && !self.options.needs_types() && self.earlier.is_none()
+    }
+
+    fn survey_with(&self, cache_policy: CachePolicy) -> Result<Survey, ScanError> {
+        if let Some(known) = self.known_survey() {
+            return Ok(known);
+        }
+        let surveyor = Table { options: self.options.for_survey(), ..self.clone() };
+        let record_bytes = if self.surveys_sample() { self.record_bytes_if_large(0)? } else { None };
+        let inferred = match record_bytes {
+            Some(record_bytes) => {
+                let mut inferred = Inferred::default();
+                for ranges in sample_of(self.records.extent()?.ranges(), record_bytes) {
+                    surveyor.add_part(&self.records.within(ranges)?, &mut inferred, FETCHED_ONLY)?;
+                }
+                surveyor.finish_inference(inferred)?
+            }
+            None => surveyor.infer_with(cache_policy)?,
+        };
+        Ok(*self.survey.get_or_init(|| inferred.survey))
     }
 
     fn infer_with(&self, cache_policy: CachePolicy) -> Result<&Arc<Inferred>, ScanError> {
@@ -288,6 +350,9 @@ impl Table {
                 scan.run(&mut inferred, source, read_cache)
             })?;
         }
+        if let Some(survey) = self.survey.get() {
+            inferred.survey.merge(*survey);
+        }
         if !self.nanoseconds {
             inferred.avoid_nanoseconds();
         }
@@ -309,6 +374,11 @@ impl Table {
 /// Returns the columns, unless they must be inferred.
 fn known_projection(options: &TableOptions) -> Result<OnceLock<Projection>, ScanError> {
     Ok(options.known()?.map(OnceLock::from).unwrap_or_default())
+}
+
+/// Returns the first and the last offsets of `ranges`, which have about [`SAMPLE_BYTES`] together.
+fn sample_of(ranges: Ranges, record_bytes: usize) -> [Ranges; 2] {
+    peek::ends(ranges, |partitions| 1 + (SAMPLE_BYTES / record_bytes / (2 * partitions)) as i64)
 }
 
 /// Removes the first `count` offsets from `ranges`, and returns them.

@@ -4,6 +4,7 @@ use headwater_error::{Explain, Explanation};
 
 use super::BadRows;
 use super::options::{FieldSource, TableOptions};
+use super::survey::RecordOptions;
 use super::value_schema::ValueSchema;
 use crate::formats::options::{Decoding, Definition, Encoding, Envelope, Format, Part, ReadAs};
 
@@ -26,6 +27,10 @@ pub struct TableArguments {
     pub names_registry: bool,
     /// Whether `sample` and the registry may be left unused, because the user has not chosen the format.
     pub allows_unused: bool,
+    /// Whether a decoded table has its topic, partition, offset and time only if `columns` names them.
+    pub omits_metadata: bool,
+    /// Whether the records decide if a table has keys and headers, and if parts without a format are text.
+    pub surveys: bool,
 }
 
 /// The format and the schema of keys or of values.
@@ -68,6 +73,14 @@ impl TableArguments {
                 return Err(needs_format("envelope", Part::Value));
             }
         }
+        // `value_format="bytes"` decodes nothing, not even keys that are text.
+        let allows_text = self.surveys && self.value.format != Some(ReadAs::Bytes);
+        let record = RecordOptions {
+            omits_metadata: self.omits_metadata,
+            omits_unused: self.surveys,
+            text_keys: allows_text && self.key.format.is_none(),
+            text_values: allows_text && self.value.format.is_none(),
+        };
         let (value, fields) = self.value.split(Part::Value)?;
         let (key, key_type) = self.key.split(Part::Key)?;
         let fields = match (&value, fields, self.sample) {
@@ -97,7 +110,15 @@ impl TableArguments {
                 "`schema_registry` needs a format with schemas, such as `value_format=\"auto\"`".explain();
             return Err(problem.mentions("schema_registry", None).mentions("value_format", Some("auto")));
         }
-        Ok(TableOptions { columns: self.columns, fields, key_type, bad_rows: self.bad_rows, decoding })
+        Ok(TableOptions {
+            columns: self.columns,
+            fields,
+            key_type,
+            bad_rows: self.bad_rows,
+            decoding,
+            record,
+            recognized: None,
+        })
     }
 }
 

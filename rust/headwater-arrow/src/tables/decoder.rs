@@ -20,6 +20,7 @@ use super::error::DecodeError;
 use super::key_set::KeySet;
 use super::projection::Projection;
 use super::records::{Block, Columns};
+use super::survey::Survey;
 use super::value_decoder::Version;
 use crate::sources::RawBatches;
 
@@ -130,6 +131,17 @@ impl Decoder {
     /// Limits the decoder to records with these keys.
     pub(crate) fn with_keys(self, keys: Option<KeySet>) -> Decoder {
         Decoder { keys, ..self }
+    }
+
+    /// Makes the decoder add all its records to `survey`.
+    pub(crate) fn surveying(mut self, survey: Survey) -> Decoder {
+        self.columns.survey = Some(survey);
+        self
+    }
+
+    /// Returns the survey of the records so far.
+    pub(crate) fn survey(&self) -> Survey {
+        self.columns.survey.unwrap_or_default()
     }
 
     /// Returns a decoder for another thread. It fails at a schema that this one has not seen, and has its own warnings.

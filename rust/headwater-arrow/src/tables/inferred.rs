@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::error::DecodeError;
 use super::names::column_of_field;
 use super::projection::Column;
+use super::survey::Survey;
 use super::value_schema::ValueSchema;
 use crate::formats::lineage::{Lineage, Lineages, is_default};
 use crate::formats::options::Part;
@@ -45,6 +46,9 @@ pub struct Inferred {
     /// Whether a record had no value. Otherwise a row of nulls is a value whose fields are null.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_tombstones: bool,
+    /// Whether the records have keys and headers, and whether they are text.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub survey: Survey,
     /// Whether a valid value had no record type, as in plain JSON.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) has_untyped: bool,
@@ -202,18 +206,6 @@ impl Inferred {
             lineages: Some(Arc::new(self.lineages.clone())),
             has_seen_bad,
         }
-    }
-
-    /// Returns the number of records and the schema, for a message.
-    pub fn summary(&self, coverage: Coverage) -> String {
-        let schema = Some(self.schema(coverage).to_string()).filter(|fields| !fields.is_empty());
-        let plural = if self.records == 1 { "" } else { "s" };
-        format!("from {} record{plural}: {}", self.records, schema.as_deref().unwrap_or("no fields"))
-    }
-
-    /// Returns the note that shows the user the schema of a topic.
-    pub fn note(&self, topic: &str, coverage: Coverage) -> String {
-        format!("value schema of {topic}, {}", self.summary(coverage))
     }
 
     /// Returns a copy whose chosen timestamps have `zone` instead of UTC, and so read times without a zone in it.

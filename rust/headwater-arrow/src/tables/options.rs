@@ -6,7 +6,8 @@ use arrow_schema::{DataType, Field, Fields};
 
 use super::inferred::{Coverage, Inferred};
 use super::names::{ALL_FIELDS, KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW};
-use super::projection::{BytesLayout, Projection, ProjectionError, optional_column};
+use super::projection::{BytesLayout, Column, Projection, ProjectionError, optional_column};
+use super::survey::RecordOptions;
 use super::value_schema::ValueSchema;
 use super::{BadRows, TypedValues};
 use crate::formats::debezium::ADDED_FIELDS;
@@ -19,7 +20,7 @@ use crate::types::partial::PartialSchema;
 /// The columns of a table. The default has all record columns, with the values as bytes.
 #[derive(Clone, Debug, Default)]
 pub struct TableOptions {
-    /// The names of the columns, in order (default: all).
+    /// The names of the columns, in order (default: all that `record` does not omit).
     pub columns: Option<Vec<String>>,
     /// The fields of the values (default: the values are not decoded).
     pub fields: Option<FieldSource>,
@@ -29,6 +30,10 @@ pub struct TableOptions {
     pub bad_rows: Option<BadRows>,
     /// The formats of keys and values.
     pub decoding: Decoding,
+    /// The rules for the record's own columns.
+    pub record: RecordOptions,
+    /// Describes the format to the user, if it was recognized.
+    pub recognized: Option<String>,
 }
 
 /// Where the fields of the values come from.
@@ -91,6 +96,7 @@ impl TableOptions {
     #[must_use]
     pub fn recognized(mut self, recognized: &Recognized) -> TableOptions {
         self.decoding.envelope = recognized.envelope;
+        self.recognized.clone_from(&recognized.description);
         if recognized.format.is_none() {
             self.fields = None;
             self.decoding.value = Encoding::default();
@@ -115,15 +121,45 @@ impl TableOptions {
         self
     }
 
-    /// Returns the columns; `None` if the fields must be inferred first.
+    /// Returns the columns; `None` if they depend on the records.
     ///
     /// # Errors
     /// [`ProjectionError`].
     pub fn known(&self) -> Result<Option<Projection>, ProjectionError> {
-        if self.selects(Part::Value) && self.infers(Part::Value) || self.infers(Part::Key) {
+        if self.needs_types() {
             return Ok(None);
         }
-        self.inferred(&Inferred::default(), Coverage::Sample).map(Some)
+        // A survey changes no name, so an unknown column is reported before it.
+        let projection = self.inferred(&Inferred::default(), Coverage::Sample)?;
+        Ok((!self.needs_survey()).then_some(projection))
+    }
+
+    /// Returns whether a selected column has an inferred type.
+    pub(crate) fn needs_types(&self) -> bool {
+        self.selects(Part::Value) && self.infers(Part::Value) || self.infers(Part::Key)
+    }
+
+    /// Returns whether the columns depend on a survey of the records.
+    fn needs_survey(&self) -> bool {
+        let RecordOptions { omits_unused, text_keys, text_values, .. } = self.record;
+        let Some(names) = self.names() else {
+            return omits_unused && self.is_decoded() || text_keys || text_values;
+        };
+        let selects = |column: Column| {
+            names.contains(&column.prefixed_name()) || !self.is_decoded() && names.contains(&column.name())
+        };
+        text_keys && selects(Column::Key)
+            || text_values && (selects(Column::Value) || names.contains(&ALL_FIELDS))
+    }
+
+    /// Returns the options of a pass that only surveys the records.
+    pub(crate) fn for_survey(&self) -> TableOptions {
+        let decoding = Decoding { limit: self.decoding.limit, ..Decoding::default() };
+        TableOptions { decoding, record: self.record, ..TableOptions::default() }
+    }
+
+    fn is_decoded(&self) -> bool {
+        self.fields.is_some() || self.decoding.key.is_some()
     }
 
     /// Returns whether the types of this part must come from the records.
@@ -194,7 +230,12 @@ impl TableOptions {
                 seen.record_types.first().filter(|_| !has_several_types && schema.guard.is_some()).cloned();
             TypedValues { has_several_types, only_type, ..typed(schema) }
         });
-        let projection = Projection::decoded(names.as_deref(), key.map(typed), values, BytesLayout::Binary)?;
+        let texts = Vec::from_iter(inferred.survey.text_columns(self.record));
+        let mut projection =
+            Projection::decoded(names.as_deref(), key.map(typed), values, &texts, BytesLayout::Binary)?;
+        if names.is_none() && self.is_decoded() {
+            projection = self.without_omitted(projection, inferred);
+        }
         // Without this column, a tombstone would look like `{}`. Polls do not get it, because their columns would
         // change at the first deletion.
         let marks_tombstones = names.is_none()
@@ -202,6 +243,20 @@ impl TableOptions {
             && inferred.has_tombstones
             && coverage != Coverage::SoFar;
         Ok(if marks_tombstones { projection.with_tombstones() } else { projection })
+    }
+
+    /// Removes the columns that a decoded table does not have by default.
+    fn without_omitted(&self, mut projection: Projection, inferred: &Inferred) -> Projection {
+        if self.record.omits_metadata {
+            projection = projection.without(&Column::METADATA);
+        }
+        if self.record.omits_unused {
+            let unused = inferred.survey.unused_columns().filter(|column| projection.contains(*column));
+            let unused: Arc<[Column]> = unused.collect();
+            projection = projection.without(&unused);
+            projection.unused = unused;
+        }
+        projection
     }
 
     /// Returns what the user must know about a table with inferred fields, as sentences.

@@ -15,9 +15,9 @@ use crate::formats::options::{Decoding, Part};
 /// One column of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Column {
-    /// `key`: binary, null for a record without a key.
+    /// `key`: binary or string, null for a record without a key.
     Key,
-    /// `value`: binary, null for a tombstone.
+    /// `value`: binary or string, null for a tombstone.
     Value,
     /// `topic`: string.
     Topic,
@@ -47,6 +47,10 @@ impl Column {
         Column::TimestampType,
         Column::Headers,
     ];
+
+    /// The columns that say where and when a record was stored.
+    pub const METADATA: [Column; 5] =
+        [Column::Topic, Column::Partition, Column::Offset, Column::Timestamp, Column::TimestampType];
 
     /// Returns the name in a raw table.
     pub fn name(self) -> &'static str {
@@ -173,6 +177,8 @@ pub struct Projection {
     typed: Option<Arc<TypedValues>>,
     key: Option<Arc<TypedValues>>,
     schema: SchemaRef,
+    /// The default columns that are left out because a survey has found them empty.
+    pub(super) unused: Arc<[Column]>,
 }
 
 impl Projection {
@@ -183,8 +189,9 @@ impl Projection {
 
     /// Selects distinct columns.
     pub(crate) fn of_records(columns: &[Column], layout: BytesLayout) -> Projection {
+        let schema = Schema::empty().into();
         let empty =
-            Projection { sources: [].into(), layout, typed: None, key: None, schema: Schema::empty().into() };
+            Projection { sources: [].into(), layout, typed: None, key: None, schema, unused: [].into() };
         empty.with_sources(columns.iter().map(|column| (ColumnSource::Record(*column), column.field(layout))))
     }
 
@@ -235,22 +242,28 @@ impl Projection {
             names,
             None,
             Some(TypedValues::new(values, bad_rows, Decoding::default())),
+            &[],
             layout,
         )
     }
 
-    /// Like [`Projection::with_values`], but the keys may be decoded too.
+    /// Like [`Projection::with_values`], but the keys may be decoded too. The undecoded columns in `texts` are strings.
     pub(crate) fn decoded(
         names: Option<&[&str]>,
         key: Option<TypedValues>,
         values: Option<TypedValues>,
+        texts: &[Column],
         layout: BytesLayout,
     ) -> Result<Projection, ProjectionError> {
+        let field_of = |column: Column| match texts.contains(&column) {
+            true => column.field(layout).with_data_type(DataType::Utf8),
+            false => column.field(layout),
+        };
         let sources_of = |column| match (column, &key, &values) {
             (Column::Key, Some(typed), _) => decoded_sources(Part::Key, typed),
             (Column::Value, _, Some(typed)) => decoded_sources(Part::Value, typed),
-            (_, None, None) => vec![(ColumnSource::Record(column), column.field(layout))],
-            _ => vec![(ColumnSource::Record(column), column.field(layout).with_name(column.prefixed_name()))],
+            (_, None, None) => vec![(ColumnSource::Record(column), field_of(column))],
+            _ => vec![(ColumnSource::Record(column), field_of(column).with_name(column.prefixed_name()))],
         };
         let mut value_columns = sources_of(Column::Value);
         value_columns.retain(|(source, _)| {
@@ -272,13 +285,23 @@ impl Projection {
     /// Returns the column with this name, or the nested field with this path, such as `address.city`.
     fn find(&self, name: &str) -> Option<(ColumnSource, Field)> {
         let Some((path, field)) = find_nested(self.schema.fields(), name) else {
-            return optional_column(name);
+            return self.find_optional(name);
         };
         let mut source = self.sources[path[0]].clone();
         if let ColumnSource::Field(_, _, nested) = &mut source {
             nested.extend(&path[1..]);
         }
         Some((source, field.clone().with_name(name)))
+    }
+
+    /// Returns a column that any table has on request. In a raw table, `__key` and `__value` have the types of `key` and
+    /// `value`.
+    fn find_optional(&self, name: &str) -> Option<(ColumnSource, Field)> {
+        let (source, field) = optional_column(name)?;
+        match self.sources.iter().position(|own| *own == source).filter(|_| name != KEY_BYTES) {
+            Some(index) => Some((source, self.schema.field(index).clone().with_name(name))),
+            None => Some((source, field)),
+        }
     }
 
     /// Selects columns of this projection by name. `expand` maps a name to the columns it stands for.
@@ -360,7 +383,9 @@ impl Projection {
     /// Returns the same columns in another layout.
     fn with_layout(&self, layout: BytesLayout) -> Projection {
         let sources = self.sources.iter().zip(self.schema.fields()).map(|(source, field)| match source {
-            ColumnSource::Record(column) => (source.clone(), column.field(layout).with_name(field.name())),
+            ColumnSource::Record(column) if *field.data_type() != DataType::Utf8 => {
+                (source.clone(), column.field(layout).with_name(field.name()))
+            }
             _ => (source.clone(), field.as_ref().clone()),
         });
         Projection { layout, ..self.with_sources(sources) }
@@ -385,6 +410,14 @@ impl Projection {
     pub(super) fn with_tombstones(&self) -> Projection {
         let fields = self.schema.fields().iter().map(|field| Field::clone(field));
         self.with_sources(self.sources.iter().cloned().zip(fields).chain(optional_column(TOMBSTONE)))
+    }
+
+    /// Returns these columns without some of the record's own.
+    pub(super) fn without(&self, columns: &[Column]) -> Projection {
+        let fields = self.schema.fields().iter().map(|field| Field::clone(field));
+        let is_kept =
+            |source: &ColumnSource| !matches!(source, ColumnSource::Record(own) if columns.contains(own));
+        self.with_sources(self.sources.iter().cloned().zip(fields).filter(|(source, _)| is_kept(source)))
     }
 
     /// Returns the column names, in order.

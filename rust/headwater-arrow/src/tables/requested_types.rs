@@ -8,6 +8,7 @@ use std::sync::Arc;
 use arrow_array::cast::AsArray;
 use arrow_array::types::{TimestampMicrosecondType, TimestampMillisecondType};
 use arrow_array::{ArrayRef, RecordBatch, RecordBatchOptions};
+use arrow_cast::{CastOptions, cast_with_options};
 use arrow_schema::{ArrowError, DataType, FieldRef, Schema, SchemaRef, TimeUnit};
 
 use crate::types::retype::with_type;
@@ -59,6 +60,10 @@ pub(crate) fn cast_column(column: ArrayRef, to: &DataType) -> Result<ArrayRef, A
         }
         // Only field names differ; Arrow's cast would match struct fields by name.
         (from, to) if from.is_nested() => with_type(column, to),
+        // By default, bytes that are not UTF-8 would become null.
+        (DataType::Binary | DataType::BinaryView, _) => {
+            cast_with_options(&column, to, &CastOptions { safe: false, ..CastOptions::default() })
+        }
         _ => arrow_cast::cast(&column, to),
     }
 }

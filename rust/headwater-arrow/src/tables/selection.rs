@@ -38,7 +38,9 @@ pub(crate) struct Selection {
 impl Selection {
     /// Selects the columns with these names, or else those of `table`. `None` if inference cannot decode them.
     pub(crate) fn new(table: &TableOptions, names: Option<&[String]>) -> Option<Selection> {
-        let defaults = Column::ALL.into_iter().filter(|column| *column != Column::Value);
+        let is_omitted = |column: &Column| table.record.omits_metadata && Column::METADATA.contains(column);
+        let defaults =
+            Column::ALL.into_iter().filter(|column| *column != Column::Value && !is_omitted(column));
         let names: BTreeSet<String> = match names.or(table.columns.as_deref()) {
             Some(names) => names.iter().map(|name| name.to_lowercase()).collect(),
             None => defaults.map(Column::prefixed_name).chain([ALL_FIELDS]).map(str::to_owned).collect(),

@@ -173,6 +173,11 @@ impl ValueDecoder {
         ValueDecoder { record_types: self.record_types.clone(), ..fork }
     }
 
+    /// Adds a warning to those of the read.
+    pub(super) fn warn(&self, warning: String) {
+        self.typed.decoding.warnings.add(warning);
+    }
+
     pub(crate) fn version(&self) -> Version {
         Version {
             reader: self.reader.version(),

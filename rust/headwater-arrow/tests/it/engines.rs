@@ -90,7 +90,7 @@ impl Engine<'_> {
                 &mut read_cache,
             )?;
         }
-        outcome.schema = inferred.summary(table.coverage());
+        outcome.schema = format!("{} records: {}", inferred.records, inferred.schema(table.coverage()));
         outcome.warnings = table.warnings("events", &inferred);
         let projection = table.inferred(&inferred, table.coverage())?;
         let mut scan = Scan::after(ScanPlan { projection, ..plan }, source, &read_cache)?;

@@ -599,7 +599,7 @@ fn schemas_are_inferred_in_order_of_appearance() {
         infer(&texts, 1).unwrap().schema(Coverage::All).to_string(),
         "z long, a string, n array<string>, when timestamp"
     );
-    assert_eq!(infer(&["{}", "[]", "1"], 1000).unwrap().summary(Coverage::All), "from 3 records: no fields");
+    assert!(infer(&["{}", "[]", "1"], 1000).unwrap().schema(Coverage::All).fields().is_empty());
 
     let wide: String = (0..5000).map(|index| format!("\"f{index}\": 0, ")).collect();
     assert!(matches!(

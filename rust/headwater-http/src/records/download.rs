@@ -76,7 +76,7 @@ impl Parameters {
         }
         let columns =
             self.columns.as_ref().map(|names| names.split(',').map(|name| name.trim().to_owned()).collect());
-        Ok(TableOptions { columns, fields, key_type: None, bad_rows: self.bad_rows, decoding })
+        Ok(TableOptions { columns, fields, bad_rows: self.bad_rows, decoding, ..TableOptions::default() })
     }
 }
 

@@ -19,6 +19,8 @@ pub(super) struct Resolved {
     pub(super) partitions: usize,
     /// False while the options are only a default, because no record has had a value.
     pub(super) is_final: bool,
+    /// Whether this poll has recognized a topic.
+    pub(super) is_new: bool,
 }
 
 /// Why the format of a topic is not known.
@@ -38,8 +40,6 @@ struct Known {
     by_topic: HashMap<Arc<str>, Recognized>,
     /// That of the last records. An empty poll has the same columns.
     last: Option<Recognized>,
-    /// The notes that have not been shown yet.
-    notes: Vec<String>,
 }
 
 impl TopicFormats {
@@ -58,7 +58,7 @@ impl TopicFormats {
         fetched: &[FetchedPartition],
     ) -> Result<Resolved, RecognitionError> {
         let Some(choices) = table.open_choices() else {
-            return Ok(Resolved { table, partitions: fetched.len(), is_final: true });
+            return Ok(Resolved { table, partitions: fetched.len(), is_final: true, is_new: false });
         };
         {
             let mut known = self.0.lock();
@@ -66,6 +66,7 @@ impl TopicFormats {
                 *known = Known { choices: Some(choices), ..Known::default() };
             }
         }
+        let topics_before = self.0.lock().by_topic.len();
         let (mut first, mut count) = (None, 0);
         for partitions in fetched.chunk_by(|one, next| one.topic == next.topic) {
             let own = self.of_topic(&partitions[0].topic, &table, choices, limits, fetched)?;
@@ -82,7 +83,7 @@ impl TopicFormats {
             None => table,
         };
         let is_final = fetched.first().is_some_and(|first| known.by_topic.contains_key(&first.topic));
-        Ok(Resolved { table, partitions: count, is_final })
+        Ok(Resolved { table, partitions: count, is_final, is_new: known.by_topic.len() > topics_before })
     }
 
     fn of_topic(
@@ -103,15 +104,8 @@ impl TopicFormats {
             recognizer.finish().map_err(|ambiguity| RecognitionError::Ambiguous(ambiguity.explain(topic)))?;
         // Tombstones decide nothing.
         if !recognizer.is_empty() {
-            let mut known = self.0.lock();
-            known.notes.extend(recognized.note(topic));
-            known.by_topic.insert(Arc::clone(topic), recognized.clone());
+            self.0.lock().by_topic.insert(Arc::clone(topic), recognized.clone());
         }
         Ok(recognized)
-    }
-
-    /// Returns the new notes for the user.
-    pub(super) fn take_notes(&self) -> Vec<String> {
-        std::mem::take(&mut self.0.lock().notes)
     }
 }

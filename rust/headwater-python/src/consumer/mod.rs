@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use headwater_arrow::{DecodeLimit, Format, Inferred};
+use headwater_arrow::{Column, DecodeLimit, Format, Inferred};
 use headwater_client::{
     ClientError, ConsumerConfig, GroupMetadata, ReadAhead, RebalanceEvent, RebalanceKind,
 };
@@ -254,7 +254,7 @@ impl Consumer {
     }
 
     #[pyo3(signature = (
-        timeout=None, *, max_records=None, columns=None,
+        timeout=None, *, max_records=None, columns=None, include_metadata=false,
         value_format="auto", value_schema=None, bad_rows=None,
         key_format="bytes", key_schema=None, envelope="auto", schema_registry=None
     ))]
@@ -264,7 +264,8 @@ impl Consumer {
         py: Python<'_>,
         timeout: Option<Timeout>,
         max_records: Option<usize>,
-        columns: Option<Vec<String>>,
+        mut columns: Option<Vec<String>>,
+        include_metadata: Option<bool>,
         value_format: Option<&str>,
         value_schema: Option<&Bound<'_, PyAny>>,
         bad_rows: Option<&str>,
@@ -277,9 +278,24 @@ impl Consumer {
         this.check_open(py)?;
         let key = (key_format, key_schema);
         let value = (value_format.or(Some(Format::Auto.name())), value_schema);
+        let include_metadata = include_metadata.unwrap_or(false);
+        if let Some(columns) = columns.as_mut().filter(|_| include_metadata) {
+            let metadata = Column::METADATA.map(|column| column.prefixed_name().to_owned());
+            columns.extend(Vec::from_iter(metadata.into_iter().filter(|name| !columns.contains(name))));
+        }
         let arguments =
-            (max_records, &columns, key, value, envelope, schema_registry, bad_rows).into_py_any(py)?;
-        let table = TableKeywords { columns, value, key, envelope, schema_registry, bad_rows, sample: None };
+            (max_records, &columns, include_metadata, key, value, envelope, schema_registry, bad_rows)
+                .into_py_any(py)?;
+        let table = TableKeywords {
+            columns,
+            include_metadata,
+            value,
+            key,
+            envelope,
+            schema_registry,
+            bad_rows,
+            ..TableKeywords::default()
+        };
         let table = table.read(py, |given| this.registry.get(given, this.inner.client()).map(Some))?;
         let mut table = table.with_event_fields();
         table.decoding.warnings = this.decoding_warnings.clone();

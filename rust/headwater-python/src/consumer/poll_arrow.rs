@@ -144,8 +144,12 @@ struct Decoded {
     table: TableOptions,
     schema: SchemaRef,
     batches: Result<Vec<RecordBatch>, ScanError>,
-    /// The names of the fetched topics, and the inferred schema that includes their new records.
-    widened: Option<(String, Inferred)>,
+    /// The names of the fetched topics, for messages.
+    topics: String,
+    /// Whether the format of one of them was recognized just now.
+    is_new: bool,
+    /// The inferred schema that includes their new records.
+    widened: Option<Inferred>,
     /// Where the rest of the poll begins. Inference and decoding can each end early, if the records are large.
     unread: FirstOffsets,
     /// Whether the records have only served to recognize their format, and are all unread.
@@ -256,8 +260,10 @@ fn decode(
     is_sample: bool,
 ) -> Result<Decoded, Failure> {
     let limits = BatchLimits { rows, decompressed: table.decoding.limit.0, ..BatchLimits::default() };
-    let Resolved { mut table, partitions, is_final } =
+    let Resolved { mut table, partitions, is_final, is_new } =
         formats.resolve(table, limits, &fetched).map_err(failure)?;
+    let topics: BTreeSet<&str> = fetched[..partitions].iter().map(|partition| &*partition.topic).collect();
+    let topics = Vec::from_iter(topics).join(", ");
     let was_sample = is_sample && !fetched.is_empty();
     let mut unread = fetched.split_off(if was_sample { 0 } else { partitions });
     let mut known = table.known();
@@ -266,7 +272,10 @@ fn decode(
         table.columns = None;
         known = table.known();
     }
-    let (projection, widened) = match known.map_err(failure)? {
+    let known = known.map_err(failure)?;
+    // Otherwise the note about the fields also names the format.
+    let is_new = is_new && known.is_some();
+    let (projection, widened) = match known {
         Some(projection) => (projection, None),
         None => {
             let end = inferred.add_fetched(&table, fetched.iter().cloned());
@@ -278,9 +287,7 @@ fn decode(
                 projection =
                     TableOptions { columns: None, ..table.clone() }.inferred(&inferred, Coverage::SoFar);
             }
-            let topics: BTreeSet<&str> = fetched.iter().map(|partition| &*partition.topic).collect();
-            let widened = (!topics.is_empty()).then(|| (Vec::from_iter(topics).join(", "), inferred));
-            (projection.map_err(failure)?, widened)
+            (projection.map_err(failure)?, (!fetched.is_empty()).then_some(inferred))
         }
     };
     let decoded = decode_fetched(&projection, limits, fetched.iter().cloned()).map_err(ScanError::from);
@@ -292,6 +299,8 @@ fn decode(
         table,
         schema: projection.schema().clone(),
         batches,
+        topics,
+        is_new,
         widened,
         unread: FirstOffsets::of_poll(&unread),
         was_sample,
@@ -300,13 +309,17 @@ fn decode(
 
 /// Reports changes of the inferred schema, warnings and errors, and keeps the schema for later polls.
 fn report(py: Python<'_>, consumer: &Consumer, decoded: Result<Decoded, Failure>) -> PyResult<ArrowBatch> {
-    let Decoded { table, schema, batches, widened, .. } = decoded.map_err(|failure| failure(py))?;
-    let notes = consumer.state().formats.take_notes();
-    notes.iter().try_for_each(|note| values::print_note(py, note))?;
-    if let Some((topics, after)) = widened {
+    let Decoded { table, schema, batches, topics, is_new, widened, .. } =
+        decoded.map_err(|failure| failure(py))?;
+    let format = table.recognized.as_deref();
+    if is_new {
+        values::note_topic(py, &topics, format, None)?;
+    }
+    if let Some(after) = widened {
         let before = consumer.state().inferred.clone();
-        if after.schema(Coverage::SoFar).fields() != before.schema(Coverage::SoFar).fields() {
-            values::print_note(py, &after.note(&topics, Coverage::SoFar))?;
+        let fields = after.schema(Coverage::SoFar);
+        if fields.fields() != before.schema(Coverage::SoFar).fields() {
+            values::note_topic(py, &topics, format, Some(&fields))?;
         }
         let issued = table.warnings(&topics, &before);
         let mut warnings = table.warnings(&topics, &after);

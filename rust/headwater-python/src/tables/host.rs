@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use headwater_arrow::sources::Source;
 use headwater_arrow::{
     Activity, Host, InferenceCache, Interrupt, Interruption, Metadata, Progress, ScanError, SourceId,
+    ValueSchema,
 };
 use headwater_env::Env;
 use pyo3::prelude::*;
@@ -72,6 +73,10 @@ impl Host for PythonHost {
 
     fn note(&self, text: &str) -> Result<(), ScanError> {
         with_gil(|py| values::print_note(py, text))
+    }
+
+    fn note_fields(&self, topic: &str, format: Option<&str>, fields: &ValueSchema) -> Result<(), ScanError> {
+        with_gil(|py| values::note_topic(py, topic, format, Some(fields)))
     }
 
     fn warn(&self, warnings: &[String]) -> Result<(), ScanError> {

@@ -67,7 +67,7 @@ impl Inference {
 pub(crate) struct Recognition {
     value_format: &'static str,
     envelope: &'static str,
-    note: Option<String>,
+    description: Option<String>,
     has_values: bool,
 }
 
@@ -77,7 +77,7 @@ impl Recognition {
         Ok(Recognition {
             value_format: found.format.map_or(ReadAs::Bytes.name(), Format::name),
             envelope: found.envelope.map_or("auto", Envelope::name),
-            note: found.note(topic),
+            description: found.description,
             has_values: !recognizer.is_empty(),
         })
     }

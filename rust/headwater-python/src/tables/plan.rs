@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use headwater_arrow::{
-    BadRows, DecodeError, Envelope, Extent, FieldSource, Inferred, Part, PartitionExtent, Projection, ReadAs,
-    Records, ScanError, Subset, Table, exports,
+    BadRows, Column, DecodeError, Envelope, Extent, FieldSource, Inferred, Part, PartitionExtent, Projection,
+    ReadAs, Records, ScanError, Subset, Survey, Table, exports,
 };
 use headwater_client::checkpoint::LastRecords;
 use headwater_error::Explain;
@@ -187,6 +187,17 @@ impl Plan {
     }
 
     #[getter]
+    fn infers_values(&self) -> bool {
+        self.table.options().infers(Part::Value)
+    }
+
+    #[getter]
+    fn unused_columns(&self, py: Python<'_>) -> PyResult<Vec<&'static str>> {
+        self.projection(py)?;
+        Ok(self.run(py, Table::survey)?.unused_columns().map(Column::prefixed_name).collect())
+    }
+
+    #[getter]
     fn needs_recognition(&self) -> bool {
         self.table.options().open_choices().is_some()
     }
@@ -231,14 +242,17 @@ impl Plan {
         &self,
         py: Python<'_>,
         inference: Option<&Inference>,
+        stored: &TableColumns,
         columns: Vec<String>,
         fixed: Vec<String>,
     ) -> PyResult<Plan> {
-        let mut earlier = inference.map(|inference| Inferred::clone(&inference.0.inferred));
-        if let Some(earlier) = &mut earlier {
+        let mut earlier = Inferred::default();
+        if let Some(inference) = inference {
+            earlier = Inferred::clone(&inference.0.inferred);
             earlier.publish(&columns, &fixed);
         }
-        self.derive(py, |table| table.after(earlier.unwrap_or_default(), false))
+        earlier.survey = Survey::of_table(&stored.0.0);
+        self.derive(py, |table| table.after(earlier, false))
     }
 
     fn with_bad_rows(&self, py: Python<'_>, batches: Py<PyIterator>) -> PyResult<Plan> {
@@ -339,7 +353,9 @@ impl Plan {
             let keys = keys.keys().iter().map(|key| key.as_ref().map(|key| PyBytes::new(py, key)));
             options.set_item("keys", Vec::from_iter(keys))?;
         }
-        let state = (self.topic(), self.cluster(py), options, extent, self.times(), self.inference(py)?);
+        let inference = self.inference(py)?;
+        let survey = self.table.known_survey().and_then(|survey| serde_json::to_string(&survey).ok());
+        let state = (self.topic(), self.cluster(py), options, extent, self.times(), inference, survey);
         Ok((py.get_type::<Plan>().getattr("_restore")?, state.into_pyobject(py)?))
     }
 
@@ -351,8 +367,10 @@ impl Plan {
         extent: PickledExtent,
         times: Times,
         inference: Option<&Inference>,
+        survey: Option<&str>,
     ) -> PyResult<Plan> {
         let py = cluster.py();
+        let damaged = || misuse(py, "the pickled scan is damaged");
         let (topic_id, skips_deleted, ranges) = extent;
         let part = |(partition, start, end, end_offset)| PartitionExtent {
             partition,
@@ -361,7 +379,7 @@ impl Plan {
         };
         let extent = Extent {
             topic: topic.into(),
-            topic_id: topic_id.parse().map_err(|_| misuse(py, "the pickled scan is damaged"))?,
+            topic_id: topic_id.parse().map_err(|_| damaged())?,
             partitions: ranges.into_iter().map(part).collect(),
             earlier_records: LastRecords::new(),
             losses: Vec::new(),
@@ -369,7 +387,11 @@ impl Plan {
             shortfalls: Vec::new(),
             skips_deleted,
         };
-        let plan = Plan::create(topic, cluster, Some(options), |records| records.with_extent(extent, times))?;
+        let mut plan =
+            Plan::create(topic, cluster, Some(options), |records| records.with_extent(extent, times))?;
+        if let Some(survey) = survey {
+            plan.table = plan.table.with_survey(serde_json::from_str(survey).map_err(|_| damaged())?);
+        }
         let Some(Inference(inference)) = inference else { return Ok(plan) };
         plan.derive(py, |table| table.clone().with_inference(inference.clone()))
     }

@@ -100,6 +100,7 @@ impl<'py> Options<'py> {
     }
 
     fn table(&self, origin: &Origin, schema_registry: Option<&Bound<'py, PyAny>>) -> PyResult<TableOptions> {
+        let is_schema_exact = self.typed("is_schema_exact", "a bool")?.unwrap_or(false);
         let mut table = TableKeywords {
             columns: self.typed("columns", "a list of names")?,
             value: (self.text("value_format")?.as_deref(), self.object("value_schema")?.as_ref()),
@@ -108,10 +109,12 @@ impl<'py> Options<'py> {
             schema_registry,
             bad_rows: self.text("bad_rows")?.as_deref(),
             sample: self.typed("sample", "a number of records")?,
+            include_metadata: self.typed("include_metadata", "True or False")?.unwrap_or(false),
+            surveys: !is_schema_exact,
         }
         .read(self.0.py(), |given| origin.registry(self.0.py(), given))?;
         table.decoding.limit = origin.limit();
-        let is_schema_exact = self.typed("is_schema_exact", "a bool")?.unwrap_or(false);
+        table.recognized = self.text("recognized")?;
         Ok(if is_schema_exact { table } else { table.with_event_fields() })
     }
 }

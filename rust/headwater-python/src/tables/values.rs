@@ -32,6 +32,9 @@ pub(crate) struct TableKeywords<'a, 'py> {
     pub(crate) schema_registry: Object<'a, 'py>,
     pub(crate) bad_rows: Option<&'a str>,
     pub(crate) sample: Option<usize>,
+    pub(crate) include_metadata: bool,
+    /// See [`TableArguments::surveys`].
+    pub(crate) surveys: bool,
 }
 
 impl<'a, 'py> TableKeywords<'a, 'py> {
@@ -51,6 +54,8 @@ impl<'a, 'py> TableKeywords<'a, 'py> {
             sample: self.sample,
             names_registry: super::schema_registry::is_named(self.schema_registry),
             allows_unused: self.value.0.is_none(),
+            omits_metadata: !self.include_metadata,
+            surveys: self.surveys,
         };
         let mut table = arguments.into_options().map_err(|problem| misuse(py, &problem))?;
         if table.decoding.uses_registry() {
@@ -95,7 +100,18 @@ fn key_type(given: &Bound<'_, PyAny>) -> PyResult<ValueSchema> {
 
 /// Writes a line to Python's stderr. Notebooks do not show the stderr of the process.
 pub(crate) fn print_note(py: Python<'_>, note: &str) -> PyResult<()> {
-    py.import("headwater._notebook")?.call_method1("note", (note,)).map(drop)
+    py.import("headwater._notebook")?.call_method1("note_once", (note,)).map(drop)
+}
+
+/// Says how a topic is read: in the format that was recognized, if any, and with these inferred fields, if any.
+pub(crate) fn note_topic(
+    py: Python<'_>,
+    topic: &str,
+    format: Option<&str>,
+    fields: Option<&ValueSchema>,
+) -> PyResult<()> {
+    let arguments = (topic, format, fields.map(ValueSchema::to_string));
+    py.import("headwater._notebook")?.call_method1("note_topic", arguments).map(drop)
 }
 
 /// Issues a `RuntimeWarning` for each sentence, unless the read only serves a picture in a notebook.

@@ -17,12 +17,14 @@ use arrow_schema::ArrowError;
 use binary::BinaryColumn;
 use constants::{Constants, Run};
 use headers::HeadersColumn;
+use headwater_error::Explain;
 use headwater_record::{RecordView, TopicPartition};
 
 use super::error::DecodeError;
 use super::projection::{Column, ColumnSource, Projection};
 use super::requested_types::cast_column;
-use super::value_decoder::{Decoded, Extras, Undecodable, ValueDecoder, Version};
+use super::survey::Survey;
+use super::value_decoder::{Decoded, Extras, Undecodable, ValueDecoder, Version, values_of};
 use crate::formats::changes::Action;
 use crate::formats::options::Part;
 
@@ -58,6 +60,8 @@ pub(crate) struct Columns {
     constants: Constants,
     /// The collected records of which [`Columns::take`] has only returned a part. The last `rows` of them remain.
     rest: Option<Collected>,
+    /// The survey of all appended records, if one is taken.
+    pub(super) survey: Option<Survey>,
 }
 
 impl Columns {
@@ -109,6 +113,7 @@ impl Columns {
             copies: None,
             constants: Constants::default(),
             rest: None,
+            survey: (!projection.unused.is_empty()).then(|| Survey::new(Default::default())),
             projection,
         }
     }
@@ -211,6 +216,9 @@ impl Columns {
         if let Some(headers) = &mut self.headers {
             headers.append(records.iter().map(|record| &record.headers));
         }
+        if let Some(survey) = &mut self.survey {
+            survey.add(records);
+        }
         self.rows += records.len();
         self.bytes += size;
     }
@@ -249,6 +257,7 @@ impl Columns {
     pub(crate) fn take(&mut self) -> Result<RecordBatch, DecodeError> {
         let left = std::mem::take(&mut self.rows);
         let all = self.rest.take().map_or_else(|| self.collect(left), Ok)?;
+        self.warn_of_omitted_columns();
         let start = all.rows - left;
         let (rows, [keys, values]) = self.decode(&all, start)?;
         let decoded =
@@ -262,7 +271,9 @@ impl Columns {
         for (source, field) in self.projection.sources().iter().zip(schema.fields()) {
             let array = match source {
                 ColumnSource::Record(column) => {
-                    all.column(*column, &mut self.constants).ok_or_else(not_collected)?.slice(start, rows)
+                    let array = all.column(*column, &mut self.constants).ok_or_else(not_collected)?;
+                    let converted = cast_column(array.slice(start, rows), field.data_type());
+                    converted.map_err(|error| all.find_binary(*column).unwrap_or(error.into()))?
                 }
                 ColumnSource::Field(part, index, nested) => {
                     // The fields of a null struct are null themselves.
@@ -288,6 +299,23 @@ impl Columns {
         self.rest = (self.rows > 0).then_some(all);
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
         Ok(RecordBatch::try_new_with_options(schema.clone(), arrays, &options)?)
+    }
+
+    /// Warns if records have keys or headers, although the sample that has decided the columns had none.
+    fn warn_of_omitted_columns(&self) {
+        let (Some(survey), Some(decoder)) = (self.survey, self.typed.as_ref().or(self.typed_key.as_ref()))
+        else {
+            return;
+        };
+        for column in self.projection.unused.iter() {
+            if survey.unused_columns().all(|unused| unused != *column) {
+                let name = column.prefixed_name();
+                decoder.warn(format!(
+                    "the table lacks the column `{name}`, which only records outside its sample fill; to get it, \
+                     name `__fields` and `{name}` in `columns`"
+                ));
+            }
+        }
     }
 
     fn collect(&mut self, rows: usize) -> Result<Collected, ArrowError> {
@@ -371,6 +399,23 @@ impl Collected {
     fn actions(&self, rows: Range<usize>) -> Result<Vec<Action>, ArrowError> {
         let values = self.value.as_ref().ok_or_else(not_collected)?;
         Ok(rows.map(|row| if values.is_null(row) { Action::Tombstone } else { Action::Upsert }).collect())
+    }
+
+    /// Returns the error for the first key or value that a string cannot hold. A sample has not had it.
+    fn find_binary(&self, column: Column) -> Option<DecodeError> {
+        let (part, array) = match column {
+            Column::Key => (Part::Key, self.key.as_ref()?),
+            Column::Value => (Part::Value, self.value.as_ref()?),
+            _ => return None,
+        };
+        let is_binary =
+            |row: &usize| values_of(array).get(*row).is_some_and(|bytes| str::from_utf8(bytes).is_err());
+        let row = (0..self.rows).find(is_binary)?;
+        let format = format!("{}_format", part.name());
+        let reason = "it is not text, unlike those of the sample"
+            .with_hint(&format!("pass `{format}=\"bytes\"`"))
+            .mentions(&format, Some("bytes"));
+        Some(self.locate(reason.into(), part, row))
     }
 
     /// Adds the position of a row to its error.
