@@ -40,12 +40,12 @@ def exercise_2(lag, february):
 
 
 def exercise_3(archived, admin, february, january):
-    check("it is a number", isinstance(archived, int), "begin with 0 and add the number of records of each poll")
-    check("something was counted", archived > 0, "poll in a loop, and add the number of records to `archived`")
+    check("it is a number", isinstance(archived, int), "len(...) counts the records of a list")
+    check("something was counted", archived > 0, 'loop over consumer.until_idle(), with auto_offset_reset="earliest"')
     check(
         "everything was counted, once",
         archived == len(january) + len(february),
-        'auto_offset_reset="earliest"; go on polling until nothing comes for some seconds, or until all are there',
+        "until_idle() ends when all events are read; one poll only returns some",
     )
     check(
         "it was the group", "archive" in [listing.group for listing in admin.list_groups()], "give the consumer group="

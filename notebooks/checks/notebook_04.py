@@ -32,9 +32,8 @@ def exercise_2(day, january):
 
 def exercise_3(broker, january):
     with headwater.Consumer(broker, "airports") as consumer:
-        end = consumer.end_offsets([("airports", 0)])[("airports", 0)]
-        records = {r.key: r.value for r in consumer.poll(timeout=10)} if end else {}
-    check("something was written", end > 0, "departures.groupBy(...).count(), then .write as above")
+        records = {record.key: record.value for record in consumer.until_idle(0)}
+    check("something was written", records, "departures.groupBy(...).count(), then .write as above")
     check(
         "there is an event for each airport", set(records) == {b"EWR", b"JFK", b"LGA"}, "the key is the column origin"
     )

@@ -44,7 +44,7 @@ def exercise_3(last, quarter):
     check(
         "the pairs are right",
         all(pair in last for pair in right.items()),
-        "the key is bytes, so decode it; the airline comes first",
+        "select __key and dest, in that order",
     )
 
 

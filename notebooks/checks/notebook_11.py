@@ -20,11 +20,10 @@ def exercise_1(history, url, broker, report):
 
 
 def exercise_2(keys, airport, broker, cancelled, report, sink):
-    check(
-        "it is a list of texts", isinstance(keys, list) and all(isinstance(key, str) for key in keys), "one per flight"
-    )
-    wanted = {f'{{"id":{number}}}' for number in cancelled}
-    check("they match the keys of the source", set(keys) == wanted, 'like {"id":7}, without spaces')
+    check("it is a list", isinstance(keys, list), "loop over `cancelled`")
+    check("it has one key for each flight", len(keys) == len(cancelled), "loop over `cancelled`")
+    has_all = all({"id": number} in keys for number in cancelled)
+    check("they match the keys of the source", has_all, 'dictionaries like {"id": 7}')
     with headwater.Producer(broker) as producer:
         producer.produce_many("board", [None] * len(keys), keys)
     connect.Runner({"copy": sink}, broker).catch_up(progress=False)
