@@ -125,9 +125,9 @@ def test_fields_keep_their_names(local: Lake, partition_by: str | None) -> None:
     fields = {"topic": "sports", "offset": "far", "partition": 7, "key": 1.5, "value": True, "timestamp_day": "Friday"}
     for _ in range(3):
         local.send([fields | {"timestamp": "2024-03-01T10:00:00Z"}])
-        local.export(partition_by=partition_by, merge=True)
+        local.export(partition_by=partition_by, merge=True, include_metadata=True)
     local.check_complete()
-    for rows in (local.read(), local.scan(start=date(2026, 1, 1))):
+    for rows in (local.read(), local.scan(start=date(2026, 1, 1), include_metadata=True)):
         assert rows.select(list(fields)).to_pylist() == [fields] * 3
         assert (rows["__topic"].to_pylist(), rows["__offset"].to_pylist()) == ([local.topic] * 3, [0, 0, 1])
     if partition_by:

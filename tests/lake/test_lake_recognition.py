@@ -31,7 +31,8 @@ def test_the_first_records_decide(broker: Any, topic: str, tmp_path: Path, forma
     early, late = str(tmp_path / "early"), str(tmp_path / "late")
     headwater.export(topic, broker, early, format=format)
     send(broker, topic, [value])
-    before = pl.DataFrame(headwater.scan(topic, broker, lake=early))
+    before = pl.DataFrame(headwater.scan(topic, broker, lake=early, include_metadata=True))
+    before = before.drop("__topic", strict=False)
     for to in (early, late):
         headwater.export(topic, broker, to, format=format)
     scan = getattr(pl, f"scan_{format}")
@@ -57,7 +58,7 @@ def test_a_table_that_began_with_unknown_bytes_says_so(broker: Any, topic: str, 
         send(broker, topic, ["hello"])
         headwater.export(topic, broker, tmp_path)
     send(broker, topic, [ROW])
-    with pytest.warns(RuntimeWarning, match='(?s)stores its values as bytes.*value_format="bytes"'):
+    with pytest.warns(RuntimeWarning, match='(?s)does not decode its values.*value_format="bytes"'):
         headwater.export(topic, broker, tmp_path)
     for options in ({"value_format": "bytes"}, {}):
         send(broker, topic, [ROW])
@@ -93,7 +94,7 @@ def test_an_aborted_transaction_does_not_decide_the_format(broker: Any, topic: s
     headwater.export(topic, broker, tmp_path, partition_by="__timestamp")
     send(broker, topic, ["text"])
     headwater.export(topic, broker, tmp_path, partition_by="__timestamp")
-    assert pl.read_parquet(tmp_path)["value"].to_list() == [b"text"]
+    assert pl.read_parquet(tmp_path)["value"].to_list() == ["text"]
 
 
 def test_later_change_events_in_a_table_of_plain_rows_are_reported(broker: Any, topic: str, tmp_path: Path) -> None:

@@ -37,7 +37,7 @@ def test_a_later_field_comes_before_the_columns_of_the_record(directory: Lake) -
         directory.send(values)
         directory.export()
     columns = headwater.scan(directory.topic, directory.target, lake=directory.to).columns
-    assert columns[:3] == ["n", "later", "__key"]
+    assert columns == ["n", "later", "__headers"]
 
 
 @pytest.mark.long

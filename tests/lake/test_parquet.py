@@ -47,7 +47,7 @@ def test_all_libraries_read_the_same_records(target: Target, filled: str, tmp_pa
     duck = duckdb.sql(
         f"""select partition, "offset", key, value from read_parquet('{to}/*/*.parquet', hive_partitioning=true)"""
     )
-    expected = {(r.partition, r.offset, r.key, r.value) for r in read(target, filled)}
+    expected = {(r.partition, r.offset, r.key and r.key.decode(), r.value.decode()) for r in read(target, filled)}
     assert len(expected) == COUNT
     columns = ["partition", "offset", "key", "value"]
     assert set(zip(*(arrow.column(c).to_pylist() for c in columns), strict=True)) == expected

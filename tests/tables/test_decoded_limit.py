@@ -29,7 +29,7 @@ def poll(consumer, options):
     """Returns the partition and the offset of each record. Without options, this is `poll`, else `poll_arrow`."""
     if options is None:
         return [(record.partition, record.offset) for record in consumer.poll()]
-    table = pa.table(consumer.poll_arrow(**options))
+    table = pa.table(consumer.poll_arrow(**options, include_metadata=True))
     prefix = "" if options.get("value_format") == "bytes" else "__"
     return list(zip(table[f"{prefix}partition"].to_pylist(), table[f"{prefix}offset"].to_pylist(), strict=True))
 

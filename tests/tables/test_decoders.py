@@ -365,7 +365,7 @@ def test_large_rows_are_spread_over_batches(broker, topic):
     with headwater.Producer(broker) as producer:
         for n in range(7):
             producer.produce(topic, json.dumps({"a": [None] * 750, "n": n}), key=str(n), partition=0)
-    options = {"value_format": "json", "value_schema": WIDE, "key_format": "json"}
+    options = {"value_format": "json", "value_schema": WIDE, "key_format": "json", "include_metadata": True}
     with headwater.Consumer(broker, [topic]) as consumer:
         for source in (headwater.scan(topic, broker, **options), consumer.poll_arrow(**options)):
             table = pa.table(source)

@@ -161,8 +161,8 @@ def test_the_schema_of_polls_grows(
     table = pa.concat_tables(batches, promote_options="permissive")
     assert table.to_pylist() == [dict.fromkeys("abc") | value for value in values]
     assert capsys.readouterr().err.splitlines() == [
-        f"headwater: value schema of {topic}, from 1 record: a long, b void",
-        f"headwater: value schema of {topic}, from 3 records: a double, b long, c string",
+        f"headwater: reading {topic}; value schema: a long, b void",
+        f"headwater: reading {topic}; value schema: a double, b long, c string",
     ]
 
 
@@ -193,7 +193,9 @@ def test_the_days_of_a_table_are_widened(broker: headwater.Broker, topic: str, t
     headwater.export(topic, broker, tmp_path, value_format="json", partition_by="__timestamp")
 
     with pytest.warns(RuntimeWarning, match="not valid JSON objects: 1"):
-        expected = broker.topics[topic].to_arrow(value_format="json")
+        expected = broker.topics[topic].to_arrow(
+            columns=["__fields", "__partition", "__offset", "__timestamp"], value_format="json"
+        )
     names, files = expected.schema.names, f"{tmp_path}/**/*.parquet"
     assert (
         ds.dataset(tmp_path).to_table().drop_columns("__action").sort_by("__offset").to_pylist() == expected.to_pylist()

@@ -106,6 +106,9 @@ def test_a_sample_hides_no_key(broker, topic):
     send(broker, topic, ["Oslo"])
     with pytest.warns(RuntimeWarning, match="lacks the column `__key`"):
         assert read(broker, topic, sample=1).column_names == ["id"]
+    with headwater.Producer(broker) as producer:
+        producer.send_arrow(f"{topic}-copy", headwater.scan(topic, broker, sample=1))
+    assert {record.key for record in broker.topics[f"{topic}-copy"].head()} == {None, b"Oslo"}
     send(broker, topic, [b"\xff"])
     with pytest.raises(CorruptRecordError, match=r'the key at offset 2 is bad(.|\n)*key_format="bytes"'):
         read(broker, topic, start={0: 1}, sample=1)

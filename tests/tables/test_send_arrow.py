@@ -679,10 +679,10 @@ def test_a_decoded_table_is_sent_as_it_was_read(broker: headwater.Broker, topic:
     fields = {"key": 1, "value": 2, "topic": "sports", "timestamp": 3, "__offset": 4}
     with headwater.Producer(broker) as producer:
         producer.produce(topic, json.dumps(fields), key="k", partition=1, headers=[("h", b"v")])
-    table = pa.table(headwater.scan(topic, broker, value_format="json"))
+    table = pa.table(headwater.scan(topic, broker, value_format="json", include_metadata=True))
     send(broker, None, table, partition="__partition", value_format=value_format)
     (row,) = table.to_pylist()
-    assert pa.table(headwater.scan(topic, broker, value_format="auto")).to_pylist() == [row, row | {"__offset": 1}]
+    assert pa.table(headwater.scan(topic, broker, include_metadata=True)).to_pylist() == [row, row | {"__offset": 1}]
 
 
 def records(broker: headwater.Broker, topic: str) -> list[tuple[Any, ...]]:
@@ -695,9 +695,9 @@ def records(broker: headwater.Broker, topic: str) -> list[tuple[Any, ...]]:
 @pytest.mark.parametrize(
     ("value", "options"),
     [
-        ('{"n":1}', {}),
+        ('{"n":1}', {"include_metadata": True}),
         ("text", {}),
-        ('{"n": 1}', {"value_format": "bytes", "key_format": "string"}),
+        ('{"n": 1}', {"value_format": "bytes", "key_format": "string", "include_metadata": True}),
         ('{"n":1}', {"columns": ["__fields", "__key", "__timestamp", "__headers", "__tombstone"]}),
         ('{"n":1}', {"key_format": "json", "columns": ["n", "__key", "__key_bytes", "__timestamp", "__headers"]}),
     ],
@@ -725,7 +725,8 @@ def test_bad_rows_are_sent_as_they_were_read(broker: headwater.Broker, topic: st
             producer.produce(topic, value, key=key, partition=0)
     options = {"value_format": "json", "value_schema": "a long, b long", "key_format": "string", "bad_rows": "column"}
     with pytest.warns(RuntimeWarning, match="bad rows are sent as the bytes"):
-        send(broker, f"{topic}-copy", getattr(headwater.Topic(topic, broker), method)(**options))
+        rows = getattr(headwater.Topic(topic, broker), method)(**options, include_metadata=True)
+        send(broker, f"{topic}-copy", rows)
     assert records(broker, f"{topic}-copy") == records(broker, topic)
 
 

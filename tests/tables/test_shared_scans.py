@@ -27,7 +27,7 @@ def test_a_process_pool_shares_the_partitions(broker: Any, topic: str, tmp_path:
     headwater.export(topic, broker, tmp_path, value_format="json")
     send(broker, topic, '{"n": 2}')
     choices = [{}, {"envelope": "auto", "key_format": "json"}, {"start": -1, "end": "@1002"}, {"lake": tmp_path}]
-    scans = [headwater.scan(topic, broker.bootstrap_servers, **options) for options in choices]
+    scans = [headwater.scan(topic, broker.bootstrap_servers, include_metadata=True, **options) for options in choices]
     shares = [scan.split() for scan in scans]
     send(broker, topic, '{"late": true}')
     headwater.export(topic, broker, tmp_path)

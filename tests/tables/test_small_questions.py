@@ -159,9 +159,9 @@ def test_a_record_with_another_key_is_not_parsed(broker: headwater.Broker) -> No
         strict.to_arrow()
     key, source = pl.col("__key"), source_of(strict)
     for condition, expected in [
-        (key == b"a", [0, 1, 2, 3]),
-        (key.is_in([b"", b"c"]) & (pl.col("n") > 0), [8] * 4),
-        ((key == b"") | key.is_null(), [8] * 4 + [9] * 4),
+        (key == "a", [0, 1, 2, 3]),
+        (key.is_in(["", "c"]) & (pl.col("n") > 0), [8] * 4),
+        ((key == "") | key.is_null(), [8] * 4 + [9] * 4),
     ]:
         assert sorted(strict.lazy().filter(condition).collect()["n"]) == expected
     part = source.restrict(Where(keys=[b"a", None])).restrict(Where(keys=[b"a", b""]))
@@ -174,8 +174,10 @@ def test_keys_are_read_without_the_values(broker: headwater.Broker, capsys: pyte
     topic = new_topic(broker, 1)
     with headwater.Producer(broker) as producer:
         producer.produce_many(topic, ['{"n": 1}', "bad"], ['{"id": 1}', '{"id": 2}'])
-    for key_format, first in [("bytes", b'{"id": 1}'), ("json", {"id": 1})]:
-        source = opened(topic, broker, value_format="json", envelope="none", key_format=key_format).without_values()
+    for key_format, first in [(None, '{"id": 1}'), ("bytes", b'{"id": 1}'), ("json", {"id": 1})]:
+        source = opened(topic, broker, value_format="json", envelope="none", key_format=key_format).without_values(
+            ["__key"]
+        )
         assert source is not None
         row = pa.table(source.narrow(["__key", "__key_bytes"])).to_pylist()[0]
         assert (row["__key"], row["__key_bytes"]) == (first, b'{"id": 1}')
@@ -209,7 +211,9 @@ def places(source: Source) -> list[tuple[int, int, int, bytes]]:
 
 
 def check_newest(topic: str, cluster: Any, *, is_exact: bool = True, **options: Any) -> None:
-    whole = opened(topic, cluster, value_format="json", bad_rows="column", **options)
+    whole = opened(
+        topic, cluster, value_format="json", key_format="bytes", bad_rows="column", include_metadata=True, **options
+    )
     everything = places(whole)
     for where in [Where(), Where(keys=[b"a"]), Where([0, 3], times=(None, BEGIN_MS + 1100))]:
 

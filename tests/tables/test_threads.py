@@ -87,7 +87,12 @@ def test_unselected_fields_change_no_value(broker: Any, filled: Any) -> None:
 @pytest.mark.long
 def test_queries_and_exports(broker: Any, filled: Any, tmp_path: Path) -> None:
     topic, options = filled[0], filled[1] | {"bad_rows": "column"}
-    expected = Topic(topic, broker).to_arrow(**options, threads=1).select(["n", "xs", "__offset"]).to_pylist()
+    expected = (
+        Topic(topic, broker)
+        .to_arrow(**options, include_metadata=True, threads=1)
+        .select(["n", "xs", "__offset"])
+        .to_pylist()
+    )
     for threads in THREADS:
         result = headwater.sql(f"SELECT n, xs, __offset FROM {topic}", broker, **options, threads=threads)
         headwater.export(topic, broker, folder := tmp_path / str(threads), **options, threads=threads, progress=False)

@@ -96,7 +96,7 @@ SCHEMAS = {
 @pytest.mark.long
 @pytest.mark.parametrize("schema", SCHEMAS.values(), ids=SCHEMAS.keys())
 def test_typed_columns_replace_the_value(target: Target, flights: str, schema: Any) -> None:
-    table = pa.table(headwater.scan(flights, target, value_format="json", value_schema=schema))
+    table = pa.table(headwater.scan(flights, target, value_format="json", value_schema=schema, include_metadata=True))
     fields = ["carrier", "delay", "distance", "cancelled", "departure"]
     assert table.schema.names == [
         *fields,
@@ -106,7 +106,6 @@ def test_typed_columns_replace_the_value(target: Target, flights: str, schema: A
         "__offset",
         "__timestamp",
         "__timestamp_type",
-        "__headers",
     ]
     assert [table.schema.field(name).type for name in fields] == [
         pa.string(),
@@ -117,7 +116,7 @@ def test_typed_columns_replace_the_value(target: Target, flights: str, schema: A
     ]
     rows = by_time(table)
     assert [{name: row[name] for name in fields} for row in rows] == expected(fields)
-    assert [row["__key"] for row in rows] == [f"{n}".encode() for n in range(COUNT)]
+    assert [row["__key"] for row in rows] == [f"{n}" for n in range(COUNT)]
 
 
 def test_the_schema_is_inferred_and_printed_once(
@@ -138,15 +137,15 @@ def test_the_schema_is_inferred_and_printed_once(
     assert pa.schema(schema).field("delay").type == pa.int64()
     assert "value schema" not in capsys.readouterr().err
 
-    scan = headwater.scan(flights, target, value_format="json")
+    scan = headwater.scan(flights, target, value_format="json", include_metadata=True)
     assert capsys.readouterr().err == ""
     rows = by_time(pa.table(scan))
     assert pa.table(scan).num_rows == COUNT
     printed = capsys.readouterr().err
-    assert printed == f"headwater: value schema of {flights}, from {COUNT} records: {schema}\n"
+    assert printed == f"headwater: reading {flights}; value schema: {schema}\n"
     assert [row["legs"] for row in rows] == [flight(n)["legs"] for n in range(COUNT)]
     for given in (schema, str(schema)):
-        again = pa.table(headwater.scan(flights, target, value_format="json", value_schema=given))
+        again = pa.table(headwater.scan(flights, target, value_schema=given, include_metadata=True))
         assert by_time(again) == rows
     assert capsys.readouterr().err == ""
 
@@ -188,12 +187,12 @@ def test_fields_keep_their_names(broker: headwater.Broker, target: Target, topic
     fields = ["key", "value", "offset", "value_error", "__key", "__key_"]
     fill(broker, topic, [json.dumps({name: name.upper() for name in fields})])
     options: dict[str, Any] = {"value_format": "json", "value_schema": dict.fromkeys(fields, "string")}
-    scan = headwater.scan(topic, target, bad_rows="column", **options)
+    scan = headwater.scan(topic, target, bad_rows="column", include_metadata=True, **options)
     typed = [*fields[:4], "__key_", "__key__"]
     assert scan.columns[:7] == [*typed, "__value_error"]
     (row,) = pa.table(scan).to_pylist()
     assert [row[name] for name in typed] == [name.upper() for name in fields]
-    assert (row["__key"], row["__offset"], row["__value_error"]) == (None, 0, None)
+    assert (row["__offset"], row["__value_error"]) == (0, None)
 
 
 def test_exported_names_are_unique_ignoring_case(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
@@ -262,7 +261,12 @@ def test_bad_rows_as_a_column(broker: headwater.Broker, target: Target, topic: s
         values += [GOOD, value]
     fill(broker, topic, values)
     scan = headwater.scan(
-        topic, target, value_format="json", value_schema="carrier string, delay long", bad_rows="column"
+        topic,
+        target,
+        value_schema="carrier string, delay long",
+        bad_rows="column",
+        include_metadata=True,
+        value_format="json",
     )
     table = pa.table(scan)
     assert table.schema.names[:3] == ["carrier", "delay", "__value_error"]
@@ -409,7 +413,7 @@ def test_microseconds_on_request(target: Target, flights: str) -> None:
             ("carrier", pa.string()),
         ]
     )
-    scan = headwater.scan(flights, target, value_format="json", value_schema=DDL, columns=columns)
+    scan = headwater.scan(flights, target, value_format="json", value_schema=DDL, columns=columns, key_format="bytes")
     reader = pa.RecordBatchReader.from_stream(scan, schema=requested_schema)
     assert reader.schema.types == requested_schema.types
     table = reader.read_all()
@@ -429,7 +433,7 @@ def test_requested_types_of_a_poll(target: Target, flights: str) -> None:
 
 
 def test_polling_in_a_group(broker: headwater.Broker, target: Target, flights: str) -> None:
-    options: dict[str, Any] = {"value_format": "json", "value_schema": DDL}
+    options: dict[str, Any] = {"value_format": "json", "value_schema": DDL, "include_metadata": True}
     group = f"{flights}-{type(target).__name__}"
     with headwater.Consumer(target, [flights], group=group, auto_offset_reset="earliest") as consumer:
         rows: list[dict[str, Any]] = []

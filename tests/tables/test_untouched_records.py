@@ -35,13 +35,13 @@ def fill(broker: Any, topic: str, values: list[Any]) -> None:
 def filtered(broker: Any, topic: str, library: str, **options: Any) -> Any:
     scan = headwater.scan(topic, broker, **options)
     if library == "arrow":
-        return scan.to_arrow().filter(pc.field("__offset") > 0)
+        return scan.to_arrow().filter(pc.field("__key") != "other")
     if library == "pandas":
         frame = scan.to_pandas()
-        return frame[frame["__offset"] > 0]
+        return frame[frame["__key"] != "other"]
     if library == "sql":
         return headwater.sql(f'FROM "{topic}" WHERE __offset > 0', broker, **options)
-    return (scan.lazy() if library == "lazy" else scan.to_polars()).filter(pl.col("__offset") > 0)
+    return (scan.lazy() if library == "lazy" else scan.to_polars()).filter(pl.col("__key") != "other")
 
 
 def records_sent_on(broker: Any, topic: str, rows: Any, **options: Any) -> list[headwater.Record]:

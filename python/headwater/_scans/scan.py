@@ -166,13 +166,14 @@ class Scan:
         return self._source.__arrow_c_schema__()
 
     def _for_sending(self) -> Source:
-        """Returns the rows with `__tombstone`, without which a tombstone would be sent as a value with no fields."""
+        """Returns the rows with the keys, headers and tombstones that the default columns may lack."""
         source = self._source
-        columns = self._source.columns
-        is_needed = DECODED.key in columns and DECODED.value not in columns and TOMBSTONE not in columns
-        if not (is_needed and TOMBSTONE in source.optional_columns):
-            return source
-        return source.narrow([*columns, TOMBSTONE])
+        columns = source.columns
+        needed = [DECODED.key, DECODED.headers] if source.selection is None and source.record == DECODED else []
+        if DECODED.key in (*columns, *needed) and DECODED.value not in columns:
+            needed.append(TOMBSTONE)
+        missing = [name for name in needed if name not in columns and name in source.optional_columns]
+        return source.narrow([*columns, *missing]) if missing else source
 
     def __repr__(self) -> str:
         return f'Scan("{self._topic}", {self._cluster})'

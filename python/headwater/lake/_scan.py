@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 from headwater import _progress
 from headwater._durations import seconds
 from headwater._headwater import Loss, Plan, TableColumns, TableRows
-from headwater._notebook import note
+from headwater._notebook import note_once
 from headwater._runtime.checkpoints import accept, warn_of_loss
 from headwater._sources.names import ACTION, DECODED, IS_TOMBSTONE, MARKERS, METADATA, OPTIONAL_COLUMNS, TOMBSTONE
 from headwater._sources.options import ReadOptions
@@ -113,7 +113,7 @@ class TableSource(ProjectedSource):
             files = [file for file in files if file not in missing]
             state = replace(state, has_deleted_rows=True)
         elif state.has_deleted_rows and not _begins_in_table(state, selection, files):
-            note(f"rows of the table `{table.name}` have expired or were deleted, and this scan lacks them")
+            note_once(f"rows of the table `{table.name}` have expired or were deleted, and this scan lacks them")
         self._report_left_out(table, state)
         state, ends = self._feed.resume(state, table.gap, selection.offsets, checks_compaction=True)
         # Raises an error if the table lacks a column that the bounds need.
@@ -151,7 +151,7 @@ class TableSource(ProjectedSource):
                 arguments={"start": None, "end": None, "partitions": None, "lake": None},
             )
         elif state.lacks_records and state.times[0] is None:
-            note(f"the table `{table.name}` began late or has skipped records, and a scan does not add them")
+            note_once(f"the table `{table.name}` began late or has skipped records, and a scan does not add them")
 
     def _missing(self, files: list[DataFile]) -> set[DataFile]:
         """Returns the files that someone has deleted. A file that was merged just now is not one of them."""
@@ -213,7 +213,9 @@ class TableSource(ProjectedSource):
             schema = schema.append(pa.field(TOMBSTONE, pa.bool_()))
         if whole.is_decoded and "columns" not in whole.options:
             names = [name for name in names if name not in METADATA]
-            names += [name for name in METADATA if self._includes_metadata and name in schema.names]
+            # Most libraries need at least one column, also for an empty topic.
+            if self._includes_metadata or not names:
+                names += [name for name in METADATA if name in schema.names]
             # A table adds new columns at its end, but a scan has all fields first.
             order = [*DECODED, *OPTIONAL_COLUMNS, *ERROR_COLUMNS]
             names.sort(key=lambda name: order.index(name) if name in order else -1)

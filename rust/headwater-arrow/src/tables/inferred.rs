@@ -91,6 +91,8 @@ impl Inference {
             bad: self.inferred.bad.min(1),
             first_bad: String::new(),
             misfits: BTreeSet::new(),
+            // The columns of a table show its survey.
+            survey: Survey::default(),
             published: None,
             ..Inferred::clone(&self.inferred)
         };

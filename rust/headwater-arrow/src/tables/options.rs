@@ -234,7 +234,11 @@ impl TableOptions {
         let mut projection =
             Projection::decoded(names.as_deref(), key.map(typed), values, &texts, BytesLayout::Binary)?;
         if names.is_none() && self.is_decoded() {
-            projection = self.without_omitted(projection, inferred);
+            let shorter = self.without_omitted(projection.clone(), inferred);
+            // Most libraries need at least one column, also for an empty topic.
+            if !shorter.sources().is_empty() {
+                projection = shorter;
+            }
         }
         // Without this column, a tombstone would look like `{}`. Polls do not get it, because their columns would
         // change at the first deletion.
