@@ -50,6 +50,13 @@ def test_a_topic_is_read_with_the_columns_of_spark_sql_kafka(read: Read, topic: 
     assert spark_rows(frame) == without_headers(events)
 
 
+def test_an_address_may_name_its_protocol(read: Read, bootstrap: str, topic: str, events: list[TopicRow]) -> None:
+    frame = read(subscribe=topic, **{"kafka.bootstrap.servers": f"PLAINTEXT://{bootstrap}"})
+    assert spark_rows(frame) == without_headers(events)
+    with pytest.raises(Exception, match="asks for SSL"):
+        read(subscribe=topic, **{"kafka.bootstrap.servers": f"SSL://{bootstrap}"}).count()
+
+
 @pytest.mark.every_spark
 def test_headers_are_optional_and_null_if_empty(read: Read, topic: str, events: list[TopicRow]) -> None:
     frame = read(subscribe=topic, includeHeaders="true")
