@@ -786,6 +786,7 @@ class Consumer:
         key_format: DataFormat | None = "bytes",
         key_schema: Schema | None = None,
         envelope: Envelope | None = "auto",
+        csv_delimiter: str | None = None,
         schema_registry: _Registry | None = None,
         bad_rows: Literal["fail", "column"] | None = None,
     ) -> ArrowBatch:
@@ -1341,6 +1342,9 @@ class Recognition:
     @property
     def envelope(self) -> str:
         """Is "auto" if the values have none to open."""
+    @property
+    def wraps_values(self) -> bool:
+        """Whether values that are not objects become the field `value`. It is also an option of a `Plan`."""
     @property
     def description(self) -> str | None:
         """The format, for the user; None if the options say so already."""

@@ -6,6 +6,7 @@ An engine plans its reads in one process, runs them in others, and reports probl
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from headwater import _notebook
@@ -27,6 +28,7 @@ from headwater._headwater import (
 from headwater._schemas import is_definition, is_partial
 from headwater._sources.names import renamings
 from headwater._variants import converted, with_leaves
+from headwater.errors import MisuseError
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -109,11 +111,19 @@ def common_schemas(
     """
     import pyarrow as pa
 
-    plan = first._plan.after(None)
+    plan = _wrapping_if_needed(first._plan).after(None)
     for other in others:
         plan = other._plan.after(plan.inference)
     columns = pa.schema(plan)
     return plan.value_schema, plan.key_schema, columns
+
+
+def _wrapping_if_needed(plan: Plan) -> Plan:
+    """Reads JSON values as the field `value` if most are not objects. Inference passes this on to later reads."""
+    with suppress(MisuseError):
+        if not plan.has_columns and (found := plan.recognize()) and found.wraps_values:
+            return plan.with_options(**plan.options, wraps_values=True)
+    return plan
 
 
 def distinct_columns(schema: pa.Schema) -> tuple[pa.Schema, list[str]]:

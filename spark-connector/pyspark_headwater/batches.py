@@ -16,7 +16,7 @@ from pyspark_headwater.bad_rows import warn_of_bad_rows
 from pyspark_headwater.clients import schema_cache
 from pyspark_headwater.cluster import Origin, open_origin
 from pyspark_headwater.cores import task_threads
-from pyspark_headwater.errors import SourceError, import_headwater, warn, without_traceback
+from pyspark_headwater.errors import SourceError, import_headwater, warn, with_options, without_traceback
 from pyspark_headwater.kafka_settings import RETRY_FIRST_TOKEN
 from pyspark_headwater.loss import report_loss, report_losses
 from pyspark_headwater.options import ReadOptions
@@ -167,4 +167,4 @@ def _next(batches: Iterator[Any], layout: Layout, read: ReadOptions) -> Any:
 @lru_cache(maxsize=4096)
 def _warn_once(_plan_id: object, message: str) -> None:
     """Each task would repeat the warnings of the decoder, so a worker remembers those of its queries."""
-    warn(message)
+    warn(with_options(message))

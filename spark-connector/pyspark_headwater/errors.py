@@ -8,6 +8,7 @@ topic, deleted records, an unreachable broker) are sent without a traceback; any
 from __future__ import annotations
 
 import os
+import re
 import socket
 import sys
 import time
@@ -18,11 +19,17 @@ from types import ModuleType
 
 #: The options for arguments of `headwater`, unless they only differ by camel case.
 _OPTIONS = {
+    "columns": "includeColumns",
     "isolation_level": "kafka.isolation.level",
     "on_data_loss": "failOnDataLoss",
     "sample": "valueSample",
     "schema_registry": "schemaRegistry.url",
 }
+#: An argument in a text that does not declare its arguments: a warning, or an error that has passed through pyarrow.
+_ARGUMENT = re.compile(
+    r'`(\w+_format|\w+_schema|bad_rows|csv_delimiter|schema_registry|envelope)="([^"`]*)"`'
+    r"|\b((?:key|value)_(?:format|schema)|bad_rows|csv_delimiter|schema_registry|(?<=(?:to|in) `)columns(?=`))\b"
+)
 #: Hints by error code, where the hint of `headwater` suggests one of its Python classes.
 _HINTS = {
     "MESSAGE_TOO_LARGE": "write smaller records, or raise max.message.bytes of the topic and kafka.max.request.size",
@@ -101,8 +108,15 @@ def warn(message: str, *, hint: str | None = None) -> None:
 def warnings_in_log() -> Iterator[None]:
     """Writes the warnings of `headwater` with `warn`, without their hints about its Python classes."""
     with warnings.catch_warnings():
-        warnings.showwarning = lambda message, *_, **__: warn(str(message).partition("\nhint: ")[0])
+        warnings.showwarning = lambda message, *_, **__: warn(with_options(str(message).partition("\nhint: ")[0]))
         yield
+
+
+def with_options(text: str) -> str:
+    """Returns a text of `headwater` with Spark's options in place of its arguments."""
+    return _ARGUMENT.sub(
+        lambda found: _option(found[3], None) if found[3] else f"`{_option(found[1], found[2])}`", text
+    )
 
 
 def _with_hint(message: str, hint: str | None) -> str:
@@ -111,13 +125,13 @@ def _with_hint(message: str, hint: str | None) -> str:
 
 def _in_spark_terms(error: Exception) -> str:
     if not isinstance(error, import_headwater().HeadwaterError):
-        return str(error).removeprefix("External error: ")
+        return with_options(str(error).removeprefix("External error: "))
     if "basic.auth.user.info" in error.arguments:  # not an option, because Spark would print it
         return _with_hint(error.message, "set `schemaRegistry.user` and `schemaRegistry.password`")
     # Records that are too large to decode have the same code as those that are too large to write.
     if error.code in _HINTS and not isinstance(error, import_headwater().errors.CorruptRecordError):
         return _with_hint(error.message, _HINTS[error.code])
-    return str(error.describe(_option))
+    return with_options(error.describe(_option))
 
 
 def _option(argument: str, value: str | None) -> str:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 FORMATS = ("json", "avro", "protobuf", "json-schema", "auto", "string", "short", "int", "long", "float", "double")
+VALUE_FORMATS = (*FORMATS, "csv")
 #: The columns that a typed read has on request. `includeMetadata` adds the first five.
 METADATA_COLUMNS = ("__topic", "__partition", "__offset", "__timestamp", "__timestampType")
 OPTIONAL_COLUMNS = (*METADATA_COLUMNS, "__key_bytes", "__value", "__tombstone", "__action", "__schema_id", "__type")
@@ -25,6 +26,7 @@ class Decoding:
     key_format: str | None
     key_definition: str | None
     envelope: str | None
+    csv_delimiter: str | None
     registry: dict[str, str] | None = field(repr=False)  # may hold a password
 
     def arguments(self, value_format: str | None, fields: Any = None, keys: Any = None) -> dict[str, Any]:
@@ -35,5 +37,6 @@ class Decoding:
             "key_format": self.key_format,
             "key_schema": (self.key_definition, keys) if self.key_definition else keys,
             "envelope": self.envelope,
+            "csv_delimiter": self.csv_delimiter,
             "schema_registry": self.registry,
         }

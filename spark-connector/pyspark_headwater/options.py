@@ -16,7 +16,7 @@ from typing import Any
 
 from pyspark_headwater.cores import THREADS_MAX
 from pyspark_headwater.errors import OptionError, import_headwater
-from pyspark_headwater.formats import FORMATS, METADATA_COLUMNS, OPTIONAL_COLUMNS, Decoding, key_type
+from pyspark_headwater.formats import FORMATS, METADATA_COLUMNS, OPTIONAL_COLUMNS, VALUE_FORMATS, Decoding, key_type
 from pyspark_headwater.kafka_settings import PREFIX, consumer_settings, producer_settings
 from pyspark_headwater.offsets import (
     EARLIEST,
@@ -346,9 +346,10 @@ OPTIONS = (
         Use.READ | Use.WRITE,
         "none",
         "`json`, `avro`, `protobuf`, `json-schema` or `auto`: reads replace the column `value` with one typed column "
-        "per field. `string`, `short`, `int`, `long`, `float` and `double` read what the serializers of Kafka write. "
-        "Writes (`json` or `avro`) encode each column as a field. The [columns](#columns) of the record begin with "
-        "`__`.",
+        "per field; JSON that is not an object gives a typed column `value`. `csv` reads a line with the columns of "
+        "`valueSchema`. `string`, `short`, `int`, `long`, `float` and `double` read what the serializers of Kafka "
+        "write. Writes (`json` or `avro`) encode each column as a field. The [columns](#columns) of the record begin "
+        "with `__`.",
         Relation.ADDED,
     ),
     Option(
@@ -391,7 +392,14 @@ OPTIONS = (
         "The zone of [times without a zone](#time-zones), such as `Asia/Tokyo`.",
         Relation.ADDED,
     ),
-    Option("envelope", Use.READ, "none", "`connect` or `debezium`: reads the row inside each value.", Relation.ADDED),
+    Option(
+        "envelope",
+        Use.READ,
+        "JSON that is encoded twice is opened",
+        "`connect` or `debezium`: reads the row inside each value. `none` reads each value as it is.",
+        Relation.ADDED,
+    ),
+    Option("csvDelimiter", Use.READ, "`,`", "The character between the fields of `csv`.", Relation.ADDED),
     Option(
         "schemaRegistry.url",
         Use.READ | Use.WRITE,
@@ -453,7 +461,7 @@ _KNOWN = {name.lower(): replace(option, name=name) for option in OPTIONS for nam
 _PASSED_ON = (PREFIX, STORAGE, f"{REGISTRY}ssl.", f"{REGISTRY}bearer.auth.")
 _NEED_A_FORMAT = (
     *("valueSchema", "valueSample", "badRows", "keyFormat", "keySchema"),
-    *("envelope", "includeColumns", "includeMetadata", "timeZone", "schemaRegistry.url"),
+    *("envelope", "csvDelimiter", "includeColumns", "includeMetadata", "timeZone", "schemaRegistry.url"),
 )
 
 
@@ -542,7 +550,7 @@ class ReadOptions:
             max_trigger_delay_ms=_duration_ms(options, "maxTriggerDelay", "15m"),
             offset_attempts=_count(options, "fetchOffset.numRetries", minimum=0, default=3),
             offset_retry_ms=_count(options, "fetchOffset.retryIntervalMs", minimum=0, default=1000),
-            value_format=_one_of(options, "valueFormat", FORMATS),
+            value_format=_one_of(options, "valueFormat", VALUE_FORMATS),
             value_schema=None if definition else options.get("valueSchema"),
             key_schema=key_type(keys) if keys and not is_definition(keys) else None,
             include_columns=_included_columns(options),
@@ -553,7 +561,8 @@ class ReadOptions:
                 value_definition=definition,
                 key_format=_one_of(options, "keyFormat", FORMATS),
                 key_definition=keys if is_definition(keys) else None,
-                envelope=_one_of(options, "envelope", ("connect", "debezium")),
+                envelope=_one_of(options, "envelope", ("none", "connect", "debezium")),
+                csv_delimiter=options.get("csvDelimiter"),
                 registry=registry_settings(options),
             ),
         )

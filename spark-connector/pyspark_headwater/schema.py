@@ -226,7 +226,10 @@ class Layout:
             values = known.values if read.infers_values else pa.schema(known.values)
             keys = known.keys if read.key_schema is None else pa.schema(known.keys)
             only_type = None if "__type" in sources else next(iter(known.values.record_types), None)
-        has_types = (read.value_format != "json" or read.decoding.envelope) and not read.decoding.value_definition
+        is_plain = read.value_format == "csv" or (
+            read.value_format == "json" and read.decoding.envelope in (None, "none")
+        )
+        has_types = not (is_plain or read.decoding.value_definition)
         compares_types = bool(only_type or (has_types and isinstance(values, pa.Schema) and "__type" not in sources))
         warns = is_stream and known is not None and read.infers_values and read.bad_rows is None
         bad_rows = "column" if warns else bad_rows

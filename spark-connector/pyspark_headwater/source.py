@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from pyspark.sql.types import StructType
 
-from pyspark_headwater.errors import OptionError, SourceError, import_headwater, without_traceback
+from pyspark_headwater.errors import OptionError, SourceError, import_headwater, warnings_in_log, without_traceback
 from pyspark_headwater.latest import Moment
 from pyspark_headwater.options import ReadOptions, Use, WriteOptions, snapshot_of
 from pyspark_headwater.pickling import SentToWorkers
@@ -51,7 +51,7 @@ class DefaultSource(SentToWorkers, DataSource):
         from pyspark_headwater.inference import find_fields
         from pyspark_headwater.schema import fixed_schema, typed_schema
 
-        with without_traceback("determining the schema"):
+        with without_traceback("determining the schema"), warnings_in_log():
             read = ReadOptions.parse(self.options, Use.READ)
             self._fields = None if read.value_format is None else find_fields(read)
             self._loaded = Moment.of_load(read)

@@ -16,6 +16,7 @@ from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql.streaming.readwriter import DataStreamReader
 from pyspark.sql.types import StructType
 from pyspark_headwater.conversion import convert
+from pyspark_headwater.errors import with_options
 from support.spark.streams import Stream
 
 Read = Callable[..., DataFrame]
@@ -395,3 +396,34 @@ def test_the_option_declares_units_and_encodings(read: Read, bootstrap: str, top
     frame = read(valueSchema=schema).where("__offset = 9")
     found = frame.selectExpr("unix_millis(at)", "unix_millis(born[0])", "string(day)", "string(price)").first()
     assert found == (1767323045678, -1000, "2026-02-03", "12.34")
+
+
+@pytest.mark.parametrize(
+    ("texts", "options", "expected"),
+    [
+        (["a;b", "x;1"], {"valueFormat": "csv", "valueSchema": "a string, b long", "csvDelimiter": ";"}, [("x", 1)]),
+        (['[{"a": 1}]', "[]"], {"valueFormat": "auto"}, [([(1,)],), ([],)]),
+        (["21.5"], {"valueFormat": "json", "valueSchema": "value double"}, [(21.5,)]),
+        ([json.dumps('{"a": "9", "b": NaN}')], {"valueFormat": "json", "valueSchema": "a int, b float"}, [(9, None)]),
+    ],
+)
+def test_values_that_are_not_typed_objects(
+    spark: SparkSession, bootstrap: str, topic: str, *, texts: list[str], options: dict[str, str], expected: list[Any]
+) -> None:
+    with headwater.Producer(bootstrap) as producer:
+        producer.produce_many(f"{topic}-other", texts)
+    reader = spark.read.format("headwater").option("kafka.bootstrap.servers", bootstrap)
+    frame = reader.options(subscribe=f"{topic}-other", **options).load()
+    assert frame.select([name for name in frame.columns if not name.startswith("__")]).collect() == expected
+
+
+def test_hints_name_the_options_of_spark(read: Read) -> None:
+    with pytest.raises(PythonException, match="hint: choose another type in `valueSchema`"):
+        read(valueSchema="carrier long").collect()
+
+
+def test_warnings_name_the_options_of_spark() -> None:
+    text = 'value_schema lacks `columns`; add `__value` to `columns`, drop `key_format`, or set `value_format="csv"`'
+    assert with_options(text) == (
+        "valueSchema lacks `columns`; add `__value` to `includeColumns`, drop `keyFormat`, or set `valueFormat=csv`"
+    )

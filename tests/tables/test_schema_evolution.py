@@ -362,7 +362,7 @@ def test_a_key_that_gains_a_field_is_not_cut(subject):
 def test_inference_reads_only_the_ids(subject):
     subject.send(subject.encoded(OLD, {"a": 1}) + b"damage")
     assert subject.scan().value_schema.bad_records == 0
-    with pytest.raises(pa.ArrowException, match=r"(?s)offset 0 is bad.*bad_rows"):
+    with pytest.raises(pa.ArrowException, match=r"(?s)offset 0 is bad.*another `value_format`"):
         subject.rows()
     assert "bytes are left" in subject.rows(bad_rows="column")[0]["__value_error"]
 

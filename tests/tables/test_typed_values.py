@@ -520,7 +520,8 @@ def test_settings_of_the_consumer(broker: headwater.Broker, flights: str) -> Non
         ({"columns": "carrier"}, "`columns` expects a list of names"),
         (
             {"value_format": "xml"},
-            '`value_format` expects "bytes", "json", "avro", "protobuf", "json-schema", "auto", "string", "short", '
+            '`value_format` expects "bytes", "json", "avro", "protobuf", "json-schema", "auto", "csv", "string", '
+            '"short", '
             '"int", "long", "float" or "double", got "xml"',
         ),
         ({"value_format": "json", "bad_rows": "skip"}, '`bad_rows` expects "fail" or "column", got "skip"'),

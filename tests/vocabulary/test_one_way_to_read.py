@@ -280,7 +280,7 @@ def test_a_consumer_reads_each_topic_in_its_own_format(broker: headwater.Broker,
     [
         (['{"n": 1}', "text"], "cannot tell the format", [{"bad_rows": "column"}, {"value_format": "bytes"}]),
         (['{"op": "c", "after": {"n": 1}}'], "cannot tell whether", [{"envelope": "debezium"}, {"envelope": "none"}]),
-        ([b"\0\0\1\2\3abc"], "seem to name a schema", [{"bad_rows": "column"}, {"value_format": "bytes"}]),
+        ([b"\0\0\1\2\3abc"], "seem to name a schema", [{"value_format": "bytes"}]),
     ],
 )
 def test_the_hint_for_an_ambiguous_topic_works_everywhere(

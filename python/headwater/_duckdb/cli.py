@@ -25,7 +25,7 @@ from headwater.errors import HeadwaterError, MisuseError, StorageError
 SUFFIXES = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json", ".parquet": "parquet"}
 # The options of a scan that are given as text.
 TOPIC_OPTIONS = (
-    *("value_format", "value_schema", "key_format", "key_schema", "envelope"),
+    *("value_format", "value_schema", "key_format", "key_schema", "envelope", "csv_delimiter"),
     *("schema_registry", "bad_rows", "start", "end", "grace"),
 )
 TABLE_ROWS_MAX = 100

@@ -235,7 +235,8 @@ def scan(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOptions]) ->
             deleted. A record without a key is bad. Needs pyarrow, and memory for one row per key.
         value_format: "auto" recognizes the format, and "bytes" decodes nothing. "json", "avro", "protobuf" and
             "json-schema" accept only that format. "string", "short", "int", "long", "float" and "double" read the
-            bytes of Kafka's serializers, such as `LongSerializer`, as one field.
+            bytes of Kafka's serializers, such as `LongSerializer`, as one field. "csv" reads a line with the columns of
+            `value_schema`. JSON arrays and strings, and with "json" also numbers, become the one field `value`.
         value_schema: the fields: text such as `"carrier string, delay long"`, a mapping of names to types, or an Arrow
             schema; default: inferred from all records of the scan. `"price decimal(10, 2), ..."` fixes some fields and
             infers the others. For Avro or Protobuf without a registry: the path or text of an `.avsc` or `.proto` file
@@ -246,7 +247,8 @@ def scan(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOptions]) ->
             `current_state` only accepts an `.avsc` file, "int" or "long", which never confuse keys.
         envelope: "auto" recognizes it, and "none" reads each value as it is. "connect" reads the payload of Kafka
             Connect's `{"schema": …, "payload": …}`. "debezium" reads the changed row of a change event, and adds the
-            columns `__op` and `__source_ts_ms`.
+            columns `__op` and `__source_ts_ms`. Except with "none", JSON that is encoded twice is opened too.
+        csv_delimiter: the character between the fields of "csv"; default: a comma.
         schema_registry: `https://[user:password@]host`, or a dict with `url` and `basic.auth.user.info`,
             `bearer.auth.*` or `ssl.*` settings, or `glue://REGION`; default: the topic `_schemas` of the cluster.
         bad_rows: what to do with a value that cannot be decoded or does not fit the schema. "fail" raises an error.

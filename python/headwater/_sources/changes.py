@@ -38,6 +38,9 @@ PENDING_BYTES_MIN = 8 << 20
 KEY, IS_DELETED = "__KEY", "__TOMBSTONE"
 KEEP_BAD_ROWS = '`bad_rows="column"` keeps such records as rows of nulls, with the reason in `__value_error`'
 
+# The hints if all records are bad, so that keeping them would not help.
+_NEEDS_KEYS = "only records with keys have a current state; leave out `current_state` to read all records"
+_NEEDS_OPERATIONS = '`envelope="debezium"` opens change events, and `envelope="none"` reads each value as a row'
 _ERROR, _RAW = VALUE_ERRORS
 # The value in a key that is a JSON string, or an object with one field.
 _WRAPPED_KEY = r'^(?:\{"[^"]*":"?([^",]*)"?\}|"([^"]*)")$'
@@ -69,7 +72,10 @@ def mark_bad_records(rows: pa.RecordBatch, plan: Plan, hint: str | None) -> pa.R
     if hint and is_fatal.true_count:
         at = pc.index(is_fatal, True).as_py()
         place = f"{plan.topic}-{rows[record.partition][at]}: the record at offset {rows[record.offset][at]}"
-        arguments = {"bad_rows": "column", "dead_letters": None, "envelope": None, "lake": None}
+        # A single later record says nothing about those before it.
+        if is_fatal.false_count == 0 and (len(rows) > 1 or rows[record.offset][0].as_py() == 0):
+            hint = _NEEDS_KEYS if lacks_key.false_count == 0 else _NEEDS_OPERATIONS
+        arguments = {"bad_rows": "column", **dict.fromkeys(["dead_letters", "envelope", "lake", "current_state"])}
         raise CorruptRecordError(f"{place} is bad: {reasons[at]}", hint=hint, arguments=arguments)
 
     columns = dict(zip(names, rows.columns, strict=True))

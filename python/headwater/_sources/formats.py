@@ -25,6 +25,8 @@ class Formats(NamedTuple):
     is_final: bool = True
     # What was recognized, for the user.
     description: str | None = None
+    # Whether JSON values that are not objects become the field `value`.
+    wraps_values: bool = False
 
     def replace_in(self, options: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the options of a `Plan` with these formats.
@@ -34,6 +36,8 @@ class Formats(NamedTuple):
         """
         defaults = {"value_format": "bytes", "key_format": "bytes", "envelope": "auto"}
         named = {name: getattr(self, name) for name in FORMAT_OPTIONS if getattr(self, name) != defaults[name]}
+        if self.wraps_values:
+            named["wraps_values"] = True
         return {name: value for name, value in options.items() if name not in ("value_format", "envelope")} | named
 
 
@@ -42,7 +46,9 @@ def resolve(plan: Plan) -> Formats:
     found = plan.recognize()
     if found is None:
         return Formats(plan.value_format, plan.key_format, plan.envelope)
-    return Formats(found.value_format, plan.key_format, found.envelope, found.has_values, found.description)
+    return Formats(
+        found.value_format, plan.key_format, found.envelope, found.has_values, found.description, found.wraps_values
+    )
 
 
 def open_topic(topic: str, cluster: Any, options: ReadOptions) -> TopicSource:

@@ -32,8 +32,9 @@ class ArrowSchema(Protocol):
 
 
 DataFormat: TypeAlias = Literal[
-    "auto", "bytes", "json", "avro", "protobuf", "json-schema", "string", "short", "int", "long", "float", "double"
-]
+    "auto", "bytes", "json", "avro", "protobuf", "json-schema", "csv",
+    "string", "short", "int", "long", "float", "double",
+]  # fmt: skip
 Envelope: TypeAlias = Literal["auto", "none", "connect", "debezium"]
 # What "auto" means to a reader that maintains a current state: each record shows whether it is a change event.
 CHANGES = "changes"
@@ -48,6 +49,7 @@ class FormatOptions(TypedDict, total=False):
     value_format: DataFormat | None
     key_format: DataFormat | None
     envelope: Envelope | None
+    csv_delimiter: str | None
     schema_registry: str | Mapping[str, Any] | None
 
 
@@ -97,6 +99,7 @@ class ReadOptions:
     key_format: str | None = None
     key_schema: Any = None
     envelope: str = "auto"
+    csv_delimiter: str | None = None
     schema_registry: Any = None
     bad_rows: str | None = None
     sample: int | None = None
@@ -196,6 +199,7 @@ def _parameters(options: Any) -> list[inspect.Parameter]:
 _HINTS_FOR_FOREIGN_NAMES = {
     "schema": "write `value_schema`",
     "format": "write `value_format`",
+    **dict.fromkeys(["sep", "separator", "delimiter"], "write `csv_delimiter`"),
     "raw": 'write `value_format="bytes"`',
     **dict.fromkeys(
         ["limit", "n", "nrows", "n_rows"],

@@ -255,7 +255,7 @@ class TopicSource(Source):
 
     def without_values(self, columns: Collection[str]) -> TopicSource | None:
         plan = self._pinned()
-        if plan.has_columns or plan.selection is not None or plan.options.get("sample"):
+        if plan.value_format == "csv" or plan.has_columns or plan.selection is not None or plan.options.get("sample"):
             return None
         names = list(dict.fromkeys([self.record.offset, *(name for name in DECODED if name in columns)]))
         if plan.key_format == "bytes" or DECODED.key not in names:

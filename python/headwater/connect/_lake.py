@@ -61,6 +61,7 @@ class LakeSink(Connector):
     key_format: DataFormat | None = None
     key_schema: Schema | None = None
     envelope: Envelope | None = "auto"
+    csv_delimiter: str | None = None
     schema_registry: str | dict[str, Any] | None = field(default=None, repr=False)
     bad_rows: Literal["fail", "column"] | None = None
     on_data_loss: str | None = "fail"

@@ -145,7 +145,7 @@ class Job(Runnable[Instance, Progress]):
             changes: which changes are events; required for a topic with Debezium's events. "inserts" includes the
                 rows of a snapshot. With "all", `__op string` in the schema tells them apart. No event takes back an
                 earlier one, so use `table` for results that follow the database.
-            options: `value_format`, `key_format`, `envelope` and `schema_registry`, as in `scan`.
+            options: `value_format`, `key_format`, `envelope`, `csv_delimiter` and `schema_registry`, as in `scan`.
         """
         key = column_names(key)
         read = ReadOptions.of(options)
@@ -166,7 +166,7 @@ class Job(Runnable[Instance, Progress]):
             future_ms=future_ms,
             start=start,
             only_inserts=changes == "inserts",
-            may_have_changes=read.envelope == "auto" and not changes,
+            may_have_changes=read.envelope == "auto" and not changes and read.value_format != "csv",
         )
         return Stream(self, source)
 
@@ -286,6 +286,7 @@ class Job(Runnable[Instance, Progress]):
             "key_format": read.key_format if decodes_keys else None,
             "key_schema": "string" if decodes_keys else None,
             "envelope": read.envelope,
+            "csv_delimiter": read.csv_delimiter,
             "schema_registry": read.schema_registry,
             "bad_rows": "column",
         }

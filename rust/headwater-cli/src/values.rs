@@ -22,8 +22,8 @@ use crate::session::Session;
 #[derive(Clone, Debug, Args, Serialize)]
 #[command(next_help_heading = "Typed values")]
 pub(crate) struct FormatFlags {
-    /// `auto` for the format that the records have, `bytes` for none, `json`, `avro`, `protobuf`, `json-schema`, or
-    /// `string`, `short`, `int`, `long`, `float` or `double` for Kafka's serializers [default: `auto` for a table,
+    /// `auto` for the format that the records have, `bytes` for none, `json`, `avro`, `protobuf`, `json-schema`,
+    /// `csv`, or `string`, `short`, `int`, `long`, `float` or `double` for Kafka's serializers [default: `auto` for a table,
     /// `bytes` for `consume`]
     #[arg(long, value_name = "FORMAT")]
     value_format: Option<ReadAs>,
@@ -31,6 +31,9 @@ pub(crate) struct FormatFlags {
     /// long`. With `, ...` at the end, the other fields are inferred [default: from the registry and the records]
     #[arg(long, value_name = "SCHEMA")]
     value_schema: Option<String>,
+    /// The character between the fields of `csv`, such as `;` or `\t` [default: `,`]
+    #[arg(long, value_name = "CHAR")]
+    csv_delimiter: Option<String>,
     /// Decode the keys, with the same formats [default: text or bytes for a table, `bytes` for `consume`]
     #[arg(long, value_name = "FORMAT")]
     key_format: Option<ReadAs>,
@@ -112,6 +115,7 @@ impl FormatFlags {
             value: part(self.value_format, self.value_schema.as_deref(), FieldSource::parse)?,
             key: part(self.key_format, self.key_schema.as_deref(), key_type)?,
             envelope,
+            csv_delimiter: self.csv_delimiter.clone(),
             names_registry: self.schema_registry.schema_registry.is_some(),
             ..TableArguments::default()
         };

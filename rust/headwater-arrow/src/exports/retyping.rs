@@ -108,7 +108,7 @@ impl Retyping {
     /// [`ExportError::Unconvertible`].
     pub fn rows(&self, rows: &RecordBatch, warnings: &mut Vec<String>) -> Result<RecordBatch, ExportError> {
         let format = self.projection.typed(Part::Value).map(|typed| typed.decoding.value.format);
-        let has_base64 = matches!(format, Some(Format::Json | Format::JsonSchema));
+        let has_base64 = matches!(format, Some(Format::Json | Format::JsonSchema | Format::Csv));
         let mut conversion = Conversion { has_base64, warnings };
         let stored = with_durations(rows)?;
         let converted = conversion.fields(stored.as_struct(), self.projection.schema().fields(), "")?;
@@ -348,15 +348,13 @@ impl Conversion<'_> {
         let field = Arc::new(from.clone());
         let column = format.column(&field, array.clone());
         let mut texts = column.rows()?;
-        // A text column has any other value as its JSON, so `7` may have been a number.
-        let bare = array.as_string_opt::<i32>().filter(|_| !is_json(from));
         let mut target = Target::new(to)?;
         for row in 0..array.len() {
             let Some(text) = texts.of(row).map_err(|problem| unwritable(problem.to_string()))? else {
                 target.column.null();
                 continue;
             };
-            if !(target.add(text) || bare.is_some_and(|bare| target.add(bare.value(row).as_bytes()))) {
+            if !target.add(text) {
                 let value = format!("the stored value {:.100}", String::from_utf8_lossy(text));
                 return Err(ExportError::Unconvertible { column: path.to_owned(), to: name_of(to), value });
             }
@@ -421,14 +419,17 @@ impl Target {
 
     /// Appends a value, or returns false.
     fn add(&mut self, text: &[u8]) -> bool {
-        let Some(count) = count_values(text).filter(|_| text.trim_ascii() != b"null") else { return false };
+        // A text column has an array or an object as its JSON.
+        let nested = Json::new(text).nested_in_text();
+        let values = nested.as_ref().map_or(text, |nested| nested.as_bytes());
+        let Some(count) = count_values(values).filter(|_| text.trim_ascii() != b"null") else { return false };
         self.object.clear();
         self.object.extend([br#"{"value":"#, text, b"}"].into_iter().flatten());
         let rows = self.column.rows();
         let mut state = RowState::unlimited();
         let is_read = self.column.read(&mut Json::new(&self.object), &mut state).is_ok();
         let is_exact = is_read && state.problems.is_empty() && state.rounded.is_empty();
-        let fits = is_exact && (!self.may_skip_fields || self.count_kept() >= Some(count));
+        let fits = is_exact && (!self.may_skip_fields || count == 0 || self.count_kept() >= Some(count));
         if !fits {
             self.column.truncate(rows);
         }
@@ -445,7 +446,7 @@ impl Target {
     }
 }
 
-/// Returns the number of values in a JSON text that are neither null nor nested; `None` if it is invalid.
+/// Returns the number of values in a JSON text that are not null, `""` or nested; `None` if it is invalid.
 fn count_values(text: &[u8]) -> Option<usize> {
     fn count(json: &mut Json<'_>, depth: usize) -> Result<usize, Malformed> {
         let mut found = 0;
@@ -464,8 +465,7 @@ fn count_values(text: &[u8]) -> Option<usize> {
                 more = json.more_elements()?;
             }
         } else if !json.null() {
-            json.value()?;
-            found = 1;
+            found = usize::from(json.value()?.source() != b"\"\"");
         }
         Ok(found)
     }

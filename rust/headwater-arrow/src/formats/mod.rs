@@ -19,6 +19,7 @@ pub mod changes;
 pub(crate) mod connect;
 pub(crate) mod container;
 pub(crate) mod conversion;
+pub(crate) mod csv;
 pub(crate) mod debezium;
 pub(crate) mod encode;
 pub(crate) mod fingerprint;

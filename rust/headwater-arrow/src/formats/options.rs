@@ -10,6 +10,7 @@ use headwater_error::{Explain, Explanation};
 use headwater_schema::prost_reflect::MessageDescriptor;
 use headwater_schema::{Format as Language, Import, Schema};
 
+use super::csv::Csv;
 use super::schemas::{RegistryFailure, Schemas};
 use crate::types::warnings::Warnings;
 use crate::values::limit::DecodeLimit;
@@ -26,6 +27,10 @@ pub struct Decoding {
     pub key: Option<Encoding>,
     /// What surrounds the rows. Without a choice, [`Format::Auto`] opens that of Kafka Connect, and sinks open any.
     pub envelope: Option<Envelope>,
+    /// Whether a JSON value that is not an object becomes the one field `value`. Otherwise it is bad.
+    pub wraps_values: bool,
+    /// The columns and the delimiter of [`Format::Csv`].
+    pub csv: Option<Arc<Csv>>,
     /// Where schema ids are looked up.
     pub registry: Option<Schemas>,
     /// Receives the warnings that arise while records are decoded.
@@ -116,6 +121,9 @@ pub enum Format {
     JsonSchema,
     /// That of the schema which a record names, otherwise JSON.
     Auto,
+    /// A line of CSV. Only the values of tables can have it, so only [`ReadAs`] reads its name.
+    #[serde(skip_deserializing)]
+    Csv,
     /// Text in UTF-8.
     String,
     /// An integer of 2 bytes. Numbers are big-endian, as Kafka's serializers write them.
@@ -139,6 +147,7 @@ impl Format {
             Format::Protobuf => "protobuf",
             Format::JsonSchema => "json-schema",
             Format::Auto => "auto",
+            Format::Csv => "csv",
             Format::String => "string",
             Format::Short => "short",
             Format::Int => "int",
@@ -153,7 +162,7 @@ impl Format {
         matches!(self, Format::Avro | Format::Protobuf | Format::JsonSchema | Format::Auto)
     }
 
-    /// Returns whether a record of this format has fields, and not just one text or number.
+    /// Returns whether a record of this format names its own fields, and so may be an envelope.
     pub fn has_fields(self) -> bool {
         self == Format::Json || self.has_schemas()
     }
@@ -209,11 +218,16 @@ impl FromStr for ReadAs {
     type Err = String;
 
     fn from_str(name: &str) -> Result<ReadAs, String> {
-        if name == ReadAs::Bytes.name() {
-            return Ok(ReadAs::Bytes);
+        if let Some(own) =
+            [ReadAs::Bytes, ReadAs::Decoded(Format::Csv)].into_iter().find(|own| own.name() == name)
+        {
+            return Ok(own);
         }
-        let with_bytes = |expects: String| expects.replacen("expects ", r#"expects "bytes", "#, 1);
-        name.parse().map(ReadAs::Decoded).map_err(with_bytes)
+        let with_own = |expects: String| {
+            let with_bytes = expects.replacen("expects ", r#"expects "bytes", "#, 1);
+            with_bytes.replacen(r#""string""#, r#""csv", "string""#, 1)
+        };
+        name.parse().map(ReadAs::Decoded).map_err(with_own)
     }
 }
 

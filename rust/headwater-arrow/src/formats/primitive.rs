@@ -3,6 +3,7 @@
 use super::options::{Format, Part};
 use super::writer::{Content, Output};
 use crate::values::datum::Datum;
+use crate::values::numbers::number_in;
 
 /// Decodes `bytes`; `None` for the other formats.
 pub(super) fn decode(format: Format, bytes: &[u8], output: Output) -> Option<Result<Content<'_>, String>> {
@@ -25,15 +26,15 @@ pub(super) fn decode(format: Format, bytes: &[u8], output: Output) -> Option<Res
     Some(Ok(Content::Json(json.into())))
 }
 
-/// Returns a warning if `bytes` are digits. Text such as `1545` also has the length of a binary number.
+/// Returns a warning if `bytes` are a number as text. Text such as `21.5` also has the length of a binary number.
 pub(super) fn text_warning(format: Format, bytes: &[u8], part: Part) -> Option<String> {
-    let is_text = !bytes.is_empty() && bytes.iter().all(u8::is_ascii_digit);
+    let is_text = number_in(bytes).is_some();
     let part = part.name();
     let format = format.name();
     is_text.then(|| {
         format!(
-            "a {part} consists of digits, but the format `{format}` reads the bytes of a binary number; \
-             the format `json` reads numbers that are written as text"
+            "a {part} is a number written as text, but the format `{format}` reads the bytes of a binary number; \
+             `{part}_format=\"json\"` reads such text"
         )
     })
 }

@@ -8,6 +8,7 @@ use headwater_registry::SchemaId;
 use headwater_schema::{Format as Language, Schema};
 
 use super::container::Container;
+use super::csv::Csv;
 use super::debezium::Evidence;
 use super::fingerprint::fingerprint;
 use super::framing::{self, Frame, Message, Name, SchemaHeader};
@@ -17,6 +18,7 @@ use super::schemas::{CACHED_MAX, RegistryFailure, Schemas, is_full};
 use super::writer::{Content, Output, Writer};
 use super::{connect, primitive};
 use crate::types::warnings::Warnings;
+use crate::values::json::Json;
 use crate::values::limit::{DecodeLimit, TOO_LARGE};
 
 /// The most unknown ids that a reader asks a registry for. Bytes of another format can name billions.
@@ -39,6 +41,11 @@ pub(crate) struct Reader {
     registry: Option<Schemas>,
     output: Output,
     opens_connect: bool,
+    /// Whether a JSON string that contains an object or an array stands for that.
+    opens_strings: bool,
+    /// See [`Decoding::wraps_values`].
+    wraps_values: bool,
+    csv: Option<Arc<Csv>>,
     /// Whether the format accepts JSON without a schema, and neither wraps nor flattens every value.
     reads_plain_json: bool,
     /// Whether a schema that the user may not read only makes its own records bad.
@@ -65,8 +72,8 @@ pub(crate) struct Reader {
     substituted: Substituted,
     /// The key of the current record in `writers`.
     key: Vec<u8>,
-    /// The current record, if it was compressed.
-    decompressed: Vec<u8>,
+    /// The current record, if it was decompressed or converted to a JSON object.
+    rewritten: Vec<u8>,
 }
 
 /// The schemas that records have named, but that were replaced with the user's given schema.
@@ -153,9 +160,15 @@ impl Reader {
             Some(Schema::Avro(schema)) => Some(fingerprint(schema)),
             _ => None,
         };
-        let is_number =
-            matches!(encoding.format, Format::Int | Format::Long | Format::Float | Format::Double);
+        let is_number = matches!(
+            encoding.format,
+            Format::Short | Format::Int | Format::Long | Format::Float | Format::Double
+        );
+        let reads_rows = output.part == Part::Value && output.is_row;
         Reader {
+            opens_strings: reads_rows && decoding.envelope.is_none_or(Envelope::is_opened),
+            wraps_values: reads_rows && decoding.wraps_values,
+            csv: decoding.csv.clone().filter(|_| reads_rows),
             number_warnings: is_number.then(|| decoding.warnings.clone()),
             reads_plain_json,
             encoding,
@@ -175,7 +188,7 @@ impl Reader {
             fingerprint,
             substituted: Substituted::Nothing,
             key: Vec::new(),
-            decompressed: Vec::new(),
+            rewritten: Vec::new(),
         }
     }
 
@@ -444,9 +457,9 @@ impl Reader {
         let output = self.output;
         let expected = self.encoding.format;
         if frame.is_compressed {
-            self.decompressed = framing::inflate(frame.rest, true, output.limit)?;
+            self.rewritten = framing::inflate(frame.rest, true, output.limit)?;
         }
-        let rest = if frame.is_compressed { &self.decompressed[..] } else { frame.rest };
+        let rest = if frame.is_compressed { &self.rewritten[..] } else { frame.rest };
         let is_confluent = matches!(name, Name::Confluent(_));
         let (schema, given) =
             match (self.id_of(name).and_then(|id| self.schemas.get(&id)), &self.encoding.definition) {
@@ -543,7 +556,7 @@ impl Reader {
         if !matches!(expected, Format::Auto | Format::Avro) {
             return Err(format!("a container file has the format `avro`, not `{}`", expected.name()).into());
         }
-        self.decompressed = container.record(output.limit)?;
+        self.rewritten = container.record(output.limit)?;
         // This keeps the text apart from a schema of Kafka Connect.
         self.key = [b"Obj", container.schema].concat();
         let writer = self.writers.get(&self.key, output.limit, || {
@@ -562,7 +575,7 @@ impl Reader {
             writer.memory_bytes = schema.memory_bytes();
             Ok(writer)
         });
-        decode(writer, &self.decompressed, decoder)
+        decode(writer, &self.rewritten, decoder)
     }
 
     /// Returns whether `bytes` exceeds the limit for one key or value.
@@ -585,6 +598,10 @@ impl Reader {
             }
             return Ok((content?, None));
         }
+        if let Some(csv) = &self.csv {
+            csv.to_json(bytes, &mut self.rewritten)?;
+            return Ok((Content::Json(self.rewritten[..].into()), None));
+        }
         if let Some(given) = &self.given {
             return decode(given, bytes, decoder).inspect(|_| self.had_frame = Some(false));
         }
@@ -593,6 +610,12 @@ impl Reader {
                 "give an `.avsc` or `.proto` file as the schema, or use the format `auto` if the \
                  topic also has JSON",
             ));
+        }
+        if !bytes.starts_with(b"{")
+            && let Some(text) = self.opened_and_wrapped(bytes)?
+        {
+            self.rewritten = text;
+            bytes = &self.rewritten;
         }
         let is_key = output.part == Part::Key;
         match self.opens_connect.then(|| connect::split(bytes)).flatten() {
@@ -615,6 +638,25 @@ impl Reader {
         let content = output.json(bytes, is_key).map_err(with_hint)?;
         Ok((content, None))
     }
+
+    /// Opens JSON that is encoded twice, and wraps JSON that is not an object. Returns `None` if neither applies.
+    fn opened_and_wrapped(&self, bytes: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        let opened = self.opens_strings.then(|| encoded_twice(bytes)).flatten();
+        let mut json = Json::new(opened.as_deref().unwrap_or(bytes));
+        if !self.wraps_values || json.at_object() || bytes.trim_ascii() == b"null" {
+            return Ok(opened);
+        }
+        let value = json.value().and_then(|value| json.end().map(|()| value.source()));
+        let text = value.map_err(|malformed| format!("not JSON: {malformed}"))?;
+        Ok(Some([br#"{"value":"#, text, b"}"].concat()))
+    }
+}
+
+/// Returns the JSON of an object or an array, if a value is a JSON string that contains it.
+pub(super) fn encoded_twice(bytes: &[u8]) -> Option<Vec<u8>> {
+    let mut json = Json::new(bytes);
+    let inner = json.at_text().then(|| json.nested_in_text())??;
+    json.end().ok().map(|()| inner.into_owned().into_bytes())
 }
 
 #[inline]

@@ -12,10 +12,11 @@ use super::connect;
 use super::debezium::Evidence;
 use super::framing::{Frame, Framing, Name, SchemaHeader};
 use super::options::{Decoding, Encoding, Envelope, Format, Part};
-use super::reader::Reader;
+use super::reader::{Reader, encoded_twice};
 use super::schemas::RegistryFailure;
 use super::writer::Content;
 use crate::types::shape::FieldShapes;
+use crate::values::json::compact_json;
 
 /// Up to this share of the values may differ from the rest. More make a topic ambiguous.
 const OUTLIER_PERCENT_MAX: usize = 10;
@@ -35,12 +36,14 @@ pub struct Choices {
     pub has_schema: bool,
     /// Whether the user has said what to do with bad values, so that there may be any number of them.
     pub expects_bad: bool,
+    /// Whether it is still open if JSON values that are not objects become the field `value`.
+    pub may_wrap: bool,
 }
 
 impl Choices {
     /// Returns whether anything is left to recognize.
     pub fn are_open(self) -> bool {
-        self.format.has_fields() && (self.envelope.is_none() || self.allow_bytes())
+        self.format.has_fields() && (self.envelope.is_none() || self.allow_bytes() || self.may_wrap)
     }
 
     /// Returns whether the values may turn out to be bytes.
@@ -57,6 +60,8 @@ pub struct Recognized {
     pub format: Option<Format>,
     /// The chosen envelope, or one that the format does not open by itself.
     pub envelope: Option<Envelope>,
+    /// See [`Decoding::wraps_values`].
+    pub wraps_values: bool,
     /// What they are, for the user; `None` if the options say enough.
     pub description: Option<String>,
 }
@@ -65,7 +70,10 @@ pub struct Recognized {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ambiguity {
     /// At least half of the undecodable values name schemas that the registry does not have.
-    UnknownSchema,
+    UnknownSchema {
+        /// Whether other values can be decoded.
+        has_others: bool,
+    },
     /// Like [`Ambiguity::UnknownSchema`], for another framing than Confluent's.
     Unresolved(Framing),
     /// Some values have the format with this description, and others cannot be decoded.
@@ -85,9 +93,10 @@ impl Ambiguity {
                 .mentions("envelope", Some("debezium"))
         };
         match self {
-            Ambiguity::UnknownSchema => {
+            Ambiguity::UnknownSchema { has_others } => {
+                let keep = if has_others { r#"`bad_rows="column"` marks them as bad, "# } else { "" };
                 format!("values of `{topic}` seem to name a schema, but the registry does not have it")
-                    .with_hint(r#"give the URL of their registry as `schema_registry`; `bad_rows="column"` marks them as bad, `value_format="long"` reads numbers of 8 bytes, and `value_format="bytes"` decodes nothing"#)
+                    .with_hint(&format!(r#"give the URL of their registry as `schema_registry`; {keep}`value_format="long"` reads numbers of 8 bytes, and `value_format="bytes"` decodes nothing"#))
                     .mentions("bad_rows", Some("column"))
                     .mentions("value_format", Some("long"))
                     .mentions("schema_registry", None)
@@ -101,8 +110,8 @@ impl Ambiguity {
                 };
                 let unknown = |remedy: &str| explained("their schema is unknown", remedy).mentions("value_schema", None);
                 match framing {
-                    Framing::Container => explained("cannot be read as one row each", r#"`bad_rows="column"` shows why"#)
-                        .mentions("bad_rows", Some("column")),
+                    Framing::Container => explained("cannot be read as one row each", r#"`value_format="avro"` says why"#)
+                        .mentions("value_format", Some("avro")),
                     Framing::Glue => unknown(r#"`schema_registry="glue://REGION"` looks it up in that region, `value_schema` takes its `.avsc` or `.proto` file"#)
                         .mentions("schema_registry", Some("glue://REGION")),
                     _ => unknown("give its `.avsc` or `.proto` file as `value_schema`"),
@@ -126,6 +135,8 @@ enum Kind {
     /// It has fields, in the format with this description.
     Decodable(&'static str, Evidence),
     UnknownSchema,
+    /// JSON that is not an object.
+    Bare,
     Bytes,
 }
 
@@ -141,6 +152,8 @@ struct Counts {
     decodable: usize,
     unknown_schema: usize,
     bytes: usize,
+    /// How many of the `bytes` are [`Kind::Bare`].
+    bare: usize,
 }
 
 impl Counts {
@@ -218,10 +231,22 @@ impl Recognizer {
             (None, Some((_, payload))) if self.choices.envelope != Some(Envelope::Absent) => {
                 Kind::Decodable(CONNECT_JSON, Evidence::of_json(payload).unwrap_or(Evidence::None))
             }
-            (None, _) => Kind::of_json("JSON", value),
+            (None, _) => self.unframed(value),
         };
         self.count(kind);
         Ok(())
+    }
+
+    fn unframed(&self, value: &[u8]) -> Kind {
+        let opened = encoded_twice(value).filter(|_| self.choices.envelope != Some(Envelope::Absent));
+        let description = if opened.is_some() { "JSON that is encoded twice" } else { "JSON" };
+        let text = opened.as_deref().unwrap_or(value);
+        // Plain text such as `21.5` or `true` is JSON too, but only if the user says so.
+        let may_be_json = !self.choices.allow_bytes() || matches!(text.trim_ascii(), [b'[' | b'"', ..]);
+        match Kind::of_json(description, text) {
+            Kind::Bytes if may_be_json && compact_json(text, &mut String::new()).is_ok() => Kind::Bare,
+            kind => kind,
+        }
     }
 
     fn count(&mut self, kind: Kind) {
@@ -232,6 +257,10 @@ impl Recognizer {
                 self.evidence.insert(evidence);
             }
             Kind::UnknownSchema => self.counts.unknown_schema += 1,
+            Kind::Bare => {
+                self.counts.bytes += 1;
+                self.counts.bare += 1;
+            }
             Kind::Bytes => self.counts.bytes += 1,
         }
     }
@@ -303,10 +332,20 @@ impl Recognizer {
     /// # Errors
     /// [`Ambiguity`].
     pub fn finish(&self) -> Result<Recognized, Ambiguity> {
+        if self.wraps_values() {
+            let description = self.choices.allow_bytes().then(|| "JSON, in the column `value`".to_owned());
+            let Choices { format, envelope, .. } = self.choices;
+            return Ok(Recognized { format: Some(format), envelope, wraps_values: true, description });
+        }
         if !self.is_decoded()? {
             let description =
                 "plain text or bytes, because its values are not JSON objects and name no schema".to_owned();
-            return Ok(Recognized { format: None, envelope: None, description: Some(description) });
+            return Ok(Recognized {
+                format: None,
+                envelope: None,
+                wraps_values: false,
+                description: Some(description),
+            });
         }
         let mut formats = Vec::from_iter(self.formats.iter().copied()).join(" and ");
         if formats.is_empty() {
@@ -318,8 +357,9 @@ impl Recognizer {
         if let envelope @ Some(_) = self.choices.envelope {
             let opens_events = envelope == Some(Envelope::Changes)
                 && self.evidence.iter().any(|evidence| evidence.is_event());
-            let description = Some(if opens_events { events } else { formats });
-            return Ok(Recognized { format, envelope, description });
+            let description =
+                self.choices.allow_bytes().then_some(if opens_events { events } else { formats });
+            return Ok(Recognized { format, envelope, wraps_values: false, description });
         }
         let envelope = self.envelope()?;
         let description = match envelope {
@@ -327,7 +367,16 @@ impl Recognizer {
             None if !self.choices.allow_bytes() => None,
             _ => Some(formats),
         };
-        Ok(Recognized { format, envelope, description })
+        Ok(Recognized { format, envelope, wraps_values: false, description })
+    }
+
+    /// Returns whether most values are JSON but no objects. A few of them among objects are bad instead.
+    fn wraps_values(&self) -> bool {
+        let Recognizer { choices, counts, .. } = *self;
+        let is_json = !choices.allow_bytes()
+            || choices.expects_bad
+            || counts.is_rare(counts.undecodable() - counts.bare);
+        choices.may_wrap && is_json && 2 * counts.bare > counts.total()
     }
 
     fn is_decoded(&self) -> Result<bool, Ambiguity> {
@@ -338,7 +387,8 @@ impl Recognizer {
         // Any binary value, such as a hash, can start like a schema id by chance.
         let ambiguity = match self.formats.first() {
             _ if counts.unknown_schema >= counts.bytes => {
-                self.unresolved.map_or(Ambiguity::UnknownSchema, Ambiguity::Unresolved)
+                let unknown = Ambiguity::UnknownSchema { has_others: counts.decodable > 0 };
+                self.unresolved.map_or(unknown, Ambiguity::Unresolved)
             }
             Some(format) if !counts.is_rare(counts.decodable) => Ambiguity::MixedFormats(format),
             _ => return Ok(false),

@@ -56,6 +56,7 @@ pub struct SourceId {
 pub(super) struct Key {
     source: SourceId,
     formats: (Format, Option<Format>, Option<Envelope>),
+    wraps_values: bool,
     /// Whether the types of keys and of values are inferred.
     infers: [bool; 2],
     chosen: Option<PartialSchema>,
@@ -172,7 +173,7 @@ impl Summary {
 impl Key {
     /// Returns `None` if the table has a schema file, whose content can change.
     pub(super) fn new(source: &SourceId, table: &TableOptions, extent: &Extent) -> Option<Key> {
-        let Decoding { value, key, envelope, limit, .. } = &table.decoding;
+        let Decoding { value, key, envelope, wraps_values, limit, .. } = &table.decoding;
         if key.iter().chain([value]).any(|encoding| encoding.definition.is_some()) {
             return None;
         }
@@ -184,6 +185,7 @@ impl Key {
         Some(Key {
             source: source.clone(),
             formats: (value.format, key.as_ref().map(|key| key.format), *envelope),
+            wraps_values: *wraps_values,
             infers: [Part::Key, Part::Value].map(|part| table.infers(part)),
             chosen,
             bad_rows: table.bad_rows,

@@ -1,11 +1,14 @@
 //! Checks that the arguments of a reader fit together. Python and the command line share these rules.
 
+use std::sync::Arc;
+
 use headwater_error::{Explain, Explanation};
 
 use super::BadRows;
 use super::options::{FieldSource, TableOptions};
 use super::survey::RecordOptions;
 use super::value_schema::ValueSchema;
+use crate::formats::csv::Csv;
 use crate::formats::options::{Decoding, Definition, Encoding, Envelope, Format, Part, ReadAs};
 
 /// The user's arguments for the columns of a table. The default leaves keys and values as bytes.
@@ -19,6 +22,8 @@ pub struct TableArguments {
     pub key: PartArguments<ValueSchema>,
     /// The envelope around the rows. Any envelope but `none` implies the format `auto`.
     pub envelope: Option<Envelope>,
+    /// The delimiter of the format `csv`.
+    pub csv_delimiter: Option<String>,
     /// How to handle bad values.
     pub bad_rows: Option<BadRows>,
     /// The number of records to infer the fields from.
@@ -99,7 +104,23 @@ impl TableArguments {
                 return Err(problem.mentions("value_schema", None).mentions("sample", None));
             }
         };
+        let is_csv =
+            |encoding: &Option<Encoding>| encoding.as_ref().is_some_and(|one| one.format == Format::Csv);
+        if is_csv(&key) {
+            let problem = "only values can have the format `csv`"
+                .with_hint(r#"`key_format="string"` reads keys as text"#);
+            return Err(problem.mentions("key_format", Some("string")));
+        }
+        let csv = match (is_csv(&value), self.csv_delimiter.as_deref()) {
+            (true, delimiter) => Some(Arc::new(Csv::new(csv_names(fields.as_ref())?, delimiter)?)),
+            (false, None) => None,
+            (false, Some(_)) => {
+                let problem = r#"`csv_delimiter` needs `value_format="csv"`"#.explain();
+                return Err(problem.mentions("csv_delimiter", None).mentions("value_format", Some("csv")));
+            }
+        };
         let decoding = Decoding {
+            csv,
             value: value.unwrap_or_default(),
             key,
             envelope: self.envelope,
@@ -119,6 +140,16 @@ impl TableArguments {
             record,
             recognized: None,
         })
+    }
+}
+
+fn csv_names(fields: Option<&FieldSource>) -> Result<Vec<String>, Explanation> {
+    let names = |schema: &ValueSchema| schema.own_names().map(str::to_owned).collect();
+    match fields {
+        Some(FieldSource::Chosen(schema)) => Ok(names(schema)),
+        _ => Err("the format `csv` needs the names and types of all columns"
+            .with_hint("list them in `value_schema`, in their order, as in \"city string, degrees double\"")
+            .mentions("value_schema", None)),
     }
 }
 

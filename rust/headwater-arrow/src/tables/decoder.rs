@@ -22,6 +22,7 @@ use super::projection::Projection;
 use super::records::{Block, Columns};
 use super::survey::Survey;
 use super::value_decoder::Version;
+use crate::formats::csv::Csv;
 use crate::sources::RawBatches;
 
 /// Views point into a copy of a decompressed batch up to this size. A larger one gets its own buffer.
@@ -63,6 +64,7 @@ pub struct Decoder {
     limits: BatchLimits,
     times: RangeInclusive<i64>,
     keys: Option<KeySet>,
+    csv: Option<Arc<Csv>>,
     columns: Columns,
     buffer: DecompressBuffer,
     input: Option<Input>,
@@ -115,6 +117,7 @@ impl Decoder {
             },
             times: i64::MIN..=i64::MAX,
             keys: None,
+            csv: projection.csv.clone(),
             columns: Columns::new(projection),
             buffer: DecompressBuffer::new(),
             input: None,
@@ -153,6 +156,7 @@ impl Decoder {
             limits: self.limits,
             times,
             keys: self.keys.clone(),
+            csv: self.csv.clone(),
             columns,
             buffer: DecompressBuffer::new(),
             input: None,
@@ -273,6 +277,7 @@ impl Decoder {
                     offsets: input.range.clone(),
                     times: self.times.clone(),
                     keys: self.keys.as_ref(),
+                    csv: self.csv.as_deref(),
                 };
                 let filled = context.fill(&input.raw.bytes, &mut input.block, &filter, open);
                 let rows = self.columns.rows() - before;
@@ -430,6 +435,8 @@ struct Filter<'a> {
     offsets: Range<i64>,
     times: RangeInclusive<i64>,
     keys: Option<&'a KeySet>,
+    /// The format whose header is left out.
+    csv: Option<&'a Csv>,
 }
 
 /// The state that the inner loop uses.
@@ -512,6 +519,7 @@ fn take_run<'a>(
         if !filter.offsets.contains(&record.offset)
             || !filter.times.contains(&record.timestamp)
             || filter.keys.is_some_and(|keys| !keys.contains(record.key))
+            || filter.csv.is_some_and(|csv| record.value.is_some_and(|value| csv.is_header(value)))
         {
             continue;
         }

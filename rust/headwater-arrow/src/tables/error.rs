@@ -12,6 +12,10 @@ use crate::formats::schemas::RegistryFailure;
 use crate::sources::error::FilePosition;
 use crate::types::shape::FIELDS_MAX;
 
+/// The hint for values that are not JSON.
+pub(super) const TEXT_FORMATS: &str =
+    r#"`value_format="string"` reads text, and `value_format="csv"` lines of CSV"#;
+
 /// Why bytes could not be decoded. No records of a damaged batch are returned.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
@@ -45,6 +49,8 @@ pub enum DecodeError {
         offset: i64,
         /// What is wrong with it.
         reason: Explanation,
+        /// Whether the records around it are bad too. Keeping bad rows would not help, so `reason` has another hint.
+        are_all_bad: bool,
     },
     /// No schema can be inferred: choose the fields.
     #[error("{}", self.explain())]
@@ -61,7 +67,7 @@ impl Explain for DecodeError {
     fn explain(&self) -> Explanation {
         match self {
             Self::TooLarge(error) => error.explain(),
-            Self::BadValue { part, topic, partition, offset, reason } => {
+            Self::BadValue { part, topic, partition, offset, reason, .. } => {
                 reason.context(&format!("{topic}-{partition}: the {} at offset {offset} is bad", part.name()))
             }
             Self::TooManyFields => format!(

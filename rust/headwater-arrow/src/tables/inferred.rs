@@ -52,6 +52,9 @@ pub struct Inferred {
     /// Whether a valid value had no record type, as in plain JSON.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) has_untyped: bool,
+    /// Whether values that are not objects were read as the field `value`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) wraps_values: bool,
     /// The paths of the first fields with values that the columns of a table cannot take, see [`Inferred::publish`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub misfits: BTreeSet<String>,

@@ -81,10 +81,12 @@ impl<'a> Inferrer<'a> {
             Some(FieldSource::Partial { chosen, .. }) => inferred.fields.choose(&chosen.0, is_published),
             _ => inferred.fields.choose(&FieldShapes::default(), is_published),
         }
+        inferred.wraps_values |= table.decoding.wraps_values;
+        let decoding = Decoding { wraps_values: inferred.wraps_values, ..table.decoding.clone() };
         let mut part_readers = Vec::new();
         for part in [Part::Value, Part::Key].into_iter().filter(|part| table.infers(*part)) {
             let may_change = is_scan && !is_published || inferred.of(part).0.values().all(Shape::is_unseen);
-            let reader = Reader::skimming(&table.decoding, part);
+            let reader = Reader::skimming(&decoding, part);
             let mut resolver = Resolver::new(&table.decoding, (topic, part), &inferred.lineages, None, None);
             if let Some(writer) = reader.given() {
                 inferred.declare(part, writer, &mut resolver)?;
@@ -100,7 +102,6 @@ impl<'a> Inferrer<'a> {
                 limit,
             });
         }
-        let decoding = table.decoding.clone();
         Ok(Inferrer { inferred, part_readers, uses_registry: decoding.uses_registry(), decoding })
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, Fields};
 
+use super::error::TEXT_FORMATS;
 use super::inferred::{Coverage, Inferred};
 use super::names::{ALL_FIELDS, KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW};
 use super::projection::{BytesLayout, Column, Projection, ProjectionError, optional_column};
@@ -11,7 +12,7 @@ use super::survey::RecordOptions;
 use super::value_schema::ValueSchema;
 use super::{BadRows, TypedValues};
 use crate::formats::debezium::ADDED_FIELDS;
-use crate::formats::options::{Decoding, Encoding, Envelope, Part};
+use crate::formats::options::{Decoding, Encoding, Envelope, Format, Part};
 use crate::formats::recognize::{Choices, Recognized};
 use crate::types::ddl::schema as parse_fields;
 use crate::types::fields::ValueSchemaError;
@@ -88,14 +89,38 @@ impl TableOptions {
             envelope: self.decoding.envelope,
             has_schema: has_fields || definition.is_some(),
             expects_bad: self.bad_rows.is_some(),
+            may_wrap: self.may_wrap(),
         };
         choices.are_open().then_some(choices)
+    }
+
+    /// Returns whether the records decide [`Decoding::wraps_values`].
+    fn may_wrap(&self) -> bool {
+        let Decoding { value, envelope, wraps_values, .. } = &self.decoding;
+        let allows_field = match &self.fields {
+            Some(FieldSource::Partial { chosen, .. }) => chosen.0.0.contains_key(Part::Value.name()),
+            fields => matches!(fields, Some(FieldSource::Records { .. })),
+        };
+        let is_json = matches!(value, Encoding { format: Format::Auto | Format::Json, definition: None });
+        let has_envelope = matches!(envelope, Some(Envelope::Connect | Envelope::Debezium));
+        allows_field && is_json && !has_envelope && !wraps_values
+    }
+
+    /// Returns the decoding. It wraps values if inference has done so, or if the only chosen field is `value`.
+    fn decoding_after(&self, inferred: &Inferred) -> Decoding {
+        let wraps = match &self.fields {
+            Some(FieldSource::Chosen(schema)) => schema.own_names().eq([Part::Value.name()]),
+            Some(FieldSource::Inferred(before)) => before.wraps_values,
+            _ => inferred.wraps_values,
+        };
+        Decoding { wraps_values: self.decoding.wraps_values || wraps, ..self.decoding.clone() }
     }
 
     /// Returns the options that read the values as they were recognized.
     #[must_use]
     pub fn recognized(mut self, recognized: &Recognized) -> TableOptions {
         self.decoding.envelope = recognized.envelope;
+        self.decoding.wraps_values |= recognized.wraps_values;
         self.recognized.clone_from(&recognized.description);
         if recognized.format.is_none() {
             self.fields = None;
@@ -222,7 +247,7 @@ impl TableOptions {
                 }
             }
         }
-        let typed = |schema| TypedValues::new(&schema, bad_rows, self.decoding.clone());
+        let typed = |schema| TypedValues::new(&schema, bad_rows, self.decoding_after(inferred));
         let seen = if let Some(FieldSource::Inferred(before)) = &self.fields { before } else { inferred };
         let has_several_types = seen.record_types.len() > 1;
         let values = values.map(|schema: ValueSchema| {
@@ -282,8 +307,10 @@ impl TableOptions {
             let has_chosen_types = self.key_type.is_some()
                 || matches!(self.fields, Some(FieldSource::Chosen(_) | FieldSource::Partial { .. }));
             let misfits = if has_chosen_types { ", plus any that do not fit the chosen types" } else { "" };
+            let has_other_format = inferred.bad == inferred.records && inferred.first_bad.is_empty();
+            let formats = if has_other_format { format!("; {TEXT_FORMATS}") } else { String::new() };
             format!(
-                "{what}: {}{misfits}; the column `{VALUE_ERROR}` has the reason, and `{VALUE_RAW}` the value{keys}{}",
+                "{what}: {}{misfits}; the column `{VALUE_ERROR}` has the reason, and `{VALUE_RAW}` the value{keys}{}{formats}",
                 inferred.bad, inferred.first_bad
             )
         });

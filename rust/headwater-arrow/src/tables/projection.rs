@@ -10,6 +10,7 @@ use super::names::{ALL_FIELDS, KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, colum
 use super::requested_types::as_requested;
 use super::value_schema::ValueSchema;
 use super::{BadRows, TypedValues};
+use crate::formats::csv::Csv;
 use crate::formats::options::{Decoding, Part};
 
 /// One column of a topic.
@@ -176,6 +177,8 @@ pub struct Projection {
     layout: BytesLayout,
     typed: Option<Arc<TypedValues>>,
     key: Option<Arc<TypedValues>>,
+    /// The format of values that are CSV. Their header is no row, whichever columns are selected.
+    pub(super) csv: Option<Arc<Csv>>,
     schema: SchemaRef,
     /// The default columns that are left out because a survey has found them empty.
     pub(super) unused: Arc<[Column]>,
@@ -190,8 +193,15 @@ impl Projection {
     /// Selects distinct columns.
     pub(crate) fn of_records(columns: &[Column], layout: BytesLayout) -> Projection {
         let schema = Schema::empty().into();
-        let empty =
-            Projection { sources: [].into(), layout, typed: None, key: None, schema, unused: [].into() };
+        let empty = Projection {
+            sources: [].into(),
+            layout,
+            typed: None,
+            key: None,
+            csv: None,
+            schema,
+            unused: [].into(),
+        };
         empty.with_sources(columns.iter().map(|column| (ColumnSource::Record(*column), column.field(layout))))
     }
 
@@ -273,7 +283,8 @@ impl Projection {
         // The user's fields come first.
         columns.sort_by_key(|column| values.is_none() || *column != Column::Value);
         let all = Projection::all(layout).with_sources(columns.into_iter().flat_map(sources_of));
-        let all = Projection { key: key.map(Arc::new), typed: values.map(Arc::new), ..all };
+        let csv = values.as_ref().and_then(|values| values.decoding.csv.clone());
+        let all = Projection { key: key.map(Arc::new), typed: values.map(Arc::new), csv, ..all };
         let Some(names) = names else { return Ok(all) };
         let chosen = all.choose(names.iter().copied(), |name| match name {
             ALL_FIELDS => value_columns.iter().map(|(_, field)| field.name().as_str()).collect(),

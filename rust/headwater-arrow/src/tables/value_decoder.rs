@@ -10,6 +10,7 @@ use arrow_array::{Array, ArrayRef, BinaryArray, BinaryViewArray, ListArray};
 use arrow_schema::ArrowError;
 use headwater_error::Explanation;
 
+use super::error::TEXT_FORMATS;
 use super::fields::fast_path::FastPath;
 use super::fields::row::Row;
 use super::fields::row_state::{RowState, width};
@@ -31,7 +32,7 @@ use crate::types::shape::{FIELDS_MAX, FieldShapes, ShapeReadState};
 use crate::types::warnings::{SAMPLE_RECORDS, encoded_decimals, text_durations};
 use crate::types::widening::clear_misfits;
 use crate::values::datum::Datum;
-use crate::values::json::Json;
+use crate::values::json::{Json, compact_json};
 
 /// How many rows without any field are searched for an envelope in each batch.
 const EMPTY_ROWS_CHECKED: usize = 16;
@@ -442,6 +443,54 @@ impl RowsInProgress<'_> {
         self.raw.append_nulls(good_rows);
         self.raw.append_value(value);
         Ok(self.width + state.bytes + reason.len())
+    }
+
+    /// Called after the first of the remaining `rows` has failed, at `offset`. If a sample of the batch has no valid
+    /// value, returns the reason with a hint at the option that would read them. The batch cannot be continued.
+    #[cold]
+    pub(crate) fn explain_if_all_are_bad(
+        &mut self,
+        reason: &Explanation,
+        rows: Range<usize>,
+        offset: i64,
+    ) -> Option<Explanation> {
+        let values = self.values;
+        let has_value = |row: &usize| values.get(*row).is_some();
+        let later = Vec::from_iter(rows.clone().skip(1).filter(has_value).take(SAMPLE_RECORDS));
+        // A single record says nothing about those before it.
+        if (0..rows.start).any(|row| has_value(&row)) || later.is_empty() && offset > 0 {
+            return None;
+        }
+        let hint = reason.hint().is_none().then(|| self.remedy(values.get(rows.start).unwrap_or_default()));
+        if !later.into_iter().all(|row| matches!(self.add(row), Err(Undecodable::Row(_)))) {
+            return None;
+        }
+        let names = ["value_schema", "value_format", "key_schema", "key_format", "csv_delimiter"];
+        Some(
+            names.iter().fold(reason.clone().and_hint(hint.as_deref()), |all, name| all.mentions(name, None)),
+        )
+    }
+
+    /// Returns which option to change if all values are like this one, which has just failed.
+    fn remedy(&self, value: &[u8]) -> String {
+        let ValueDecoder { typed, part, .. } = &*self.decoder;
+        let name = part.name();
+        let is_other_json = !Json::new(value).at_object() && compact_json(value, &mut String::new()).is_ok();
+        let is_text = !Json::new(value).at_object() && str::from_utf8(value).is_ok() && !value.contains(&0);
+        let expects_json = *part == Part::Value && typed.decoding.value.format.has_fields();
+        match &typed.decoding.csv {
+            _ if !self.state.problems.is_empty() => {
+                format!("choose another type in `{name}_schema`; `string` holds any value")
+            }
+            Some(_) if *part == Part::Value => {
+                "list all columns in `value_schema`, and set `csv_delimiter` if it is no comma".to_owned()
+            }
+            _ if expects_json && is_other_json => {
+                "for JSON that is not an object, `value_schema` has one field named `value`".to_owned()
+            }
+            _ if expects_json && is_text => TEXT_FORMATS.to_owned(),
+            _ => format!("choose another `{name}_format`"),
+        }
     }
 
     /// Warns of fields that were inferred as text, but whose values seem to have a type that JSON lacks.

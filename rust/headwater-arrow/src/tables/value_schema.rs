@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arrow_schema::{Field, Fields, Schema};
 
+use crate::formats::debezium::ADDED_FIELDS;
 use crate::formats::lineage::Lineages;
 use crate::types::ddl::DdlError;
 use crate::types::fields::{ValueSchemaError, checked};
@@ -64,6 +65,11 @@ impl ValueSchema {
     /// Returns the fields.
     pub fn fields(&self) -> &Fields {
         &self.fields
+    }
+
+    /// Returns the names of the fields, without those that a change event adds.
+    pub(super) fn own_names(&self) -> impl Iterator<Item = &str> {
+        self.fields.iter().map(|field| field.name().as_str()).filter(|name| !ADDED_FIELDS.contains(name))
     }
 
     /// Returns the name and the type name of each field.

@@ -251,7 +251,9 @@ impl Shape {
             _ => {}
         }
         let value = json.value()?;
-        if let (Shape::Declared(scalar), Value::Text(text)) = (self, value) {
+        if let (Shape::Declared(scalar), Value::Text(text)) = (self, value)
+            && text.plain() != Some(b"")
+        {
             result.has_invalid_text |= match scalar {
                 Scalar::Date => text.resolve().is_ok_and(|text| date(&text).is_none()),
                 Scalar::Timestamp { .. } => text.resolve().is_ok_and(|text| Zone::UTC.time(&text).is_none()),

@@ -240,6 +240,16 @@ impl<'a> Json<'a> {
         })
     }
 
+    /// Reads the next value if it is a string with the valid JSON of an array or an object, and returns that JSON.
+    pub(crate) fn nested_in_text(&mut self) -> Option<Cow<'a, str>> {
+        let mut ahead = Json::at(self.text, self.at);
+        let Value::Text(text) = ahead.value().ok()? else { return None };
+        let inner = text.resolve().ok().filter(|inner| inner.trim_start().starts_with(['{', '[']))?;
+        compact_json(inner.as_bytes(), &mut String::new()).ok()?;
+        self.at = ahead.at;
+        Some(inner)
+    }
+
     /// Reads the next value of any type.
     #[inline]
     pub(crate) fn value(&mut self) -> Result<Value<'a>, Malformed> {

@@ -1,5 +1,6 @@
 //! Parses JSON numbers without losing digits.
 
+use std::borrow::Cow;
 use std::str::from_utf8;
 
 use arrow_array::types::Decimal128Type;
@@ -24,6 +25,26 @@ pub(crate) fn is_number(word: &[u8]) -> bool {
     };
     let leading_zero = whole.len() > 1 && whole[0] == b'0';
     !(whole.is_empty() || leading_zero || fraction.is_empty() || exponent.is_empty()) && rest.is_empty()
+}
+
+/// Returns the JSON number that a text stands for. Text may also be written like ` +7`, `007`, `.5` or `5.`.
+pub(crate) fn number_in(text: &[u8]) -> Option<Cow<'_, [u8]>> {
+    let text = text.trim_ascii();
+    if is_number(text) {
+        return Some(text.into());
+    }
+    let (sign, unsigned): (&[u8], _) = match text {
+        [b'-', rest @ ..] => (b"-", rest),
+        [b'+', rest @ ..] | rest => (b"", rest),
+    };
+    let (whole, rest) = digits(unsigned);
+    let (fraction, exponent) = digits(rest.strip_prefix(b".").unwrap_or(rest));
+    if whole.is_empty() && fraction.is_empty() {
+        return None;
+    }
+    let whole = whole.iter().position(|digit| *digit != b'0').map_or(&b"0"[..], |first| &whole[first..]);
+    let number = [sign, whole, b".", fraction, b"0", exponent].concat();
+    is_number(&number).then_some(number.into())
 }
 
 /// Splits the text after its leading digits.

@@ -41,7 +41,7 @@ cases! { bad_row;
     a_field_twice: br#"{"delay": 1, "delay": 2}"#, "`delay` occurs twice";
     not_utf8: b"{\"carrier\": \"\xff\"}", "";
     text_for_a_number: br#"{"delay": "soon"}"#, r#"field `delay`: expected long, got "soon""#;
-    digits_as_text: br#"{"delay": "1"}"#, "";
+    fraction_as_text: br#"{"delay": "1.5"}"#, "";
     fraction: br#"{"delay": 1.5}"#, "field `delay`: expected long, got 1.5";
     too_large: br#"{"delay": 9223372036854775808}"#, "";
     object_for_a_number: br#"{"delay": {"minutes": 1}}"#, "";

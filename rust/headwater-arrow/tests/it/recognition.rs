@@ -21,7 +21,7 @@ fn registry() -> Decoding {
 }
 
 const NOTHING: Choices =
-    Choices { format: Format::Auto, envelope: None, has_schema: false, expects_bad: false };
+    Choices { format: Format::Auto, envelope: None, has_schema: false, expects_bad: false, may_wrap: true };
 
 fn recognizer(values: &[&[u8]]) -> Recognizer {
     recognizer_with(NOTHING, values)
@@ -79,8 +79,8 @@ cases! { ambiguous;
     events_and_rows: &[EVENT, AVRO_ROW], Ambiguity::MixedEvents;
     unknown_operation: &[br#"{"op": "edit", "after": {}, "source": {}}"#], Ambiguity::PartialEvents;
     no_source: &[br#"{"op": "c", "after": {}}"#], Ambiguity::PartialEvents;
-    unknown_id: &[UNKNOWN_ID], Ambiguity::UnknownSchema;
-    unknown_id_after_text: &[b"text", UNKNOWN_ID], Ambiguity::UnknownSchema;
+    unknown_id: &[UNKNOWN_ID], Ambiguity::UnknownSchema { has_others: false };
+    unknown_id_after_text: &[b"text", UNKNOWN_ID], Ambiguity::UnknownSchema { has_others: false };
 }
 
 #[test]

@@ -111,6 +111,19 @@ fn expected(data_type: &DataType, value: &Value, bad: &mut bool) -> Option<Value
     if value.is_null() {
         return Some(Value::Null);
     }
+    if let Some(text) = value.as_str().filter(|_| *data_type != DataType::Utf8) {
+        let inner = match text {
+            "" => Value::Null,
+            _ if data_type.is_numeric() => {
+                serde_json::Number::from_f64(text.trim_ascii().parse().ok()?)?.into()
+            }
+            _ if data_type.is_nested() => serde_json::from_str(text)
+                .ok()
+                .filter(|inner: &Value| inner.is_array() || inner.is_object())?,
+            _ => Value::Bool(text.trim_ascii().to_lowercase().parse().ok()?),
+        };
+        return expected(data_type, &inner, bad);
+    }
     match data_type {
         DataType::Int64 => Some(json!(whole(value)?)),
         DataType::Int32 => Some(json!(i32::try_from(whole(value)?).ok()?)),
@@ -222,7 +235,7 @@ const HOSTILE: &[&[u8]] = &[
     b"[]",
     b"[{}]",
     b"1",
-    b"\"{}\"",
+    b"\"{\"",
     b"{",
     b"}",
     b"{}{}",
@@ -406,17 +419,17 @@ fn every_type_rejects_values_that_it_cannot_represent() {
         ("uint8", "-1"),
         ("uint8", "256"),
         ("uint64", "18446744073709551616"),
-        ("float", "\"1\""),
+        ("float", "\"1,5\""),
         ("double", "\"nan\""),
         ("double", "[]"),
-        ("boolean", "\"true\""),
+        ("boolean", "\"yes\""),
         ("boolean", "1"),
         ("date", "\"yesterday\""),
         ("date", "\"2013-02-30\""),
         ("date", "20130701"),
         ("timestamp", "\"2013-07-01T25:00:00\""),
         ("timestamp", "137263680"),
-        ("timestamp", "\"\""),
+        ("timestamp", "\" \""),
         ("timestamp[ns]", "\"3000-01-01T00:00:00\""),
         ("binary", "\"§§\""),
         ("binary", "1"),

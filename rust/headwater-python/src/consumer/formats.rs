@@ -43,11 +43,13 @@ struct Known {
 }
 
 impl TopicFormats {
-    /// Returns whether the next records are the first ones, and decide whether values are decoded at all.
+    /// Returns whether the next records are the first ones, and decide whether values are decoded, or wrapped.
     pub(super) fn needs_sample(&self, table: &TableOptions) -> bool {
         let known = self.0.lock();
         let is_new = |choices| known.choices != Some(choices) || known.last.is_none();
-        table.open_choices().is_some_and(|choices| choices.allow_bytes() && is_new(choices))
+        table
+            .open_choices()
+            .is_some_and(|choices| (choices.allow_bytes() || choices.may_wrap) && is_new(choices))
     }
 
     /// Recognizes the topics of a poll that are not known yet. Blocking.
@@ -71,7 +73,9 @@ impl TopicFormats {
         for partitions in fetched.chunk_by(|one, next| one.topic == next.topic) {
             let own = self.of_topic(&partitions[0].topic, &table, choices, limits, fetched)?;
             let first = first.get_or_insert_with(|| own.clone());
-            if (own.format, own.envelope) != (first.format, first.envelope) {
+            if (own.format, own.envelope, own.wraps_values)
+                != (first.format, first.envelope, first.wraps_values)
+            {
                 break;
             }
             count += partitions.len();

@@ -256,7 +256,7 @@ impl Consumer {
     #[pyo3(signature = (
         timeout=None, *, max_records=None, columns=None, include_metadata=false,
         value_format="auto", value_schema=None, bad_rows=None,
-        key_format="bytes", key_schema=None, envelope="auto", schema_registry=None
+        key_format="bytes", key_schema=None, envelope="auto", csv_delimiter=None, schema_registry=None
     ))]
     #[expect(clippy::too_many_arguments, reason = "the options of a poll")]
     fn poll_arrow(
@@ -272,6 +272,7 @@ impl Consumer {
         key_format: Option<&str>,
         key_schema: Option<&Bound<'_, PyAny>>,
         envelope: Option<&str>,
+        csv_delimiter: Option<String>,
         schema_registry: Option<&Bound<'_, PyAny>>,
     ) -> Outcome {
         let this = slf.get();
@@ -283,15 +284,25 @@ impl Consumer {
             let metadata = Column::METADATA.map(|column| column.prefixed_name().to_owned());
             columns.extend(Vec::from_iter(metadata.into_iter().filter(|name| !columns.contains(name))));
         }
-        let arguments =
-            (max_records, &columns, include_metadata, key, value, envelope, schema_registry, bad_rows)
-                .into_py_any(py)?;
+        let arguments = (
+            max_records,
+            &columns,
+            include_metadata,
+            key,
+            value,
+            envelope,
+            &csv_delimiter,
+            schema_registry,
+            bad_rows,
+        )
+            .into_py_any(py)?;
         let table = TableKeywords {
             columns,
             include_metadata,
             value,
             key,
             envelope,
+            csv_delimiter,
             schema_registry,
             bad_rows,
             ..TableKeywords::default()

@@ -67,6 +67,7 @@ impl Inference {
 pub(crate) struct Recognition {
     value_format: &'static str,
     envelope: &'static str,
+    wraps_values: bool,
     description: Option<String>,
     has_values: bool,
 }
@@ -77,6 +78,7 @@ impl Recognition {
         Ok(Recognition {
             value_format: found.format.map_or(ReadAs::Bytes.name(), Format::name),
             envelope: found.envelope.map_or("auto", Envelope::name),
+            wraps_values: found.wraps_values,
             description: found.description,
             has_values: !recognizer.is_empty(),
         })

@@ -106,6 +106,7 @@ impl<'py> Options<'py> {
             value: (self.text("value_format")?.as_deref(), self.object("value_schema")?.as_ref()),
             key: (self.text("key_format")?.as_deref(), self.object("key_schema")?.as_ref()),
             envelope: self.text("envelope")?.as_deref(),
+            csv_delimiter: self.text("csv_delimiter")?,
             schema_registry,
             bad_rows: self.text("bad_rows")?.as_deref(),
             sample: self.typed("sample", "a number of records")?,
@@ -114,6 +115,7 @@ impl<'py> Options<'py> {
         }
         .read(self.0.py(), |given| origin.registry(self.0.py(), given))?;
         table.decoding.limit = origin.limit();
+        table.decoding.wraps_values = self.typed("wraps_values", "a bool")?.unwrap_or(false);
         table.recognized = self.text("recognized")?;
         Ok(if is_schema_exact { table } else { table.with_event_fields() })
     }

@@ -29,6 +29,7 @@ pub(crate) struct TableKeywords<'a, 'py> {
     pub(crate) value: (Option<&'a str>, Object<'a, 'py>),
     pub(crate) key: (Option<&'a str>, Object<'a, 'py>),
     pub(crate) envelope: Option<&'a str>,
+    pub(crate) csv_delimiter: Option<String>,
     pub(crate) schema_registry: Object<'a, 'py>,
     pub(crate) bad_rows: Option<&'a str>,
     pub(crate) sample: Option<usize>,
@@ -47,6 +48,7 @@ impl<'a, 'py> TableKeywords<'a, 'py> {
         let envelope = self.envelope.map_or(Ok(None), Envelope::parse);
         let arguments = TableArguments {
             columns: self.columns,
+            csv_delimiter: self.csv_delimiter,
             bad_rows: self.bad_rows.map(|given| choice(py, "bad_rows", given)).transpose()?,
             envelope: envelope.map_err(|expects| invalid_argument(py, "envelope", &expects))?,
             value: part(py, Part::Value, self.value, value_schema)?,

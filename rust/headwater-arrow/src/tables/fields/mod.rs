@@ -28,6 +28,28 @@ use crate::values::json::Json;
 pub(crate) struct Column {
     content: Content,
     nulls: Validity,
+    strings: StringsAs,
+}
+
+/// What a JSON string means to a column, before its type sees it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StringsAs {
+    /// It is a value like any other.
+    Values,
+    /// An empty one is null, as in CSV.
+    NullIfEmpty,
+    /// Like `NullIfEmpty`, and it may contain the JSON of an array or an object.
+    Json,
+}
+
+impl StringsAs {
+    fn of(data_type: &DataType) -> StringsAs {
+        match data_type {
+            _ if data_type.is_nested() => StringsAs::Json,
+            _ if data_type.is_primitive() || *data_type == DataType::Boolean => StringsAs::NullIfEmpty,
+            _ => StringsAs::Values,
+        }
+    }
 }
 
 /// The values of a column. The types that the fast path fills have their own variants.
@@ -67,15 +89,26 @@ impl Column {
             DataType::Map(entries, _) => Content::Maps(Box::new(Maps::new(entries)?)),
             _ => Content::Leaf(leaf(field)?),
         };
-        Ok(Column { content, nulls: Validity::default() })
+        Ok(Column { content, nulls: Validity::default(), strings: StringsAs::of(field.data_type()) })
     }
 
-    /// Appends the next value, which is not null. Invalid fields inside it become null and are added to `state`.
+    /// Appends the next value, which is not `null`. Invalid fields inside it become null and are added to `state`.
     ///
     /// # Errors
     /// The value as a whole is invalid. Part of it may have been appended, and the position of the reader is undefined:
     /// the caller must truncate the column and reset the reader.
     fn read(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), String> {
+        if self.strings != StringsAs::Values && json.at_text() {
+            if json.skip_ascii_text(<[u8]>::is_empty) {
+                self.null();
+                return Ok(());
+            }
+            if self.strings == StringsAs::Json
+                && let Some(inner) = json.nested_in_text()
+            {
+                return self.read(&mut Json::new(inner.as_bytes()), state);
+            }
+        }
         with_values!(self, values => values.read(json, state))?;
         self.nulls.append_non_null();
         Ok(())
@@ -93,7 +126,8 @@ impl Column {
     /// Appends a decoded value, which may be null. Fails like [`Column::read`].
     #[inline]
     pub(crate) fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
-        if datum.is_null() {
+        let is_empty = matches!(datum, Datum::Text(text) if text.is_empty());
+        if datum.is_null() || is_empty && self.strings != StringsAs::Values {
             self.null();
         } else {
             with_values!(self, values => values.put(datum, state))?;

@@ -5,7 +5,7 @@
 //! | integers | numbers in range without a fraction, also `11.0` and `1.1e1` |
 //! | `float`, `double` | numbers, `Infinity` and `-Infinity`; these two and `NaN` as strings, like Spark |
 //! | `decimal` | numbers and strings with numbers, rounded to the scale; with scale 0, only integers; the forms of [`encoding`] |
-//! | `boolean` | `true`, `false` |
+//! | `boolean` | `true`, `false`; as strings, in any case |
 //! | `string` | strings; anything else as its JSON text, like Spark |
 //! | `binary` | base64 strings, like Spark |
 //! | `timestamp` | ISO-8601 strings, also without seconds; without a time zone, in the column's; with one, only if the column has one, like Spark; numbers, see [`encoding`] |
@@ -13,7 +13,10 @@
 //! | `time` | `HH:MM:SS` with an optional fraction |
 //! | `duration` | ISO-8601 strings with hours, minutes and seconds; integers in the unit of the type |
 //! | `variant` | anything, as its JSON text |
+//!
+//! Numbers and durations also accept a number in a string. For an inferred type, the guard rejects that.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use arrow_array::types::{
@@ -36,7 +39,7 @@ use crate::values::datum::Datum;
 use crate::values::encoding;
 use crate::values::iso_times::date;
 use crate::values::json::{Json, Text, Value, float, mismatch, shown};
-use crate::values::numbers::{Numbers, integer, is_number, is_whole};
+use crate::values::numbers::{Numbers, integer, is_number, is_whole, number_in};
 use crate::values::time_zone::Zone;
 use crate::values::times::record_duration;
 
@@ -279,6 +282,30 @@ fn is_rounded(datum: &Datum<'_>, data_type: &DataType) -> bool {
     }
 }
 
+/// Returns whether a floating-point column keeps all digits of a number.
+fn keeps_digits(number: &[u8], data_type: &DataType) -> bool {
+    let word = Value::Word(number);
+    let as_printed = || float(&word, |double| double as f32)?.to_string().parse::<f64>().ok();
+    Numbers::of(number).is_some_and(|number| number.keep_digits_in(&DataType::Float64))
+        && (*data_type == DataType::Float64 || as_printed() == float(&word, |double| double))
+}
+
+impl<P: ArrowPrimitiveType> Primitive<P> {
+    /// Returns the number in a string, if the column holds numbers.
+    #[inline]
+    fn number_in_text<'a>(&self, value: &Value<'a>) -> Option<Cow<'a, [u8]>> {
+        let Value::Text(text) = value else { return None };
+        let holds_numbers = self.data_type.is_numeric() || matches!(self.data_type, DataType::Duration(_));
+        if !holds_numbers || self.is_base64 {
+            return None;
+        }
+        match text.plain() {
+            Some(plain) => number_in(plain),
+            None => Some(number_in(text.resolve().ok()?.as_bytes())?.into_owned().into()),
+        }
+    }
+}
+
 impl Primitive<Decimal128Type> {
     /// Appends a decimal if the column holds it exactly, and returns whether it did.
     pub(super) fn push_decimal(&mut self, unscaled: i128, scale: u8) -> bool {
@@ -307,12 +334,14 @@ impl<P: ArrowPrimitiveType> Values for Primitive<P> {
     }
 
     fn read(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), String> {
-        let value = json.value()?;
+        let written = json.value()?;
+        let number = self.number_in_text(&written);
+        let value = number.as_deref().map_or(written, Value::Word);
         match (self.read)(&value) {
             Some(value) => self.values.push(value),
             None => {
-                let advice = (self.advice)(&value).unwrap_or_default();
-                return Err(mismatch(&type_names::data_type(&self.data_type), &value) + advice);
+                let advice = (self.advice)(&written).unwrap_or_default();
+                return Err(mismatch(&type_names::data_type(&self.data_type), &written) + advice);
             }
         }
         if let DataType::Timestamp(unit, _) | DataType::Time32(unit) | DataType::Time64(unit) = self.data_type
@@ -323,6 +352,10 @@ impl<P: ArrowPrimitiveType> Values for Primitive<P> {
             let text = if let Value::Text(text) = &value { text.plain() } else { Some(value.source()) };
             let number = text.and_then(Numbers::of).filter(|_| !self.is_base64);
             state.is_rounded |= number.is_some_and(|number| !number.keep_digits_in(&self.data_type));
+        } else if let Some(number) = &number
+            && self.data_type.is_floating()
+        {
+            state.is_rounded |= !keeps_digits(number, &self.data_type);
         }
         Ok(())
     }
@@ -384,9 +417,14 @@ impl Values for Booleans {
 
     fn read(&mut self, json: &mut Json<'_>, _: &mut RowState) -> Result<(), String> {
         let value = json.value()?;
+        let is = |text: Text<'_>, word: &[u8]| {
+            text.plain().is_some_and(|text| text.trim_ascii().eq_ignore_ascii_case(word))
+        };
         match value {
             Value::Word(b"true") => self.0.append(true),
             Value::Word(b"false") => self.0.append(false),
+            Value::Text(text) if is(text, b"true") => self.0.append(true),
+            Value::Text(text) if is(text, b"false") => self.0.append(false),
             _ => return Err(mismatch("boolean", &value)),
         }
         Ok(())

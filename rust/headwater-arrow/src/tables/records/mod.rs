@@ -17,14 +17,14 @@ use arrow_schema::ArrowError;
 use binary::BinaryColumn;
 use constants::{Constants, Run};
 use headers::HeadersColumn;
-use headwater_error::Explain;
+use headwater_error::{Explain, Explanation};
 use headwater_record::{RecordView, TopicPartition};
 
 use super::error::DecodeError;
 use super::projection::{Column, ColumnSource, Projection};
 use super::requested_types::cast_column;
 use super::survey::Survey;
-use super::value_decoder::{Decoded, Extras, Undecodable, ValueDecoder, Version, values_of};
+use super::value_decoder::{Decoded, Extras, RowsInProgress, Undecodable, ValueDecoder, Version, values_of};
 use crate::formats::changes::Action;
 use crate::formats::options::Part;
 
@@ -360,7 +360,7 @@ impl Columns {
             }
             while end < run_end && bytes < bytes_max {
                 for rows in parts.iter_mut().flatten() {
-                    bytes += rows.add(end).map_err(|error| all.locate(error, rows.part(), end))?;
+                    bytes += rows.add(end).map_err(|error| all.locate(error, rows, end))?;
                 }
                 end += 1;
             }
@@ -415,18 +415,24 @@ impl Collected {
         let reason = "it is not text, unlike those of the sample"
             .with_hint(&format!("pass `{format}=\"bytes\"`"))
             .mentions(&format, Some("bytes"));
-        Some(self.locate(reason.into(), part, row))
+        Some(self.bad_value(reason, part, row, false))
     }
 
     /// Adds the position of a row to its error.
-    fn locate(&self, error: Undecodable, part: Part, row: usize) -> DecodeError {
+    fn locate(&self, error: Undecodable, rows: &mut RowsInProgress<'_>, row: usize) -> DecodeError {
         match error {
             Undecodable::Registry(reason) => DecodeError::Registry(reason),
             Undecodable::Row(reason) => {
-                let (topic, partition) = topic_partition_of(&self.runs, row);
-                DecodeError::BadValue { part, topic, partition, offset: self.offsets.value(row), reason }
+                let explained = rows.explain_if_all_are_bad(&reason, row..self.rows, self.offsets.value(row));
+                let are_all_bad = explained.is_some();
+                self.bad_value(explained.unwrap_or(reason), rows.part(), row, are_all_bad)
             }
         }
+    }
+
+    fn bad_value(&self, reason: Explanation, part: Part, row: usize, are_all_bad: bool) -> DecodeError {
+        let (topic, partition) = topic_partition_of(&self.runs, row);
+        DecodeError::BadValue { part, topic, partition, offset: self.offsets.value(row), reason, are_all_bad }
     }
 }
 

@@ -17,6 +17,10 @@ impl Decoders {
         TableOptions { fields, key_type, decoding, .. }: &TableOptions,
         bad_rows: Option<BadRows>,
     ) -> Result<Self, Failure> {
+        if decoding.csv.is_some() {
+            let failure = Failure::usage("`consume` does not decode CSV");
+            return Err(failure.hint("`headwater sql` and `headwater export` read its columns"));
+        }
         if matches!(fields, Some(FieldSource::Chosen(_) | FieldSource::Partial { .. })) || key_type.is_some()
         {
             return Err(Failure::usage("for `consume`, a schema must be an `.avsc` or `.proto` file"));
