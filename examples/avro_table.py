@@ -13,5 +13,5 @@ with headwater.Broker() as broker:
         for orders in ({"id": [1]}, {"id": [2], "city": ["Oslo"]}):
             producer.send_arrow("orders", pa.table(orders), value_format="avro")
 
-    scan = headwater.scan("orders", broker, columns=["__fields"])
+    scan = headwater.scan("orders", broker)
     print(pa.table(scan).sort_by("id").to_pydict())

@@ -30,10 +30,12 @@ also `headers` array<struct<key: string, value: binary>>.
 
 With `valueFormat`, the fields of the value replace the column `value` and [keep their names](columns.md). They
 are followed by `__key`, which is binary unless you set `keyFormat`, and with `includeHeaders` by `__headers`. These two
-do not depend on the records, because `load()` may start a stream. With `.schema("delay long, __offset long")`
-a DataFrame has only the given columns. Inferred fields that differ only in case get numbers and a warning: `userId_1`
-and `userID_2`. The schema of a DataFrame can be given to another query: its metadata stores the original names. A
-null value (a tombstone) becomes a row of nulls.
+do not depend on the records, because `load()` may start a stream. `includeMetadata=true` adds `__offset`, `__timestamp`
+and the other metadata. Without it, Spark rejects these names with `UNRESOLVED_COLUMN`.
+
+With `.schema("delay long, __offset long")` a DataFrame has only the given columns. Inferred fields that differ only in
+case get numbers and a warning: `userId_1` and `userID_2`. The schema of a DataFrame can be given to another query: its
+metadata stores the original names. A null value (a tombstone) becomes a row of nulls.
 
 A typed read can have these optional columns. Name them in `includeColumns` or in `.schema(…)`:
 
@@ -64,9 +66,10 @@ stop at it, `badRows=fail`.
 
 Writes use the columns `value` (string or binary, required), `key` (string or binary), `topic` (string), `partition`
 (int) and `headers`, and ignore other columns. With `valueFormat`, these roles belong to `__key`, `__topic` and
-`__headers`. `__timestamp` sets the time of the record, and `__tombstone` marks tombstones. `__offset`,
-`__timestampType` and, unless it is the `partitionColumn`, `__partition` are ignored. All other columns are the fields
-of the value. A column `__value` of any type is encoded instead of them.
+`__headers`. `__timestamp` sets the time of the record, which is otherwise the current time. `__tombstone` marks
+tombstones, so a stream that passes deletions on needs `includeColumns=__tombstone`. `__offset`, `__timestampType` and,
+unless it is the `partitionColumn`, `__partition` are ignored. All other columns are the fields of the value, also if
+they are null. A column `__value` of any type is encoded instead of them.
 With `valueFormat=avro`, rows use a registered schema of the topic if they fit one. Otherwise a version is added.
 
 ## Types

@@ -217,7 +217,10 @@ class Layout:
         if known is None:
             lacks_included = {*map(str.lower, read.include_columns)} - {*map(str.lower, schema.names)}
             if read.value_schema or read.key_schema or read.value_sample or lacks_included:
-                warn("`.schema(…)` overrides includeColumns, valueSample, and the types in valueSchema and keySchema")
+                warn(
+                    "`.schema(…)` overrides includeColumns, includeMetadata, valueSample, and the types in valueSchema "
+                    "and keySchema"
+                )
             values = pa.schema(map(headwater_field, fields)) if fields or has_reports else None
             keys = (
                 _key_schema(schema[sources.index("__key")]) if read.decoding.key_format and "__key" in sources else None

@@ -59,7 +59,7 @@ def test_a_schema_names_the_columns(read: Read) -> None:
 
 
 def test_an_option_names_the_fields(read: Read) -> None:
-    frame = read(valueSchema="carrier string, delay long, offset long, timestampType string")
+    frame = read(valueSchema="carrier string, delay long, offset long, timestampType string", includeMetadata="true")
     assert frame.columns == [
         *("carrier", "delay", "offset", "timestampType", "__key"),
         *("__topic", "__partition", "__offset", "__timestamp", "__timestampType"),
@@ -71,12 +71,7 @@ def test_an_option_names_the_fields(read: Read) -> None:
 def test_fields_are_inferred(read: Read) -> None:
     frame = read(includeHeaders="true")
     typed = "struct<carrier:string,delay:bigint,offset:bigint,tags:array<string>>"
-    assert (
-        frame.drop(
-            "__key", "__topic", "__partition", "__offset", "__timestamp", "__timestampType", "__headers"
-        ).schema.simpleString()
-        == typed
-    )
+    assert frame.drop("__key", "__headers").schema.simpleString() == typed
     assert frame.selectExpr("sum(delay)", "sum(size(tags))").collect()[0][:] == (36, 4)
 
 
@@ -84,7 +79,7 @@ def test_fields_are_inferred(read: Read) -> None:
 def test_fields_that_differ_from_columns_only_in_case(read: Read, bootstrap: str, topic: str, tmp_path: Path) -> None:
     value = {"Timestamp": "noon", "Partition": "sda7", "TimestampType": "x", "id": 1, "ID": 2, "leg": {"a": 3, "A": 4}}
     produce(bootstrap, topic, [json.dumps(value)])
-    frame = read().where("__offset = 9")
+    frame = read(includeMetadata="true").where("__offset = 9")
     names = ["Timestamp", "Partition", "TimestampType", "id_1", "ID_2", "leg"]
     frame.select("__partition", "__timestamp", "__timestamptype", *names).write.parquet(str(tmp_path / "out"))
     row = frame.sparkSession.read.parquet(str(tmp_path / "out")).collect()[0]
@@ -102,7 +97,7 @@ def test_fields_that_differ_from_columns_only_in_case(read: Read, bootstrap: str
 def test_an_inferred_schema_can_be_reused(read: Read, bootstrap: str, topic: str) -> None:
     value = {"id": 1, "ID": 2, "topic": "b", "__topic": "a", "leg": [{"a": 3, "A": 4}]}
     produce(bootstrap, topic, [json.dumps(value)])
-    frame = read()
+    frame = read(includeMetadata="true")
     again = read(frame.schema).where("__offset = 9")
     assert again.schema == frame.schema
     row = again.selectExpr("id_1", "ID_2", "topic", "__topic_", "leg[0].a_1", "leg[0].A_2").collect()
@@ -189,7 +184,7 @@ def test_times_match_from_json(
         theirs = bytes_.selectExpr(f"from_json(cast(value as string), '{schema}') v").select("v.*").selectExpr(*ours)
         expected = theirs.collect()
         assert None not in [row.at for row in expected]
-        for frame in (read(f"{schema}, __offset long"), read(valueSchema=schema)):
+        for frame in (read(f"{schema}, __offset long"), read(valueSchema=schema, includeColumns="__offset")):
             assert frame.where("__offset >= 9").orderBy("__offset").selectExpr(*ours).collect() == expected, zone
 
 
@@ -214,7 +209,7 @@ def test_timestamp_ntz_keeps_local_times(read: Read, bootstrap: str, topic: str,
     zoned("Asia/Tokyo")
     for frame in (
         read("__offset long, at timestamp_ntz, __value_error string", badRows="column"),
-        read(valueSchema="at timestamp_ntz", badRows="column"),
+        read(valueSchema="at timestamp_ntz", badRows="column", includeColumns="__offset"),
     ):
         rows = (
             frame.where("__offset >= 9")
@@ -393,7 +388,7 @@ def test_a_stream_continues_after_a_new_field_and_reports_another_type(
 def test_the_option_declares_units_and_encodings(read: Read, bootstrap: str, topic: str) -> None:
     produce(bootstrap, topic, ['{"at": 1767323045678, "born": [-1000], "day": 20487, "price": "BNI="}'])
     schema = "at timestamp, born array<timestamp[ms, UTC]>, day date, price decimal(10, 2)[base64]"
-    frame = read(valueSchema=schema).where("__offset = 9")
+    frame = read(valueSchema=schema, includeColumns="__offset").where("__offset = 9")
     found = frame.selectExpr("unix_millis(at)", "unix_millis(born[0])", "string(day)", "string(price)").first()
     assert found == (1767323045678, -1000, "2026-02-03", "12.34")
 

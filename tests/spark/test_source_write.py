@@ -56,6 +56,20 @@ def test_a_topic_is_copied_row_by_row(spark: SparkSession, bootstrap: str, topic
     ]
 
 
+def test_a_typed_read_can_be_written_again(
+    spark: SparkSession, bootstrap: str, topic: str, copy: str, write: Write
+) -> None:
+    with headwater.Producer(bootstrap) as producer:
+        for key, value in [(b"a", {"n": 1}), (b"\xff", {"n": None}), (b"b", None), (None, {"n": 2})]:
+            producer.produce(topic, value, key=key, timestamp=1000)
+    options = {"kafka.bootstrap.servers": bootstrap, "subscribe": topic, "valueFormat": "json"}
+    write(spark.read.format("headwater").options(**options).load(), topic=copy, valueFormat="json")
+    copied = scan_rows(bootstrap, copy)
+    expected = {b"a": b'{"n":1}', b"\xff": b'{"n":null}', b"b": None, None: b'{"n":2}'}
+    assert ({row.key: row.value for row in copied}, len(copied)) == (expected, 4)
+    assert min(row.timestamp_ms for row in copied) > 1000
+
+
 @pytest.mark.every_spark
 def test_the_column_topic_selects_topics(
     spark: SparkSession, bootstrap: str, write: Write, admin: headwater.Admin, fresh: Callable[[str], str]

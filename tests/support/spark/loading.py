@@ -29,7 +29,7 @@ def check_load(spark: SparkSession) -> None:
         assert raw.columns == ["key", "value", "topic", "partition", "offset", "timestamp", "timestampType", "headers"]
         assert (raw.count(), raw.rdd.getNumPartitions(), raw.first().headers[0].key) == (30, 5, "h")
 
-        orders = load(spark, address, subscribe="orders", valueFormat="json")
+        orders = load(spark, address, subscribe="orders", valueFormat="json", includeMetadata=True)
         found = orders.where("id = 4").selectExpr("unix_seconds(at)", "to.city", "items[0].n", "price", "__offset")
         assert tuple(found.first()) == (datetime(2026, 1, 1, 10, tzinfo=UTC).timestamp(), "Oslo", 2, 1.5, 1)
         assert orders.where("id = 1").selectExpr("string(mixed)").first()[0] == '{"a":1}'

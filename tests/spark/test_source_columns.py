@@ -1,0 +1,93 @@
+"""Which columns of the record a typed read has, and what a write makes of them. Without a JVM."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import Any
+
+import headwater
+import pytest
+from pyspark.sql.types import StructType
+from support.spark.rows import scan_rows
+from support.spark.without_jvm import Frame, Query, write
+
+JSON = {"valueFormat": "json", "startingOffsets": "earliest"}
+METADATA = ["__topic", "__partition", "__offset", "__timestamp", "__timestampType"]
+HEADERS = [{"key": "h", "value": b"1"}]
+
+inferred_or_chosen = pytest.mark.parametrize("types", [{}, {"valueSchema": "n long"}], ids=["inferred", "chosen"])
+
+
+def send(bootstrap: str, topic: str, value: Any, **parts: Any) -> None:
+    with headwater.Producer(bootstrap) as producer:
+        producer.produce(topic, value, partition=1, timestamp=1000, **parts)
+
+
+@inferred_or_chosen
+@pytest.mark.parametrize("key", [None, b"Oslo", b"\xff"])
+def test_the_default_columns_do_not_depend_on_keys_and_headers(
+    bootstrap: str, topic: str, types: dict[str, str], key: bytes | None
+) -> None:
+    send(bootstrap, topic, {"n": 1}, key=key, headers={"h": "1"} if key else None)
+    frame = Frame(bootstrap, subscribe=topic, **JSON, **types)
+    assert frame.schema.simpleString() == "struct<n:bigint,__key:binary>"
+    assert frame.rows("n", "__key") == [(1, key)]
+
+
+@inferred_or_chosen
+def test_one_option_adds_all_metadata(bootstrap: str, topic: str, types: dict[str, str]) -> None:
+    send(bootstrap, topic, {"n": 1})
+    options = {"subscribe": topic, **JSON, **types}
+    frame = Frame(bootstrap, includeMetadata="true", includeHeaders="true", includeColumns="__offset", **options)
+    assert frame.schema.names == ["n", "__key", *METADATA, "__headers"]
+    assert frame.rows(*METADATA) == [(topic, 1, 0, datetime.fromtimestamp(1, UTC), 0)]
+    assert Frame(bootstrap, includeMetadata="false", **options).schema.names == ["n", "__key"]
+
+
+@pytest.mark.parametrize("spelling", ["__timestampType", "__timestamptype", "__TIMESTAMPTYPE"])
+def test_metadata_can_be_named_in_any_case(bootstrap: str, topic: str, spelling: str) -> None:
+    send(bootstrap, topic, {"n": 1})
+    frame = Frame(bootstrap, subscribe=topic, includeColumns=f"{spelling}, __Partition", **JSON)
+    assert frame.schema.names == ["n", "__key", "__partition", "__timestampType"]
+    assert frame.rows("__partition", "__timestampType") == [(1, 0)]
+
+
+def test_a_schema_overrides_the_options(bootstrap: str, topic: str, capsys: pytest.CaptureFixture[str]) -> None:
+    send(bootstrap, topic, {"n": 1})
+    schema = StructType().add("n", "long").add("__timestampType", "integer")
+    Frame(bootstrap, schema, subscribe=topic, includeColumns="__timestamptype", **JSON)
+    assert "overrides" not in capsys.readouterr().err
+    frame = Frame(bootstrap, schema, subscribe=topic, includeMetadata="true", **JSON)
+    assert "overrides includeColumns, includeMetadata" in capsys.readouterr().err
+    assert frame.rows("n", "__timestampType") == [(1, 0)]
+
+
+@inferred_or_chosen
+def test_the_first_key_of_a_stream_comes_later(bootstrap: str, topic: str, types: dict[str, str]) -> None:
+    send(bootstrap, topic, {"n": 1})
+    query = Query(bootstrap, subscribe=topic, includeHeaders="true", **JSON, **types)
+    assert query.run() == [{"n": 1, "__key": None, "__headers": None}]
+    send(bootstrap, topic, {"n": 2}, key="Oslo", headers={"h": "1"})
+    assert query.run() == [{"n": 2, "__key": b"Oslo", "__headers": HEADERS}]
+    send(bootstrap, topic, {"n": 3}, key=b"\xff")
+    assert query.run() == [{"n": 3, "__key": b"\xff", "__headers": None}]
+
+
+@pytest.mark.parametrize("has_metadata", [False, True])
+def test_a_stream_passes_on_keys_headers_and_later_tombstones(
+    bootstrap: str, topic: str, admin: headwater.Admin, has_metadata: bool
+) -> None:
+    admin.create_topic(copy := f"{topic}-copy", partitions=1, topic_config={"retention.ms": -1})
+    send(bootstrap, topic, {"n": 1}, key="a", headers={"h": "1"})
+    included = {"includeHeaders": "true", "includeColumns": "__tombstone", "includeMetadata": str(has_metadata)}
+    query = Query(bootstrap, subscribe=topic, **included, **JSON)
+    send(bootstrap, topic, {}, key="b")
+    send(bootstrap, topic, None, key="a")
+    write(bootstrap, query.schema, query.run(), topic=copy, valueFormat="json")
+    rows = scan_rows(bootstrap, copy)
+    assert [(row.key, row.value, row.headers) for row in rows] == [
+        (b"a", b'{"n":1}', (("h", b"1"),)),
+        (b"b", b'{"n":null}', ()),
+        (b"a", None, ()),
+    ]
+    assert [row.timestamp_ms == 1000 for row in rows] == [has_metadata] * 3
