@@ -65,7 +65,7 @@ def write(cluster: Any, *topics: str, seed: int = 0, size: int = 100) -> None:
 
 def rows(cluster: Any, topic: str, **options: Any) -> list[dict[str, Any]]:
     prefix = "__" if "value_format" in options else ""
-    table = pa.table(headwater.scan(topic, cluster, **options)).drop_columns(f"{prefix}topic")
+    table = pa.table(headwater.scan(topic, cluster, include_metadata=True, **options)).drop_columns(f"{prefix}topic")
     return table.sort_by([(f"{prefix}partition", "ascending"), (f"{prefix}offset", "ascending")]).to_pylist()
 
 

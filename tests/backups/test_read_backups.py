@@ -86,7 +86,7 @@ def test_a_backup_reads_like_its_broker(saved: Saved, store: str, request: pytes
     query = f"SELECT count(*), max(n) FROM current_state('{saved.topic}')"
     assert headwater.sql(query, saved.location).fetchall() == [(4, 59)]
     topic = headwater.Topic(saved.topic, saved.location)
-    assert topic.lazy().filter(pl.col("__offset") == 20).collect()["n"].to_list() == [40, 41]
+    assert topic.lazy(include_metadata=True).filter(pl.col("__offset") == 20).collect()["n"].to_list() == [40, 41]
     assert [record.offset for record in topic.tail(2)] == [29, 29]
 
 

@@ -131,7 +131,7 @@ def test_tables_of_other_libraries(target: Target, filled: str) -> None:
     assert polars.columns == ["offset", "value"]
     assert polars.height == 30
     pandas = topic.to_pandas(partitions=[1])
-    assert pandas["value"].tolist() == [f"{n}".encode() for n in range(1, 30, 3)]
+    assert pandas["value"].tolist() == [f"{n}" for n in range(1, 30, 3)]
     assert pa.table(topic.scan(start=8)).num_rows == 6
 
 

@@ -35,8 +35,8 @@ def notebook(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Notebook]:
 
 def test_the_readme_shows_nothing_red(notebook: Any) -> None:
     *notes, result = notebook.first_outputs
-    assert ([each["kind"] for each in notes], result["kind"]) == (["display_data"] * 2, "execute_result")
-    assert notes[0].text == "reading flights as JSON"
+    assert ([each["kind"] for each in notes], result["kind"]) == (["display_data"], "execute_result")
+    assert notes[0].text == "reading flights as JSON; value schema: carrier string, delay long"
 
 
 def test_an_error_shows_only_the_users_lines(notebook: Notebook) -> None:

@@ -138,7 +138,8 @@ def test_a_dead_letter_says_what_it_lacks(broker: Broker) -> None:
     job.catch_up()
     letters = [(dict(letter.headers), letter.value) for letter in dead_letters(broker)]
     found = {of["headwater.offset"]: (value, of.get("trace"), of["headwater.truncated"]) for of, value in letters}
-    assert found == {b"0": (b"{}", None, b"headers"), b"1": (b"", b"1", b"value"), b"2": (b"", None, b"value,headers")}
+    row = b'{"k":null,"t":null,"v":null}'
+    assert found == {b"0": (row, None, b"headers"), b"1": (b"", b"1", b"value"), b"2": (b"", None, b"value,headers")}
 
 
 def test_the_dead_letter_of_an_aggregated_row_names_no_record(broker: Broker) -> None:

@@ -54,7 +54,7 @@ def test_positions(broker: headwater.Broker, topic: str, start: int | str, end: 
     fill(broker, topic)
     headwater.Admin(broker).delete_records({(topic, 0): 1})
     scanned = pa.table(headwater.scan(topic, broker, start=start, end=end))
-    assert b"".join(scanned["value"].to_pylist()).decode() == expected
+    assert "".join(scanned["value"].to_pylist()) == expected
     assert headwater.scan(topic, broker, start=Plan(topic, broker, start=start).start_offsets, end=end).count() == len(
         expected
     )

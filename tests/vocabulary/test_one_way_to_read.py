@@ -119,6 +119,10 @@ def generated_options(kind: str, count: int) -> Iterator[dict[str, Any]]:
 def comparable(table: Any) -> Rows:
     frame = pl.DataFrame(table)
     frame = frame.select(name for name in frame.columns if name.removeprefix("__") not in UNCOMPARED)
+    # A consumer keeps text as bytes.
+    frame = frame.cast(
+        {name: pl.Binary for name in ("key", "value", "__key", "__value") if frame.schema.get(name) == pl.String}
+    )
     return frame.sort("__offset" if "__offset" in frame.columns else "offset").to_dicts()
 
 
@@ -170,6 +174,7 @@ COMMANDS: dict[str, Callable[[Case, dict[str, Any]], Any]] = {
 
 
 def compare(case: Case, options: dict[str, Any], readers: dict[str, Callable[[Case, dict[str, Any]], Any]]) -> None:
+    options = options | {"include_metadata": True}
     scan = headwater.scan(case.topic, case.broker, **options)
     rows, is_state = comparable(scan.to_arrow()), bool(options.get("current_state"))
     is_decoded = case.kind != "text" and options.get("value_format") != "bytes"
@@ -241,7 +246,10 @@ def test_the_signatures_have_the_same_names_and_defaults() -> None:
         (headwater.export, of_exports),
         (headwater.lake.Exporter, of_exports),
         (connect.LakeSink, of_exports - {"end", "config"}),
-        (headwater.Consumer.poll_arrow, formats | {"value_schema", "key_schema", "columns", "bad_rows"}),
+        (
+            headwater.Consumer.poll_arrow,
+            formats | {"value_schema", "key_schema", "columns", "include_metadata", "bad_rows"},
+        ),
         (streams.Job.stream, formats),
         (streams.Job.table, formats),
     ]
@@ -266,7 +274,7 @@ def test_a_consumer_reads_each_topic_in_its_own_format(broker: headwater.Broker,
     rows: dict[str, Rows] = {case.topic: [] for case in cases}
     with headwater.Consumer(broker, list(rows)) as consumer:
         while sum(map(len, rows.values())) < len(cases) * RECORDS:
-            for row in pa.table(consumer.poll_arrow(timeout=60)).to_pylist():
+            for row in pa.table(consumer.poll_arrow(timeout=60, include_metadata=True)).to_pylist():
                 rows[row.get("topic") or row["__topic"]].append(row)
     text, events, plain = rows.values()
     assert [row["offset"] for row in text if row["value"].startswith(b"row")] == list(range(RECORDS))
@@ -307,7 +315,7 @@ def test_test_messages_before_many_records_are_bad_rows(broker: headwater.Broker
     assert headwater.sql(query, str(broker.bootstrap_servers)).fetchall() == [(10_000, 3)]
     for count in (1, 10):
         with headwater.Consumer(broker, topic) as consumer:
-            batch = pa.table(consumer.poll_arrow(max_records=count, timeout=60))
+            batch = pa.table(consumer.poll_arrow(max_records=count, timeout=60, include_metadata=True))
             assert batch["__offset"].to_pylist() == list(range(count))
 
 

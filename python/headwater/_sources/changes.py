@@ -287,7 +287,7 @@ class Changes:
         """Checks keys that have moved. `earlier` and `later` are the times of their last changes in two partitions."""
         is_tie = pc.and_(*(pc.equal(earlier[name], later[name]) for name in ("time", "timestamp")))
         checked = pc.array_sort_indices(is_tie.combine_chunks(), order="descending")[:MOVES_CHECKED_MAX]
-        columns = (each.take(checked).to_pylist() for each in (keys, earlier, later))
+        columns = (each.take(checked).to_pylist() for each in (_as_compared(keys, self._plan), earlier, later))
         moves = (Move(key, ChangeTime(**old), ChangeTime(**new)) for key, old, new in zip(*columns, strict=True))
         self._order.check_moves(moves)
 

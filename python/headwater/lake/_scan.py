@@ -61,8 +61,8 @@ class TableSource(ProjectedSource):
         if options.grace is not None:
             # The table is searched by its days, so the result is exact without it.
             seconds("grace", options.grace)
-        of_scan = dict.fromkeys(("columns", "include_metadata", "partitions", "current_state", "grace"))
-        self._feed = Feed(topic, cluster, replace(options, **of_scan))
+        shared = replace(options, columns=None, include_metadata=None, partitions=None, current_state=None, grace=None)
+        self._feed = Feed(topic, cluster, shared)
 
     @cached_property
     def _table(self) -> tuple[Table, State]:

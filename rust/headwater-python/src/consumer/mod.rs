@@ -254,9 +254,9 @@ impl Consumer {
     }
 
     #[pyo3(signature = (
-        timeout=None, *, max_records=None, columns=None, include_metadata=false,
+        timeout=None, *, max_records=None, columns=None, include_metadata=None,
         value_format="auto", value_schema=None, bad_rows=None,
-        key_format="bytes", key_schema=None, envelope="auto", csv_delimiter=None, schema_registry=None
+        key_format=None, key_schema=None, envelope="auto", csv_delimiter=None, schema_registry=None
     ))]
     #[expect(clippy::too_many_arguments, reason = "the options of a poll")]
     fn poll_arrow(
