@@ -1484,7 +1484,7 @@ class Plan:
         keys: Iterable[bytes | None] | None = None,
         newest: int | None = None,
     ) -> Plan:
-        """Like `narrow`, but the result infers its types from its own records, unless this plan already has types."""
+        """Like `narrow`, but unless this plan has its types, they come from these records and a bounded sample."""
     def look(self, rows: int) -> Plan | None:
         """Returns at least the first rows, with types that fit them and a bounded sample of the other records.
 

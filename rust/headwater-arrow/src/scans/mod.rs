@@ -25,6 +25,7 @@ pub(crate) mod planner;
 pub(crate) mod progress;
 pub(crate) mod read_cache;
 pub(crate) mod records;
+mod sample;
 pub(crate) mod scan;
 pub(crate) mod stored_schemas;
 pub(crate) mod table;

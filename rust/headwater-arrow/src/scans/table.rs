@@ -2,9 +2,11 @@
 //!
 //! | The read | Infers from |
 //! |---|---|
-//! | computes something | exactly the records that it selects: [`Table::restrict`] |
-//! | only looks | a bounded sample, and the rows that it shows: [`Table::look`] |
+//! | selects some records | these, and a bounded sample of the others: [`Table::restrict`] |
+//! | only looks | the rows that it shows, and the same sample: [`Table::look`] |
 //! | continues a table that has its types | nothing more: [`Table::narrow`], [`Table::select`] |
+//!
+//! The sample of a small table is all of it, so every read of that table has the same types.
 //!
 //! Its [`Survey`] comes from the same records. But a user who has given all types expects no pass before the read, so
 //! a bounded sample decides then.
@@ -14,9 +16,10 @@ use std::sync::{Arc, OnceLock};
 use super::error::ScanError;
 use super::extent::Ranges;
 use super::inference::{CachePolicy, InferenceScan};
-use super::peek::{self, Peek, sample_topic};
+use super::peek::{self, sample_topic};
 use super::progress::Activity;
 use super::records::{Records, Subset};
+use super::sample::Sample;
 use crate::formats::options::{Decoding, Part};
 use crate::formats::recognize::Recognizer;
 use crate::tables::inferred::{Coverage, Inference, Inferred};
@@ -28,12 +31,6 @@ use crate::tables::survey::Survey;
 const SAMPLE_IF_EMPTY: usize = 10_000;
 /// What inference caches if no read is known to follow: enough for a small topic on a distant cluster.
 const FETCHED_ONLY: CachePolicy = CachePolicy { rows: false, columns: None, bytes_max: 16 << 20 };
-/// [`Table::look`] infers from all records if they have at most about this size.
-const SMALL_BYTES: usize = 16 << 20;
-/// Otherwise it reads this much of the first and the last records.
-const SAMPLE_BYTES: usize = 2 << 20;
-/// The assumed size of a record without its value.
-const RECORD_BYTES: usize = 20;
 
 /// An immutable table. It infers its columns once, when they are first needed, and tables derived from it keep them.
 ///
@@ -41,6 +38,8 @@ const RECORD_BYTES: usize = 20;
 #[derive(Clone)]
 pub struct Table {
     records: Records,
+    /// The records that [`Table::restrict`] has selected from, if the types were still open then.
+    unrestricted: Option<Records>,
     options: TableOptions,
     coverage: Coverage,
     /// What earlier tables have inferred, if this one continues them.
@@ -58,6 +57,7 @@ impl Table {
     pub fn new(records: Records, options: TableOptions) -> Result<Table, ScanError> {
         Ok(Table {
             records,
+            unrestricted: None,
             coverage: options.coverage(),
             earlier: None,
             nanoseconds: true,
@@ -181,9 +181,13 @@ impl Table {
         })
     }
 
-    /// Returns a subset of the records. Its types come from that subset, unless this table already has its own.
+    /// Returns a subset of the records. Its types come from that subset and a bounded sample of this table, unless this
+    /// table already has its own.
     pub fn restrict(&self, subset: &Subset) -> Result<Table, ScanError> {
-        Ok(Table { records: self.records.subset(subset)?, ..self.clone() })
+        let records = self.records.subset(subset)?;
+        let unrestricted = self.unrestricted.as_ref().unwrap_or(&self.records);
+        let unrestricted = (!self.has_types()).then(|| unrestricted.clone());
+        Ok(Table { records, unrestricted, ..self.clone() })
     }
 
     /// Returns a subset of the records, with the types of this table.
@@ -211,16 +215,20 @@ impl Table {
     /// `None` if that would save no work over reading this table: it is small, has no more rows, or has its types
     /// already.
     pub fn look(&self, rows: usize) -> Result<Option<Table>, ScanError> {
-        let has_types = self.projection.get().is_some() || self.inferred.get().is_some();
-        let has_survey = self.survey.get().is_some() && !self.options.needs_types();
-        if has_types || has_survey || self.options.sample().is_some() || self.surveys_sample() {
+        if self.has_types() || self.options.sample().is_some() || self.surveys_sample() {
             return Ok(None);
         }
-        let Some(record_bytes) = self.record_bytes_if_large(rows)? else { return Ok(None) };
-        let mut unread = self.records.extent()?.ranges();
+        let unrestricted = self.unrestricted_sample()?;
+        if unrestricted.as_ref().is_some_and(Sample::has_all) {
+            return Ok(None);
+        }
+        let sample = Sample::of(&self.records)?;
+        if sample.has_all() || sample.offsets() <= rows as u64 {
+            return Ok(None);
+        }
 
+        let mut unread = self.records.extent()?.ranges();
         let mut inferred = self.earlier();
-        let sampled = self.records.with_copied_cache();
         let wanted = inferred.records.saturating_add(rows as u64);
         let mut length = rows as u64;
         // Transactions, compaction and conditions leave offsets without a row.
@@ -232,13 +240,13 @@ impl Table {
             length = length.saturating_mul(4);
         }
         if unread.iter().all(|(_, range)| range.is_empty()) {
+            self.add_unrestricted(unrestricted.as_ref(), &mut inferred)?;
             return self.finish_inference(inferred).map(|_| None);
         }
         let first_rows =
             self.records.within(unread.iter().map(|(partition, range)| (*partition, 0..range.start)))?;
-        for ranges in sample_of(unread, record_bytes) {
-            self.add_part(&sampled.within(ranges)?, &mut inferred, CachePolicy::default())?;
-        }
+        self.add_sample(&sample, unread, &mut inferred)?;
+        self.add_unrestricted(unrestricted.as_ref(), &mut inferred)?;
         let table = Table { records: first_rows, ..self.clone() };
         table.finish_inference(inferred)?;
         table.projection()?;
@@ -269,13 +277,9 @@ impl Table {
         Ok(Table { coverage, inferred: inferred.into(), projection: projection.into(), ..self })
     }
 
-    /// Returns the estimated size of a record; `None` if the table is small, or has at most `rows` rows.
-    fn record_bytes_if_large(&self, rows: usize) -> Result<Option<usize>, ScanError> {
-        let record_bytes = RECORD_BYTES + self.records.pass(Activity::Searching, Peek::read)?.value_bytes();
-        let lengths =
-            self.records.extent()?.ranges().into_iter().map(|(_, range)| range.end.abs_diff(range.start));
-        let offsets = lengths.fold(0, u64::saturating_add);
-        Ok((offsets > rows.max(SMALL_BYTES / record_bytes) as u64).then_some(record_bytes))
+    fn has_types(&self) -> bool {
+        let has_survey = self.survey.get().is_some() && !self.options.needs_types();
+        self.projection.get().is_some() || self.inferred.get().is_some() || has_survey
     }
 
     /// Returns whether a bounded sample suffices for the survey. A table that continues another one must be exact.
@@ -289,13 +293,14 @@ impl Table {
             return Ok(known);
         }
         let surveyor = Table { options: self.options.for_survey(), ..self.clone() };
-        let record_bytes = if self.surveys_sample() { self.record_bytes_if_large(0)? } else { None };
-        let inferred = match record_bytes {
-            Some(record_bytes) => {
+        let sample = self.surveys_sample().then(|| Sample::of(&self.records)).transpose()?;
+        let inferred = match sample.filter(|sample| !sample.has_all()) {
+            Some(sample) => {
                 let mut inferred = Inferred::default();
-                for ranges in sample_of(self.records.extent()?.ranges(), record_bytes) {
+                for ranges in sample.ends(self.records.extent()?.ranges()) {
                     surveyor.add_part(&self.records.within(ranges)?, &mut inferred, FETCHED_ONLY)?;
                 }
+                surveyor.add_unrestricted(self.unrestricted_sample()?.as_ref(), &mut inferred)?;
                 surveyor.finish_inference(inferred)?
             }
             None => surveyor.infer_with(cache_policy)?,
@@ -307,11 +312,24 @@ impl Table {
         if let Some(known) = self.inferred.get() {
             return Ok(known);
         }
+        let unrestricted = self.unrestricted_sample()?;
+        if let Some(small) = unrestricted.as_ref().filter(|sample| sample.has_all())
+            && let Some(inferred) = unless_unreadable(self.infer_from(small.records(), cache_policy.clone()))?
+        {
+            return self.finish_inference(inferred);
+        }
+        // The sample comes last, because the cache only helps an inference that begins with nothing.
+        let mut inferred = self.infer_from(&self.records, cache_policy)?;
+        self.add_unrestricted(unrestricted.as_ref(), &mut inferred)?;
+        self.finish_inference(inferred)
+    }
+
+    fn infer_from(&self, records: &Records, cache_policy: CachePolicy) -> Result<Inferred, ScanError> {
         let mut inferred = self.earlier();
         let sample = self.options.sample();
         let (cache, id) = self.records.host.inference_cache()?;
         let activity = if sample.is_some() { Activity::Searching } else { Activity::Inferring };
-        self.records.pass(activity, |plan, source, read_cache| {
+        records.pass(activity, |plan, source, read_cache| {
             let scan = InferenceScan {
                 table: &self.options,
                 plan,
@@ -321,7 +339,33 @@ impl Table {
             };
             scan.run(&mut inferred, source, read_cache)
         })?;
-        self.finish_inference(inferred)
+        Ok(inferred)
+    }
+
+    fn unrestricted_sample(&self) -> Result<Option<Sample>, ScanError> {
+        self.unrestricted.as_ref().map_or(Ok(None), |records| unless_unreadable(Sample::of(records)))
+    }
+
+    /// Adds the sample of the records that this table was selected from.
+    fn add_unrestricted(&self, sample: Option<&Sample>, inferred: &mut Inferred) -> Result<(), ScanError> {
+        let Some(sample) = sample else { return Ok(()) };
+        let ranges = sample.records().extent()?.ranges();
+        let mut widened = inferred.clone();
+        if unless_unreadable(self.add_sample(sample, ranges, &mut widened))?.is_some() {
+            // The sample can have selected records, which must not count twice.
+            widened.records = inferred.records.max(widened.records - inferred.records);
+            widened.bad = inferred.bad.max(widened.bad - inferred.bad);
+            *inferred = widened;
+        }
+        Ok(())
+    }
+
+    /// Adds the sample of these `ranges` to `inferred`.
+    fn add_sample(&self, sample: &Sample, ranges: Ranges, inferred: &mut Inferred) -> Result<(), ScanError> {
+        for part in sample.parts(ranges)? {
+            self.add_part(&part, inferred, CachePolicy::default())?;
+        }
+        Ok(())
     }
 
     /// Adds the records of `part` to `inferred`.
@@ -376,9 +420,13 @@ fn known_projection(options: &TableOptions) -> Result<OnceLock<Projection>, Scan
     Ok(options.known()?.map(OnceLock::from).unwrap_or_default())
 }
 
-/// Returns the first and the last offsets of `ranges`, which have about [`SAMPLE_BYTES`] together.
-fn sample_of(ranges: Ranges, record_bytes: usize) -> [Ranges; 2] {
-    peek::ends(ranges, |partitions| 1 + (SAMPLE_BYTES / record_bytes / (2 * partitions)) as i64)
+/// Turns the error of damaged or undecodable records into `None`. A read must not fail at records that it leaves out,
+/// and its own pass reports the others.
+fn unless_unreadable<T>(result: Result<T, ScanError>) -> Result<Option<T>, ScanError> {
+    match result {
+        Err(ScanError::Decode(_) | ScanError::Backup(_)) => Ok(None),
+        other => other.map(Some),
+    }
 }
 
 /// Removes the first `count` offsets from `ranges`, and returns them.
