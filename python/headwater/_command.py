@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 import json
 import re
+import shlex
 import signal
 import sys
 import warnings
@@ -19,6 +20,7 @@ FAILED, USAGE, INTERRUPTED = 1, 2, 130
 _FLAGS = {
     "config": "client-config",
     "cluster": "bootstrap",
+    "tables": "topic-option",
     "storage_options": "storage-option",
     "basic.auth.user.info": "schema-registry-config basic.auth.user.info=USER:PASSWORD",
 }
@@ -61,4 +63,6 @@ def with_flags(problem: object) -> str:
 def as_flag(name: str, value: str | None) -> str:
     """Spells a Python argument as an option of the command line."""
     flag = "--" + _FLAGS.get(name, name).replace("_", "-")
-    return flag if value is None else f"{flag} {value}"
+    if value is None:
+        return flag
+    return f"{flag} {shlex.quote(value) if ' ' in value else value}"

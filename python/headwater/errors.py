@@ -102,7 +102,7 @@ class HeadwaterError(Exception):
         if not self.arguments:
             return text
         names = "|".join(map(re.escape, self.arguments))
-        return re.sub(f'`({names})(?:="([^"`]*)")?`', lambda found: f"`{spell(found[1], found[2])}`", text)
+        return re.sub(f'`({names})(?:="([^"]*)")?`', lambda found: f"`{spell(found[1], found[2])}`", text)
 
 
 def _users_frames(traceback: TracebackType | None) -> TracebackType | None:

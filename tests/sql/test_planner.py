@@ -233,24 +233,38 @@ def test_random_queries_with_and_without_a_plan(broker: Any, events: str, monkey
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore:no type holds")
-@pytest.mark.parametrize("condition", ["__offset < 20", "__key = 'a'", "decode(__key) LIKE 'a%'", "__partition = 0"])
-def test_types_come_from_the_selected_records(broker: Any, topic: str, tmp_path: Any, condition: str) -> None:
+def test_a_small_topic_has_the_same_types_in_every_query(broker: Any, topic: str) -> None:
     with headwater.Producer(broker) as producer:
-        for n in range(20):
-            producer.produce(topic, json.dumps({"zip": n}), key="a", partition=0)
-            producer.produce(topic, json.dumps({"zip": n}), key="b", partition=1)
-        producer.produce(topic, json.dumps({"zip": "K1A"}), key="b", partition=1)
-    for script in [
-        "SELECT max(zip) FROM T WHERE C",
-        "SELECT max(zip) FROM (FROM T) WHERE C",
-        "FROM (SELECT max(zip) FROM (FROM T WHERE C))",
-        "WITH w AS (SELECT zip, __offset, __key, __partition FROM T) SELECT max(zip) FROM w WHERE C",
-        "CREATE VIEW v AS FROM T; SELECT max(zip) FROM v WHERE C",
-        "CREATE TABLE x AS SELECT zip FROM T WHERE C; SELECT max(zip) FROM x",
-        f"COPY (SELECT zip FROM T WHERE C) TO '{tmp_path}/x.parquet'; SELECT max(zip) FROM '{tmp_path}/x.parquet'",
+        for n in range(200):
+            value = {"price": 0.5, "zip": "K1A", "rare": 1} if n == 150 else {"zip": n % 20, "price": 1}
+            producer.produce(topic, json.dumps(value), key="b" if n == 150 else "a", partition=n // 150)
+    whole = headwater.sql(f'SELECT *, __offset FROM "{topic}"', broker)
+    for rest in [
+        "WHERE __offset < 100 AND __offset > 0",
+        "WHERE __partition = 0",
+        "WHERE __key = 'a'",
+        "WHERE __key::text LIKE 'a%'",
+        "WHERE __offset > 1000",
+        "WHERE __partition = 0 LIMIT 1",
+        "ORDER BY __offset DESC LIMIT 1",
     ]:
-        assert rows(script.replace("FROM T", f'FROM "{topic}"').replace("E C", f"E {condition}"), broker) == [(19,)]
-    assert rows(f'SELECT max(zip) FROM "{topic}"', broker) == [("K1A",)]
+        part = headwater.sql(f'SELECT * EXCLUDE (__partition), __offset FROM "{topic}" {rest}', broker)
+        expected = [each for each in zip(whole.columns, whole.types, strict=True) if each[0] != "__partition"]
+        assert [*zip(part.columns, part.types, strict=True)] == expected, rest
+    query = f"SELECT max(zip), count(*) FILTER (zip > '5') FROM \"{topic}\" WHERE __partition = 0 AND"
+    assert rows(f"{query} __offset < 100", broker) == rows(f"{query} NOT (__offset >= 100)", broker) == [("9", 20)]
+
+
+@pytest.mark.filterwarnings("ignore:no type holds")
+@pytest.mark.parametrize("rest", ["WHERE __offset BETWEEN 1000 AND 1009", "WHERE __offset >= 1000 LIMIT 1"])
+def test_a_large_topic_has_the_types_of_the_selection_and_a_sample(broker: Any, topic: str, rest: str) -> None:
+    usual = [json.dumps({"zip": 1, "text": "x" * 10_000})] * 1000
+    with headwater.Producer(broker) as producer:
+        values = ['{"zip": "K1A"}', *usual[1:], '{"selected": 1}', *usual, '{"unseen": 1}', *usual]
+        producer.produce_many(topic, values, partition=0)
+    result = headwater.sql(f'FROM "{topic}" {rest}', broker)
+    types = dict(zip(result.columns, map(str, result.types), strict=True))
+    assert (types["zip"], types["selected"], types.get("unseen")) == ("VARCHAR", "BIGINT", None)
 
 
 @pytest.mark.parametrize(
@@ -288,10 +302,14 @@ def test_keys_have_their_envelope_without_values(
     assert rows(f'SELECT n FROM "{topic}" WHERE {path} = 0', broker, bad_rows="fail", **options) == [(5,)]
 
 
-def test_a_field_that_the_selected_records_lack_is_not_that_of_an_outer_query(broker: Any, topic: str) -> None:
+def test_a_field_that_the_selected_records_lack_is_not_that_of_an_outer_query(
+    broker: Any, topic: str, monkeypatch: Any
+) -> None:
     with headwater.Producer(broker) as producer:
-        producer.produce(topic, '{"n": 1}', key="a")
-        producer.produce(topic, '{"id": 7}', key="b")
+        # The sample lacks the field `id`.
+        others = [json.dumps({"text": "x" * 10_000})] * 1000
+        values = [*others, '{"n": 1}', '{"id": 7}', *others]
+        producer.produce_many(topic, values, ["a" if value == '{"n": 1}' else "b" for value in values], partition=0)
     selected = f"\"{topic}\" WHERE __key = 'a'"
     for rest in [
         f"WHERE id IN (SELECT id FROM {selected})",
@@ -303,7 +321,8 @@ def test_a_field_that_the_selected_records_lack_is_not_that_of_an_outer_query(br
         assert rows(f"SELECT count(*) FROM (VALUES (7)) users(id) {rest}", broker) == [(0,)]
     # Other names do not widen the read.
     query = f"SELECT *, list_transform([n], lambda x: x) AS y, current_date FROM {selected}"
-    assert "id" not in headwater.sql(f"FROM ({query}) w WHERE y = [1] AND w IS NOT NULL", broker).columns
+    monkeypatch.delattr(reader.Reader, "_infer_all")
+    assert len(rows(f"FROM ({query}) w WHERE y = [1] AND w IS NOT NULL", broker)) == 1
 
 
 def test_selected_keys_keep_the_type_with_which_they_were_selected(broker: Any, topic: str) -> None:
@@ -338,7 +357,9 @@ def two_sizes(distant: Any) -> list[str]:
         for topic, count in zip(topics, (2000, 20_000), strict=True):
             headwater.Admin(distant[0]).create_topic(topic, partitions=2, topic_config={"retention.ms": -1})
             for n in range(count):
-                value = '{"n": %d, %s"text": "%s"}' % (n % 10, '"rare": 1, ' * (n == count // 2), "x" * 10_000)  # noqa: UP031
+                usual = {"n": n % 10, "s": "http", "sent": BEGIN_MS, "text": "x" * 10_000}
+                odd = {"rare": 1, "s": {"port": 80}, "user": "Ann"}
+                value = json.dumps(usual | odd if n == count // 2 else usual)
                 producer.produce(topic, value, partition=n % 2, timestamp=BEGIN_MS + n * 60_000)
                 if n % 500 == 499:
                     producer.flush()
@@ -378,18 +399,14 @@ def test_a_small_question_fetches_no_more_from_a_larger_topic(
 @pytest.mark.parametrize(
     ("query", "message"),
     [
-        ("SELECT txt FROM T LIMIT 2", r'(?s)Candidate bindings: "text".*`SUMMARIZE "\w+"` lists them'),
-        ("SELECT n FROM T WHERE n = 'none' LIMIT 2", "(?s)Conversion Error.*`value_schema` can name one"),
-        ("SELECT txt FROM T ORDER BY __timestamp DESC LIMIT 2", "`value_schema` can name one"),
-        ("SELECT max(txt) FROM T WHERE __offset < 5", "`value_schema` can name one"),
-        ("SELECT user FROM T LIMIT 2", "cannot tell whether `user` is a field"),
+        ("SELECT hour(sent) FROM T LIMIT 2", "sent timestamp"),
         ("SELECT lowr(text) FROM T LIMIT 2", "lowr does not exist"),
         ("SELECT n, count(*) FROM T", "must appear in the GROUP BY"),
         ("SELECT __partition, count(*) FROM T", "must appear in the GROUP BY"),
         ("SELECT max(n) FROM T JOIN missing USING (n)", "missing does not exist"),
         ("SELECT lowr(text) FROM current_state('NAME')", "lowr does not exist"),
     ],
-    ids=range(10),
+    ids=range(6),
 )
 def test_a_mistake_does_not_read_the_topic(
     distant: Any, two_sizes: list[str], monkeypatch: Any, query: str, message: str
@@ -403,6 +420,41 @@ def test_a_mistake_does_not_read_the_topic(
     assert relay.received_bytes < 40_000_000
 
 
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore:no type holds")
+@pytest.mark.parametrize(
+    ("query", "expected"),
+    [
+        ("SELECT rare FROM T LIMIT 2", [None, None]),
+        ("SELECT rare FROM T WHERE rare IS NOT NULL LIMIT 2", [1]),
+        ("SELECT rare FROM T ORDER BY __timestamp DESC LIMIT 1", [None]),
+        ("SELECT max(rare) FROM T WHERE __offset < 5", [None]),
+        ("SELECT column_type FROM (DESCRIBE SELECT rare FROM T)", ["BIGINT"]),
+        ("CREATE VIEW v AS SELECT rare FROM T; SELECT max(rare) FROM v", [1]),
+        ("SELECT user FROM T LIMIT 1", [None]),
+        ("SELECT count(*) FROM T WHERE (s->>'$') = 'http' AND __offset BETWEEN 1 AND 2", [4]),
+        ("SELECT s.port::int FROM T LIMIT 1", [None]),
+    ],
+    ids=range(9),
+)
+def test_a_query_does_not_fail_for_lack_of_other_records(
+    distant: Any, two_sizes: list[str], capsys: Any, monkeypatch: Any, *, query: str, expected: list[Any]
+) -> None:
+    monkeypatch.setattr(reader, "SEARCHED_MIN", 10)
+    found = rows(query.replace("FROM T", f'FROM "{two_sizes[0]}"'), distant[0])
+    assert [value for (value,) in found] == expected
+    assert capsys.readouterr().err.count("reading all records of") == 1
+
+
+def test_a_misspelled_field_is_reported_before_and_after_the_read(
+    distant: Any, two_sizes: list[str], capsys: Any, recwarn: Any
+) -> None:
+    with pytest.raises(QueryError, match='Candidate bindings: "text"'):
+        rows(f'SELECT txt FROM "{two_sizes[0]}" LIMIT 2', distant[0])
+    assert 'a sample gives: Binder Error: Referenced column "txt"' in capsys.readouterr().err
+
+
+@pytest.mark.filterwarnings("ignore:no type holds")
 def test_a_look_says_how_to_get_all_fields(distant: Any, two_sizes: list[str], capsys: Any) -> None:
     broker, table = distant[0], f'"{two_sizes[0]}"'
     for query in (f"FROM {table} LIMIT 3", f"FROM (FROM {table}) LIMIT 3"):
@@ -414,6 +466,7 @@ def test_a_look_says_how_to_get_all_fields(distant: Any, two_sizes: list[str], c
     assert rows(f"SELECT n FROM {table} WHERE __offset % 1000 = 999 LIMIT 2", broker) == [(8,), (9,)]
 
 
+@pytest.mark.filterwarnings("ignore:no type holds")
 def test_a_computation_finds_a_field_that_the_sample_lacks(
     distant: Any, two_sizes: list[str], capsys: Any, monkeypatch: Any
 ) -> None:

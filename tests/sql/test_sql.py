@@ -8,7 +8,6 @@ import math
 import operator
 import os
 import random
-import re
 import signal
 import subprocess
 import sys
@@ -29,6 +28,7 @@ import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from headwater import Topic
 from headwater._duckdb import cli, session
+from headwater._duckdb.executor import Executor
 from headwater._duckdb.session import Session
 from headwater._sources.options import ReadOptions
 from headwater._sources.source import TopicSource
@@ -186,29 +186,39 @@ def test_a_query_that_computes_has_the_types_of_all_records(broker: Any, topic: 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("query", "params", "inferred"),
+    ("query", "params"),
     [
-        ("SELECT count(*) AS n, max(__offset) FROM ordered GROUP BY __partition ORDER BY n, 2", None, None),
-        ("SELECT count(*) FROM ordered o WHERE o.__offset < 5", None, None),
-        ("SELECT count(*) AS n FROM ordered GROUP BY n", None, "3000 records"),
-        ("SELECT count(*) FROM (FROM ordered WHERE n < 7) JOIN ordered USING (a)", None, "3000 records"),
-        ("SELECT sum(n) FROM ordered WHERE __offset >= 0", None, "3000 records"),
-        ("SELECT n FROM ordered ORDER BY a, n LIMIT 3", None, "3000 records"),
-        ("SELECT a, sum(n) FROM ordered WHERE a > ? AND __offset < ? GROUP BY a ORDER BY a", [1, 50], "150 records"),
-        ("SELECT sum(n) FROM ordered WHERE __partition = $p AND a = $a", {"p": 1, "a": 2}, "1000 records"),
-        ("SELECT n FROM ordered WHERE __offset < 0 AND __offset > 0", None, "3000 records"),
-        ("SELECT n FROM ordered WHERE a = 3 LIMIT 5", None, "3000 records"),
-        ("SELECT n FROM ordered WHERE __partition = 2 LIMIT 5 OFFSET 500", None, "1000 records"),
+        ("SELECT count(*) AS n, max(__offset) FROM ordered GROUP BY __partition ORDER BY n, 2", None),
+        ("SELECT count(*) FROM ordered o WHERE o.__offset < 5", None),
+        ("SELECT count(*) AS n FROM ordered GROUP BY n", None),
+        ("SELECT count(*) FROM (FROM ordered WHERE n < 7) JOIN ordered USING (a)", None),
+        ("SELECT n FROM ordered ORDER BY a, n LIMIT 3", None),
+        ("SELECT a, sum(n) FROM ordered WHERE a > ? AND __offset < ? GROUP BY a ORDER BY a", [1, 50]),
+        ("SELECT sum(n) FROM ordered WHERE __partition = $p AND a = $a", {"p": 1, "a": 2}),
+        ("SELECT n FROM ordered WHERE __offset < 0 AND __offset > 0", None),
+        ("SELECT n FROM ordered WHERE a = 3 LIMIT 5", None),
+        ("SELECT n FROM ordered WHERE __partition = 2 LIMIT 5 OFFSET 500", None),
     ],
 )
-def test_a_query_runs_once_and_infers_only_what_it_needs(
-    broker: Any, ordered: str, capsys: Any, *, query: str, params: Any, inferred: str | None
-) -> None:
-    found, notes = rows(query, broker, params=params), capsys.readouterr().err
-    assert "inferring" not in notes
-    assert re.findall("value schema of ordered, from (.*?):", notes) == [inferred] * bool(inferred)
-    table = Topic(ordered, broker).to_arrow()
-    assert sorted(found) == sorted(rows(query, broker, params=params, tables={ordered: table}))
+def test_a_query_runs_once(broker: Any, ordered: str, monkeypatch: Any, query: str, params: Any) -> None:
+    table = Topic(ordered, broker).to_arrow(columns=["__fields", "__partition", "__offset"])
+    expected = rows(query, broker, params=params, tables={ordered: table})
+    attempts, execute = [], Executor._execute
+    monkeypatch.setattr(Executor, "_execute", lambda *each: attempts.append(1) or execute(*each))
+    assert sorted(rows(query, broker, params=params)) == sorted(expected)
+    assert len(attempts) == 1
+
+
+def test_a_query_without_fields_infers_none(broker: Any, topic: str) -> None:
+    # Inference would warn of the mixed values.
+    send(broker, topic, [{"n": 1}, {"n": {"a": 1}}])
+    assert rows(f'SELECT count(*) AS n, count(__key), max(__offset) FROM "{topic}" ORDER BY n', broker) == [(2, 2, 1)]
+
+
+@pytest.mark.usefixtures("recwarn")
+def test_json_stays_json_among_the_selected_records(broker: Any, topic: str) -> None:
+    send(broker, topic, [{"s": {"port": 80}}, {"s": "http"}])
+    assert rows(f"SELECT count(*) FROM \"{topic}\" WHERE (s->>'$') = 'http' AND __offset >= 1", broker) == [(1,)]
 
 
 def test_a_sample_decides_the_types(broker: Any, topic: str) -> None:
@@ -230,7 +240,7 @@ def test_a_field_that_the_selected_records_lack_is_null(broker: Any, topic: str,
     send(broker, topic, [{"n": 1, "s": {"a": 1}, "late": None}, {"rare": 1, "s": {"b": 1}, "late": 1}])
     for column in ("rare", "s.b", "late + 1"):
         assert rows(f'SELECT n, {column} FROM "{topic}" WHERE __offset = 0', broker) == [(1, None)]
-        assert "so others add their fields" in capsys.readouterr().err
+        assert "reading all records" not in capsys.readouterr().err
 
 
 def test_a_hint_says_how_to_write_a_field_with_a_dot(broker: Any, topic: str) -> None:

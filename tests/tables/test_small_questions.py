@@ -27,6 +27,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:no type holds all values", "igno
 PARTITIONS = 4
 BEGIN_MS = 1_700_000_000_000
 SMALL, LARGE, VALUE_BYTES = 2_000, 20_000, 2_000
+CHOSEN: dict[str, Any] = {"value_schema": "n long", "columns": ["n"]}
 KEPT_FOREVER = {"retention.ms": "-1"}
 
 
@@ -63,7 +64,8 @@ def numbers(source: Source) -> list[int]:
 
 
 def newest_rows(topic: str, address: str, count: int) -> None:
-    assert numbers(opened(topic, address).restrict(Where(newest=10))) == [*range(count - 10, count)]
+    # With a schema, the sample for the types does not count.
+    assert numbers(opened(topic, address, **CHOSEN).restrict(Where(newest=10))) == [*range(count - 10, count)]
 
 
 def range_with_grace(topic: str, address: str, _: int) -> None:
@@ -73,7 +75,7 @@ def range_with_grace(topic: str, address: str, _: int) -> None:
 
 def condition_with_grace(topic: str, address: str, _: int) -> None:
     where = Where(times=(BEGIN_MS + 100_000, BEGIN_MS + 200_000))
-    assert numbers(opened(topic, address, grace=10).restrict(where)) == [*range(100, 200)]
+    assert numbers(opened(topic, address, **CHOSEN, grace=10).restrict(where)) == [*range(100, 200)]
 
 
 @pytest.mark.long
@@ -122,18 +124,19 @@ def test_the_rows_of_a_look_fit_its_types(distant: Any, topics: dict[int, str]) 
         (Where([1]), False),
         (Where([0]), True),
         (Where(offsets=(None, 100)), False),
-        (Where(times=(BEGIN_MS + 500 * SMALL, None)), True),
-        (Where(times=(BEGIN_MS + 500 * SMALL + 1, None)), False),
+        (Where(times=(BEGIN_MS + 500 * LARGE, None)), True),
+        (Where(times=(BEGIN_MS + 500 * LARGE + 1, None)), False),
         (Where(keys=[b"user-7"]), False),
-        (Where(keys=[b"user-200"]), True),
-        (Where(newest=SMALL // 2), True),
-        (Where(newest=SMALL // 2 - 1), False),
+        (Where(keys=[b"user-0"]), True),
+        (Where(newest=LARGE // 2), True),
+        (Where(newest=LARGE // 2 - 1), False),
     ],
 )
-def test_types_come_from_exactly_the_selected_records(
+def test_types_come_from_the_selected_records_and_a_sample(
     distant: Any, topics: dict[int, str], where: Where, has_odd_record: bool
 ) -> None:
-    whole = opened(topics[SMALL], distant[0])
+    assert "rare" in opened(topics[SMALL], distant[0]).restrict(where).columns
+    whole = opened(topics[LARGE], distant[0])
     rows = pa.table(whole.restrict(where))
     assert ("rare" in rows.schema.names, rows["zip"].type == pa.string()) == (has_odd_record, has_odd_record)
     assert pa.table(whole.narrow(where=where))["zip"].type == pa.string()

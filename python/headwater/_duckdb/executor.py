@@ -3,10 +3,10 @@
 Before a long read, DuckDB checks the statement against a sample. Then the statement runs, and is repeated if
 
     DuckDB misses a topic that has no plan        with all of that topic
-    it fails with the given columns and types     once, with all columns, and with the types of a sample too
+    it fails with the given columns and types     once, with all columns, and with the types of all records
     too few rows meet the conditions of a limit   with more records
 
-So a mistake reads only the records of the correct statement, and a sample.
+So a plan never makes a statement fail.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from typing import Any
 
 import duckdb
 
-from headwater._duckdb import mistakes
+from headwater._duckdb import advice, mistakes
 from headwater._duckdb.bounds import Bounds
-from headwater._duckdb.planner import Need
-from headwater._duckdb.query import RESULT
+from headwater._duckdb.planner import Need, repeated_columns
+from headwater._duckdb.query import RESULT, Query
 from headwater._duckdb.reader import Effort, Part, Reader
 from headwater._duckdb.rows import Rows
 from headwater._duckdb.script import keyword, quoted, split_query, tokens
@@ -52,15 +52,18 @@ class Executor:
         self._open_view, self._watch = open_view, watch
         # The exceptions of reads, of which DuckDB only passes on the text.
         self._failures: list[Any] = []
+        self._names = views.used_names(text)
+        # The columns that topics have only because the statement names them.
+        self._added: set[str] = set()
         self.has_json = False
 
-    def run(self, plan: Mapping[str, Need]) -> Result:
+    def run(self, query: Query | None, plan: Mapping[str, Need]) -> Result:
         """Returns the complete result, if the statement has one."""
         needs = {view: plan[view.name.lower()] for view in self._views.current if view.name.lower() in plan}
         reader = Reader(self._open_view, lambda: Bounds(self._connection, self._params, self._show_keys))
         try:
             self._check(reader, needs)
-            return self._run_attempts(reader, needs)
+            return self._run_attempts(reader, needs, query)
         except duckdb.Error:
             if self._failures:
                 raise self._failures[0] from None
@@ -80,7 +83,7 @@ class Executor:
             return
         for view, need in needs.items():
             source = samples[view] or reader.read(view, need, Effort()).source
-            self._views.register(view.table, Rows(source, None, self._watch, self._failures))
+            self._views.register(view.table, Rows(source, None, self._names, self._watch, self._failures))
         _, query = split_query(self._text)
         try:
             self._connection.execute(f"DESCRIBE {query}", self._params)
@@ -90,27 +93,29 @@ class Executor:
             if mistakes.is_independent_of_records(error):
                 raise mistakes.without_position(error) from None
             if mistakes.may_depend_on_records(error):
-                reason = str(error).splitlines()[0]
-                note(f"reading on, because other records may have more fields or types; a sample gives: {reason}")
+                note(f"reading on, because {mistakes.describe_missing_types(error)}")
 
-    def _run_attempts(self, reader: Reader, needs: dict[View, Need]) -> Result:
+    def _run_attempts(self, reader: Reader, needs: dict[View, Need], query: Query | None) -> Result:
         effort = Effort()
         while True:
             parts = self._read(reader, needs, effort)
+            sources = [part.source for part in parts]
             try:
-                result = self._execute()
+                result = self._execute(query)
             except duckdb.Error as error:
                 if self._failures:
                     raise
                 if view := self._unplanned_view(needs, error):
                     needs = {**needs, view: Need()}
-                elif not effort.is_widened and _widening_may_help(parts, error):
-                    effort = effort._replace(is_widened=True)
+                elif hint := advice.hint_for_types(str(error), sources, self._names):
+                    raise mistakes.with_hint(str(error), hint) from error.with_traceback(None)
+                elif effort.failure is None and _all_types_may_help(parts, error):
+                    effort = effort._replace(failure=mistakes.describe_missing_types(error))
                 else:
-                    _raise_if_types_are_missing(parts, error)
                     raise
                 continue
             if _has_enough_rows(parts, result):
+                advice.note_times_without_zone(self._connection, sources, self._names)
                 return result
             effort = effort._replace(searches=effort.searches + 1)
 
@@ -127,7 +132,8 @@ class Executor:
         return list(parts.values())
 
     def _show(self, table: str, source: Source, columns: list[str] | None) -> str:
-        rows = Rows(source, columns, self._watch, self._failures)
+        rows = Rows(source, columns, self._names, self._watch, self._failures)
+        self._added.update(rows.added)
         self.has_json |= any(map(has_json, rows.schema))
         self._views.register(table, rows)
         return unfiltered(table)
@@ -139,16 +145,22 @@ class Executor:
         """Returns the view whose rows the error reports as missing."""
         return next((view for view in self._views.current if view not in needs and view.table in str(error)), None)
 
-    def _execute(self) -> Result:
+    def _execute(self, query: Query | None) -> Result:
         """Runs the statement, and ends the attempt."""
         if keyword(self._text) == "execute":
             self._prepare_again()
         result = self._connection.sql(self._text, params=self._params)
         has_rows = result is not None and not self._is_status(result)
         if has_rows:
-            result.create(RESULT)
+            self._without_repeats(query, result).create(RESULT)
         self._connection.commit()
         return self._connection.table(RESULT) if has_rows else None
+
+    def _without_repeats(self, query: Query | None, result: duckdb.DuckDBPyRelation) -> duckdb.DuckDBPyRelation:
+        """In `SELECT *, __offset`, the star has the column too, but the user wants it once."""
+        repeated = repeated_columns(query, result.columns, self._added) if query else set()
+        kept = [f"#{at + 1} AS {quoted(name)}" for at, name in enumerate(result.columns) if at not in repeated]
+        return result.project(", ".join(kept)) if repeated else result
 
     def _is_status(self, result: duckdb.DuckDBPyRelation) -> bool:
         """Returns whether this is DuckDB's answer to a statement such as `CREATE` or `SET`."""
@@ -169,15 +181,9 @@ def _has_enough_rows(parts: list[Part], result: Result) -> bool:
     return result is None or rows_min == 0 or len(result) >= rows_min
 
 
-def _widening_may_help(parts: list[Part], error: duckdb.Error) -> bool:
+def _all_types_may_help(parts: list[Part], error: duckdb.Error) -> bool:
     if not mistakes.may_depend_on_records(error):
         return False
     # With all columns, DuckDB can suggest the one that the user has meant.
     lacks_columns = isinstance(error, duckdb.BinderException) and any(part.columns is not None for part in parts)
     return lacks_columns or any(part.lacks_types for part in parts)
-
-
-def _raise_if_types_are_missing(parts: list[Part], error: duckdb.Error) -> None:
-    topics = [part.source.plan.topic for part in parts if part.lacks_types]
-    if topics and mistakes.may_depend_on_records(error):
-        raise mistakes.explained_for_sample(str(error), topics[0]) from error.with_traceback(None)

@@ -7,7 +7,7 @@ from difflib import get_close_matches
 from itertools import pairwise
 
 from headwater._duckdb.query import STATE
-from headwater._duckdb.script import keyword, quoted, tokens, words
+from headwater._duckdb.script import keyword, tokens, words
 from headwater.errors import QueryError
 
 # By a pattern in DuckDB's message.
@@ -15,6 +15,9 @@ _HINTS = {
     r"is not an? table|Can only \w+ (from )?base table|is of type View": "topics and views are read-only",
     r"argument types '[^']*BLOB|\w -> BLOB": (
         'keys and undecoded values are bytes; `decode(…)` gives the text, and `key_format="json"` reads numbers in keys'
+    ),
+    r"has \d+ columns but \d+ values|Column name/value mismatch": (
+        "`*` includes the columns of the record that a statement names; to leave one out, write `* EXCLUDE (__offset)`"
     ),
     r"Malformed JSON": "a field with mixed values is JSON; to compare it with text, write `(name->>'$') = 'text'`",
     r'column "value" not found': 'each field of the values is a column; `value_format="bytes"` decodes nothing',
@@ -31,7 +34,8 @@ _HINTS = {
     ),
 }
 _INDEPENDENT_OF_RECORDS = re.compile(r"^Catalog Error|must appear in the GROUP BY clause")
-_ARGUMENTS = {"value_format": "bytes", "key_format": "json", "value_schema": None}
+_MAY_DEPEND_ON_RECORDS = re.compile(r"^(Binder|Conversion|Out of Range) Error|Malformed JSON")
+_ARGUMENTS = {"value_format": "bytes", "key_format": "json", "value_schema": None, "tables": None}
 
 
 def is_independent_of_records(error: Exception) -> bool:
@@ -41,7 +45,12 @@ def is_independent_of_records(error: Exception) -> bool:
 
 def may_depend_on_records(error: Exception) -> bool:
     """Returns whether a further field or another type may prevent an error."""
-    return str(error).startswith(("Binder Error", "Conversion Error")) and not is_independent_of_records(error)
+    return _MAY_DEPEND_ON_RECORDS.search(str(error)) is not None and not is_independent_of_records(error)
+
+
+def describe_missing_types(error: Exception) -> str:
+    """Returns why an error does not end a statement yet."""
+    return f"other records may have more fields or types; a sample gives: {str(error).splitlines()[0]}"
 
 
 def without_position(error: Exception) -> Exception:
@@ -54,18 +63,13 @@ def explained(message: str, text: str, topics: list[str]) -> QueryError:
     message = message.replace(STATE, "")
     # DuckDB does not know all topics, so it suggests its system tables.
     message = re.sub(r'\nDid you mean "(pg_|pragma_|duckdb_|sqlite_|information_schema).*', "", message)
-    hint = _syntax_hint(message, text, topics) or _hint(message, text, topics)
+    return with_hint(message, _syntax_hint(message, text, topics) or _hint(message, text, topics))
+
+
+def with_hint(message: str, hint: str | None) -> QueryError:
+    # A list of all variants of a function would push the hint out of sight.
+    message = re.sub(r"\n\s*Candidate functions:(\n\t.*)*", "", message) if hint else message
     return QueryError(message.strip(), hint=hint, arguments=_ARGUMENTS)
-
-
-def explained_for_sample(message: str, topic: str) -> QueryError:
-    """Returns the error for a statement that has only seen the fields and types of some records."""
-    error = explained(message, "", [])
-    hint = (
-        f"other records of `{topic}` may have more fields or wider types: `SUMMARIZE {quoted(topic)}` lists them, and "
-        '`value_schema` can name one, as in "city string, ..."'
-    )
-    return QueryError(error.message, hint=f"{error.hint}; {hint}" if error.hint else hint, arguments=_ARGUMENTS)
 
 
 def _syntax_hint(message: str, text: str, topics: list[str]) -> str | None:

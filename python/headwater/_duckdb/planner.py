@@ -6,7 +6,7 @@ those of the outer query that it cannot pass on. So a subquery that only wraps a
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from headwater._duckdb.query import (
@@ -60,6 +60,20 @@ def plan(query: Query) -> dict[str, Need]:
     for name, need in _uses(query, Need(is_result=True), is_nested=False):
         needs[name] = _union(needs[name], need) if name in needs else need
     return needs
+
+
+def repeated_columns(query: Query, result: Sequence[str], added: Collection[str]) -> set[int]:
+    """Returns the positions in a result at which a star repeats an `added` column that is also selected by name."""
+    stars = [at for at, output in enumerate(query.outputs) if isinstance(output, Star)]
+    repeated: set[int] = set()
+    for name in added if stars else ():
+        outputs = [at for at, output in enumerate(query.outputs) if isinstance(output, Output) and output.name == name]
+        positions = [at for at, column in enumerate(result) if column.lower() == name]
+        if len(outputs) == 1 and outputs[0] < stars[0]:
+            repeated.update(positions[1:])
+        elif len(outputs) == 1 and outputs[0] > stars[-1]:
+            repeated.update(positions[:-1])
+    return repeated
 
 
 def _union(one: Need, other: Need) -> Need:

@@ -1,7 +1,7 @@
 """Turns a need into the part of a topic that DuckDB gets.
 
-One rule says where its types come from. It has the exact types of the records that are selected by partition, offset,
-time or key. If only its first rows are needed, or none, a sample gives the types.
+One rule says where its types come from: the records that are selected, or shown by a preview, and a bounded sample of
+the topic. For a small topic, that is all of it. Only a statement that fails with these types gets those of all records.
 """
 
 from __future__ import annotations
@@ -23,7 +23,6 @@ from headwater._notebook import note
 from headwater._sources.names import DECODED, renamings
 from headwater._sources.pushdown import ALL, Where
 from headwater._sources.source import Source
-from headwater.errors import QueryError
 
 # The rows of a `LIMIT` with conditions are first sought in few records, then in more, and finally in all.
 SEARCHED_MIN, SEARCHED_MAX, SEARCHED_FACTOR = 1000, 1_000_000, 30
@@ -37,8 +36,8 @@ class Effort(NamedTuple):
 
     # How often the result has had too few rows.
     searches: int = 0
-    # Whether tables have all their columns, and selected records also have the types of a sample.
-    is_widened: bool = False
+    # Describes the error of an earlier attempt. After one, tables have all their columns and the types of all records.
+    failure: str | None = None
 
 
 @dataclass(frozen=True)
@@ -66,7 +65,6 @@ class Reader:
         # Attempts share these results, so that they neither fetch nor report the same twice.
         self._restrict = cache(_restrict)
         self._look = cache(_look)
-        self._widen = cache(_widen)
         self._note = cache(note)
 
     def sample(self, view: View, need: Need) -> Source | None:
@@ -85,22 +83,20 @@ class Reader:
     def read(self, view: View, need: Need, effort: Effort) -> Part:
         whole = self._open(view, need)
         need = replace(need, limit=_usable_limit(whole, need))
-        if effort.is_widened and _uses_fields(need):
-            need = replace(need, uses_all=True)
+        if effort.failure:
+            need = replace(need, uses_all=_uses_fields(need))
+            self._infer_all(whole, f"because {effort.failure}")
 
         bounds = self._new_bounds()
         is_unlimited = need.purpose is Purpose.READ and need.limit is None
         where = bounds.where(whole, need.filters, searches_keys=is_unlimited and _uses_fields(need))
-        selects_records = where != ALL or (need.limit is not None and need.limit.largest is not None)
-        if effort.is_widened and selects_records:
-            whole = self._widen(whole)
-
         part = self._select(whole, where, need, effort)
         if any(tested != key_type(part.source) for tested in bounds.key_types):
             # The selected keys alone have another type, with which the conditions would mean something else.
             part = self._select(whole, where._replace(keys=None), need, effort)
         if part.source is not whole and (name := _ambiguous_name(part.source, need)):
-            part = self._resolve(name, whole, need)
+            self._infer_all(whole, f"to find out whether `{name}` is a field")
+            part = self._select(whole, ALL, replace(need, limit=None), Effort())
 
         fields = TableColumns(part.source)
         if renamed := renamings(fields, fields.distinct()):
@@ -144,16 +140,14 @@ class Reader:
         may_lack_rows = need.has_conditions and searched is not source
         return searched, counts[0] if may_lack_rows else 0
 
-    def _resolve(self, name: str, whole: Source, need: Need) -> Part:
-        """Returns all records, because only they show whether a name is a field. A limit must not cause a long read."""
-        topic = whole.plan.topic
-        if need.limit and whole.sample() is not None:
-            raise QueryError(
-                f"cannot tell whether `{name}` is a field without reading all records of `{topic}`",
-                hint=f"write a column with its table, as in `t.{name}`, and a function with parentheses",
-            )
-        self._note(f"reading all records of {topic}, to find out whether `{name}` is a field")
-        return self._select(whole, ALL, replace(need, limit=None), Effort())
+    def _infer_all(self, whole: Source, reason: str) -> None:
+        """Gives a source the types of all its records, which its parts then keep."""
+        if whole.sample() is not None:
+            self._note(f"reading all records of {whole.plan.topic}, {reason}")
+        _ = whole.columns
+        # The earlier parts have their own types.
+        self._restrict.cache_clear()
+        self._look.cache_clear()
 
 
 def _restrict(source: Source, where: Where) -> Source:
@@ -162,13 +156,6 @@ def _restrict(source: Source, where: Where) -> Source:
 
 def _look(source: Source, rows: int) -> Source:
     return source.look(rows, hint=f"`SUMMARIZE {quoted(source.plan.topic)}` reads all records and lists all fields")
-
-
-def _widen(source: Source) -> Source:
-    if source.plan.has_columns:
-        return source
-    note(f"the statement fails with the selected records of {source.plan.topic}, so others add their fields")
-    return source.with_sample()
 
 
 def _uses_fields(need: Need) -> bool:

@@ -17,18 +17,31 @@ class Rows:
     """At least these `columns` of a source, in lower case; None for all. DuckDB opens a stream for each use.
 
     Args:
+        names: those in the statement. The source gets its optional columns among them.
         watch: lets Ctrl-C end a read of the calling thread.
         failures: gets the exception of a read, of which DuckDB only passes on the text.
+
+    Attributes:
+        added: the optional columns that it has got.
     """
 
     def __init__(
-        self, source: Source, columns: Collection[str] | None, watch: Callable[[], None], failures: list[Any]
+        self,
+        source: Source,
+        columns: Collection[str] | None,
+        names: Collection[str],
+        watch: Callable[[], None],
+        failures: list[Any],
     ) -> None:
         self._watch, self._failures = watch, failures
         # SQL ignores case, so fields that differ only in case get other names.
         distinct = dict(zip(source.columns, pa.schema(TableColumns(source).distinct()), strict=True))
-        if columns is not None:
-            source = source.narrow([name for name, field in distinct.items() if field.name.lower() in columns])
+        wanted = names if columns is None else columns
+        optional = source.optional_columns if source.selection is None else ()
+        self.added = [name for name in optional if name in wanted and name not in distinct]
+        if columns is not None or self.added:
+            kept = [name for name, field in distinct.items() if columns is None or field.name.lower() in columns]
+            source = source.narrow([*kept, *self.added])
         self._source = source
         self._renamed = [distinct.get(field.name, field) for field in pa.schema(source)]
         # DuckDB cannot count the rows of a table without columns.

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from itertools import accumulate, pairwise
 
 from headwater._extras import require
+
+# The beginning of a token: a name in double quotes, a string, or a word.
+_NAME = re.compile(r""""((?:[^"]|"")*)"|'((?:[^']|'')*)'|(\w+)""")
 
 
 def tokens(text: str) -> list[str]:
@@ -23,6 +27,27 @@ def keyword(token: str) -> str:
 def words(text: str) -> list[str]:
     """Returns all parts of a text that could be the name of a topic, also those in quotes."""
     return "".join(letter if letter.isalnum() or letter in "._-" else " " for letter in text).split()
+
+
+def names(text: str) -> set[str]:
+    """Returns the names that a statement may use, in lower case. A string can have names too, as in `query('…')`."""
+    found = set()
+    for before, token in pairwise(["", *tokens(text.lower())]):
+        # A name after `AS` is defined, and not used.
+        if keyword(before) != "as" and (name := _NAME.match(token)):
+            in_quotes, string, word = name.groups("")
+            found |= {in_quotes.replace('""', '"'), word, *re.findall(r"\w+", string)}
+    return found - {""}
+
+
+def defined_name(statement: str) -> str | None:
+    """Returns the name of the view, macro or prepared statement that a statement creates, in lower case."""
+    parts = tokens(statement.lower())
+    keywords = [*map(keyword, parts)]
+    end = next((at for at, word in enumerate(keywords) if word in ("as", "(")), 0)
+    if {"view", "macro", "function", "prepare"}.isdisjoint(keywords[:end]):
+        return None
+    return min(names(parts[end - 1]), default=None)
 
 
 def quoted(name: str) -> str:

@@ -55,10 +55,11 @@ def sql(
     >>> headwater.sql("SELECT count(*), max(id) FROM orders", broker).fetchall()
     [(3, 3)]
 
-    A topic has the columns of `headwater.scan`, whose options apply to all topics of the query.
+    A topic has the columns of `headwater.scan`, whose options apply to all topics of the query. It also has each column
+    of the record that the statement names, such as `__offset` or `__timestamp`.
     `current_state('TOPIC')` has the last row of each key. A statement sees one fixed range of each topic, and reads
-    only the columns, partitions, offsets, times and keys that it needs. The types are those of the selected records, or
-    of a sample for `DESCRIBE` and a plain `LIMIT`. Times without a zone are UTC.
+    only the columns, partitions, offsets, times and keys that it needs. A topic of up to 16 MB has the same types in
+    every statement, and a larger one those of the selected records and a sample. Times without a zone are UTC.
 
     Args:
         query: statements in DuckDB's SQL, separated by `;`. Write names with dots or dashes in double quotes.
@@ -182,7 +183,7 @@ class Session:
         query = self._views.parser(text).parse(text)
         self._views.create(text, params, topics, self._scans)
         executor = Executor(self._views, text, params, open_view, stop.watch)
-        result = executor.run(plan(query) if query else {})
+        result = executor.run(query, plan(query) if query else {})
         self.has_read_json |= executor.has_json
         return result
 

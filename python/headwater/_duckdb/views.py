@@ -15,7 +15,7 @@ import duckdb
 import pyarrow as pa
 
 from headwater._duckdb.query import STATE
-from headwater._duckdb.script import keyword, quoted, words
+from headwater._duckdb.script import defined_name, keyword, names, quoted, words
 from headwater._duckdb.syntax import Parser
 
 if duckdb.__version__.startswith("1."):
@@ -49,6 +49,8 @@ class Views:
         self._registered: list[str] = []
         # Earlier statements that may have defined a table, a view or a macro.
         self._definitions = ""
+        # The names that each view, macro and prepared statement uses.
+        self._names_in: dict[str, set[str]] = {}
         connection.execute(
             f"""CREATE TEMP MACRO current_state(topic) AS TABLE FROM query_table('"{STATE}' || topic || '"')"""
         )
@@ -80,6 +82,17 @@ class Views:
         self._unregister()
         if keyword(text) not in ("select", "from", "describe", "show", "summarize"):
             self._definitions += f"{text}\n"
+            if defined := defined_name(text):
+                self._names_in[defined] = names(text)
+
+    def used_names(self, text: str) -> set[str]:
+        """Returns the names in a statement, and in the views and macros that it uses."""
+        found: set[str] = set()
+        new = names(text)
+        while new:
+            found |= new
+            new = {inner for name in new for inner in self._names_in.get(name, ())} - found
+        return found
 
     def register(self, table: str, rows: Any) -> None:
         self._registered.append(table)
@@ -111,7 +124,7 @@ class Views:
                 spellings.setdefault(topic.lower(), []).append(topic)
         # DuckDB ignores case. Among topics that differ only in case, the exact spelling chooses.
         exact = set(words(" ".join([text, *(sql or "" for (sql,) in self._look_up("SELECT sql FROM duckdb_views"))])))
-        return [View(tuple([name for name in names if name in exact] or names)) for names in spellings.values()]
+        return [View(tuple([name for name in each if name in exact] or each)) for each in spellings.values()]
 
     def _look_up(self, query: str) -> list[Any]:
         """Queries DuckDB's catalog for what earlier statements have created. That is slow even if it is empty."""

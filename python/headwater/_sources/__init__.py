@@ -7,7 +7,7 @@ A source does each of these steps once, when it is first needed:
 3. *Infer:* read the values, to find their fields and types, unless a schema is given.
 
 It can then be narrowed to some columns and records, and read any number of times. Before the third step, `restrict`
-limits inference to the records that a query selects, and `look` to a sample.
+limits inference to the records that a query selects and a sample, and `look` to its first rows and a sample.
 
 - `source.py`: the interface of everything that a `Scan` can read, and its implementation for a topic.
 - `order.py`: the order of changes in several partitions, for all readers that keep a table.

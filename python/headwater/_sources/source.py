@@ -73,7 +73,8 @@ class Source(ABC):
     def restrict(self, where: Where) -> Source:
         """Returns at least these rows, for a read that computes something. Call it before asking for the columns.
 
-        A topic infers its types from exactly these records. The result may be this source if no row is left out.
+        A topic infers its types from these records and a bounded sample of the others, which for a small topic is all
+        of them. The result may be this source if no row is left out.
         """
         return self
 
@@ -88,10 +89,6 @@ class Source(ABC):
     def sample(self) -> Source | None:
         """Returns the columns of a bounded sample, and reports nothing; None if those of all rows cost no more."""
         return None
-
-    def with_sample(self) -> Source:
-        """Returns the same rows. What `restrict` selects of them also has the fields and types of a sample."""
-        return self
 
     def largest_offsets(self, rows: int) -> Source:
         """Like `restrict`, for at least this many rows with the largest offsets in any partition."""
@@ -231,15 +228,6 @@ class TopicSource(Source):
             # A plan gives each warning once, so the sample needs a plan of its own.
             sample = plan.with_options(**plan.options).look(0)
         return None if sample is None else TopicSource(sample)
-
-    def with_sample(self) -> TopicSource:
-        plan, sample = self._pinned(), self.sample()
-        if sample is None:
-            # The parts of a plan keep the types that it has already.
-            _ = plan.columns
-        else:
-            plan = plan.after(sample.plan.inference, nanoseconds=True)
-        return TopicSource(plan)._after(self)
 
     def largest_offsets(self, rows: int) -> TopicSource:
         ranges = [(first, end) for first, end in self._pinned().ranges.values() if first < end]
