@@ -15,6 +15,7 @@ from headwater._duckdb import executor, reader, session, syntax
 from headwater._duckdb.planner import Need, plan
 from headwater._duckdb.query import Purpose
 from headwater._duckdb.session import Session
+from headwater._notebook import shown_notes
 from headwater._sources.options import ReadOptions
 from headwater.errors import QueryError
 
@@ -134,7 +135,7 @@ def random_condition(draw: random.Random, table: str = "", depth: int = 2) -> st
         number = draw.randint(-1, {"__offset": 90, "__partition": 3}.get(column, 8))
         return draw.choice([f"{number}"] * 4 + [f"{number}.5", f"'{number}.5'", f"{number}e0", f"{number} + 1", "NULL"])
 
-    name = draw.choice(["__partition", "__offset", "__timestamp", "__key", "decode(__key)", "n", "key"])
+    name = draw.choice(["__partition", "__offset", "__timestamp", "__key", "lower(__key)", "n", "key"])
     column = name.replace("__key", f"{table}__key") if "__key" in name else table + name
     one, other, sign = constant(name), constant(name), draw.choice(["=", "=", "<", "<=", ">", ">=", "<>"])
     return draw.choice(
@@ -189,7 +190,7 @@ def random_query(draw: random.Random) -> str:
             *[f"SELECT {columns} FROM {one} {where} {NEWEST}, x {limit}"] * 2,
             f"SELECT x, unnest(list[2:]) FROM {one} {where} {NEWEST}, x {limit}",
             f"SELECT {columns} FROM events {where} {limit}",
-            f"SELECT x + 1, lower(decode(__key)) FROM events {where} {limit}",
+            f"SELECT x + 1, lower(__key) FROM events {where} {limit}",
             f"SELECT __timestamp, x FROM {one} {where} ORDER BY 1 DESC, 2 {limit}",
             f"SELECT {columns} FROM {one} {where} ORDER BY __offset DESC, x {limit}",
             f"SELECT count(*) FROM (SELECT x FROM events {where} UNION ALL SELECT n FROM {other} {limit})",
@@ -238,7 +239,7 @@ def test_a_small_topic_has_the_same_types_in_every_query(broker: Any, topic: str
         for n in range(200):
             value = {"price": 0.5, "zip": "K1A", "rare": 1} if n == 150 else {"zip": n % 20, "price": 1}
             producer.produce(topic, json.dumps(value), key="b" if n == 150 else "a", partition=n // 150)
-    whole = headwater.sql(f'SELECT *, __offset FROM "{topic}"', broker)
+    whole = headwater.sql(f'FROM "{topic}"', broker, include_metadata=True)
     for rest in [
         "WHERE __offset < 100 AND __offset > 0",
         "WHERE __partition = 0",
@@ -248,9 +249,8 @@ def test_a_small_topic_has_the_same_types_in_every_query(broker: Any, topic: str
         "WHERE __partition = 0 LIMIT 1",
         "ORDER BY __offset DESC LIMIT 1",
     ]:
-        part = headwater.sql(f'SELECT * EXCLUDE (__partition), __offset FROM "{topic}" {rest}', broker)
-        expected = [each for each in zip(whole.columns, whole.types, strict=True) if each[0] != "__partition"]
-        assert [*zip(part.columns, part.types, strict=True)] == expected, rest
+        part = headwater.sql(f'FROM "{topic}" {rest}', broker, include_metadata=True)
+        assert (part.columns, part.types) == (whole.columns, whole.types), rest
     query = f"SELECT max(zip), count(*) FILTER (zip > '5') FROM \"{topic}\" WHERE __partition = 0 AND"
     assert rows(f"{query} __offset < 100", broker) == rows(f"{query} NOT (__offset >= 100)", broker) == [("9", 20)]
 
@@ -271,7 +271,9 @@ def test_a_large_topic_has_the_types_of_the_selection_and_a_sample(broker: Any, 
     ("condition", "options"),
     [
         ("__key IN ('7', '8')", {}),
-        ("decode(__key) = ?", {"params": ["7"]}),
+        ("__key = ?", {"params": ["7"]}),
+        ("decode(__key) = ?", {"params": ["7"], "key_format": "bytes"}),
+        ("__key = ?", {"params": [b"7"], "key_format": "bytes"}),
         ("__key = '7'", {"key_format": "string"}),
         ("__key % 7 = 0", {"key_format": "json"}),
         ("__key::text LIKE '7%'", {}),
@@ -458,6 +460,7 @@ def test_a_misspelled_field_is_reported_before_and_after_the_read(
 def test_a_look_says_how_to_get_all_fields(distant: Any, two_sizes: list[str], capsys: Any) -> None:
     broker, table = distant[0], f'"{two_sizes[0]}"'
     for query in (f"FROM {table} LIMIT 3", f"FROM (FROM {table}) LIMIT 3"):
+        shown_notes.clear()
         assert "rare" not in headwater.sql(query, broker).columns
         assert f"`SUMMARIZE {table}`" in capsys.readouterr().err
     assert "rare" in [name for name, *_ in rows(f"SUMMARIZE {table}", broker)]

@@ -109,7 +109,7 @@ def test_only_what_a_condition_needs_is_read(
     found = rows(f"SELECT n FROM ordered WHERE {condition} AND a < 6", broker, **options)
     assert [read[name] for name in ("offsets", "n", "a", "b", "__key")] == [offsets, decoded, decoded, 0, 0]
     read.clear()
-    frame = Topic(ordered, broker).lazy(**options).filter(predicate, pl.col("a") < 6)
+    frame = Topic(ordered, broker).lazy(**options, include_metadata=True).filter(predicate, pl.col("a") < 6)
     assert frame.select("n").collect().rows() == found
     assert [read[name] for name in ("offsets", "n", "a", "b", "__key")] == [offsets, decoded, decoded, 0, 0]
 
@@ -156,7 +156,8 @@ def test_a_selection_has_the_fields_of_its_records(broker: Any, topic: str, odd:
     send(broker, topic, [*usual, odd, *usual])
     query = f"SELECT {select} FROM TOPIC {rest}".replace("TOPIC", f'"{topic}"')
     found = rows(query, broker)
-    assert found == rows(query, broker, tables={topic: Topic(topic, broker).to_arrow(value_format="json")})
+    columns = ["__fields", "__key", "__offset"]
+    assert found == rows(query, broker, tables={topic: Topic(topic, broker).to_arrow(columns=columns)})
 
 
 @pytest.mark.long
@@ -180,7 +181,7 @@ def test_a_selection_has_the_fields_of_its_records(broker: Any, topic: str, odd:
 def test_a_query_that_computes_has_the_types_of_all_records(broker: Any, topic: str, query: str) -> None:
     send(broker, topic, [{"id": n, "price": 19.5 if n == 100 else 20} for n in range(200)])
     query = query.replace("TOPIC", f'"{topic}"')
-    expected = rows(query, broker, tables={topic: Topic(topic, broker).to_arrow(value_format="json")})
+    expected = rows(query, broker, tables={topic: Topic(topic, broker).to_arrow(include_metadata=True)})
     assert rows(query, broker) == expected != []
 
 
@@ -305,17 +306,17 @@ def test_a_field_can_have_a_name_that_pyarrow_uses(broker: Any, topic: str) -> N
     assert rows(f'SELECT __filename FROM "{topic}" WHERE n = 1', broker) == [("a",)]
 
 
-def test_a_narrow_terminal_shows_the_fields(broker: Any, topic: str, capsys: Any, monkeypatch: Any) -> None:
-    send(broker, topic, [{"carrier": "UA", "origin": "JFK", "delay": 1}])
+def test_a_narrow_terminal_shows_keys_and_values(broker: Any, topic: str, capsys: Any, monkeypatch: Any) -> None:
+    send(broker, topic, ["text"])
     monkeypatch.setenv("COLUMNS", "80")
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     cli.main(cluster=broker, config={}, lake=[], topic_option=[], query=f'FROM "{topic}"')
-    assert {"carrier", "origin", "delay", "__offset"} <= set(capsys.readouterr().out.split())
+    assert {"key", "value", "partition", "offset"} <= set(capsys.readouterr().out.split())
 
 
 def test_one_query_sees_one_range(target: Any, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
     send(target, topic, [{"n": 1}, {"n": 2}])
-    frame, batches = Topic(topic, target).lazy(), TopicSource.batches
+    frame, batches = Topic(topic, target).lazy(include_metadata=True), TopicSource.batches
     monkeypatch.setattr(TopicSource, "batches", lambda *part: send(target, topic, [{"n": 9}]) or batches(*part))
     query = f'SELECT sum(a.n), sum(b.__offset), max(c.n) FROM "{topic}" a, "{topic}" b, current_state(\'{topic}\') c'
     assert rows(query, target) == [(6, 2, 2)]
@@ -334,7 +335,7 @@ def test_an_open_transaction_is_left_out(target: Any, topic: str) -> None:
 
 def test_a_frame_notices_deleted_records(target: Any, topic: str) -> None:
     send(target, topic, [{"n": 1}, {"n": 2}])
-    frame = Topic(topic, target).lazy(start=0)
+    frame = Topic(topic, target).lazy(start=0, include_metadata=True)
     headwater.Admin(target).delete_records({(topic, 0): 1})
     assert frame.filter(OFFSET > 0).collect().height == 1
     # Polars 1 wraps the errors of a source.
@@ -394,7 +395,9 @@ def test_names(broker: Any, tmp_path: Path) -> None:
         "query.sql": "to run a file",
         "DELETE FROM orders": "read-only",
         "INSERT INTO orders (id) VALUES (1)": "read-only",
-        "FROM orders WHERE __key LIKE 'a%'": "are bytes",
+        "SELECT encode(__key) LIKE 'a%' FROM orders": "are bytes",
+        "SELECT decode(__key) FROM orders": "already text",
+        "CREATE TABLE c AS FROM orders; INSERT INTO c FROM orders WHERE __offset > 0": "EXCLUDE",
         "SELECT value FROM orders": 'value_format="bytes"',
         "SELECT date_trunc('day', name) FROM orders": "unless all its values are ISO 8601 times",
         "SELECT to_json(name) = 'http' FROM orders": "to compare it with text",
@@ -468,7 +471,7 @@ def test_swapped_arguments_get_a_hint(target: Any, call: Any) -> None:
         ([{"schema": None, "payload": EVENT}], "change events in Kafka Connect's JSON", "id"),
         (pa.table({"id": [1]}), "as Avro", "id"),
         (pa.Table.from_pylist([EVENT | {"before": {"id": 1}}]), "change events in Avro", "__op"),
-        (["text", "17", b"\xff", ""], "as bytes", "value"),
+        (["text", "17", b"\xff", ""], "as plain text or bytes", "value"),
         ([], "as the format of each value", "__key"),
     ],
 )
@@ -573,8 +576,9 @@ def compare_random_queries(target: Any, topic: str, folder: Path, count: int) ->
             if step in (2, 5):
                 headwater.export(topic, target, folder / str(step), value_format="json")
     reference = duckdb.connect().execute(f"CREATE TABLE \"{topic}\" AS FROM '{folder}/5/*/*.parquet'")
-    frames = [Topic(topic, target).lazy(), Topic(topic, target).lazy(lake=folder / "2")]
-    eager = [Topic(topic, target).to_polars(value_format="json"), Topic(topic, target).to_polars(lake=folder / "2")]
+    scans = [headwater.scan(topic, target, include_metadata=True, lake=lake) for lake in (None, folder / "2")]
+    frames = [Topic(topic, target).lazy(include_metadata=True, lake=lake) for lake in (None, folder / "2")]
+    eager = [scan.to_polars() for scan in scans]
     for _ in range(count):
         (one, first), (other, second) = random_condition(rng), random_condition(rng)
         names, limit = rng.sample(["__key", "n", "s", "__partition", "__offset", "__timestamp"], 2), rng.randrange(60)
@@ -701,6 +705,8 @@ def test_the_prompt_survives_errors_and_ctrl_c(broker: Any, topic: str) -> None:
             enter("FROM missing;\n", "hint: ")
             # Ctrl-C arrives while the query is planned, while it reads, and while it computes.
             for seconds in (0, 0.001, 0.003, 0.01, 0.03, 0.1, 0.3):
+                # A new field repeats the note.
+                send(broker, topic, [{"n": 0, str(seconds): 0}])
                 enter(f'SELECT max(hash(n + range)) FROM "{topic}", range(1_000_000_000_000);\n', "value schema")
                 time.sleep(seconds)
                 shell.send_signal(signal.SIGINT)

@@ -9,18 +9,16 @@ import re
 from collections.abc import Callable, Collection, Iterator, Sequence
 from datetime import datetime
 from decimal import Decimal
-from functools import lru_cache
 from typing import Any, NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headwater import _notebook
 from headwater._duckdb.query import Path
+from headwater._notebook import note_once
 from headwater._sources.source import Source
 
 EXAMINED_ROWS = 1000
-NOTED_FIELDS_MAX = 1000
 _CLOCKS = {"now", "ago", "today", "current_date", "current_timestamp", "get_current_timestamp", "localtimestamp"}
 # A leading zero marks a code, which is no number.
 _WHOLE = re.compile(r"[+-]?(0|[1-9]\d{0,17})")
@@ -135,7 +133,7 @@ def note_times_without_zone(connection: Any, sources: Sequence[Source], names: C
     """Says how to read local times, if a statement with these `names` may compare them with the clock."""
     chooses_zone = "timezone" in names or {"at", "time", "zone"}.issubset(names)
     is_outside_utc = bool(datetime.now().astimezone().utcoffset())
-    if _CLOCKS.isdisjoint(names) or chooses_zone or not is_outside_utc or _notebook.is_quiet():
+    if _CLOCKS.isdisjoint(names) or chooses_zone or not is_outside_utc:
         return
     if _zone(connection) != "UTC":
         return
@@ -145,17 +143,12 @@ def note_times_without_zone(connection: Any, sources: Sequence[Source], names: C
     for source in sources:
         for path, kind in _named_fields(source, names):
             if pa.types.is_timestamp(kind) and kind.tz is None:
-                _note_once(source.plan.topic, path, local_zone)
+                note_once(
+                    f"`{'.'.join(path)}` in {source.plan.topic} has no time zone, so SQL takes it for UTC; if it is "
+                    f"local time, as from `datetime.now()`, begin the query with `SET TimeZone = '{local_zone}';`"
+                )
 
 
 def _zone(connection: Any) -> str:
     [(name,)] = connection.execute("SELECT current_setting('TimeZone')").fetchall()
     return str(name)
-
-
-@lru_cache(NOTED_FIELDS_MAX)
-def _note_once(topic: str, path: Path, local_zone: str) -> None:
-    _notebook.note(
-        f"`{'.'.join(path)}` in {topic} has no time zone, so SQL takes it for UTC; if it is local time, as from "
-        f"`datetime.now()`, begin the query with `SET TimeZone = '{local_zone}';`"
-    )

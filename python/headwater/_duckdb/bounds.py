@@ -20,10 +20,11 @@ from headwater._sources.pushdown import ALL, Interval, Where, intersect
 from headwater._sources.source import Source
 
 # The type that a constant is compared with, and SQL that converts such a constant `v`, or is null if it cannot.
-_NUMBER = "BIGINT", "if(typeof(v) <> 'FLOAT' AND isfinite(v), v, NULL)"
+_NUMBER = "BIGINT", "if(typeof(v) NOT IN ('FLOAT', 'BIGNUM') AND isfinite(v), v, NULL)"
 _MILLISECONDS = "TIMESTAMPTZ", "if(typeof(v) = 'TIMESTAMP WITH TIME ZONE', epoch_us(v) / 1000, NULL)"
-_BYTES = "BLOB", "v"
+_BYTES = "BLOB", "if(current_setting('default_collation') = '', v, NULL)"
 _TEXT = "VARCHAR", "if(current_setting('default_collation') = '', encode(v), NULL)"
+_ESCAPED_BYTES = "VARCHAR", "coalesce(try_cast(v AS BLOB), encode(v))"
 # A condition that more keys meet selects all records.
 KEYS_MAX = 100_000
 _VALUE_MAX = 2**62
@@ -91,8 +92,17 @@ class Bounds:
     def _named_keys(self, key_format: str, conditions: list[Condition]) -> list[bytes] | None:
         for each in conditions:
             if each.operator == "=" and key_format in ("bytes", "string"):
-                return self._values(each.values, _TEXT if each.is_decoded or key_format == "string" else _BYTES)
+                return self._keys(each, may_be_bytes=key_format == "bytes" and not each.is_decoded)
         return None
+
+    def _keys(self, condition: Condition, *, may_be_bytes: bool) -> list[bytes] | None:
+        """Returns the stored form of constants. Whether the keys are text is unknown before they are selected."""
+        texts = self._values(condition.values, _TEXT)
+        if not may_be_bytes:
+            return texts
+        if texts is None:
+            return self._values(condition.values, _BYTES)
+        return texts + (self._values(condition.values, _ESCAPED_BYTES) or [])
 
     def _found_keys(self, source: Source, conditions: list[Condition]) -> list[Any] | None:
         records = source.without_values([source.record.key]) or source
@@ -134,7 +144,8 @@ class Bounds:
 
 
 def key_type(source: Source) -> pa.DataType:
-    return pa.schema(source).field(source.record.key).type
+    key = source.record.key
+    return pa.schema(source.narrow([key])).field(key).type
 
 
 def _union(sets: list[Any]) -> frozenset[Any] | None:

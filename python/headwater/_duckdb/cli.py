@@ -18,7 +18,7 @@ from headwater._duckdb.script import split_script, statements
 from headwater._duckdb.session import Session
 from headwater._notebook import note
 from headwater._platform import END_OF_INPUT, sync
-from headwater._sources.names import DECODED, RAW
+from headwater._sources.names import RAW
 from headwater._sources.options import ReadOptions
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 
@@ -108,14 +108,10 @@ def _write(session: Session, result: Any, format: str, to: str | None = None) ->
             print(*(plan for _, plan in result.fetchall()), sep="\n")
         else:
             width = shutil.get_terminal_size().columns if sys.stdout.isatty() else 10_000
-            record = DECODED if DECODED.offset in result.columns else RAW
-            minor = ", ".join((record.topic, record.timestamp, record.timestamp_type, record.headers))
-            if (
-                sys.stdout.isatty()
-                and width < COLUMN_WIDTH * len(result.columns)
-                and {*record} - {record.key, record.value} < {*result.columns}
-            ):
-                # DuckDB would hide the columns in the middle, which are the fields.
+            is_narrow = sys.stdout.isatty() and width < COLUMN_WIDTH * len(result.columns)
+            if is_narrow and {*RAW} <= {*result.columns}:
+                # DuckDB would hide the columns in the middle.
+                minor = ", ".join((RAW.topic, RAW.timestamp, RAW.timestamp_type, RAW.headers))
                 note(f"the terminal is too narrow for {minor}; select them by name")
                 result = result.project(f"* EXCLUDE ({minor})")
             result.show(max_rows=TABLE_ROWS_MAX, max_width=width)

@@ -14,8 +14,9 @@ from headwater.errors import QueryError
 _HINTS = {
     r"is not an? table|Can only \w+ (from )?base table|is of type View": "topics and views are read-only",
     r"argument types '[^']*BLOB|\w -> BLOB": (
-        'keys and undecoded values are bytes; `decode(…)` gives the text, and `key_format="json"` reads numbers in keys'
+        "keys and undecoded values are bytes unless all are text; `decode(…)` converts those that are"
     ),
+    r"argument types 'decode\(VARCHAR": "this column is already text, so leave out `decode`",
     r"has \d+ columns but \d+ values|Column name/value mismatch": (
         "`*` includes the columns of the record that a statement names; to leave one out, write `* EXCLUDE (__offset)`"
     ),
@@ -35,7 +36,7 @@ _HINTS = {
 }
 _INDEPENDENT_OF_RECORDS = re.compile(r"^Catalog Error|must appear in the GROUP BY clause")
 _MAY_DEPEND_ON_RECORDS = re.compile(r"^(Binder|Conversion|Out of Range) Error|Malformed JSON")
-_ARGUMENTS = {"value_format": "bytes", "key_format": "json", "value_schema": None, "tables": None}
+_ARGUMENTS = {"value_format": "bytes", "value_schema": None, "tables": None}
 
 
 def is_independent_of_records(error: Exception) -> bool:

@@ -266,7 +266,7 @@ class TopicSource(Source):
         fields = set(self.record.from_value(self.columns)) - {TOMBSTONE}
         if fields <= {*columns} and (fields or own is None):
             # Unlike a list of all fields, `ALL_FIELDS` notices a field that inference has not seen.
-            return own or [*(name for name in columns if name not in fields), ALL_FIELDS]
+            return own or [ALL_FIELDS, *(name for name in columns if name not in fields)]
         # A bad key can be the reason why the scan keeps bad rows.
         return list(dict.fromkeys([*columns, "__key"] if "__key_error" in self.columns else columns))
 
