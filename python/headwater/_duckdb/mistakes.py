@@ -26,7 +26,7 @@ _HINTS = {
         "in a decoded topic, the columns of the record begin with `__`, as in `__key` and `__offset`"
     ),
     r'column "__(key|topic|partition|offset|timestamp|headers)" not found': (
-        "in a topic that is read as bytes, the columns of the record have no `__`, as in `key` and `timestamp`"
+        "in a topic that is not decoded, the columns of the record have no `__`, as in `key` and `timestamp`"
     ),
     r"Referenced column .* not found": "`DESCRIBE name` lists the columns of a topic; write text in single quotes",
     r"Referenced table .* not found": 'write a field whose name has a dot in double quotes, as in "host.name"',
