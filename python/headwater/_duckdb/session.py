@@ -198,10 +198,8 @@ class Session:
         table, own, options = self._scans.get(name), self.topic_options.get(name, {}), self._options
         if has_limit and options.batch_size is None:
             options = replace(options, batch_size=SMALL_BATCH_ROWS)
-        if own.get("value_format") in ("bytes", "json") and own.get("key_format", options.key_format) in (
-            None,
-            "bytes",
-        ):
+        decodes_keys = own.get("key_format", options.key_format) not in (None, "bytes")
+        if own.get("value_format") in ("bytes", "json") and not decodes_keys:
             # The registry is meant for the other topics of the query.
             options = replace(options, schema_registry=None)
         if isinstance(table, Topic):
