@@ -1430,7 +1430,7 @@ class Plan:
         """Whether the types of the fields come from the records."""
     @property
     def unused_columns(self) -> list[str]:
-        """Those of `__key` and `__headers` that no record fills."""
+        """Those of `key` and `headers` that no record has."""
     @property
     def needs_recognition(self) -> bool:
         """Whether the options decode the values, but leave their format or their envelope open."""

@@ -104,8 +104,9 @@ class ReadPlan:
 
 def common_schemas(
     first: ReadPlan, *others: ReadPlan
-) -> tuple[InferredSchema | None, InferredSchema | None, pa.Schema]:
-    """Infers the schemas of values and of keys that fit all plans, and returns them with the resulting columns.
+) -> tuple[InferredSchema | None, InferredSchema | None, pa.Schema, bool]:
+    """Infers the schemas of values and of keys that fit all plans. Returns them, the resulting columns, and whether
+    inference has found plain JSON without any key.
 
     Timestamps of plain JSON have microseconds. A read warns if that drops digits.
     """
@@ -115,7 +116,9 @@ def common_schemas(
     for other in others:
         plan = other._plan.after(plan.inference)
     columns = pa.schema(plan)
-    return plan.value_schema, plan.key_schema, columns
+    inference = plan.inference
+    is_plain = bool(inference and inference.records and not inference.has_schemas)
+    return plan.value_schema, plan.key_schema, columns, is_plain and "key" in plan.unused_columns
 
 
 def _wrapping_if_needed(plan: Plan) -> Plan:

@@ -113,9 +113,9 @@ def note_once(text: str, subject: Hashable = None) -> None:
 def note_topic(topic: str, format: str | None, fields: str | None = None) -> None:
     """Shows the recognized format and the inferred fields of a topic: once, and again only if they change."""
     reading = f"reading {topic} as {format}" if format else f"reading {topic}"
-    if fields is not None:
-        note_once(f"{reading}; value schema: {fields or 'no fields'}", subject=(topic, fields))
-    elif format:
+    if fields:
+        note_once(f"{reading}; value schema: {fields}", subject=(topic, fields))
+    elif format and fields is None:
         note_once(reading)
 
 

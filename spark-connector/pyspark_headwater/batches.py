@@ -27,6 +27,7 @@ from pyspark_headwater.zones import instants, session_zone
 
 #: The most memory of the small batches that are copied into one.
 JOINED_BYTES_MAX = 1 << 20
+_OMITTED_KEYS = "the query leaves out the keys of `{}`, because `load()` found none; set `includeColumns=__key`"
 
 
 def read_task(task: Task, layout: Layout, read: ReadOptions, origin: Origin | None = None) -> Iterator[pa.RecordBatch]:
@@ -73,6 +74,8 @@ def _read_topics(task: Task, layout: Layout, read: ReadOptions, origin: Origin |
             for batch in _read_topic(replace(task, ranges=tuple(parts.values())), layout, read, origin):
                 if layout.warns_of_bad_rows:
                     warn_of_bad_rows(batch, topic, layout)
+                if layout.omits_keys and batch.column("__key").null_count < len(batch):
+                    _warn_once(layout.plan_id, _OMITTED_KEYS.format(topic))
                 if layout.compares_types:
                     check_record_types(batch, topic, layout, read)
                 yield batch

@@ -10,7 +10,10 @@ FORMATS = ("json", "avro", "protobuf", "json-schema", "auto", "string", "short",
 VALUE_FORMATS = (*FORMATS, "csv")
 #: The columns that a typed read has on request. `includeMetadata` adds the first five.
 METADATA_COLUMNS = ("__topic", "__partition", "__offset", "__timestamp", "__timestampType")
-OPTIONAL_COLUMNS = (*METADATA_COLUMNS, "__key_bytes", "__value", "__tombstone", "__action", "__schema_id", "__type")
+OPTIONAL_COLUMNS = (
+    *METADATA_COLUMNS,
+    *("__key", "__key_bytes", "__value", "__tombstone", "__action", "__schema_id", "__type"),
+)
 
 
 def key_type(schema: str) -> str:

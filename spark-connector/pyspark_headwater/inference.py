@@ -32,6 +32,8 @@ class Fields:
     keys: Any
     #: The columns that `headwater.scan` makes of them: `__key`, and one for each field of the values.
     columns: pa.Schema
+    #: Whether inference has found plain JSON without any key.
+    is_keyless: bool
 
     @property
     def has_bad_records(self) -> bool:
@@ -48,12 +50,12 @@ def find_fields(read: ReadOptions) -> Fields:
     if read.infers_values or (read.decoding.key_format and read.key_schema is None):
         plans = _plans(read, options)
         with _notice_if_slow(0 if read.value_sample else sum(map(_offset_count, plans))):
-            values, keys, columns = common_schemas(*plans)
+            values, keys, columns, is_keyless = common_schemas(*plans)
     else:
         # A scan with known types does not look at its topic.
-        values, keys, columns = common_schemas(plan_of("-", read, **options))
+        values, keys, columns, is_keyless = common_schemas(plan_of("-", read, **options))
     assert values is not None, "a query with fields has a `valueFormat`"
-    return Fields(values, keys, pa.schema(list(columns)[: 1 + len(values.names)]))
+    return Fields(values, keys, pa.schema(list(columns)[: 1 + len(values.names)]), is_keyless)
 
 
 def _plans(read: ReadOptions, options: dict[str, Any]) -> list[Any]:

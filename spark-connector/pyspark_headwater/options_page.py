@@ -29,9 +29,9 @@ Reads return the columns of spark-sql-kafka, in the same order and with the same
 also `headers` array<struct<key: string, value: binary>>.
 
 With `valueFormat`, the fields of the value replace the column `value` and [keep their names](columns.md). They
-are followed by `__key`, which is binary unless you set `keyFormat`, and with `includeHeaders` by `__headers`. These two
-do not depend on the records, because `load()` may start a stream. `includeMetadata=true` adds `__offset`, `__timestamp`
-and the other metadata. Without it, Spark rejects these names with `UNRESOLVED_COLUMN`.
+are followed by `__key`, which is binary unless you set `keyFormat`, and with `includeHeaders` by `__headers`. With
+given types, these two never depend on the records, so give a stream its types. `includeMetadata=true` adds `__offset`,
+`__timestamp` and the other metadata. Without it, Spark rejects these names with `UNRESOLVED_COLUMN`.
 
 With `.schema("delay long, __offset long")` a DataFrame has only the given columns. Inferred fields that differ only in
 case get numbers and a warning: `userId_1` and `userID_2`. The schema of a DataFrame can be given to another query: its
@@ -42,6 +42,7 @@ A typed read can have these optional columns. Name them in `includeColumns` or i
 | column | type | content |
 |---|---|---|
 | `__topic`, `__partition`, `__offset`, `__timestamp`, `__timestampType` | as above | `includeMetadata` adds all five |
+| `__key` | binary | added by default, unless inference finds plain JSON without any key |
 | `__key_bytes`, `__value` | binary | the bytes of the key and the value |
 | `__tombstone` | boolean | whether the value is null; added by default if inference finds a tombstone |
 | `__action` | string | `upsert`, `delete`, `tombstone` or `truncate`; null if that is unknown |
@@ -54,7 +55,7 @@ options select by partition, offset and time.
 gives the fields. For a stream that starts at `latest`, all present records count. To make `load()` quick, set
 `valueSample` or `valueSchema`. A stream that starts near the end may see too few records, so give it a `valueSchema`.
 
-Inferred columns are fixed at `load()`. A query leaves out a later field of the values, and each Python worker reports
+Inferred columns are fixed at `load()`. A query leaves out a later field or first key, and each Python worker reports
 it once in the standard error of its executor. Call `load()` again, or restart the stream, to get the new columns. A
 second record type stops a query without `__type`, or causes a warning if you have chosen the fields.
 

@@ -96,8 +96,10 @@ def typed_schema(fields: Fields, read: ReadOptions) -> StructType:
     by_default += ["__tombstone"] if fields.values.has_tombstones else []
     optional = dict.fromkeys([*by_default, *read.include_columns])
     found += [StructField(name, _OPTIONAL[name]) for name in optional if name in _OPTIONAL]
-    # Spark does not say whether `load()` is for a stream, whose first key may come later.
-    found.append(key if fields.keys is None else _with_json_names(key, spark_schema(pa.schema(fields.keys))[0], "key"))
+    if fields.keys is not None:
+        found.append(_with_json_names(key, spark_schema(pa.schema(fields.keys))[0], "key"))
+    elif "__key" in optional or not fields.is_keyless:
+        found.append(key)
     if keeps_bad_rows and fields.keys is not None:
         found += [StructField(name, kind) for name, kind in _BAD_KEYS.items()]
     record = [name for name in METADATA_COLUMNS if name in optional] + (["__headers"] if read.include_headers else [])
@@ -167,6 +169,8 @@ class Layout:
     compares_types: bool = False
     #: Whether bad records become rows with nulls although the user has not asked for that, so that they need a warning.
     warns_of_bad_rows: bool = False
+    #: Whether inference has left out `__key`, so that a later key needs a warning.
+    omits_keys: bool = False
     plan_id: UUID = field(default_factory=uuid4)
     #: The session's time zone, unless it is configured.
     default_zone: str = field(default_factory=driver_zone)
@@ -236,7 +240,10 @@ class Layout:
         compares_types = bool(only_type or (has_types and isinstance(values, pa.Schema) and "__type" not in sources))
         warns = is_stream and known is not None and read.infers_values and read.bad_rows is None
         bad_rows = "column" if warns else bad_rows
-        return cls(arrow_schema(schema), tuple(sources), values, keys, bad_rows, only_type, compares_types, warns)
+        omits_keys = known is not None and "__key" not in sources and "__key_bytes" not in sources
+        return cls(
+            arrow_schema(schema), tuple(sources), values, keys, bad_rows, only_type, compares_types, warns, omits_keys
+        )
 
     @property
     def columns(self) -> list[str]:
@@ -245,6 +252,7 @@ class Layout:
         is_typed = self.values is not None or self.keys is not None
         names += [name for name in ("__partition", "__offset") if name not in names and is_typed]
         names += ["__type"] if self.compares_types else []
+        names += ["__key"] if self.omits_keys else []
         # `__fields` selects all fields in order, followed by the columns for bad values.
         return names if self.values is None else [*names, "__fields"]
 

@@ -210,6 +210,7 @@ def test_delete_records_empties_a_topic(target: Target, topic: str) -> None:
     with pytest.raises(headwater.errors.BrokerError) as error:
         admin.delete_records(topic)
     assert error.value.code == "POLICY_VIOLATION"
+    assert "`cleanup.policy`" in str(error.value.hint)
     wrong: Any = [topic]
     with pytest.raises(headwater.errors.MisuseError, match="expects a topic"):
         admin.delete_records(wrong)

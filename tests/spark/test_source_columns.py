@@ -25,18 +25,21 @@ def send(bootstrap: str, topic: str, value: Any, **parts: Any) -> None:
 
 @inferred_or_chosen
 @pytest.mark.parametrize("key", [None, b"Oslo", b"\xff"])
-def test_the_default_columns_do_not_depend_on_keys_and_headers(
+def test_only_inference_leaves_out_the_column_of_keys(
     bootstrap: str, topic: str, types: dict[str, str], key: bytes | None
 ) -> None:
     send(bootstrap, topic, {"n": 1}, key=key, headers={"h": "1"} if key else None)
     frame = Frame(bootstrap, subscribe=topic, **JSON, **types)
+    if key is None and not types:
+        assert frame.schema.names == ["n"]
+        frame = Frame(bootstrap, subscribe=topic, includeColumns="__key", **JSON)
     assert frame.schema.simpleString() == "struct<n:bigint,__key:binary>"
     assert frame.rows("n", "__key") == [(1, key)]
 
 
 @inferred_or_chosen
 def test_one_option_adds_all_metadata(bootstrap: str, topic: str, types: dict[str, str]) -> None:
-    send(bootstrap, topic, {"n": 1})
+    send(bootstrap, topic, {"n": 1}, key="a")
     options = {"subscribe": topic, **JSON, **types}
     frame = Frame(bootstrap, includeMetadata="true", includeHeaders="true", includeColumns="__offset", **options)
     assert frame.schema.names == ["n", "__key", *METADATA, "__headers"]
@@ -48,7 +51,7 @@ def test_one_option_adds_all_metadata(bootstrap: str, topic: str, types: dict[st
 def test_metadata_can_be_named_in_any_case(bootstrap: str, topic: str, spelling: str) -> None:
     send(bootstrap, topic, {"n": 1})
     frame = Frame(bootstrap, subscribe=topic, includeColumns=f"{spelling}, __Partition", **JSON)
-    assert frame.schema.names == ["n", "__key", "__partition", "__timestampType"]
+    assert frame.schema.names == ["n", "__partition", "__timestampType"]
     assert frame.rows("__partition", "__timestampType") == [(1, 0)]
 
 
@@ -62,7 +65,19 @@ def test_a_schema_overrides_the_options(bootstrap: str, topic: str, capsys: pyte
     assert frame.rows("n", "__timestampType") == [(1, 0)]
 
 
-@inferred_or_chosen
+def test_a_stream_reports_the_keys_that_it_leaves_out(
+    bootstrap: str, topic: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    send(bootstrap, topic, {"n": 1})
+    query = Query(bootstrap, subscribe=topic, **JSON)
+    assert query.run() == [{"n": 1}]
+    assert "__key" not in capsys.readouterr().err
+    send(bootstrap, topic, {"n": 2}, key="Oslo")
+    assert query.run() == [{"n": 2}]
+    assert "set `includeColumns=__key`" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("types", [{"includeColumns": "__key"}, {"valueSchema": "n long"}], ids=["named", "chosen"])
 def test_the_first_key_of_a_stream_comes_later(bootstrap: str, topic: str, types: dict[str, str]) -> None:
     send(bootstrap, topic, {"n": 1})
     query = Query(bootstrap, subscribe=topic, includeHeaders="true", **JSON, **types)

@@ -173,6 +173,7 @@ def test_a_header_is_no_row_whatever_is_selected(broker: headwater.Broker, topic
 
 def test_bad_lines_of_csv(broker: headwater.Broker, topic: str) -> None:
     reasons = {
+        "degrees,city": "this header has the columns in another order than the schema",
         "Oslo": "expected 2 fields with the delimiter ',', got 1",
         "Oslo,1,5": "expected 2 fields with the delimiter ',', got 3",
         "Oslo,1\nRome,2": "expected one line of CSV, got several",

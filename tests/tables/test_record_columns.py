@@ -8,7 +8,7 @@ import sqlite3
 import headwater
 import pyarrow as pa
 import pytest
-from headwater.errors import CorruptRecordError
+from headwater.errors import CorruptRecordError, QueryError
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -91,6 +91,46 @@ def test_plain_text_is_a_string_unless_bytes_are_chosen(broker, topic):
     assert first() == {"key": "Oslo", "value": "-3 °C".encode()}
 
 
+def test_plain_text_has_keys_and_headers_once_a_record_has_them(broker, topic, tmp_path):
+    send(broker, topic, [None], "hello")
+    frame = headwater.scan(topic, broker).to_polars()
+    assert frame.columns == ["value", "topic", "partition", "offset", "timestamp", "timestamp_type"]
+    assert frame.drop_nulls().write_csv().splitlines()[1].startswith("hello,")
+    assert headwater.sql(f'SELECT key, headers FROM "{topic}"', broker).fetchall() == [(None, [])]
+    assert len(read(broker, topic, value_format="bytes").column_names) == 8
+    with headwater.Producer(broker) as producer:
+        producer.send_arrow(f"{topic}-copy", frame)
+    assert broker.topics[f"{topic}-copy"].head()[0].value == b"hello"
+
+    for key in (None, "Oslo"):
+        send(broker, topic, [key], "hello")
+        headwater.export(topic, broker, tmp_path)
+        assert read(broker, topic, lake=tmp_path).column_names == read(broker, topic).column_names
+        query = f'SELECT max(key), max(len(headers)) FROM "{topic}"'
+        assert headwater.sql(query, broker, lake=tmp_path).fetchall() == [(key, 0)]
+
+
+@pytest.mark.parametrize(
+    ("value", "failing", "hint", "working", "options"),
+    [
+        ("1.5", "avg(value)", 'value_format="json"', "avg(value)", {"value_format": "json"}),
+        (
+            "a,1.5",
+            "avg(n)",
+            '"csv".*`value_schema`',
+            "avg(n)",
+            {"value_format": "csv", "value_schema": "s string, n double"},
+        ),
+        ('[{"n":1.5}]', "n", r"unnest\(value, recursive := true\)", "unnest(value, recursive := true)", {}),
+    ],
+)
+def test_a_query_of_values_without_fields_gets_a_hint(*, broker, topic, value, failing, hint, working, options):
+    send(broker, topic, [None], value)
+    with pytest.raises(QueryError, match=hint):
+        headwater.sql(f'SELECT {failing} FROM "{topic}"', broker)
+    assert headwater.sql(f'SELECT {working} FROM "{topic}"', broker, **options).fetchall() == [(1.5,)]
+
+
 def test_parts_and_copies_of_a_scan_keep_its_types(broker, topic):
     send(broker, topic, ["Oslo"])
     with headwater.Producer(broker) as producer:
@@ -112,7 +152,17 @@ def test_a_sample_hides_no_key(broker, topic):
     send(broker, topic, [b"\xff"])
     with pytest.raises(CorruptRecordError, match=r'the key at offset 2 is bad(.|\n)*key_format="bytes"'):
         read(broker, topic, start={0: 1}, sample=1)
+    with pytest.raises(CorruptRecordError, match="the key at offset 2 is bad") as caught:
+        headwater.sql(f'SELECT max(id), max(__key) FROM "{topic}"', broker, start={0: 1}, sample=1)
+    assert "bad_rows" not in str(caught.value)
+    with pytest.raises(CorruptRecordError, match="the key at offset 2 is bad"):
+        headwater.scan(topic, broker, start={0: 1}, sample=1).lazy().select("__key").collect()
     assert read(broker, topic, start={0: 1}, sample=1, key_format="bytes")["__key"].to_pylist() == [b"Oslo", b"\xff"]
+
+
+def test_the_header_with_the_types_of_a_job_adds_no_column(broker, topic):
+    send(broker, topic, [None], headers={"headwater.types": "id long"})
+    assert read(broker, topic).column_names == ["id"]
 
 
 def test_a_remembered_inference_knows_the_keys(broker, topic):

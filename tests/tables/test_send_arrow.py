@@ -724,8 +724,8 @@ def test_bad_rows_are_sent_as_they_were_read(broker: headwater.Broker, topic: st
         for key, value in [(b"a", '{"a":1,"b":2}'), (b"\xff", '{"a": "x", "b": 3}'), (b"c", "garbage")]:
             producer.produce(topic, value, key=key, partition=0)
     options = {"value_format": "json", "value_schema": "a long, b long", "key_format": "string", "bad_rows": "column"}
+    rows = getattr(headwater.Topic(topic, broker), method)(**options, include_metadata=True)
     with pytest.warns(RuntimeWarning, match="bad rows are sent as the bytes"):
-        rows = getattr(headwater.Topic(topic, broker), method)(**options, include_metadata=True)
         send(broker, f"{topic}-copy", rows)
     assert records(broker, f"{topic}-copy") == records(broker, topic)
 

@@ -16,6 +16,7 @@ import pyarrow.compute as pc
 
 from headwater._duckdb.query import Path
 from headwater._notebook import note_once
+from headwater._sources.names import RAW
 from headwater._sources.source import Source
 
 EXAMINED_ROWS = 1000
@@ -68,13 +69,34 @@ _MISMATCHES = (
 
 
 def hint_for_types(message: str, sources: Sequence[Source], names: Collection[str]) -> str | None:
-    """Returns the `value_schema` that prevents DuckDB's error `message`, in a statement with these `names`."""
+    """Returns the option that prevents DuckDB's error `message`, in a statement with these `names`."""
+    if len(sources) == 1 and (hint := _hint_for_format(message, sources[0], names)):
+        return hint
     for mismatch in _MISMATCHES:
         for source in sources if re.search(mismatch.pattern, message) else ():
             found = {path: mismatch.type_of(values) for path, values in _first_values(source, names) if values}
             if types := {path: kind for path, kind in found.items() if kind}:
                 scope = "; to set it for only one topic, use `tables`" if len(sources) > 1 else ""
                 return _hint(source, types, mismatch.problem) + scope
+    return None
+
+
+def _hint_for_format(message: str, source: Source, names: Collection[str]) -> str | None:
+    """Returns how to get typed columns from values that are plain text or JSON arrays."""
+    topic = source.plan.topic
+    schema = pa.schema(source)
+    if RAW.value not in schema.names or source.record.from_value(schema.names) != [RAW.value]:
+        return None
+    lacks_field = re.search(r'Referenced column "(?!__)', message)
+    kind = schema.field(RAW.value).type
+    if lacks_field and pa.types.is_list(kind):
+        return f"the values of `{topic}` are arrays; `unnest(value, recursive := true)` gives a row for each element"
+    needs_number = RAW.value in names and re.search(_MISMATCHES[0].pattern, message)
+    if source.record == RAW and pa.types.is_string(kind) and (lacks_field or needs_number):
+        return (
+            f'the values of `{topic}` are plain text; `value_format="json"` reads numbers, and the format "csv" reads '
+            "lines with the columns in `value_schema`"
+        )
     return None
 
 

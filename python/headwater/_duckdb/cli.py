@@ -109,9 +109,10 @@ def _write(session: Session, result: Any, format: str, to: str | None = None) ->
         else:
             width = shutil.get_terminal_size().columns if sys.stdout.isatty() else 10_000
             is_narrow = sys.stdout.isatty() and width < COLUMN_WIDTH * len(result.columns)
-            if is_narrow and {*RAW} <= {*result.columns}:
+            if is_narrow and {*RAW} - {RAW.key, RAW.headers} <= {*result.columns}:
                 # DuckDB would hide the columns in the middle.
-                minor = ", ".join((RAW.topic, RAW.timestamp, RAW.timestamp_type, RAW.headers))
+                names = (RAW.topic, RAW.timestamp, RAW.timestamp_type, RAW.headers)
+                minor = ", ".join(name for name in names if name in result.columns)
                 note(f"the terminal is too narrow for {minor}; select them by name")
                 result = result.project(f"* EXCLUDE ({minor})")
             result.show(max_rows=TABLE_ROWS_MAX, max_width=width)

@@ -23,11 +23,12 @@ from headwater._duckdb.planner import Need, repeated_columns
 from headwater._duckdb.query import RESULT, Query
 from headwater._duckdb.reader import Effort, Part, Reader
 from headwater._duckdb.rows import Rows
-from headwater._duckdb.script import keyword, quoted, split_query, tokens
+from headwater._duckdb.script import COMPARISONS, keyword, quoted, split_query, tokens
 from headwater._duckdb.views import View, Views, unfiltered
 from headwater._notebook import note
 from headwater._sources.source import Source
 from headwater._variants import has_json
+from headwater._warnings import warn
 from headwater.errors import CorruptRecordError
 
 Result = duckdb.DuckDBPyRelation | None
@@ -115,9 +116,19 @@ class Executor:
                     raise
                 continue
             if _has_enough_rows(parts, result):
+                self._warn_of_compared_columns()
                 advice.note_times_without_zone(self._connection, sources, self._names)
                 return result
             effort = effort._replace(searches=effort.searches + 1)
+
+    def _warn_of_compared_columns(self) -> None:
+        """Warns if a column that the statement names for another purpose decides which rows are equal."""
+        added = ", ".join(sorted(self._added))
+        for comparison in sorted(COMPARISONS.keys() & self._names) if added else ():
+            warn(
+                f"`{comparison}` also compares {added}, because a column of the record that a statement names is part "
+                f"of its topics; select `* EXCLUDE ({added})` from them, or list the columns to compare"
+            )
 
     def _read(self, reader: Reader, needs: Mapping[View, Need], effort: Effort) -> list[Part]:
         """Begins an attempt, and gives each view its rows."""

@@ -14,13 +14,17 @@ from headwater.errors import QueryError
 _HINTS = {
     r"is not an? table|Can only \w+ (from )?base table|is of type View": "topics and views are read-only",
     r"argument types '[^']*BLOB|\w -> BLOB": (
-        "keys and undecoded values are bytes unless all are text; `decode(…)` converts those that are"
+        "keys and undecoded values are bytes unless all are text; `decode(…)` converts those that are, and "
+        '`key_format="int"` or another format decodes binary keys'
     ),
     r"argument types 'decode\(VARCHAR": "this column is already text, so leave out `decode`",
     r"has \d+ columns but \d+ values|Column name/value mismatch": (
         "`*` includes the columns of the record that a statement names; to leave one out, write `* EXCLUDE (__offset)`"
     ),
-    r"Malformed JSON": "a field with mixed values is JSON; to compare it with text, write `(name->>'$') = 'text'`",
+    r"Malformed JSON": (
+        "compare a field of the type VARCHAR as in `name = 'text'`, and one of the type JSON as in "
+        "`(name->>'$') = 'text'`"
+    ),
     r'column "value" not found': 'each field of the values is a column; `value_format="bytes"` decodes nothing',
     r'column "(key|topic|partition|offset|timestamp|headers)" not found': (
         "in a decoded topic, the columns of the record begin with `__`, as in `__key` and `__offset`"
@@ -28,7 +32,7 @@ _HINTS = {
     r'column "__(key|topic|partition|offset|timestamp|headers)" not found': (
         "in a topic that is not decoded, the columns of the record have no `__`, as in `key` and `timestamp`"
     ),
-    r"Referenced column .* not found": "`DESCRIBE name` lists the columns of a topic; write text in single quotes",
+    r"Referenced column .* not found": "`DESCRIBE your_topic` lists the columns; write text in single quotes",
     r"Referenced table .* not found": 'write a field whose name has a dot in double quotes, as in "host.name"',
     r"types '(date_|time_bucket|year|month|day|hour|strftime)[^']*VARCHAR": (
         "a field is text unless all its values are ISO 8601 times; convert it with `try_cast` or `strptime`"
@@ -36,7 +40,7 @@ _HINTS = {
 }
 _INDEPENDENT_OF_RECORDS = re.compile(r"^Catalog Error|must appear in the GROUP BY clause")
 _MAY_DEPEND_ON_RECORDS = re.compile(r"^(Binder|Conversion|Out of Range) Error|Malformed JSON")
-_ARGUMENTS = {"value_format": "bytes", "value_schema": None, "tables": None}
+_ARGUMENTS = {"value_format": "bytes", "key_format": "int", "value_schema": None, "tables": None}
 
 
 def is_independent_of_records(error: Exception) -> bool:

@@ -7,6 +7,8 @@ from itertools import accumulate, pairwise
 
 from headwater._extras import require
 
+# Syntax that compares all columns of a table, and its pattern in tokens with spaces between them.
+COMPARISONS = {"DISTINCT *": r"\bdistinct (\S+ \. )?\*(?! exclude)", "NATURAL JOIN": r"\bnatural\b"}
 # The beginning of a token: a name in double quotes, a string, or a word.
 _NAME = re.compile(r""""((?:[^"]|"")*)"|'((?:[^']|'')*)'|(\w+)""")
 
@@ -30,14 +32,19 @@ def words(text: str) -> list[str]:
 
 
 def names(text: str) -> set[str]:
-    """Returns the names that a statement may use, in lower case. A string can have names too, as in `query('…')`."""
+    """Returns the names that a statement may use, in lower case, and the `COMPARISONS` that it has.
+
+    A string can have names too, as in `query('…')`.
+    """
     found = set()
     for before, token in pairwise(["", *tokens(text.lower())]):
         # A name after `AS` is defined, and not used.
         if keyword(before) != "as" and (name := _NAME.match(token)):
             in_quotes, string, word = name.groups("")
             found |= {in_quotes.replace('""', '"'), word, *re.findall(r"\w+", string)}
-    return found - {""}
+    code = " ".join(map(keyword, tokens(text)))
+    comparisons = {name for name, pattern in COMPARISONS.items() if re.search(pattern, code)}
+    return found - {""} | comparisons
 
 
 def defined_name(statement: str) -> str | None:

@@ -210,7 +210,7 @@ def scan(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOptions]) ->
 
     JSON, Avro, Protobuf and Debezium's change events are recognized. Each field of the values is then a column. The
     table also has `__key` if a record has a key, and `__headers` if one has headers. Other values are in the column
-    `value`, beside all columns of the record without their `__`. Keys and such values are strings if all of them are
+    `value`, beside the columns of the record without their `__`. Keys and such values are strings if all of them are
     text, and otherwise bytes.
 
     The scan ends at the last committed record that exists when you first use it. `Topic`, `sql`, `infer_schema` and

@@ -20,7 +20,6 @@ from headwater._headwater import Plan
 from headwater._sources.changes import IS_DELETED, KEEP_BAD_ROWS, Changes, mark_bad_records
 from headwater._sources.names import (
     ACTION,
-    DECODED,
     IS_TOMBSTONE,
     KEY_ERRORS,
     SOURCE_TIME,
@@ -91,8 +90,7 @@ class CurrentState(ProjectedSource):
 
     @property
     def optional_columns(self) -> Sequence[str]:
-        own = self._history.optional_columns if self.record == DECODED else ()
-        return [name for name in own if name in DECODED and name != DECODED.value]
+        return [name for name in self._history.optional_columns if name in self.record and name != self.record.value]
 
     def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> CurrentState:
         part = copy.copy(self)

@@ -14,6 +14,7 @@ from headwater._sources.names import (
     ALL_FIELDS,
     DECODED,
     OPTIONAL_COLUMNS,
+    RAW,
     TOMBSTONE,
     VALUE_ERRORS,
     RecordColumns,
@@ -187,7 +188,7 @@ class TopicSource(Source):
 
     @property
     def optional_columns(self) -> Sequence[str]:
-        return OPTIONAL_COLUMNS
+        return (*OPTIONAL_COLUMNS, RAW.key, RAW.headers) if self.record == RAW else OPTIONAL_COLUMNS
 
     def __arrow_c_schema__(self) -> object:
         return self.plan.__arrow_c_schema__()

@@ -17,7 +17,7 @@ from headwater._durations import seconds
 from headwater._headwater import Loss, Plan, TableColumns, TableRows
 from headwater._notebook import note_once
 from headwater._runtime.checkpoints import accept, warn_of_loss
-from headwater._sources.names import ACTION, DECODED, IS_TOMBSTONE, MARKERS, METADATA, OPTIONAL_COLUMNS, TOMBSTONE
+from headwater._sources.names import ACTION, IS_TOMBSTONE, MARKERS, METADATA, OPTIONAL_COLUMNS, TOMBSTONE
 from headwater._sources.options import ReadOptions
 from headwater._sources.projection import ProjectedSource, Projection, selected
 from headwater._sources.pushdown import ALL, Where, intersect
@@ -166,7 +166,8 @@ class TableSource(ProjectedSource):
 
     @property
     def optional_columns(self) -> Sequence[str]:
-        return [name for name in self._fields.names if name in OPTIONAL_COLUMNS] + self._derived_columns
+        optional = (*OPTIONAL_COLUMNS, self.record.key, self.record.headers)
+        return [name for name in self._fields.names if name in optional] + self._derived_columns
 
     @property
     def _derived_columns(self) -> list[str]:
@@ -176,9 +177,10 @@ class TableSource(ProjectedSource):
     def _fields(self) -> TableColumns:
         """The columns of the table, and those of the record that it does not store because all rows have one value."""
         whole = self._rows.whole
-        if not whole.is_decoded or "columns" in whole.options:
+        record = whole.record
+        if "columns" in whole.options:
             return whole.fields
-        constant = [name for name in (DECODED.key, DECODED.topic, DECODED.headers) if name not in whole.fields.names]
+        constant = [name for name in (record.key, record.topic, record.headers) if name not in whole.fields.names]
         return whole.fields.widen(self.plan.select(constant))
 
     def changes(self) -> TableSource:
@@ -211,13 +213,13 @@ class TableSource(ProjectedSource):
         names = [name for name in whole.fields.names if name != ACTION or name in whole.options.get("columns", ())]
         if self._derived_columns:
             schema = schema.append(pa.field(TOMBSTONE, pa.bool_()))
-        if whole.is_decoded and "columns" not in whole.options:
+        if "columns" not in whole.options:
             names = [name for name in names if name not in METADATA]
             # Most libraries need at least one column, also for an empty topic.
             if self._includes_metadata or not names:
                 names += [name for name in METADATA if name in schema.names]
             # A table adds new columns at its end, but a scan has all fields first.
-            order = [*DECODED, *OPTIONAL_COLUMNS, *ERROR_COLUMNS]
+            order = [*whole.record, *OPTIONAL_COLUMNS, *ERROR_COLUMNS]
             names.sort(key=lambda name: order.index(name) if name in order else -1)
             inferred = self.plan.value_schema if chosen is None and ACTION in schema.names else None
             if inferred and inferred.has_tombstones and TOMBSTONE not in names:
@@ -255,7 +257,8 @@ class TableSource(ProjectedSource):
         stored = self._history(self._selection, [name for name in needed.names if name in whole.fields.names])
         derives_tombstones = TOMBSTONE in self.projection.sources and self._derived_columns
         for batch in chain(map(TableRows, stored), self._rows.tail.batches()):
-            rows = _with_header_lists(pa.record_batch(batch.convert(needed, (DECODED.topic, whole.topic))))
+            rows = pa.record_batch(batch.convert(needed, (whole.record.topic, whole.topic)))
+            rows = _with_header_lists(rows, whole.record.headers)
             rows = self.projection.apply(_with_tombstones(rows) if derives_tombstones else rows)
             yield from (rows.slice(first, self._batch_size) for first in range(0, len(rows), self._batch_size))
 
@@ -322,9 +325,9 @@ class TableSource(ProjectedSource):
         return Offsets(ends, self._rows.whole.topic_id, tail.last_records)
 
 
-def _with_header_lists(rows: pa.RecordBatch) -> pa.RecordBatch:
+def _with_header_lists(rows: pa.RecordBatch, column: str) -> pa.RecordBatch:
     """Gives an empty list to the rows that were exported before the first header."""
-    index = rows.schema.get_field_index(DECODED.headers)
+    index = rows.schema.get_field_index(column)
     if index < 0 or not rows[index].null_count:
         return rows
     return rows.set_column(index, rows.field(index), rows[index].fill_null(pa.scalar([], rows[index].type)))

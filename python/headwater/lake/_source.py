@@ -507,9 +507,9 @@ def _inference_after(state: State, records: Plan) -> Inference | None:
 def _not_stored(state: State, records: Plan) -> list[str]:
     """Returns the columns of `records` that a table does not get. The first key or header adds its column."""
     names = list(NOT_IN_STATE) if state.is_current else []
-    if state.is_decoded and "columns" not in state.options:
+    if not ("columns" in state.options or state.has_chosen_bytes):
         needs_keys = state.is_current or records.key_format != "bytes"
-        names += [name for name in records.unused_columns if not (needs_keys and name == DECODED.key)]
+        names += [getattr(state.record, name) for name in records.unused_columns if name != "key" or not needs_keys]
     return names
 
 

@@ -4,6 +4,7 @@
 //! field from `""`.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use headwater_error::{Explain, Explanation};
 
@@ -49,6 +50,8 @@ impl Csv {
         let text = text_of(value)?;
         let mut rest = self.after_header(text).unwrap_or(text);
         let mut count = 0;
+        // The columns whose names the line begins with.
+        let mut named = BTreeSet::new();
         out.clear();
         loop {
             let field = self.take_field(&mut rest)?;
@@ -57,6 +60,9 @@ impl Csv {
                 out.extend_from_slice(key.as_bytes());
                 let text = Some(&*field.text).filter(|text| field.is_quoted || !NULLS.contains(text));
                 serde_json::to_writer(&mut *out, &text).map_err(|error| error.to_string())?;
+            }
+            if named.len() == count {
+                named.extend(self.names.iter().position(|name| field.text.trim().eq_ignore_ascii_case(name)));
             }
             count += 1;
             if field.is_last {
@@ -73,6 +79,9 @@ impl Csv {
                 "expected {} fields with the delimiter {delimiter:?}, got {count}",
                 keys.len()
             ));
+        }
+        if named.len() == count && count > 1 {
+            return Err("this header has the columns in another order than the schema".to_owned());
         }
         Ok(())
     }

@@ -108,7 +108,9 @@ impl Ambiguity {
                         .with_hint(&format!(r#"{remedy}, and `value_format="bytes"` decodes nothing"#))
                         .mentions("value_format", Some("bytes"))
                 };
-                let unknown = |remedy: &str| explained("their schema is unknown", remedy).mentions("value_schema", None);
+                let unknown = |remedy: &str| {
+                    explained("their schema is unknown", remedy).mentions("value_schema", None)
+                };
                 match framing {
                     Framing::Container => explained("cannot be read as one row each", r#"`value_format="avro"` says why"#)
                         .mentions("value_format", Some("avro")),
@@ -118,6 +120,7 @@ impl Ambiguity {
                 }
             }
             Ambiguity::MixedFormats(format) => {
+                let format = if format == "JSON" { "JSON objects" } else { format };
                 format!("cannot tell the format of `{topic}`: some values are {format}, and others are not")
                     .with_hint(r#"`bad_rows="column"` decodes them and marks the others as bad, and `value_format="bytes"` decodes none"#)
                     .mentions("bad_rows", Some("column"))

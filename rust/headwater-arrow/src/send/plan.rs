@@ -73,7 +73,9 @@ impl SendColumns {
         // The fields of a decoded table can have the same names, but inference never chooses `int32`.
         let partition = schema.field_with_name(Column::Partition.name());
         let has_raw_partition = partition.is_ok_and(|field| *field.data_type() == DataType::Int32);
-        let is_raw = keeps_bytes && has_raw_partition && names().eq(Column::ALL.map(Column::name));
+        let is_required = |name: &&str| ![Column::Key, Column::Headers].map(Column::name).contains(name);
+        let raw_names = Column::ALL.map(Column::name).into_iter().filter(is_required);
+        let is_raw = keeps_bytes && has_raw_partition && names().filter(is_required).eq(raw_names);
         let roles = [&self.key, &self.headers, &self.partition, &self.timestamp];
         let has_role = |name: &str| roles.iter().any(|role| role.as_deref() == Some(name));
         let is_only_field = |name: &str| Column::from_prefixed_name(name).is_none() && !has_role(name);

@@ -78,13 +78,13 @@ impl TableArguments {
                 return Err(needs_format("envelope", Part::Value));
             }
         }
-        // `value_format="bytes"` decodes nothing, not even keys that are text.
-        let allows_text = self.surveys && self.value.format != Some(ReadAs::Bytes);
+        // `value_format="bytes"` asks for the records as they are.
+        let surveys = self.surveys && self.value.format != Some(ReadAs::Bytes);
         let record = RecordOptions {
             omits_metadata: self.omits_metadata,
-            omits_unused: self.surveys,
-            text_keys: allows_text && self.key.format.is_none(),
-            text_values: allows_text && self.value.format.is_none(),
+            omits_unused: surveys,
+            text_keys: surveys && self.key.format.is_none(),
+            text_values: surveys && self.value.format.is_none(),
         };
         let (value, fields) = self.value.split(Part::Value)?;
         let (key, key_type) = self.key.split(Part::Key)?;

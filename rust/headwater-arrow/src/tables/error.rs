@@ -49,8 +49,8 @@ pub enum DecodeError {
         offset: i64,
         /// What is wrong with it.
         reason: Explanation,
-        /// Whether the records around it are bad too. Keeping bad rows would not help, so `reason` has another hint.
-        are_all_bad: bool,
+        /// Whether keeping bad rows would help. Otherwise, as when all records are bad, `reason` has another hint.
+        can_be_kept: bool,
     },
     /// No schema can be inferred: choose the fields.
     #[error("{}", self.explain())]

@@ -168,7 +168,7 @@ impl TableOptions {
     fn needs_survey(&self) -> bool {
         let RecordOptions { omits_unused, text_keys, text_values, .. } = self.record;
         let Some(names) = self.names() else {
-            return omits_unused && self.is_decoded() || text_keys || text_values;
+            return omits_unused || text_keys || text_values;
         };
         let selects = |column: Column| {
             names.contains(&column.prefixed_name()) || !self.is_decoded() && names.contains(&column.name())
@@ -258,7 +258,7 @@ impl TableOptions {
         let texts = Vec::from_iter(inferred.survey.text_columns(self.record));
         let mut projection =
             Projection::decoded(names.as_deref(), key.map(typed), values, &texts, BytesLayout::Binary)?;
-        if names.is_none() && self.is_decoded() {
+        if names.is_none() {
             let shorter = self.without_omitted(projection.clone(), inferred);
             // Most libraries need at least one column, also for an empty topic.
             if !shorter.sources().is_empty() {
@@ -274,9 +274,9 @@ impl TableOptions {
         Ok(if marks_tombstones { projection.with_tombstones() } else { projection })
     }
 
-    /// Removes the columns that a decoded table does not have by default.
+    /// Removes the columns that the table does not have by default.
     fn without_omitted(&self, mut projection: Projection, inferred: &Inferred) -> Projection {
-        if self.record.omits_metadata {
+        if self.record.omits_metadata && self.is_decoded() {
             projection = projection.without(&Column::METADATA);
         }
         if self.record.omits_unused {

@@ -445,6 +445,14 @@ impl Projection {
         self.sources.contains(&ColumnSource::Record(column))
     }
 
+    /// Returns whether undecoded keys or values are selected as strings.
+    pub(super) fn has_text(&self) -> bool {
+        self.sources.iter().zip(self.schema.fields()).any(|(source, field)| {
+            matches!(source, ColumnSource::Record(Column::Key | Column::Value))
+                && field.data_type().is_string()
+        })
+    }
+
     /// Returns whether `__schema_id` or `__type` is selected.
     pub(crate) fn names_schemas(&self) -> bool {
         self.sources.iter().any(|source| matches!(source, ColumnSource::SchemaId | ColumnSource::Type))

@@ -7,13 +7,14 @@ use headwater_record::RecordView;
 use serde::{Deserialize, Serialize};
 
 use super::projection::Column;
+use crate::types::header::TYPES_HEADER;
 
 /// The rules for the record's own columns. By default a table has all of them, and undecoded parts are bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecordOptions {
     /// Whether a decoded table has the [`Column::METADATA`] only if it is selected by name.
     pub omits_metadata: bool,
-    /// Whether a decoded table has keys and headers only if a record has them, or if they are selected by name.
+    /// Whether a table has keys and headers only if a record has them, or if they are selected by name.
     pub omits_unused: bool,
     /// Whether undecoded keys are strings if all of them are text.
     pub text_keys: bool,
@@ -59,7 +60,7 @@ impl Survey {
         let keys = || records.iter().filter_map(|record| record.key);
         let values = || records.iter().filter_map(|record| record.value);
         self.has_keys = self.has_keys || keys().next().is_some();
-        self.has_headers = self.has_headers || records.iter().any(|record| !record.headers.is_empty());
+        self.has_headers = self.has_headers || records.iter().any(has_headers);
         self.has_binary_keys = self.has_binary_keys || !keys().all(is_text);
         self.has_binary_values = self.has_binary_values || !values().all(is_text);
     }
@@ -86,6 +87,12 @@ impl Survey {
         ];
         columns.into_iter().filter(|(_, is_text)| *is_text).map(|(column, _)| column)
     }
+}
+
+/// Returns whether a record has headers. The one in which a job names its types does not count.
+#[inline]
+fn has_headers(record: &RecordView<'_>) -> bool {
+    !record.headers.is_empty() && record.headers.iter().any(|header| header.key != TYPES_HEADER.as_bytes())
 }
 
 /// Returns whether the bytes are UTF-8 without control characters other than white space. Small binary numbers and

@@ -209,7 +209,9 @@ proptest! {
 
 #[test]
 fn the_stored_form_does_not_change() {
-    let inferred = infer(&values(&[r#"{"a": [1.5], "b": {"c": null, "d": "x"}}"#]), 1).unwrap();
+    let mut inferred = infer(&values(&[r#"{"a": [1.5], "b": {"c": null, "d": "x"}}"#]), 1).unwrap();
+    // An export does not store its survey.
+    inferred.survey = Default::default();
     let stored = r#"{"fields":[["a",{"list":{"number":{"integers":false,"longs":false,"doubles":true,"whole_digits":1,"scale":1}}}],["b",{"undeclared":[2,["c","d"],["null","text"]]}]],"records":1,"bad":0,"has_untyped":true}"#;
     assert_eq!(inferred.to_json(), stored);
     let deep = format!("{}1{}", r#"{"a":"#.repeat(100), "}".repeat(100));

@@ -18,6 +18,10 @@ use crate::error::ClientError;
 use crate::metadata::Scope;
 use crate::offsets::{self, OffsetAndTimestamp};
 
+/// A DeleteRecords response has no message, and this is its only policy.
+const ONLY_COMPACTED: &str =
+    "the topic is only compacted; set its `cleanup.policy` to `compact,delete` first";
+
 impl Admin {
     /// Looks up one offset per partition; `None` if there is no such record.
     #[boxed]
@@ -109,7 +113,8 @@ impl Admin {
                 reason: format!("no result for {partition}"),
             }
         })?;
-        ClientError::check(result.error_code, || partition.to_string())?;
+        let message = (result.error_code == ErrorCode::PolicyViolation.code()).then_some(ONLY_COMPACTED);
+        ClientError::check_with(result.error_code, message, || partition.to_string())?;
         Ok(result.low_watermark)
     }
 }

@@ -216,7 +216,7 @@ impl From<ScanError> for Error {
             | ScanError::DataLoss { .. }
             | ScanError::NotReached(_)
             | ScanError::Recreated { .. } => Self::kafka(ErrorCode::OffsetOutOfRange, error),
-            ScanError::Decode(DecodeError::BadValue { are_all_bad: true, .. }) => Self::unprocessable(error)
+            ScanError::Decode(DecodeError::BadValue { can_be_kept: false, .. }) => Self::unprocessable(error)
                 .hint("correct `value_format` and `value_schema`, or set the schema to `infer`"),
             ScanError::Decode(DecodeError::BadValue { .. }) => Self::unprocessable(error)
                 .hint("correct `value_schema`, set it to `infer`, or add `bad_rows=column`"),

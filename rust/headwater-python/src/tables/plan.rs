@@ -194,7 +194,7 @@ impl Plan {
     #[getter]
     fn unused_columns(&self, py: Python<'_>) -> PyResult<Vec<&'static str>> {
         self.projection(py)?;
-        Ok(self.run(py, Table::survey)?.unused_columns().map(Column::prefixed_name).collect())
+        Ok(self.run(py, Table::survey)?.unused_columns().map(Column::name).collect())
     }
 
     #[getter]

@@ -108,7 +108,7 @@ impl RecordBatchReader for Stream {
 
 fn message(error: &ScanError) -> Explanation {
     match error {
-        ScanError::Decode(DecodeError::BadValue { are_all_bad: false, .. }) => {
+        ScanError::Decode(DecodeError::BadValue { can_be_kept: true, .. }) => {
             error.with_hint(hints::BAD_VALUE).mentions("bad_rows", Some("column"))
         }
         _ => error.explain(),

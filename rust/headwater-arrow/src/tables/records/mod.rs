@@ -49,7 +49,7 @@ pub(crate) struct Columns {
     value: Option<BinaryColumn>,
     typed: Option<ValueDecoder>,
     typed_key: Option<ValueDecoder>,
-    // Also collected when values are decoded, for the error message of a bad value.
+    // Also collected when keys or values are decoded or text, for the error message of a bad one.
     offsets: Option<Vec<i64>>,
     timestamps: Option<Vec<i64>>,
     headers: Option<HeadersColumn>,
@@ -98,12 +98,13 @@ impl Columns {
         let needs_values = typed.is_some()
             || projection.has_actions()
             || projection.sources().contains(&ColumnSource::Tombstone);
+        let can_fail = typed.is_some() || typed_key.is_some() || projection.has_text();
         Columns {
             rows: 0,
             bytes: 0,
             key: (is_selected(Column::Key) || typed_key.is_some()).then(|| bytes(Column::Key)),
             value: (is_selected(Column::Value) || needs_values).then(|| bytes(Column::Value)),
-            offsets: (is_selected(Column::Offset) || typed.is_some() || typed_key.is_some()).then(Vec::new),
+            offsets: (is_selected(Column::Offset) || can_fail).then(Vec::new),
             typed,
             typed_key,
             timestamps: is_selected(Column::Timestamp).then(Vec::new),
@@ -424,15 +425,15 @@ impl Collected {
             Undecodable::Registry(reason) => DecodeError::Registry(reason),
             Undecodable::Row(reason) => {
                 let explained = rows.explain_if_all_are_bad(&reason, row..self.rows, self.offsets.value(row));
-                let are_all_bad = explained.is_some();
-                self.bad_value(explained.unwrap_or(reason), rows.part(), row, are_all_bad)
+                let can_be_kept = explained.is_none();
+                self.bad_value(explained.unwrap_or(reason), rows.part(), row, can_be_kept)
             }
         }
     }
 
-    fn bad_value(&self, reason: Explanation, part: Part, row: usize, are_all_bad: bool) -> DecodeError {
+    fn bad_value(&self, reason: Explanation, part: Part, row: usize, can_be_kept: bool) -> DecodeError {
         let (topic, partition) = topic_partition_of(&self.runs, row);
-        DecodeError::BadValue { part, topic, partition, offset: self.offsets.value(row), reason, are_all_bad }
+        DecodeError::BadValue { part, topic, partition, offset: self.offsets.value(row), reason, can_be_kept }
     }
 }
 
