@@ -243,7 +243,7 @@ def test_waiting_releases_the_gil(broker: headwater.Broker, topic: str) -> None:
         (lambda b: headwater.Producer(b, acks=7), "acks expects"),
         (lambda b: headwater.Producer(7), "cluster expects"),
         (lambda b: headwater.Producer("nowhere"), "port"),
-        (lambda b: headwater.Producer(b).produce("t", 7), "value expects"),
+        (lambda b: headwater.Producer(b).produce("t", object()), "`value` has the type `object`"),
         (lambda b: headwater.Producer(b).produce("t", b"", headers=[1]), "headers expects"),
         (lambda b: headwater.Producer(b).flush(timeout=-1), "`timeout` expects"),
         (lambda b: headwater.Producer(b, value_serializer="json"), "value_serializer expects"),

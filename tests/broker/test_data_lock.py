@@ -68,7 +68,7 @@ def holder(code: str, data: Path) -> Iterator[tuple[subprocess.Popen[str], list[
 
 
 def values(target: headwater.Broker | str) -> list[bytes]:
-    values: list[bytes] = pa.table(headwater.scan("kept", target, columns=["value"]))["value"].to_pylist()
+    values: list[bytes] = pa.table(headwater.scan("kept", target, value_format="bytes"))["value"].to_pylist()
     return values
 
 

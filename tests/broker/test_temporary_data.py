@@ -110,7 +110,7 @@ def opened_by_name(left: Path) -> Path:
 
 
 def scanned_by_name(left: Path) -> Path:
-    assert pyarrow.table(headwater.scan("t", left, columns=["value"])).to_pylist() == [{"value": b"saved"}]
+    assert pyarrow.table(headwater.scan("t", left, columns=["value"])).to_pylist() == [{"value": "saved"}]
     return left
 
 

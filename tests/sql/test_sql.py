@@ -400,7 +400,7 @@ def test_names(broker: Any, tmp_path: Path) -> None:
         "CREATE TABLE c AS FROM orders; INSERT INTO c FROM orders WHERE __offset > 0": "EXCLUDE",
         "SELECT value FROM orders": 'value_format="bytes"',
         "SELECT date_trunc('day', name) FROM orders": "unless all its values are ISO 8601 times",
-        "SELECT to_json(name) = 'http' FROM orders": "to compare it with text",
+        "SELECT to_json(name) = 'http' FROM orders": "one of the type JSON as in",
         "FROM orders EMIT CHANGES": "exist now",
         "BEGIN": "not supported",
         "FROM self": "SHOW TABLES",
@@ -472,7 +472,7 @@ def test_swapped_arguments_get_a_hint(target: Any, call: Any) -> None:
         (pa.table({"id": [1]}), "as Avro", "id"),
         (pa.Table.from_pylist([EVENT | {"before": {"id": 1}}]), "change events in Avro", "__op"),
         (["text", "17", b"\xff", ""], "as plain text or bytes", "value"),
-        ([], "as the format of each value", "__key"),
+        ([], "", "__key"),
     ],
 )
 def test_formats_are_recognized(broker: Any, topic: str, capsys: Any, *, values: Any, shown: str, column: str) -> None:

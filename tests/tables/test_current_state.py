@@ -79,7 +79,8 @@ def test_a_condition_does_not_bring_back_old_rows(broker: Any, topic: str) -> No
     send(broker, topic, (0, "a", {"n": 1}), (0, "b", {"n": 2}), (0, "a", {"n": 3}), (0, "c", {}))
     assert current(broker, topic) == [2, 3, None]
     assert current(broker, topic, "__offset < 2") == current(broker, topic, "n < 3") == [2]
-    assert Topic(topic, broker).lazy(current_state=True).filter(pl.col("__offset") < 2).collect().height == 1
+    state = Topic(topic, broker).lazy(current_state=True, include_metadata=True)
+    assert state.filter(pl.col("__offset") < 2).collect().height == 1
     assert current(broker, topic, end=2) == [1, 2]
     raw = Topic(topic, broker).to_arrow(value_format="bytes", current_state=True, columns=["value", "__key"])
     assert raw.to_pylist()[-1] == {"value": b"{}", "__key": b'"c"'}

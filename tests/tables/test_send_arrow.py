@@ -779,6 +779,6 @@ def test_null_columns_come_back_in_their_order(broker: headwater.Broker, topic: 
 def test_a_key_of_digits_is_not_silently_read_as_a_binary_number(broker: headwater.Broker, topic: str) -> None:
     with headwater.Producer(broker) as producer:
         producer.send_arrow(topic, pa.table({"id": [1545]}), key="id")
-    with pytest.warns(RuntimeWarning, match="the format `json` reads numbers"):
+    with pytest.warns(RuntimeWarning, match='`key_format="json"` reads such text'):
         headwater.scan(topic, broker, key_format="int").to_arrow()
     assert headwater.scan(topic, broker, key_format="json").to_arrow()["__key"].to_pylist() == [1545]
