@@ -35,6 +35,7 @@ export function readingCode(session, topic, selection) {
     start && `start=${integerOrString(start)}`,
     ...["key_format", "value_format", "isolation_level"]
       .map((name) => selection[name] && `${name}=${string(selection[name])}`),
+    "include_metadata=True",
   ];
   return program(
     session,
