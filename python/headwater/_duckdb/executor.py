@@ -169,8 +169,11 @@ class Executor:
 
     def _without_repeats(self, query: Query | None, result: duckdb.DuckDBPyRelation) -> duckdb.DuckDBPyRelation:
         """In `SELECT *, __offset`, the star has the column too, but the user wants it once."""
-        repeated = repeated_columns(query, result.columns, self._added) if query else set()
-        kept = [f"#{at + 1} AS {quoted(name)}" for at, name in enumerate(result.columns) if at not in repeated]
+        # DuckDB 1.5 numbers the second column if the statement has parameters.
+        numbered = {f"{name}_1": name for name in self._added}
+        columns = [numbered.get(name, name) for name in result.columns]
+        repeated = repeated_columns(query, columns, self._added) if query else set()
+        kept = [f"#{at + 1} AS {quoted(name)}" for at, name in enumerate(columns) if at not in repeated]
         return result.project(", ".join(kept)) if repeated else result
 
     def _is_status(self, result: duckdb.DuckDBPyRelation) -> bool:
