@@ -163,7 +163,8 @@ impl PollWarning {
         if has_started || !is_users_thread(py)? {
             return Ok(());
         }
-        let (assigned, positions) = (consumer.assignment(), consumer.positions());
+        let assigned = consumer.assignment();
+        let positions = consumer.positions();
         if assigned.is_empty() {
             return note(
                 py,
