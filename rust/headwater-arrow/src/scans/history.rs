@@ -106,7 +106,12 @@ pub(super) fn records_at(
     offsets: &BTreeMap<i32, i64>,
     interrupt: &dyn Interrupt,
 ) -> Result<LastRecords, ScanError> {
-    read_at(source, offsets, interrupt, |bytes, offset| RecordId::last_before(bytes, offset + 1))
+    let found =
+        read_at(source, offsets, interrupt, |bytes, offset| RecordId::last_before(bytes, offset + 1))?;
+    for (partition, record) in &found {
+        source.confirm(*partition, *record);
+    }
+    Ok(found)
 }
 
 /// Looks for the signs of a rollback in partitions that lack a record within these offsets.

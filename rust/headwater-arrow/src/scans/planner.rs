@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use headwater_client::checkpoint::{
-    Checkpoint, Compaction, Loss, LossKind, Outcome, Resumed, TopicState, resume,
+    Checkpoint, Compaction, LastRecords, Loss, LossKind, Outcome, Resumed, TopicState, resume,
 };
 
 use super::bound::OffsetBound::BeforeEnd;
@@ -24,6 +24,7 @@ use super::error::ScanError;
 use super::extent::{Extent, PartitionExtent, accept, check_partitions, first_offsets_at_time};
 use super::history::{records_at, search_for_rollbacks};
 use super::plan::ScanPlan;
+use crate::interrupt::Interrupt;
 use crate::sources::error::PartitionError;
 use crate::sources::{Bounds, Topic, TopicSource};
 use crate::types::warnings::listed;
@@ -163,12 +164,7 @@ impl<'a> Planner<'a> {
                 |error| ScanError::source(&self.topic.name, (first.copied().unwrap_or_default(), error));
             self.topic.origins = origins.map_err(failed)?;
         }
-        let held = found.iter().filter_map(|(partition, bounds)| {
-            let offset = checkpoint.last_records.get(partition)?.offset;
-            let read = bounds.start..bounds.end.min(*checkpoint.offsets.get(partition)?);
-            read.contains(&offset).then_some((*partition, offset))
-        });
-        self.topic.records = records_at(source, &held.collect(), &*self.plan.interrupt)?;
+        self.topic.records = records_to_compare(&checkpoint, source, found, &*self.plan.interrupt)?;
         Ok(Some(checkpoint))
     }
 
@@ -325,6 +321,34 @@ impl<'a> Planner<'a> {
         }
         warnings
     }
+}
+
+/// Returns what the partitions have at the offsets of a checkpoint's last records. Only fetches those that the source
+/// has not confirmed.
+fn records_to_compare(
+    checkpoint: &Checkpoint,
+    source: &mut dyn TopicSource,
+    found: &[(i32, Bounds)],
+    interrupt: &dyn Interrupt,
+) -> Result<LastRecords, ScanError> {
+    let mut records = LastRecords::new();
+    let mut unconfirmed = BTreeMap::new();
+    for &(partition, bounds) in found {
+        let Some(&last) = checkpoint.last_records.get(&partition) else { continue };
+        // Asked first, so that the source also sees an end that has moved back to before the record.
+        let is_confirmed = source.is_confirmed(partition, last, bounds);
+        let read = bounds.start..bounds.end.min(checkpoint.offset(partition));
+        if !read.contains(&last.offset) {
+            continue;
+        }
+        if is_confirmed {
+            records.insert(partition, last);
+        } else {
+            unconfirmed.insert(partition, last.offset);
+        }
+    }
+    records.extend(records_at(source, &unconfirmed, interrupt)?);
+    Ok(records)
 }
 
 /// Skips the offsets that are older than the start time, and finds where a next scan continues.

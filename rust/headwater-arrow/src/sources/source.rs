@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use headwater_client::Origin;
-use headwater_record::Uuid;
+use headwater_record::{RecordId, Uuid};
 
 use super::batches::Stored;
 use super::error::{PartitionError, SourceError};
@@ -98,6 +98,18 @@ pub trait TopicSource: Send {
         bytes_max: usize,
         interrupt: &dyn Interrupt,
     ) -> Result<Stored, SourceError>;
+
+    /// Notes that this source has just returned `record`, for [`TopicSource::is_confirmed`] of later sources.
+    fn confirm(&self, partition: i32, record: RecordId) {
+        let _ = (partition, record);
+    }
+
+    /// Returns true if the partition has had `record`, and nothing suggests that it was rolled back since. `bounds` are
+    /// its current ones.
+    fn is_confirmed(&self, partition: i32, record: RecordId, bounds: Bounds) -> bool {
+        let _ = (partition, record, bounds);
+        false
+    }
 
     /// Returns the running cluster that has the topic.
     fn cluster(&self) -> Option<Cluster> {

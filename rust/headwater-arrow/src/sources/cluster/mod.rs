@@ -3,6 +3,7 @@
 //! All sources of a [`ClusterSources`] share its connections. Each request covers all partitions of a leader, so the
 //! number of round trips depends on the bytes that are read, and not on the number of partitions.
 
+mod confirmed;
 mod fetcher;
 mod lookup;
 mod queue;
@@ -12,13 +13,16 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use confirmed::{ConfirmedRecords, Observation};
 use fetcher::Fetcher;
 use headwater_client::{
     Admin, AdminConfig, AutoOffsetReset, Bootstrap, Client, ClientError, Consumer, ConsumerConfig,
     TopicMetadata,
 };
 use headwater_env::Env;
-use headwater_record::{BatchView, DECOMPRESSED_BYTES_MAX, DecompressBuffer, TopicPartition, batches};
+use headwater_record::{
+    BatchView, DECOMPRESSED_BYTES_MAX, DecompressBuffer, RecordId, TopicPartition, batches,
+};
 use lookup::FirstAtTime;
 pub use snapshot::{ClusterSnapshot, TopicSnapshot};
 use tokio::runtime::Handle;
@@ -45,6 +49,7 @@ pub const SCAN_SETTINGS: [(&str, &str); 5] = [
 pub struct ClusterSources {
     consumer: Consumer,
     runtime: Handle,
+    confirmed: Arc<ConfirmedRecords>,
 }
 
 impl ClusterSources {
@@ -64,7 +69,7 @@ impl ClusterSources {
 
     /// Creates sources that use `consumer`, whose tasks run on `runtime`.
     pub fn new(consumer: Consumer, runtime: Handle) -> ClusterSources {
-        ClusterSources { consumer, runtime }
+        ClusterSources { consumer, runtime, confirmed: Arc::default() }
     }
 
     /// Returns the client that has the connections.
@@ -91,7 +96,7 @@ impl ClusterSources {
     /// Returns the source of a topic that the client knows already. A read notices if the topic has changed since.
     pub fn of_known_topic(&self, topic: &str) -> Option<Source> {
         let topic = topic_of(self.client().metadata().topic(topic)?);
-        Some(Box::new(ClusterSource { cluster: self.clone(), topic, snapshot: None, fetcher: None }))
+        Some(Box::new(ClusterSource::new(self.clone(), topic)))
     }
 
     fn admin(&self) -> Admin {
@@ -112,6 +117,8 @@ fn topic_of(metadata: &TopicMetadata) -> Topic {
 struct ClusterSource {
     cluster: ClusterSources,
     topic: Topic,
+    /// What the client knew before this source fetched anything.
+    opened: Observation,
     /// What was looked up together with other topics.
     snapshot: Option<Arc<TopicSnapshot>>,
     /// Started by the first read or announcement.
@@ -119,6 +126,11 @@ struct ClusterSource {
 }
 
 impl ClusterSource {
+    fn new(cluster: ClusterSources, topic: Topic) -> ClusterSource {
+        let opened = Observation::now(cluster.client());
+        ClusterSource { cluster, topic, opened, snapshot: None, fetcher: None }
+    }
+
     fn fetcher(&mut self) -> &Fetcher {
         self.fetcher.get_or_insert_with(|| Fetcher::start(self.cluster.consumer.clone(), &self.topic))
     }
@@ -143,9 +155,7 @@ impl ClusterSource {
         interrupt: &dyn Interrupt,
     ) -> Result<Option<i64>, SourceError> {
         // Another source leaves the ranges that this one has announced alone.
-        let cluster = self.cluster.clone();
-        let topic = self.topic.clone();
-        let mut source = ClusterSource { cluster, topic, snapshot: None, fetcher: None };
+        let mut source = ClusterSource::new(self.cluster.clone(), self.topic.clone());
         while !offsets.is_empty() {
             let raw = source.read(partition, offsets.clone(), usize::MAX, interrupt)?.load()?;
             for batch in batches(&raw.bytes).map_while(Result::ok) {
@@ -251,6 +261,19 @@ impl TopicSource for ClusterSource {
             })
         })
         .map(Stored::Loaded)
+    }
+
+    fn confirm(&self, partition: i32, record: RecordId) {
+        let name = TopicPartition::new(self.topic.name.clone(), partition);
+        if let Some(version) = self.opened.version_of(&name) {
+            self.cluster.confirmed.insert(name, record, version);
+        }
+    }
+
+    fn is_confirmed(&self, partition: i32, record: RecordId, bounds: Bounds) -> bool {
+        let name = TopicPartition::new(self.topic.name.clone(), partition);
+        let Some(version) = Observation::now(self.cluster.client()).version_of(&name) else { return false };
+        self.cluster.confirmed.contains(&name, record, version, bounds.high_watermark)
     }
 
     fn cluster(&self) -> Option<Cluster> {

@@ -19,6 +19,7 @@ use headwater_macros::boxed;
 use headwater_protocol::messages::fetch::{FetchRequest, FetchTopic, PartitionData};
 use headwater_record::{TopicPartition, batches};
 
+use super::confirmed::Observation;
 use super::fetcher::{TOPIC_IDS_SINCE, fetch_partition, fetch_request, has_records_from, whole_batches};
 use super::queue::{Fetched, PARTITION_BYTES_MIN};
 use super::{ClusterSource, ClusterSources, lookup};
@@ -34,6 +35,8 @@ const ATTEMPTS: usize = 3;
 /// Some topics of a cluster, as they were at one moment.
 pub struct ClusterSnapshot {
     cluster: ClusterSources,
+    /// What the client knew before anything was fetched ahead.
+    taken: Observation,
     topics: BTreeMap<Arc<str>, Arc<TopicSnapshot>>,
 }
 
@@ -167,7 +170,7 @@ impl ClusterSnapshot {
             }
         }
         let topics = topics.into_iter().map(|(name, topic)| (name, Arc::new(topic))).collect();
-        Ok(ClusterSnapshot { cluster: cluster.clone(), topics })
+        Ok(ClusterSnapshot { cluster: cluster.clone(), taken: Observation::now(cluster.client()), topics })
     }
 
     /// Returns the topics, sorted by name.
@@ -181,6 +184,7 @@ impl ClusterSnapshot {
         Some(Box::new(ClusterSource {
             cluster: self.cluster.clone(),
             topic: snapshot.topic.clone(),
+            opened: self.taken.clone(),
             snapshot: Some(snapshot.clone()),
             fetcher: None,
         }))
