@@ -92,8 +92,11 @@ def test_missing_values_are_null(send: Send) -> None:
 
 
 def test_only_none_is_a_tombstone(send: Send) -> None:
-    records = send([None, math.nan, {}, [], 0, False, 21.5, "text"])
-    assert [record.value for record in records] == [None, b"null", b"{}", b"[]", b"0", b"false", b"21.5", b"text"]
+    records = send([None, {}, [], 0, False, 21.5, "text"])
+    assert [record.value for record in records] == [None, b"{}", b"[]", b"0", b"false", b"21.5", b"text"]
+    for missing in (math.nan, pd.NA, pd.NaT):
+        with pytest.raises(headwater.errors.MisuseError, match="would delete its key"):
+            send([missing])
 
 
 class Size(enum.Enum):

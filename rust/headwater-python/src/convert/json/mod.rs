@@ -29,10 +29,15 @@ const DECIMAL_DIGITS_MAX: u64 = 76;
 /// The most steps of a path that an error shows.
 const STEPS_SHOWN: usize = 8;
 
-/// Returns the JSON of a record's value.
+/// Returns the JSON of a record's value. A missing value is an error, because readers take `null` for a tombstone.
 pub(crate) fn encode_value(value: &Bound<'_, PyAny>) -> PyResult<Vec<u8>> {
     let mut writer = Writer::with_capacity(LENGTH_USUAL);
     writer.value(value).map_err(|failure| failure.into_error(value.py(), "value"))?;
+    if writer.out == b"null" {
+        let hint = "skip it, or send it as a field of a dict; to delete the key, send None";
+        let failure = Failure::new("is missing (NaN, NaT or NA), which would delete its key", hint);
+        return Err(failure.into_error(value.py(), "value"));
+    }
     Ok(writer.out)
 }
 
