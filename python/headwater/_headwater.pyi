@@ -414,11 +414,10 @@ class Producer:
 
         Each row becomes a JSON object of its columns. A scan with `value_format="bytes"` is copied record by record.
 
-        A table that was read from a topic can be sent as it is. Without `value`, the columns of the record do not
-        become fields: `__key`, `__headers` and `__timestamp` are the defaults of those arguments, and `__tombstone`
-        marks tombstones. So the records get the current time unless the table has `__timestamp`. To keep the
-        partitions, read `__partition`, and pass `partition="__partition"`. With `value="__value"`, which sends the
-        original bytes, the three defaults apply too.
+        A table that was read from a topic can be sent as it is. The columns of the record do not become fields:
+        `__key`, `__headers` and `__timestamp` are the defaults of those arguments, and `__tombstone` marks tombstones.
+        So the records get the current time unless the table has `__timestamp`. To keep the partitions, read
+        `__partition`, and pass `partition="__partition"`. `value="__value"` sends the original bytes.
 
         Args:
             topic: name of the topic; None reads it from the column `__topic`, or with `value` also from `topic`.
@@ -1324,6 +1323,12 @@ class Inference:
     def record_types(self) -> list[str]: ...
     @property
     def has_schemas(self) -> bool: ...
+    @property
+    def declared_parts(self) -> list[str]:
+        """Those of `"value"` and `"key"` whose types all come from schemas, and not from plain JSON."""
+    @property
+    def chosen_fields(self) -> list[str]:
+        """The paths of the fields whose types a partial `value_schema` has fixed, such as `address.zip`."""
     @property
     def has_data_keys(self) -> bool:
         """Whether the top-level keys of plain JSON are on their way to the limit of fields."""

@@ -36,6 +36,23 @@ def test_a_table_has_keys_and_headers_once_a_record_has_them(broker, topic, opti
     assert read(broker, topic, **options).column_names == ["id", "__key", "__headers"]
 
 
+@pytest.mark.parametrize(
+    ("value", "read_options", "send_options"),
+    [
+        (b'{"id":1}', {}, {}),
+        (b'{"id":1}', {"value_schema": "id long"}, {}),
+        (b"[1,2]", {}, {"value": "value"}),
+    ],
+)
+def test_rows_that_are_sent_on_keep_keys_and_deletions(*, broker, topic, value, read_options, send_options):
+    send(broker, topic, ["a"], value)
+    send(broker, topic, ["a"], None)
+    with headwater.Producer(broker) as producer:
+        producer.send_arrow(f"{topic}-copy", read(broker, topic, **read_options), **send_options)
+    copy = read(broker, f"{topic}-copy", value_format="bytes", columns=["key", "value"])
+    assert copy.to_pydict() == {"key": [b"a", b"a"], "value": [value, None]}
+
+
 def test_the_usual_calls_of_pandas_and_polars_work(broker, topic):
     send(broker, topic, [None] * 4)
     frame = headwater.scan(topic, broker).to_pandas()

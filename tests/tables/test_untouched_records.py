@@ -184,7 +184,7 @@ def test_the_original_value_keeps_the_whole_record(broker: Any, topic: str) -> N
 def test_a_tombstone_without_its_column_is_reported(broker: Any, topic: str) -> None:
     fill(broker, topic, [{"n": 1}, None])
     with pytest.warns(RuntimeWarning, match="does not delete their key.*`__tombstone` in `columns`"):
-        assert sent_on(broker, topic, filtered(broker, topic, "arrow", value_schema="n long")) == [
+        assert sent_on(broker, topic, filtered(broker, topic, "arrow", columns=["n", "__key"])) == [
             {"n": 1},
             {"n": None},
         ]

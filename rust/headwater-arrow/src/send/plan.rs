@@ -38,10 +38,9 @@ pub enum ValueFormat {
 
 /// Which columns are used for what. `None` means that there is none, except for `topic` and `value`.
 ///
-/// Without `value`, the columns `__key`, `__headers` and `__timestamp` of a scan are the defaults, `__tombstone` marks
-/// null values, a bad row is sent as it was read, and no column of the record becomes a field. A table with only the
-/// columns of records is sent as these records. The partition has no default, because it belongs to the topic that was
-/// read. The three defaults also apply if `value` is `__value`.
+/// The columns `__key`, `__headers` and `__timestamp` of a scan are the defaults. The partition has no default, because
+/// it belongs to the topic that was read. Without `value`, `__tombstone` marks null values, a bad row is sent as it was
+/// read, no column of the record becomes a field, and a table with only the columns of records is sent as these records.
 #[derive(Clone, Debug, Default)]
 pub struct SendColumns {
     /// The topic; `None`: each row's topic is in the column `__topic`, or with `value` also in `topic`.
@@ -75,12 +74,12 @@ impl SendColumns {
         let has_raw_partition = partition.is_ok_and(|field| *field.data_type() == DataType::Int32);
         let is_required = |name: &&str| ![Column::Key, Column::Headers].map(Column::name).contains(name);
         let raw_names = Column::ALL.map(Column::name).into_iter().filter(is_required);
-        let is_raw = keeps_bytes && has_raw_partition && names().filter(is_required).eq(raw_names);
+        let may_be_raw = self.value.is_none() && keeps_bytes && has_raw_partition;
+        let is_raw = may_be_raw && names().filter(is_required).eq(raw_names);
         let roles = [&self.key, &self.headers, &self.partition, &self.timestamp];
         let has_role = |name: &str| roles.iter().any(|role| role.as_deref() == Some(name));
         let is_only_field = |name: &str| Column::from_prefixed_name(name).is_none() && !has_role(name);
         let has_fields = !is_raw && names().any(is_only_field);
-        let keeps_record = self.value.as_deref().is_none_or(|name| name == Column::Value.prefixed_name());
         let or_default = |given: &Option<String>, column: Column| {
             let name = match column {
                 _ if is_raw => column.name(),
@@ -88,8 +87,7 @@ impl SendColumns {
                 Column::Key if schema.fields().find(KEY_BYTES).is_some() => KEY_BYTES,
                 _ => column.prefixed_name(),
             };
-            let is_default = keeps_record && schema.fields().find(name).is_some();
-            given.clone().or_else(|| is_default.then(|| name.to_owned()))
+            given.clone().or_else(|| schema.fields().find(name).map(|_| name.to_owned()))
         };
         SendColumns {
             value: if keeps_bytes && !has_fields {

@@ -167,6 +167,18 @@ impl Inferred {
         !self.lineages.is_empty()
     }
 
+    /// Returns whether schemas have declared all types of the keys or values. Otherwise some come from plain JSON.
+    pub fn is_declared(&self, part: Part) -> bool {
+        self.lineage(part).is_some() && (part == Part::Key || !self.has_untyped)
+    }
+
+    /// Returns the paths of the fields whose types the user has fixed, such as `address.zip`.
+    pub fn chosen_fields(&self) -> Vec<String> {
+        let mut paths = Vec::new();
+        self.fields.find_paths("", |shape| matches!(shape, Shape::Chosen(_)), &mut paths);
+        paths
+    }
+
     /// Returns whether the top-level keys of plain JSON look like data, and are approaching the limit of fields.
     pub fn has_data_keys(&self) -> bool {
         self.has_untyped && has_data_keys(&self.fields)

@@ -267,10 +267,11 @@ impl TableOptions {
         }
         // Without this column, a tombstone would look like `{}`. Polls do not get it, because their columns would
         // change at the first deletion.
-        let marks_tombstones = names.is_none()
-            && self.infers(Part::Value)
-            && inferred.has_tombstones
-            && coverage != Coverage::SoFar;
+        let has_tombstones = match self.infers(Part::Value) {
+            true => inferred.has_tombstones && coverage != Coverage::SoFar,
+            false => self.fields.is_some() && self.record.omits_unused && inferred.survey.has_tombstones,
+        };
+        let marks_tombstones = names.is_none() && has_tombstones;
         Ok(if marks_tombstones { projection.with_tombstones() } else { projection })
     }
 

@@ -27,6 +27,7 @@ pub struct RecordOptions {
 pub struct Survey {
     has_keys: bool,
     has_headers: bool,
+    pub(super) has_tombstones: bool,
     /// Whether keys stay bytes, because one is not text, or because the options say so.
     has_binary_keys: bool,
     has_binary_values: bool,
@@ -51,6 +52,7 @@ impl Survey {
         Survey {
             has_keys: data_type(Column::Key).is_some(),
             has_headers: data_type(Column::Headers).is_some(),
+            has_tombstones: false,
             has_binary_keys: data_type(Column::Key) == Some(&DataType::Binary),
             has_binary_values: data_type(Column::Value) == Some(&DataType::Binary),
         }
@@ -61,6 +63,7 @@ impl Survey {
         let values = || records.iter().filter_map(|record| record.value);
         self.has_keys = self.has_keys || keys().next().is_some();
         self.has_headers = self.has_headers || records.iter().any(has_headers);
+        self.has_tombstones = self.has_tombstones || records.iter().any(|record| record.value.is_none());
         self.has_binary_keys = self.has_binary_keys || !keys().all(is_text);
         self.has_binary_values = self.has_binary_values || !values().all(is_text);
     }
@@ -69,6 +72,7 @@ impl Survey {
     pub fn merge(&mut self, other: Survey) {
         self.has_keys |= other.has_keys;
         self.has_headers |= other.has_headers;
+        self.has_tombstones |= other.has_tombstones;
         self.has_binary_keys |= other.has_binary_keys;
         self.has_binary_values |= other.has_binary_values;
     }

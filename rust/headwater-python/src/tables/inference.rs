@@ -1,6 +1,6 @@
 //! The results of inference, which a `Plan` returns. The stub documents them.
 
-use headwater_arrow::{Envelope, Format, ReadAs, Recognizer};
+use headwater_arrow::{Envelope, Format, Part, ReadAs, Recognizer};
 use pyo3::prelude::*;
 use pyo3::types::PyType;
 
@@ -37,6 +37,17 @@ impl Inference {
     #[getter]
     fn has_schemas(&self) -> bool {
         self.0.inferred.has_schemas()
+    }
+
+    #[getter]
+    fn declared_parts(&self) -> Vec<&'static str> {
+        let parts = [Part::Value, Part::Key].into_iter();
+        parts.filter(|part| self.0.inferred.is_declared(*part)).map(Part::name).collect()
+    }
+
+    #[getter]
+    fn chosen_fields(&self) -> Vec<String> {
+        self.0.inferred.chosen_fields()
     }
 
     #[getter]
