@@ -42,7 +42,7 @@ from pathlib import Path
 from typing import Any
 
 import nbformat
-from headwater._platform import IS_LINUX, IS_WINDOWS
+from headwater._process.platforms import IS_LINUX, IS_WINDOWS
 from ipykernel.kernelspec import get_kernel_dict
 from jupyter_client.kernelspec import KernelSpec, KernelSpecManager
 from jupyter_client.manager import AsyncKernelManager

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import pandas as pd
-from headwater._platform import IS_WINDOWS, start_python, terminate
+from headwater._process.platforms import IS_WINDOWS, start_python, terminate
 
 __all__ = [
     "NotYet",

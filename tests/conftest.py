@@ -24,7 +24,8 @@ from typing import Any
 
 import headwater
 import pytest
-from headwater import _notebook, _platform
+from headwater._display import notebook
+from headwater._process import platforms
 from headwater.testing import fresh_topic, wait_for_records
 from support.distance import Relay, distant_broker
 from support.server import QUICK_GROUPS, shared_server
@@ -49,7 +50,7 @@ def _note_program(event: str, arguments: tuple[Any, ...]) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     # Windows passes the whole command line as one text.
-    if not _platform.IS_WINDOWS:
+    if not platforms.IS_WINDOWS:
         sys.addaudithook(_note_program)
     # A shell starts background jobs with Ctrl-C ignored. The programs that tests interrupt would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -75,7 +76,7 @@ def pytest_collection() -> Generator[None, object, object]:
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, object, object]:
     """Lets one worker at a time import a module. In a new environment, all would compile the same libraries."""
-    if isinstance(collector, pytest.Session) or _platform.IS_WINDOWS:
+    if isinstance(collector, pytest.Session) or platforms.IS_WINDOWS:
         return (yield)
     import fcntl
 
@@ -113,9 +114,9 @@ def pytest_itemcollected(item: pytest.Function) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     _other_programs.clear()
-    if not _platform.IS_LINUX and (marker := item.get_closest_marker("linux")):
+    if not platforms.IS_LINUX and (marker := item.get_closest_marker("linux")):
         pytest.skip(f"only Linux has {marker.args[0]}")
-    if _platform.IS_WINDOWS and (marker := item.get_closest_marker("unix")):
+    if platforms.IS_WINDOWS and (marker := item.get_closest_marker("unix")):
         pytest.skip(f"Windows does not have {marker.args[0]}")
     if item.get_closest_marker("polars_2"):
         pytest.importorskip("polars", minversion="2")
@@ -154,7 +155,7 @@ def _without_earlier_garbage(request: pytest.FixtureRequest) -> None:
 def _like_macos() -> None:
     """Unlike that of a Mac, the file system of `like-macos` cannot exchange paths, and exports would warn about it."""
     if os.environ.get("HEADWATER_WITHOUT_LINUX"):
-        pytest.MonkeyPatch().setattr("headwater.lake._directory.CAN_EXCHANGE_PATHS", False)
+        pytest.MonkeyPatch().setattr("headwater.lake._formats.directory.CAN_EXCHANGE_PATHS", False)
 
 
 @pytest.fixture(scope="session")
@@ -231,4 +232,4 @@ def store(request: pytest.FixtureRequest) -> str:
 @pytest.fixture(autouse=True)
 def _forget_notes() -> None:
     """A process shows a note once, but many tests use the same names of topics."""
-    _notebook.shown_notes.clear()
+    notebook.shown_notes.clear()

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import headwater
 import polars as pl
 from course import check
-from headwater._platform import IS_WINDOWS
+from headwater._process.platforms import IS_WINDOWS
 
 
 def exercise_1(sizes, topic, admin, january):

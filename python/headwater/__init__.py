@@ -34,7 +34,7 @@ These modules need no separate import:
 import importlib as _importlib
 import typing as _typing
 
-from headwater import _exit as _exit
+from headwater._clients import at_exit as _at_exit  # noqa: F401 (registers the handler)
 from headwater._headwater import Admin, Broker, Consumer, Producer, Record, ShareConsumer, __version__
 from headwater.errors import HeadwaterError
 
@@ -71,13 +71,13 @@ if _typing.TYPE_CHECKING:
     from headwater import streams as streams
     from headwater import testing as testing
     from headwater import types as types
+    from headwater._clients.types import TopicPartition
     from headwater._cluster.cluster import Cluster
     from headwater._duckdb.live import watch_sql
     from headwater._duckdb.session import sql
     from headwater._replay import replay
     from headwater._scans.scan import Scan, infer_schema, scan
     from headwater._topic import Topic, Topics
-    from headwater._types import TopicPartition
     from headwater.lake._exporter import export
 else:
     # In the order in which an unknown name is looked up.
@@ -86,7 +86,7 @@ else:
         "Cluster": "_cluster.cluster",
         "Scan": "_scans.scan",
         "Topic": "_topic",
-        "TopicPartition": "_types",
+        "TopicPartition": "_clients.types",
         "Topics": "_topic",
         "export": "lake._exporter",
         "infer_schema": "_scans.scan",
@@ -105,7 +105,7 @@ else:
                 raise AttributeError(str(error)) from None
         if name in _LAZY:
             return globals().setdefault(name, getattr(_importlib.import_module(f"headwater.{_LAZY[name]}"), name))
-        from headwater._mistakes import unknown_name
+        from headwater._arguments.mistakes import unknown_name
 
         raise unknown_name(name, __all__, _MODULES)
 

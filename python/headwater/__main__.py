@@ -5,7 +5,8 @@ from __future__ import annotations
 import signal
 import sys
 
-from headwater import _command, _headwater
+from headwater import _headwater
+from headwater._process import commands
 
 
 def main() -> None:
@@ -13,7 +14,7 @@ def main() -> None:
     # The tool installs its own handlers. Python's would raise KeyboardInterrupt after a clean shutdown.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     outcome = _headwater.run_cli(sys.argv[1:])
-    sys.exit(outcome if isinstance(outcome, int) else _command.run(*outcome))
+    sys.exit(outcome if isinstance(outcome, int) else commands.run(*outcome))
 
 
 if __name__ == "__main__":

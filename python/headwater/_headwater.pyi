@@ -6,11 +6,8 @@ from socket import socket
 from types import TracebackType
 from typing import Any, Literal, Protocol, Self, TypeAlias, TypeVar, final
 
-from headwater._console import ConsoleLink
-from headwater._durations import Duration
-from headwater._sources.options import DataFormat, Envelope, Schema
-from headwater._topic import Topics
-from headwater._types import (
+from headwater._arguments.durations import Duration
+from headwater._clients.types import (
     Acl,
     AclFilter,
     ClientQuotas,
@@ -32,6 +29,9 @@ from headwater._types import (
     TopicDescription,
     TopicPartition,
 )
+from headwater._display.console_link import ConsoleLink
+from headwater._sources.options import DataFormat, Envelope, Schema
+from headwater._topic import Topics
 from headwater.errors import HeadwaterError
 
 __all__ = [
@@ -261,16 +261,16 @@ class ConsoleServer:
         """Stops the server if it runs."""
 
 def prepare_secrets(directory: str | PathLike[str], hosts: Sequence[str]) -> tuple[str, str]:
-    """Issues a certificate, and returns the passwords of the administrator and the nodes. See `headwater._secure`."""
+    """Issues a certificate, and returns the passwords of the administrator and the nodes. See `_cluster.secure`."""
 
 def write_client_file(directory: str | PathLike[str], servers: str) -> PathLike[str]:
-    """Writes the administrator's `client.properties`, and returns its path. See `headwater._secure`."""
+    """Writes the administrator's `client.properties`, and returns its path. See `_cluster.secure`."""
 
 def deliver_at_exit() -> None:
-    """Waits up to 5 s for the records of open producers, and warns of lost ones. See `headwater._exit`."""
+    """Waits up to 5 s for the records of open producers, and warns of lost ones. See `_clients.at_exit`."""
 
 def deliver_on_sigterm() -> None:
-    """Makes SIGTERM deliver records before it ends this process, unless it has a handler. See `headwater._exit`."""
+    """Makes SIGTERM deliver records before it ends this process, unless it has a handler. See `_clients.at_exit`."""
 
 @final
 class Producer:
@@ -1669,7 +1669,7 @@ def replica_end_offset(folder: PathLike[str]) -> int | None:
     """Returns the end of the log in a replica's folder, or None if it has none. Internal, for `Cluster.status`."""
 
 def duration_seconds(name: str, duration: Duration) -> float:
-    """Converts the argument `name` to seconds. Internal, for `headwater._durations`."""
+    """Converts the argument `name` to seconds. Internal, for `headwater._arguments.durations`."""
 
 def error_codes() -> list[tuple[int, str, bool, str]]:
     """Returns number, name, whether it is retriable and meaning of each error code. Internal, for `headwater.kafka`."""

@@ -9,8 +9,10 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from headwater import _notebook
-from headwater._durations import milliseconds
+from headwater._arguments.durations import milliseconds
+from headwater._arguments.schemas import is_definition, is_partial
+from headwater._dataframes.variants import converted, with_leaves
+from headwater._display import notebook
 from headwater._headwater import (
     ClusterSnapshot,
     Connections,
@@ -25,15 +27,13 @@ from headwater._headwater import (
     variants_from_json,
     variants_to_json,
 )
-from headwater._schemas import is_definition, is_partial
 from headwater._sources.names import renamings
-from headwater._variants import converted, with_leaves
 from headwater.errors import MisuseError
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
-    from headwater._types import ClusterOrFiles, Offsets
+    from headwater._clients.types import ClusterOrFiles, Offsets
 
 __all__ = [
     "ClusterSnapshot",
@@ -67,7 +67,7 @@ class ReadPlan:
 
     def __init__(self, topic: str, cluster: ClusterOrFiles, *, check_compaction: bool = False, **options: Any) -> None:
         needs = "history" if check_compaction else None
-        with _notebook.quiet(only_progress=True):
+        with notebook.quiet(only_progress=True):
             self._plan = Plan(topic, cluster, needs=needs, is_schema_exact=True, **options)
 
     @property

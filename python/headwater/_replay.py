@@ -12,15 +12,16 @@ from datetime import UTC, date, datetime, timedelta
 from itertools import accumulate
 from typing import Any, Literal, Self
 
-from headwater import _frames, _html, _notebook
-from headwater._durations import Duration, seconds
-from headwater._extras import require
+from headwater._arguments.durations import Duration, seconds
+from headwater._arguments.mistakes import explained
+from headwater._clients.types import ClusterLike
+from headwater._dataframes import conversion
+from headwater._display import html, notebook
 from headwater._headwater import Producer
 from headwater._live.view import STOP_SECONDS, TIMEOUT_MS, BackgroundThread, CellDisplay, Picture
-from headwater._mistakes import explained
-from headwater._runtime.progress import Display
+from headwater._process.extras import require
+from headwater._runtime.progress_bars import Display
 from headwater._runtime.waits import Stopped
-from headwater._types import ClusterLike
 from headwater.errors import HeadwaterError, MisuseError, TimedOutError
 
 DEFAULT_RATE = 10
@@ -142,7 +143,7 @@ class Replay:
 
     def refresh(self) -> None:
         """Sends the rows that are due now and shows the progress. Raises the error if that fails."""
-        with self._step_lock, _notebook.quiet():
+        with self._step_lock, notebook.quiet():
             began = clock.monotonic()
             if not self._stopping.is_set():
                 self._send_due_rows()
@@ -166,7 +167,7 @@ class Replay:
             HeadwaterError: a row could not be sent.
         """
         deadline = math.inf if timeout is None else clock.monotonic() + seconds("timeout", timeout)
-        terminal = Display[Any](self._topic, not _notebook.is_notebook())
+        terminal = Display[Any](self._topic, not notebook.is_notebook())
         try:
             while not self._thread.ended.is_set():
                 if (left := deadline - clock.monotonic()) <= 0:
@@ -263,8 +264,8 @@ class Replay:
             until_next_row = self._seconds_until(sent)
             if until_next_row > 3:
                 remaining += f"; the next row follows in {_duration(until_next_row)}"
-        html = _html.labelled_progress(f"Replay to {self._topic}", sent, self.total, remaining)
-        return Picture(html, f"Replay to {self._topic}: {self._progress()}")
+        bar = html.labelled_progress(f"Replay to {self._topic}", sent, self.total, remaining)
+        return Picture(bar, f"Replay to {self._topic}: {self._progress()}")
 
     def _close_producer(self) -> None:
         # Only rows that do not count as sent can be left.
@@ -317,7 +318,7 @@ def _table(data: Any) -> Any:
         data = data.copy()
     elif hasattr(data, "clone"):
         data = data.clone()
-    table, _ = _frames.to_send(data)
+    table, _ = conversion.to_send(data)
     if hasattr(table, "slice") and hasattr(table, "schema"):
         return table
     if not hasattr(table, "__arrow_c_stream__"):
@@ -339,7 +340,7 @@ def _schedule(table: Any, column: str, speed: float) -> list[float]:
     first = next((each for each in times if each > -math.inf), 0.0)
     late = sum(-math.inf < time < latest_time for time, latest_time in zip(times, latest, strict=True))
     if late > len(times) / 2:
-        _notebook.note(
+        notebook.note(
             f"{late:,} rows have an earlier `{column}` than a row before them, and follow it at once; sort by it"
         )
     return [max(each - first, 0) / speed for each in latest]

@@ -15,15 +15,22 @@ from functools import partial
 from os import PathLike
 from typing import TYPE_CHECKING, Any, Unpack
 
-from headwater import _html
-from headwater._durations import Duration, seconds
+from headwater._arguments.durations import Duration, seconds
+from headwater._arguments.mistakes import explained
+from headwater._clients.types import (
+    ClusterLike,
+    ClusterOrFiles,
+    ConfigValues,
+    PartitionOffsets,
+    Records,
+    TopicDescription,
+)
+from headwater._display import html
 from headwater._headwater import BackupSnapshot, Record, is_backup, partition_bounds, read_records
-from headwater._mistakes import explained
 from headwater._runtime.clients import Clients
 from headwater._scans.scan import Scan, anchored, check_topic_name, open_scan
 from headwater._sources.options import ReadOptions, ScanOptions, accepts
 from headwater._sources.preview import decoded_fields
-from headwater._types import ClusterLike, ClusterOrFiles, ConfigValues, PartitionOffsets, Records, TopicDescription
 from headwater.errors import HeadwaterError, MisuseError
 
 if TYPE_CHECKING:
@@ -234,14 +241,14 @@ class Topic:
         try:
             partitions = self.partitions
         except (HeadwaterError, RuntimeError) as error:
-            return _html.table(_html.heading("Topic", self.name), [], [], str(error))
+            return html.table(html.heading("Topic", self.name), [], [], str(error))
         count = sum(partition.length for partition in partitions)
-        title = _html.heading(
-            "Topic", self.name, f"{_html.counted(len(partitions), 'partition')}, {_html.counted(count, 'record')}"
+        title = html.heading(
+            "Topic", self.name, f"{html.counted(len(partitions), 'partition')}, {html.counted(count, 'record')}"
         )
         rows = [(each.partition, each.start, each.end, each.length) for each in partitions]
         note = "counted by offsets; after transactions or compaction, count() has the exact number"
-        return _html.table(title, ["partition", "start", "end", "records"], rows, note)
+        return html.table(title, ["partition", "start", "end", "records"], rows, note)
 
 
 class Topics(Mapping[str, Topic]):
@@ -300,19 +307,19 @@ class Topics(Mapping[str, Topic]):
         return repr(list(self._names))
 
     def _repr_html_(self) -> str:
-        return self._html_table(_html.heading("", _html.counted(len(self), "topic")))
+        return self._html_table(html.heading("", html.counted(len(self), "topic")))
 
     def _html_table(self, title: str, note: str = "") -> str:
         # Each row needs a request, so the rows that the table leaves out stay empty.
-        rows = [_summary(topic) if number < _html.SHOWN_ROWS else () for number, topic in enumerate(self.values())]
-        return _html.table(title, ["topic", "partitions", "records"], rows, note)
+        rows = [_summary(topic) if number < html.SHOWN_ROWS else () for number, topic in enumerate(self.values())]
+        return html.table(title, ["topic", "partitions", "records"], rows, note)
 
 
 def _summary(topic: Topic) -> Sequence[object]:
     try:
         partitions = topic.partitions
     except HeadwaterError as error:
-        return topic.name, _html.dim("?"), _html.dim(str(error))
+        return topic.name, html.dim("?"), html.dim(str(error))
     return topic.name, len(partitions), sum(partition.length for partition in partitions)
 
 

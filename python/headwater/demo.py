@@ -28,8 +28,8 @@ import pyarrow.dataset
 
 import headwater
 from headwater import lake
-from headwater._platform import use_utf8
-from headwater.lake._formats import open_table
+from headwater._process.platforms import use_utf8
+from headwater.lake._formats.detection import open_table
 
 TOPIC = "demo-flights"
 PARTITIONS = 6

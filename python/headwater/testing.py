@@ -11,13 +11,13 @@ from contextlib import ContextDecorator, contextmanager, suppress
 from difflib import get_close_matches
 from typing import Any
 
-from headwater._durations import Duration, seconds
+from headwater._arguments.durations import Duration, seconds
+from headwater._arguments.mistakes import explained
+from headwater._clients.types import ClusterLike, Records
 from headwater._headwater import Admin, Consumer, Record
-from headwater._mistakes import explained
-from headwater._platform import real_clock
+from headwater._process.platforms import real_clock
 from headwater._runtime.clients import Clients
 from headwater._scans.scan import check_topic_name
-from headwater._types import ClusterLike, Records
 from headwater.errors import BrokerError, ClosedError, MisuseError, TimedOutError
 
 __all__ = ["fresh_topic", "wait_for_records"]

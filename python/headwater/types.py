@@ -4,13 +4,8 @@ Results are frozen dataclasses, and a later version may add fields to them. `dat
 `pandas.DataFrame` a list of them. Only `TopicPartition`, `OffsetAndMetadata` and `OffsetAndTimestamp` are tuples.
 """
 
-from headwater._cluster.status import ClusterStatus, NodeStatus, PartitionStatus
-from headwater._console import ConsoleLink
-from headwater._durations import Duration
-from headwater._headwater import ArrowBatch, Delivery, InferredSchema, RecordMetadata
-from headwater._live.view import LiveView
-from headwater._replay import Replay
-from headwater._types import (
+from headwater._arguments.durations import Duration
+from headwater._clients.types import (
     Acl,
     AclFilter,
     ClientQuotas,
@@ -41,6 +36,11 @@ from headwater._types import (
     TopicDescription,
     TopicPartition,
 )
+from headwater._cluster.status import ClusterStatus, NodeStatus, PartitionStatus
+from headwater._display.console_link import ConsoleLink
+from headwater._headwater import ArrowBatch, Delivery, InferredSchema, RecordMetadata
+from headwater._live.view import LiveView
+from headwater._replay import Replay
 
 __all__ = [
     "Acl",

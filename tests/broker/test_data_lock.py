@@ -15,7 +15,7 @@ from pathlib import Path
 import headwater
 import pyarrow as pa
 import pytest
-from headwater import _platform
+from headwater._process import platforms
 from support.server import free_port
 
 pytestmark = pytest.mark.strict_warnings
@@ -55,7 +55,7 @@ def holder(code: str, data: Path) -> Iterator[tuple[subprocess.Popen[str], list[
         str(free_port()),
         "holder-of-the-test",
     ]
-    process = _platform.start_python(command, {}, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    process = platforms.start_python(command, {}, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
     assert process.stdout is not None
     assert process.stdin is not None
     try:
@@ -82,7 +82,7 @@ def test_the_error_names_the_process_and_what_it_runs(tmp_path: Path) -> None:
     assert f"process {process.pid}" in message
     assert "stop that process, or use another directory" in message
     assert caught.value.retriable
-    if _platform.IS_LINUX:
+    if platforms.IS_LINUX:
         # The message contains the start of a long command line.
         assert f"(`{sys.executable} -W ignore -c" in message
 

@@ -16,7 +16,7 @@ import pytest
 from headwater._sources import formats
 from headwater._sources.source import TopicSource
 from headwater.errors import DataLossError, DataLossWarning
-from headwater.lake._source import Feed
+from headwater.lake._commits.feed import Feed
 from support.apache_kafka import Kafka
 from support.checkpoints import COMPACTED, SITUATIONS, World, export, job, on_headwater, scan, sink, spark, write_keys
 
@@ -166,7 +166,7 @@ def test_a_page_that_runs_twice_gets_the_hint_to_overwrite(tmp_path: Path) -> No
     assert message.startswith("DataLossError: topic flights was recreated")
     assert hint.startswith("hint: `overwrite=True` replaces the table")
     assert caught.value.kinds == {"recreated"}
-    assert not any("_transfer" in frame.filename for frame in traceback.extract_tb(caught.tb))
+    assert not any("transfer.py" in frame.filename for frame in traceback.extract_tb(caught.tb))
     assert page(overwrite=True) == 1
 
 

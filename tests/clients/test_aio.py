@@ -25,7 +25,7 @@ import pyarrow as pa
 import pytest
 import requests
 from headwater import aio
-from headwater._platform import IS_WINDOWS
+from headwater._process.platforms import IS_WINDOWS
 from headwater.aio import _loop
 from headwater.testing import fresh_topic, wait_for_records
 from support.server import Server

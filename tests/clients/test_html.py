@@ -8,7 +8,7 @@ from pathlib import Path
 
 import headwater
 import pytest
-from headwater import _html
+from headwater._display.html import SHOWN_ROWS, data, moment
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -74,7 +74,7 @@ def test_poll_returns_a_list_of_records(broker: headwater.Broker, topic: str) ->
     assert isinstance(polled, headwater.types.Records)
     assert repr(polled[:1]) == f"[{polled[0]!r}]"
     html = shown(polled)
-    assert len(cells(html)) == 1 + _html.SHOWN_ROWS
+    assert len(cells(html)) == 1 + SHOWN_ROWS
     assert "120 records" in text(html)
     assert nothing == []
     assert "0 records" in text(shown(nothing))
@@ -105,7 +105,7 @@ def test_poll_returns_a_list_of_records(broker: headwater.Broker, topic: str) ->
     ],
 )
 def test_keys_and_values(value: object, expected: str) -> None:
-    cell = ET.fromstring(f"<td>{_html.data(value)}</td>")
+    cell = ET.fromstring(f"<td>{data(value)}</td>")
     assert "".join(cell.itertext()) == expected
 
 
@@ -121,7 +121,7 @@ def test_keys_and_values(value: object, expected: str) -> None:
     ],
 )
 def test_timestamps(timestamp: int, expected: str) -> None:
-    assert _html.moment(timestamp) == expected
+    assert moment(timestamp) == expected
 
 
 def test_brokers_and_topics(tmp_path: Path) -> None:
@@ -156,11 +156,11 @@ def test_brokers_and_topics(tmp_path: Path) -> None:
 
 def test_long_tables_are_truncated(tmp_path: Path) -> None:
     with headwater.Broker(tmp_path, listen=None) as broker:
-        for n in range(_html.SHOWN_ROWS + 5):
+        for n in range(SHOWN_ROWS + 5):
             headwater.Admin(broker).create_topic(f"t{n:03}", partitions=1)
         html = shown(broker)
-        assert len(cells(html)) == 1 + _html.SHOWN_ROWS
-        assert f"{_html.SHOWN_ROWS + 5} rows, showing the first {_html.SHOWN_ROWS}" in text(html)
+        assert len(cells(html)) == 1 + SHOWN_ROWS
+        assert f"{SHOWN_ROWS + 5} rows, showing the first {SHOWN_ROWS}" in text(html)
 
 
 def test_groups_members_and_lag(broker: headwater.Broker, topic: str) -> None:

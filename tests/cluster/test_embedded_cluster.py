@@ -17,8 +17,8 @@ from unittest.mock import MagicMock, Mock
 import headwater
 import psutil
 import pytest
-from headwater import _platform
 from headwater._cluster import supervisor
+from headwater._process import platforms
 from support.cluster import until
 
 pytestmark = pytest.mark.strict_warnings
@@ -95,7 +95,7 @@ def test_pause_and_resume(shared: headwater.Cluster) -> None:
     shared.pause(0)
     shared.pause(0)
     # Wine does not report that a process is suspended.
-    assert process_state(shared.nodes[0].pid) == "stopped" or _platform.IS_WINDOWS
+    assert process_state(shared.nodes[0].pid) == "stopped" or platforms.IS_WINDOWS
     assert shared.status().partition("paused").end_offsets[0] == 1
     assert shared.leader("paused") != 0
     write(shared, "paused", "second")
@@ -156,7 +156,7 @@ def test_each_node_of_a_secured_cluster_can_be_isolated() -> None:
 
 def test_links_that_arrive_together_are_checked_together(monkeypatch: pytest.MonkeyPatch) -> None:
     list_sockets = Mock(return_value={})
-    monkeypatch.setattr(_platform, "sockets_by_ports", list_sockets)
+    monkeypatch.setattr(platforms, "sockets_by_ports", list_sockets)
     node = supervisor.Node([], "", "", 1, 2, is_isolated=True)
     relay = supervisor.Supervisor([node])._relay
 
@@ -234,7 +234,7 @@ def test_the_ports_are_saved_atomically_and_only_on_a_change(tmp_path: Path, mon
     file = tmp_path / "_headwater_cluster" / "ports"
     saved = (file.read_text(), file.stat().st_mtime_ns)
     headwater.Cluster(1, tmp_path).close()
-    monkeypatch.setattr("headwater._platform.sync_path", fail)
+    monkeypatch.setattr("headwater._process.platforms.sync_path", fail)
     with pytest.raises((OSError, headwater.HeadwaterError), match="the disk has failed"):
         headwater.Cluster(2, tmp_path)
     assert (file.read_text(), file.stat().st_mtime_ns) == saved
@@ -291,7 +291,7 @@ def program(code: str, *arguments: object) -> Iterator[tuple[subprocess.Popen[st
 
 @pytest.mark.parametrize("victim", ["python", "supervisor"])
 def test_a_paused_node_does_not_survive_kill_9(victim: str) -> None:
-    if victim == "supervisor" and not (_platform.IS_LINUX or _platform.IS_WINDOWS):
+    if victim == "supervisor" and not (platforms.IS_LINUX or platforms.IS_WINDOWS):
         pytest.skip("macOS cannot end a process with its parent")
     # The forked child keeps all pipes open.
     code = """

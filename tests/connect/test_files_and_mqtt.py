@@ -13,7 +13,7 @@ from decimal import Decimal
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from headwater._secure import Secrets
+from headwater._cluster.secure import Secrets
 from headwater.connect import Context, FileSource, LakeSink, LogSource, MqttSource, PipelineError, _files
 from paho.mqtt import publish
 from support.cluster import until

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 import headwater
 import pandas as pd
 import pytest
-from headwater import _notebook
+from headwater._display import notebook
 from support.public_api import SNAPSHOT, public_names, signatures
 
 PUBLIC = dict(public_names())
@@ -94,12 +94,12 @@ def logger(request: pytest.FixtureRequest) -> Iterator[logging.Logger]:
 
 
 def test_a_logger_turns_notes_off(logger: logging.Logger, capsys: pytest.CaptureFixture[str]) -> None:
-    _notebook.note("100% shown")
+    notebook.note("100% shown")
     logger.setLevel("WARNING")
-    _notebook.note("hidden")
+    notebook.note("hidden")
     assert capsys.readouterr().err == "headwater: 100% shown\n"
 
 
 def test_notes_can_be_turned_off_before_the_import() -> None:
     program = "import logging; logging.getLogger('headwater.notes').setLevel('WARNING')\n"
-    assert run(f"{program}from headwater._notebook import note; note('hidden')").stderr == ""
+    assert run(f"{program}from headwater._display.notebook import note; note('hidden')").stderr == ""

@@ -14,14 +14,14 @@ import headwater
 import pytest
 from deltalake import DeltaTable
 from headwater import lake
+from headwater._headwater import exchange_paths
 from headwater.errors import MisuseError
-from headwater.lake import _directory
-from headwater.lake._formats import open_table
+from headwater.lake._formats.detection import open_table
 from headwater.testing import fresh_topic
 from support.foreign_files import LITTER, ForeignFiles, content_of
 from support.lakes import FORMATS, Lake, today
 
-pytestmark = pytest.mark.filterwarnings("error::headwater.lake._table.ExportWarning")
+pytestmark = pytest.mark.filterwarnings("error::headwater.lake._errors.ExportWarning")
 
 
 @pytest.fixture
@@ -59,7 +59,7 @@ def own_files(foreign: ForeignFiles, table: Lake) -> list[Path]:
 @pytest.mark.long
 @pytest.mark.parametrize("partition_by", [None, "__timestamp"])
 def test_appends_new_columns_and_merges(table: Lake, monkeypatch: pytest.MonkeyPatch, partition_by: str | None) -> None:
-    monkeypatch.setattr("headwater.lake._delta.CHECKPOINT_COMMITS", 2)
+    monkeypatch.setattr("headwater.lake._formats.delta.CHECKPOINT_COMMITS", 2)
     foreign = ForeignFiles()
     for amount in (1, 2, 0.5, 3):
         table.send([{"amount": amount}] * 2, days=[0, 1])
@@ -103,8 +103,8 @@ def test_retention(table: Lake, tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_the_current_state(table: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.lake._delta.KEPT_SECONDS", 0)
-    monkeypatch.setattr("headwater.lake._iceberg.KEPT_SECONDS", 0)
+    monkeypatch.setattr("headwater.lake._formats.delta.KEPT_SECONDS", 0)
+    monkeypatch.setattr("headwater.lake._formats.iceberg.KEPT_SECONDS", 0)
     foreign = ForeignFiles()
     for n in range(5):
         with headwater.Producer(table.target) as producer:
@@ -160,25 +160,25 @@ def test_a_file_that_is_saved_during_a_merge(directory: Lake, monkeypatch: pytes
         (live / "new.txt").write_text("new")
         (live / "saving").write_text("second version")
         (live / "saving").replace(live / "notes.txt")
-        exchange(copy, live)
+        exchange_paths(copy, live)
 
     directory.send(2)
     directory.export(commit_records=1)
     (folder,) = Path(directory.to).glob("*=*")
     for name in ("notes.txt", ".DS_Store"):
         (folder / name).write_text("first version")
-    exchange = _directory.exchange_paths
-    monkeypatch.setattr(_directory, "exchange_paths", save_and_exchange)
+    monkeypatch.setattr("headwater.lake._formats.directory.exchange_paths", save_and_exchange)
     assert lake.merge(directory.to) == 2
     others = {name: content for name, content in content_of(folder).items() if not name.startswith("part-")}
     assert others == {"new.txt": b"new", "notes.txt": b"second version", ".DS_Store": b"first version"}
 
 
-@pytest.mark.parametrize("step", ["_files.Commit._finish", "_store.LocalStore.move"])
+@pytest.mark.parametrize("step", ["data_files.Commit._finish", "store.LocalStore.move"])
 def test_the_leftovers_of_a_killed_export(directory: Lake, step: str) -> None:
     code = f"""
 import os, sys, headwater
-from headwater.lake import _files, _store
+from headwater.lake._tables import data_files
+from headwater.lake._stores import store
 {step} = lambda *_: os._exit(9)
 headwater.export(*sys.argv[1:])
 """

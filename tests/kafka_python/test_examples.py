@@ -10,7 +10,7 @@ from pathlib import Path
 import headwater
 import headwater.kafka
 import pytest
-from headwater._platform import IS_LINUX
+from headwater._process.platforms import IS_LINUX
 from support import TESTS, kafka_python_examples
 from support.kafka_python_examples import recording
 

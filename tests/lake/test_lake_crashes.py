@@ -22,8 +22,8 @@ import pyarrow.parquet as pq
 import pytest
 from headwater import lake
 from headwater.errors import StorageError
-from headwater.lake._files import Commit
-from headwater.lake._store import BucketStore, LocalStore
+from headwater.lake._stores.store import BucketStore, LocalStore
+from headwater.lake._tables.data_files import Commit
 from support.lakes import FORMATS, Lake, today
 
 Image = frozenset[tuple[Path, bytes]]
@@ -71,7 +71,7 @@ class Disk:
             # Rust has synced it.
             self.sync(commit.files[-1].local)
 
-        patch.setattr("headwater._platform.sync_path", fsync)
+        patch.setattr("headwater._process.platforms.sync_path", fsync)
         patch.setattr(Commit, "_finish", finish_and_sync)
 
     def restore(self, image: Image) -> None:
@@ -141,8 +141,8 @@ def test_readers_miss_no_row_without_an_atomic_exchange(
     directory.export(**options)
     send()
     seen = []
-    monkeypatch.setattr("headwater.lake._directory.CAN_EXCHANGE_PATHS", False)
-    monkeypatch.setattr("headwater._platform.sync_path", lambda _: seen.append(visible_rows(directory, "n")))
+    monkeypatch.setattr("headwater.lake._formats.directory.CAN_EXCHANGE_PATHS", False)
+    monkeypatch.setattr("headwater._process.platforms.sync_path", lambda _: seen.append(visible_rows(directory, "n")))
     directory.export(**options)
     counts = [len(rows) for rows in seen if rows is not None]
     assert (None in seen, counts, counts[0]) == (True, sorted(counts), 1)
@@ -165,7 +165,7 @@ def test_power_fails_at_each_step(local: Lake, tmp_path: Path) -> None:
     local.export()
     local.send([{"amount": 0.5}] * 2)
     with ExitStack() as descriptors, pytest.MonkeyPatch.context() as patch:
-        patch.setattr("headwater.lake._delta.CHECKPOINT_COMMITS", 2)
+        patch.setattr("headwater.lake._formats.delta.CHECKPOINT_COMMITS", 2)
         disk = Disk(tmp_path, descriptors)
         disk.watch(patch)
         local.export(merge=True)
@@ -203,7 +203,7 @@ def test_a_power_failure_leaves_the_old_or_the_new_table(directory: Lake, tmp_pa
     old = None if case == "create" else directory.export(end=1).records
     with ExitStack() as descriptors, pytest.MonkeyPatch.context() as patch:
         if "without" in case:
-            patch.setattr("headwater.lake._directory.CAN_EXCHANGE_PATHS", False)
+            patch.setattr("headwater.lake._formats.directory.CAN_EXCHANGE_PATHS", False)
         disk = Disk(tmp_path, descriptors)
         disk.watch(patch)
         directory.export(overwrite=True, partition_by="__timestamp" if "days" in case else None)
@@ -246,7 +246,7 @@ def test_readers_round_no_value_while_a_column_widens(directory: Lake, monkeypat
     directory.send([{"amount": 1}] * 2, days=[0, 1])
     directory.export(partition_by="__timestamp")
     directory.send([{"amount": 19.99}] * 2, days=[1, 2])
-    monkeypatch.setattr("headwater._platform.sync_path", read_as_after_a_kill)
+    monkeypatch.setattr("headwater._process.platforms.sync_path", read_as_after_a_kill)
     directory.export()
     assert seen == {1, 19.99}
 

@@ -17,8 +17,8 @@ import pyarrow as pa
 import pytest
 from headwater import connect, lake
 from headwater.errors import MisuseError
-from headwater.lake._directory import ParquetDirectory
-from headwater.lake._store import store_at
+from headwater.lake._formats.directory import ParquetDirectory
+from headwater.lake._stores.store import store_at
 from support.lakes import Lake
 from support.server import headwater as command
 
@@ -106,7 +106,7 @@ def test_types_widen_as_in_any_export(local: Lake) -> None:
 def test_many_changes_take_several_commits(directory: Lake) -> None:
     send(directory, *((key, {"v": "x" * 100}) for key in range(500)))
     with (
-        patch("headwater.lake._current.CHANGES_BYTES_MAX", 20_000),
+        patch("headwater.lake._commits.current.CHANGES_BYTES_MAX", 20_000),
         patch("headwater._sources.changes.PENDING_BYTES_MIN", 1),
     ):
         done = directory.export(current_state=True, batch_size=20)

@@ -26,7 +26,7 @@ from pyiceberg.types import LongType, StringType
 from support.governed import DeltaOwner, IcebergOwner, Owner
 from support.lakes import DAY_MS, MARCH_1_MS, Lake, today
 
-pytestmark = pytest.mark.filterwarnings("error::headwater.lake._table.ExportWarning")
+pytestmark = pytest.mark.filterwarnings("error::headwater.lake._errors.ExportWarning")
 
 
 @pytest.fixture
@@ -273,7 +273,7 @@ def test_iceberg_deletion_whose_history_has_expired(iceberg: IcebergOwner) -> No
 
 @pytest.mark.long
 def test_the_current_state_keeps_tags_and_branches(iceberg: IcebergOwner, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.lake._iceberg.KEPT_SECONDS", -60)
+    monkeypatch.setattr("headwater.lake._formats.iceberg.KEPT_SECONDS", -60)
     keys = "abcbb"
     for n, key in enumerate(keys):
         with headwater.Producer(iceberg.lake.target) as producer:

@@ -130,7 +130,7 @@ def test_delta_marks_only_new_rows_as_changes(new_lake: NewLake) -> None:
 
 
 def test_why_deltalake_does_not_commit(new_lake: NewLake) -> None:
-    """If a new version of deltalake fails this test, see whether it can replace the commit in `_delta.py`."""
+    """If a new version of deltalake fails this test, see whether it can replace the commit in `delta.py`."""
     delta = new_lake("delta")
     delta.export()
     wider = pa.schema(DeltaTable(delta.to).schema().to_arrow()).append(pa.field("new", pa.int64()))

@@ -14,7 +14,7 @@ import pytest
 from deltalake import DeltaTable
 from headwater import lake
 from headwater.errors import DataLossError, DataLossWarning, MisuseError
-from headwater.lake._store import store_at
+from headwater.lake._stores.store import store_at
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import MARCH_1_MS, Lake
 
@@ -26,7 +26,9 @@ DAY = 86_400
 @pytest.fixture(autouse=True)
 def clock(monkeypatch: pytest.MonkeyPatch) -> Mock:
     """Starts in the last second of 5 March 2026."""
-    monkeypatch.setattr("headwater.lake._retention.time", clock := Mock(return_value=MARCH_1_MS / 1000 + 5 * DAY - 1))
+    monkeypatch.setattr(
+        "headwater.lake._commits.retention.time", clock := Mock(return_value=MARCH_1_MS / 1000 + 5 * DAY - 1)
+    )
     return clock
 
 
@@ -61,7 +63,7 @@ def test_a_scan_says_that_it_lacks_expired_rows(directory: Lake) -> None:
     directory.export(partition_by="__timestamp")
     directory.export(retention="2d")
     for start, count in [(None, 1), ("2026-03-01", 1), ("2026-03-04", 0)]:
-        with patch("headwater.lake._scan.note_once") as note:
+        with patch("headwater.lake._readers.table_source.note_once") as note:
             assert directory.scan(start=start)["n"].to_pylist() == [1]
         assert note.call_count == count
 

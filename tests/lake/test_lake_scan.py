@@ -12,7 +12,7 @@ import headwater
 import pyarrow as pa
 import pytest
 from headwater.errors import MisuseError, OffsetError
-from headwater.lake._store import BucketStore
+from headwater.lake._stores.store import BucketStore
 from support.lakes import MARCH_1_MS, Lake
 
 SELECTIONS: list[dict[str, Any]] = [
@@ -100,7 +100,7 @@ def test_mistakes(directory: Lake) -> None:
 
 
 def test_new_columns_do_not_make_large_batches_of_old_files(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.lake._files.NULL_BYTES_MAX", 100_000)
+    monkeypatch.setattr("headwater.lake._tables.data_files.NULL_BYTES_MAX", 100_000)
     directory.send([{}] * 200)
     directory.export()
     directory.send([{f"f{at}": 1 for at in range(250)}])
@@ -120,7 +120,7 @@ def test_s3_sends_only_the_selected_columns(new_lake: Callable[..., Lake], monke
         sizes.append(len((response := call(*arguments))[0]))
         return response
 
-    monkeypatch.setattr("headwater.lake._store.READ_BYTES_MIN", 1000)
+    monkeypatch.setattr("headwater.lake._stores.store.READ_BYTES_MIN", 1000)
     monkeypatch.setattr(BucketStore, "_download", counted)
     assert table.scan(columns=["n"])["n"].to_pylist() == list(range(10))
     assert sum(sizes) < written / 10

@@ -291,8 +291,8 @@ def test_the_day_of_a_field(local: Lake) -> None:
 
 @pytest.mark.parametrize("limit", ["UNFINISHED_FILES_MAX", "FILE_BYTES_MAX"])
 def test_limits_start_new_files(directory: Lake, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
-    monkeypatch.setattr("headwater.lake._files.SORT_BYTES_MAX", 1)
-    monkeypatch.setattr(f"headwater.lake._files.{limit}", 2)
+    monkeypatch.setattr("headwater.lake._tables.data_files.SORT_BYTES_MAX", 1)
+    monkeypatch.setattr(f"headwater.lake._tables.data_files.{limit}", 2)
     directory.send(30, days=range(5))
     assert directory.export(partition_by="__timestamp").files > 5
     directory.check_complete()
@@ -361,7 +361,7 @@ def test_mistakes_change_nothing(directory: Lake, tmp_path: Path) -> None:
 def test_delta_offsets_survive_maintenance(
     new_lake: Callable[..., Lake], store: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("headwater.lake._delta.CHECKPOINT_COMMITS", 2)
+    monkeypatch.setattr("headwater.lake._formats.delta.CHECKPOINT_COMMITS", 2)
     delta = new_lake("delta", store)
     delta.send([{"city": "Oslo"}] * 5)
     delta.export(commit_records=1)
@@ -379,7 +379,7 @@ def test_delta_offsets_survive_maintenance(
 
 
 def test_iceberg_keeps_a_bounded_history(new_lake: Callable[..., Lake], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.lake._iceberg_catalog.SNAPSHOTS_MAX", 3)
+    monkeypatch.setattr("headwater.lake._formats.iceberg_directory.SNAPSHOTS_MAX", 3)
     iceberg = new_lake("iceberg")
     iceberg.send(7)
     iceberg.export(commit_records=1)
@@ -439,7 +439,7 @@ def test_a_period_gets_its_late_records(directory: Lake) -> None:
 
 
 def test_a_first_export_is_one_commit(directory: Lake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setattr("headwater.lake._transfer.COMMIT_RECORDS", 2)
+    monkeypatch.setattr("headwater.lake._commits.transfer.COMMIT_RECORDS", 2)
     directory.send([{"code": 1}] * 4 + [{"code": "a"}])
     visible = []
     with pytest.warns(RuntimeWarning, match="no type holds"):

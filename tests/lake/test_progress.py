@@ -66,7 +66,9 @@ def test_a_callable_is_called_at_most_ten_times_a_second(broker: headwater.Broke
 @pytest.fixture
 def stalled(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keeps an export from finishing its file."""
-    monkeypatch.setattr("headwater.lake._files.Commit._finish", lambda *_: wait_while(lambda: True, "the test"))
+    monkeypatch.setattr(
+        "headwater.lake._tables.data_files.Commit._finish", lambda *_: wait_while(lambda: True, "the test")
+    )
 
 
 @pytest.mark.usefixtures("stalled")

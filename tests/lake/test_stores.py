@@ -21,10 +21,10 @@ import headwater
 import polars as pl
 import pytest
 from headwater import copies, lake
-from headwater.lake import _store
-from headwater.lake._formats import open_table
-from headwater.lake._store import BucketStore, store_at
-from headwater.lake._table import ConflictError
+from headwater.lake._errors import ConflictError
+from headwater.lake._formats.detection import open_table
+from headwater.lake._stores import store as stores
+from headwater.lake._stores.store import BucketStore, store_at
 from support import TESTS
 from support.lakes import FORMATS, Lake
 from support.stores import KINDS, isolate
@@ -96,7 +96,7 @@ def test_files(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
     store.write("empty", b"")
     assert store.paths() == {odd, "empty", "_headwater/format"}
     assert (store.names("", "d"), store.names("day=1", "ä"), store.names("day=1", "b")) == (["day=1"], [odd[6:]], [])
-    monkeypatch.setattr(_store, "READ_BYTES_MIN", 2)
+    monkeypatch.setattr("headwater.lake._stores.store.READ_BYTES_MIN", 2)
     with store.open(odd) as file:
         assert (file.seek(0, os.SEEK_END), file.seek(0), file.read()) == (3, 0, b"two")
     assert store.read("empty") == b""
@@ -117,7 +117,7 @@ def test_a_large_file(place: Place, tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_export_scan_and_merge(table: Lake, place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.lake._delta.CHECKPOINT_COMMITS", 2)
+    monkeypatch.setattr("headwater.lake._formats.delta.CHECKPOINT_COMMITS", 2)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         for values in ([{}, {}], [{"x": 1}], [{"x": 1.5}]):
@@ -207,9 +207,9 @@ def kill_at(step: int, patch: pytest.MonkeyPatch) -> None:
 
     reads = ("download", "names", "paths")
     patch.setattr(BucketStore, "_call", after(BucketStore._call, lambda _, call, *__: call.__name__ not in reads))
-    patch.setattr(_store, "rename", after(_store.rename))
+    patch.setattr(stores, "rename", after(stores.rename))
     patch.setattr(os, "link", after(os.link))
-    patch.setattr(_store, "_write_in_place", write_halves)
+    patch.setattr(stores, "_write_in_place", write_halves)
     patch.setattr(shutil, "copyfile", lambda source, target: write_halves(target, source.read_bytes()))
 
 

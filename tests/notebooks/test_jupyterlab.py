@@ -20,7 +20,7 @@ from pathlib import Path
 import headwater
 import nbformat
 import pytest
-from headwater import _html
+from headwater._display import html
 from headwater._live.monitor import TopicMonitor
 from headwater._live.picture import draw
 from playwright.sync_api import Locator, Page, expect
@@ -146,7 +146,7 @@ def frames_of(shops: list[str], joins: tuple[int, ...] = ()) -> list[str]:
                 if consumer.poll(timeout=0.02, max_records=min(len(consumers), 2)):
                     with suppress(headwater.HeadwaterError):
                         consumer.commit()
-            frames.append(_html.block(draw(monitor.poll()).html))
+            frames.append(html.block(draw(monitor.poll()).html))
             time.sleep(max(began + 0.4 * (frame + 1) - time.monotonic(), 0))
     return frames
 

@@ -10,7 +10,7 @@ import headwater
 import pyarrow.parquet as pq
 import pytest
 import requests
-from headwater import _platform
+from headwater._process import platforms
 from support.server import HEADWATER, Server
 
 TEXT = "Grüße █ 東京"
@@ -49,6 +49,6 @@ def test_the_directory_of_a_stopped_broker_can_be_moved(tmp_path: Path) -> None:
     with headwater.Broker(tmp_path / "data", secure=True) as broker, headwater.Producer(broker) as producer:
         producer.produce("kept", "value")
     moved = (tmp_path / "data").rename(tmp_path / "moved")
-    if _platform.IS_LINUX:
-        assert not [name for name in _platform.open_files(os.getpid()) if name.startswith(str(moved))]
+    if platforms.IS_LINUX:
+        assert not [name for name in platforms.open_files(os.getpid()) if name.startswith(str(moved))]
     assert headwater.Topic("kept", moved).count() == 1

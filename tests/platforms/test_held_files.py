@@ -14,7 +14,8 @@ from pathlib import Path
 import headwater
 import pyarrow.parquet as pq
 import pytest
-from headwater import _platform, lake
+from headwater import lake
+from headwater._process import platforms
 from headwater.testing import wait_for_records
 from support import TESTS
 from support.server import HEADWATER, Server
@@ -207,6 +208,6 @@ def test_a_folder_may_end_with_what_windows_drops(
 @pytest.mark.unix("these error codes")
 @pytest.mark.parametrize("code", [errno.EACCES, errno.EPERM, errno.ETXTBSY])
 def test_a_refused_call_means_a_held_file_only_if_it_is_permitted(tmp_path: Path, code: int) -> None:
-    assert _platform.is_held(OSError(code, "refused", tmp_path / "file"))
-    assert not _platform.is_held(OSError(code, "refused", tmp_path / "missing" / "file"))
-    assert not _platform.is_held(OSError(errno.ENOSPC, "full", tmp_path / "file"))
+    assert platforms.is_held(OSError(code, "refused", tmp_path / "file"))
+    assert not platforms.is_held(OSError(code, "refused", tmp_path / "missing" / "file"))
+    assert not platforms.is_held(OSError(errno.ENOSPC, "full", tmp_path / "file"))

@@ -23,7 +23,7 @@ def test_sqlite_flushes_with_f_fullfsync(tmp_path: Path) -> None:
 
 def test_isolate_says_that_it_needs_linux(monkeypatch: pytest.MonkeyPatch) -> None:
     with headwater.Cluster(1) as cluster, monkeypatch.context() as patch:
-        patch.setattr("headwater._platform.IS_LINUX", False)
+        patch.setattr("headwater._process.platforms.IS_LINUX", False)
         with pytest.raises(headwater.errors.MisuseError, match=r"only works on Linux.*\nhint: use pause\(0\)"):
             cluster.isolate(0)
         assert cluster.nodes[0].state == "running"

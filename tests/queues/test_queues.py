@@ -18,7 +18,7 @@ from contextlib import ExitStack, suppress
 import headwater as hw
 import headwater.aio
 import pytest
-from headwater._platform import IS_WINDOWS
+from headwater._process.platforms import IS_WINDOWS
 from support.apache_kafka import Kafka
 from support.cluster import until
 from support.java import java, java_command

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import headwater
 import pytest
-from headwater._platform import IS_WINDOWS
+from headwater._process.platforms import IS_WINDOWS
 from support import server as servers
 
 pytestmark = pytest.mark.strict_warnings

@@ -16,7 +16,8 @@ from typing import Any
 import headwater
 import pyarrow as pa
 import pytest
-from headwater import _logins, streams
+from headwater import streams
+from headwater._clouds import logins
 from headwater.copies import Backup, Mirror
 from headwater.errors import AuthenticationError, AuthorizationError, ConfigError, HeadwaterError, MissingLibraryError
 from headwater.lake import Exporter
@@ -259,11 +260,11 @@ def test_a_live_query_keeps_its_schemas(
     (file := tmp_path / "client.properties").write_text(
         f"schema.registry.url={registry.url}\nbearer.auth.token={issuer.token()}\n"
     )
-    logins: dict[str, Any] = {
+    options: dict[str, Any] = {
         "schema_registry": {"url": registry.url, "bearer.auth.token": issuer.token()},
         "config": {"config_file": file},
     }
-    view = headwater.watch_sql(f'SELECT sum(id) FROM "{topic}"', broker, **{option: logins[option]})
+    view = headwater.watch_sql(f'SELECT sum(id) FROM "{topic}"', broker, **{option: options[option]})
     with headwater.Producer(broker) as producer:
         producer.send_arrow(topic, ROWS, value_format="avro")
     view.refresh()
@@ -388,8 +389,8 @@ def test_the_file_of_a_vendor_selects_its_login(
     secured: TokenBroker, issuer: Issuer, tmp_path: Path, monkeypatch: Any, *, text: str, cloud: str, options: Any
 ) -> None:
     calls = []
-    monkeypatch.setattr(_logins, "require_libraries", lambda _: None)
-    monkeypatch.setattr(_logins, "source", lambda *arguments: calls.append(arguments) or issuer.token)
+    monkeypatch.setattr(logins, "require_libraries", lambda _: None)
+    monkeypatch.setattr(logins, "source", lambda *arguments: calls.append(arguments) or issuer.token)
     (tmp_path / "file").write_text(f"security.protocol=SASL_PLAINTEXT\n{text}")
     connect(secured.address, {"config_file": tmp_path / "file"})
     assert calls == [(cloud, "127.0.0.1", False, options)]
@@ -406,7 +407,7 @@ def test_the_file_of_a_vendor_selects_its_login(
     ],
 )
 def test_a_file_names_no_code(tmp_path: Path, monkeypatch: Any, text: str, message: str) -> None:
-    monkeypatch.setattr(_logins, "require_libraries", lambda _: None)
+    monkeypatch.setattr(logins, "require_libraries", lambda _: None)
     (tmp_path / "file").write_text(text)
     with pytest.raises(ConfigError, match=message):
         headwater.Admin("127.0.0.1:1", config_file=tmp_path / "file")
@@ -439,4 +440,4 @@ def test_a_missing_library_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
 )
 def test_the_address_of_msk_names_its_region(host: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AWS_REGION", "eu-west-1")
-    assert _logins._Aws(host, False, {})._region(None) == "us-gov-west-1"
+    assert logins._Aws(host, False, {})._region(None) == "us-gov-west-1"

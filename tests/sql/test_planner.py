@@ -11,11 +11,11 @@ from typing import Any
 import duckdb
 import headwater
 import pytest
+from headwater._display.notebook import shown_notes
 from headwater._duckdb import executor, reader, session, syntax
 from headwater._duckdb.planner import Need, plan
 from headwater._duckdb.query import Purpose
 from headwater._duckdb.session import Session
-from headwater._notebook import shown_notes
 from headwater._sources.options import ReadOptions
 from headwater.errors import QueryError
 

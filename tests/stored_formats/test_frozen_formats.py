@@ -10,7 +10,7 @@ from typing import Any
 import headwater
 import pyarrow as pa
 import pytest
-from headwater import lake, streams
+from headwater import streams
 from support import frozen
 
 
@@ -104,7 +104,7 @@ def test_a_newer_backup_is_rejected(broker: headwater.Broker, tmp_path: Path) ->
 @pytest.mark.parametrize("table", frozen.TABLES)
 def test_a_newer_table_is_rejected(broker: headwater.Broker, tmp_path: Path, table: str) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(lake._table, "STATE_VERSION", 99)
+        patch.setattr("headwater.lake._tables.table.STATE_VERSION", 99)
         headwater.export("orders", broker, tmp_path / "newer", format=table)
     with pytest.raises(headwater.errors.StorageError, match=r"(?s)format 99.*newer"):
         headwater.export("orders", broker, tmp_path / "newer")

@@ -19,7 +19,7 @@ import polars as pl
 import pyarrow as pa
 import pyarrow.dataset as ds
 from headwater import lake
-from headwater.lake._files import Commit
+from headwater.lake._tables.data_files import Commit
 from pyarrow.fs import S3FileSystem
 from pyiceberg.table import StaticTable
 

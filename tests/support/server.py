@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
-from headwater import _platform
+from headwater._process import platforms
 
 START_SECONDS_MAX = 60
 STOP_SECONDS_MAX = 60
@@ -117,8 +117,8 @@ class Server:
             "stderr": subprocess.PIPE,
             "encoding": "utf-8",
         }
-        if _platform.IS_WINDOWS:
-            self.process = _platform.start_python(command[1:], {}, **streams)
+        if platforms.IS_WINDOWS:
+            self.process = platforms.start_python(command[1:], {}, **streams)
         else:
             self.process = subprocess.Popen(command, **streams)
         self._log_reader = threading.Thread(target=self._keep_log, daemon=True)
@@ -155,7 +155,7 @@ class Server:
 
     def stop(self) -> int:
         """Stops the server with SIGTERM and returns its exit code."""
-        return self._end(_platform.terminate)
+        return self._end(platforms.terminate)
 
     def kill(self) -> int:
         """Kills the server with SIGKILL, without a clean shutdown."""
@@ -163,10 +163,10 @@ class Server:
 
     def pause(self) -> None:
         """Pauses the server with SIGSTOP: connections stay open, but it does not respond."""
-        self.is_paused = self.is_paused or _platform.pause(self.process)
+        self.is_paused = self.is_paused or platforms.pause(self.process)
 
     def resume(self) -> None:
-        _platform.resume(self.process)
+        platforms.resume(self.process)
         self.is_paused = False
 
     def _end(self, end: Callable[[subprocess.Popen[str]], None]) -> int:

@@ -25,8 +25,8 @@ from urllib.request import Request, urlopen
 from xml.sax.saxutils import escape
 
 import pytest
-from headwater import _platform
 from headwater._headwater import prepare_secrets
+from headwater._process import platforms
 
 from support import REPOSITORY
 from support.cluster import until
@@ -265,7 +265,7 @@ def _disk(_: pytest.MonkeyPatch, folder: Path) -> Iterator[str]:
 @contextmanager
 def _without_links(patch: pytest.MonkeyPatch, folder: Path) -> Iterator[str]:
     _remove(patch, folder, errno.EPERM, os, "link")
-    patch.setattr("headwater.lake._store.volume_kind", lambda _: "disk")
+    patch.setattr("headwater.lake._stores.store.volume_kind", lambda _: "disk")
     yield str(folder)
 
 
@@ -273,8 +273,8 @@ def _without_links(patch: pytest.MonkeyPatch, folder: Path) -> Iterator[str]:
 def _bare(patch: pytest.MonkeyPatch, folder: Path) -> Iterator[str]:
     """Only creates, overwrites and deletes files."""
     _remove(patch, folder, errno.ENOSYS, os, "link", "rename", "replace")
-    _remove(patch, folder, errno.ENOLCK, _platform, "lock_directory")
-    _remove(patch, folder, errno.EINVAL, _platform, "sync_path")
+    _remove(patch, folder, errno.ENOLCK, platforms, "lock_directory")
+    _remove(patch, folder, errno.EINVAL, platforms, "sync_path")
     yield str(folder)
 
 

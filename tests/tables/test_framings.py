@@ -256,7 +256,7 @@ def test_only_an_outage_of_glue_is_retried(write: Any, read: Any, tmp_path: Path
 
     write(glue(avro(ROWS[0])))
     isolate(monkeypatch, tmp_path)
-    monkeypatch.setattr("headwater._glue._has_answered", set())
+    monkeypatch.setattr("headwater._clouds.glue._has_answered", set())
     monkeypatch.setattr("botocore.endpoint.Endpoint._needs_retry", lambda *_, **__: False)
     with Web(lambda _: (200, {"DataFormat": "AVRO", "SchemaDefinition": json.dumps(ORDER)})) as web:
         monkeypatch.setenv("AWS_ENDPOINT_URL", web.url)

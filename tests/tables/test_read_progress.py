@@ -14,7 +14,7 @@ from typing import Any
 
 import headwater
 import pytest
-from headwater import _notebook, _progress
+from headwater._display import notebook, status_line
 from support.distance import SMALL_BATCHES
 from support.notebook import open_notebook
 
@@ -46,9 +46,9 @@ def shown(monkeypatch: pytest.MonkeyPatch, work: Callable[[], object], stream: t
 
 @pytest.mark.long
 def test_reads_and_inference_show_a_line_and_remove_it(slow: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_progress, "SILENT_SECONDS", 0)
-    monkeypatch.setattr(_progress, "LONG_SECONDS", 0)
-    monkeypatch.setattr(_progress, "_REDRAW_SECONDS", 0)
+    monkeypatch.setattr(status_line, "SILENT_SECONDS", 0)
+    monkeypatch.setattr(status_line, "LONG_SECONDS", 0)
+    monkeypatch.setattr(status_line, "_REDRAW_SECONDS", 0)
     text = shown(monkeypatch, headwater.scan("slow", slow).count)
     assert re.search(r"headwater: reading `slow`: [1-9]\d*%, \d+ MB in \d+ s, about \d+ s left\r", text), text
     assert text.count("to read less, pass `start`") == 1
@@ -62,19 +62,19 @@ def test_ctrl_c_while_the_line_is_drawn_ends_the_read(slow: str, monkeypatch: py
     def interrupted(*_: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(_progress.Meter, "update", interrupted)
+    monkeypatch.setattr(status_line.Meter, "update", interrupted)
     with pytest.raises(KeyboardInterrupt):
         headwater.scan("slow", slow).count()
 
 
 def measure(seconds: float, done: int = 1) -> None:
-    meter = _progress.Meter("reading", "t", seconds)
+    meter = status_line.Meter("reading", "t", seconds)
     meter.update(done, 100)
     meter.close()
 
 
 def test_what_is_shown_where(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
-    monkeypatch.setattr(_progress, "SILENT_SECONDS", 3600)
+    monkeypatch.setattr(status_line, "SILENT_SECONDS", 3600)
     assert shown(monkeypatch, lambda: measure(1)) == ""
     monkeypatch.undo()
     assert "reading `t`: 1%" in shown(monkeypatch, lambda: measure(3))
@@ -82,7 +82,7 @@ def test_what_is_shown_where(monkeypatch: pytest.MonkeyPatch, caplog: pytest.Log
     assert re.fullmatch(
         r"headwater: reading `t` will take about \d+ minutes; .*\n", shown(monkeypatch, lambda: measure(3), io.StringIO)
     )
-    with _notebook.quiet():
+    with notebook.quiet():
         assert shown(monkeypatch, lambda: measure(3)) == ""
     with caplog.at_level(logging.WARNING, "headwater.notes"):
         assert shown(monkeypatch, lambda: measure(3)) == ""
@@ -90,23 +90,23 @@ def test_what_is_shown_where(monkeypatch: pytest.MonkeyPatch, caplog: pytest.Log
 
 def test_a_task_shows_its_time_between_its_reads(monkeypatch: pytest.MonkeyPatch) -> None:
     def work() -> None:
-        with _progress.task("running the query") as tick:
+        with status_line.task("running the query") as tick:
             tick()
 
-    monkeypatch.setattr(_progress, "SILENT_SECONDS", 0)
+    monkeypatch.setattr(status_line, "SILENT_SECONDS", 0)
     assert re.fullmatch(rf".*running the query: \d+ s\r{re.escape(CLEARED)}", shown(monkeypatch, work))
 
 
 def test_a_search_shows_the_time_of_its_task(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_progress._line, "tasks", [time.monotonic() - 36_000])
-    assert re.fullmatch(r"reading parts of `t`: 1\d\.\d hours", _progress.Meter("searching", "t").describe())
+    monkeypatch.setattr(status_line._line, "tasks", [time.monotonic() - 36_000])
+    assert re.fullmatch(r"reading parts of `t`: 1\d\.\d hours", status_line.Meter("searching", "t").describe())
 
 
 @pytest.mark.slow
 def test_jupyter_updates_one_output(slow: str, tmp_path: Path) -> None:
     with open_notebook(tmp_path) as cells:
-        cells.run("import headwater, headwater._progress; headwater._progress.SILENT_SECONDS = 0")
-        (line,) = cells.run("meter = headwater._progress.Meter('reading', 't'); meter.update(1, 1)")
+        cells.run("import headwater, headwater._display.status_line; headwater._display.status_line.SILENT_SECONDS = 0")
+        (line,) = cells.run("meter = headwater._display.status_line.Meter('reading', 't'); meter.update(1, 1)")
         assert line.text.startswith("reading `t`: 100%")
         cells.run("meter.close()")
         assert line["data"]["text/plain"] == ""

@@ -13,9 +13,9 @@ import headwater
 import pyarrow as pa
 import pytest
 import requests
-from headwater._command import as_flag
-from headwater._durations import seconds
+from headwater._arguments.durations import seconds
 from headwater._headwater import Plan
+from headwater._process.commands import as_flag
 from support.server import HEADWATER
 
 pytestmark = pytest.mark.strict_warnings

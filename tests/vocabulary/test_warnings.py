@@ -55,7 +55,7 @@ def test_a_wrapped_client_warns_at_the_line_of_its_caller(broker: headwater.Brok
 
 PROGRAM = """\
 import threading
-from headwater._warnings import warn
+from headwater._process.user_warnings import warn
 for _ in range(2):
     warn("a")
     thread = threading.Thread(target=warn, args=["b"])

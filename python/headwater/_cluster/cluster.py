@@ -13,15 +13,16 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from headwater import _html, _platform
+from headwater._arguments.durations import Duration, milliseconds, seconds
+from headwater._arguments.mistakes import check_directory, explained, unknown_attribute
 from headwater._cluster.nodes import Nodes
+from headwater._cluster.secure import client_settings
 from headwater._cluster.status import POLL_SECONDS, ClusterStatus, NodeStatus, changes, read_status
-from headwater._console import ConsoleLink
-from headwater._durations import Duration, milliseconds, seconds
+from headwater._display import html
+from headwater._display.console_link import ConsoleLink
 from headwater._live.view import LiveView, Picture
-from headwater._mistakes import check_directory, explained, unknown_attribute
-from headwater._platform import real_clock
-from headwater._secure import client_settings
+from headwater._process import platforms
+from headwater._process.platforms import real_clock
 from headwater.errors import ClosedError, MisuseError, StorageError, TimedOutError
 
 if TYPE_CHECKING:
@@ -158,7 +159,7 @@ class Cluster:
                 f"{time.strftime('%H:%M:%S')} {event}" for before in last for event in changes(before, status)
             )
             last[:] = [status]
-            lines = "".join(f"<div>{_html.dim(event)}</div>" for event in events)
+            lines = "".join(f"<div>{html.dim(event)}</div>" for event in events)
             return Picture(status._repr_html_() + lines, "\n".join([repr(status), *events]))
 
         return LiveView(draw, seconds("interval", interval, 0.1), rest_factor=1)._start()
@@ -223,7 +224,7 @@ class Cluster:
         Raises:
             MisuseError: the node is down, or this system is not Linux.
         """
-        if not _platform.IS_LINUX:
+        if not platforms.IS_LINUX:
             raise MisuseError(
                 "isolate() only works on Linux, where `/proc` shows which node has opened a connection",
                 hint=f"use pause({node}) or kill({node}) to make the node unreachable",
@@ -293,7 +294,7 @@ class Cluster:
         try:
             return self.status()._repr_html_()
         except ClosedError:
-            return _html.table(repr(self), [], [])
+            return html.table(repr(self), [], [])
 
 
 def _open(count: int, directory: Path | None, config: dict[str, Any], secure: bool) -> Nodes:

@@ -25,11 +25,11 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from headwater import _exit
+from headwater._clients import at_exit
+from headwater._cluster.secure import Secrets
 from headwater._cluster.status import POLL_SECONDS, NodeStatus
 from headwater._headwater import Broker, ConsoleServer, FileLock
-from headwater._platform import real_clock, start_python, sync
-from headwater._secure import Secrets
+from headwater._process.platforms import real_clock, start_python, sync
 from headwater.errors import (
     ClosedError,
     ConfigError,
@@ -99,7 +99,7 @@ class Nodes:
                     str(error), hint="data expects a directory that can be created and written"
                 ) from error
             raise
-        _exit.close_at_exit.add(self)
+        at_exit.close_at_exit.add(self)
 
     def _prepare(self, count: int, directory: Path | None, config: Mapping[str, Any], secure: bool) -> None:
         for name in _OWN_SETTINGS:

@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
 
-from headwater import _html
+from headwater._clients.types import TopicDescription, TopicPartition
+from headwater._display import html
 from headwater._headwater import Admin, replica_end_offset
-from headwater._platform import real_clock
-from headwater._types import TopicDescription, TopicPartition
+from headwater._process.platforms import real_clock
 from headwater.errors import ConnectionFailedError, HeadwaterError, MisuseError, TimedOutError
 
 POLL_SECONDS = 0.02
@@ -135,7 +135,7 @@ def changes(before: ClusterStatus, after: ClusterStatus) -> list[str]:
             )
         for node in sorted({*old.isr} ^ {*new.isr}):
             changed.setdefault(f"node {node} {'joins' if node in new.isr else 'leaves'} the ISR of", []).append(name)
-    return events + [f"{what} {_html.shortened(', '.join(names), 80)}" for what, names in changed.items()]
+    return events + [f"{what} {html.shortened(', '.join(names), 80)}" for what, names in changed.items()]
 
 
 def _known(offset: int | None) -> str:
@@ -228,10 +228,8 @@ def _picture(status: ClusterStatus) -> str:
     """Draws a column per node and a row per partition, with the log of each replica as a bar."""
     rows = [
         (
-            _html.Markup(
-                f"<b>{_html.escape(p.topic)}-{p.partition}</b>" + ("<br>no leader" if p.leader is None else "")
-            ),
-            _html.Markup(f"ISR {_html.joined(p.isr) or 'empty'}<br>high watermark {_offset(p.high_watermark)}"),
+            html.Markup(f"<b>{html.escape(p.topic)}-{p.partition}</b>" + ("<br>no leader" if p.leader is None else "")),
+            html.Markup(f"ISR {html.joined(p.isr) or 'empty'}<br>high watermark {_offset(p.high_watermark)}"),
             *(_replica_cell(p, node) for node in status.nodes),
         )
         for p in status.partitions
@@ -241,27 +239,27 @@ def _picture(status: ClusterStatus) -> str:
         "&nbsp; end: the offset after the last record on the disk of that node"
     )
     nodes = [_node_badge(node) for node in status.nodes]
-    title = _html.heading(
-        "Cluster of", _html.counted(len(nodes), "node"), status.warning or ("" if rows else "no topics yet")
+    title = html.heading(
+        "Cluster of", html.counted(len(nodes), "node"), status.warning or ("" if rows else "no topics yet")
     )
     if not rows:
         return f'<div style="color:inherit"><div>{title}</div>{" ".join(nodes)}</div>'
-    return _html.table(title, ["partition", "", *nodes], rows) + f'<div style="font-size:80%;opacity:.8">{legend}</div>'
+    return html.table(title, ["partition", "", *nodes], rows) + f'<div style="font-size:80%;opacity:.8">{legend}</div>'
 
 
 def _node_badge(node: NodeStatus) -> str:
     symbol, color = _STATES[node.state]
     style = f"border:2px solid rgb({color});background:rgba({color},.15);border-radius:.5em;padding:.3em .7em"
-    return _html.Markup(
-        f'<div style="display:inline-block;{style}" title="log: {_html.escape(node.log_file)}">'
-        f"node {node.id} {symbol} {node.state}<br>{_html.dim(node.address)}</div>"
+    return html.Markup(
+        f'<div style="display:inline-block;{style}" title="log: {html.escape(node.log_file)}">'
+        f"node {node.id} {symbol} {node.state}<br>{html.dim(node.address)}</div>"
     )
 
 
 def _replica_cell(partition: PartitionStatus, node: NodeStatus) -> str:
     role = partition.role(node.id)
     if role is None:
-        return _html.dim("no replica")
+        return html.dim("no replica")
     end = partition.end_offsets[node.id] or 0
     em_per_record = _BAR_EM / max(1, *(other or 0 for other in partition.end_offsets.values()))
     # A replica that is out of sync can have other records than the leader at the same offsets.
@@ -271,7 +269,7 @@ def _replica_cell(partition: PartitionStatus, node: NodeStatus) -> str:
         committed = min(end, partition.high_watermark)
         bars = _bar(committed * em_per_record, _BLUE) + _bar((end - committed) * em_per_record, _AMBER)
     label = "<b>★ leader</b>" if role == "leader" else role
-    return _html.Markup(
+    return html.Markup(
         f'<div style="white-space:nowrap;opacity:{1 if node.state == "running" else 0.65}">'
         f"{label}, end {_offset(partition.end_offsets[node.id])}"
         f'<div style="width:{_BAR_EM}em;line-height:0;height:.8em;background:rgba({_GRAY},.15)">{bars}</div></div>'

@@ -24,7 +24,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Any
 
-from headwater import _platform
+from headwater._process import platforms
 
 HOST = "127.0.0.1"
 _CHUNK_BYTES = 1 << 18
@@ -91,13 +91,13 @@ class Supervisor:
             return
         node.relay = await asyncio.start_server(lambda *ends: self._relay(node, *ends), HOST, node.relay_port)
         with Path(node.log_file).open("ab") as log:
-            node.process = process = _platform.start_python(
+            node.process = process = platforms.start_python(
                 node.arguments,
                 {"HEADWATER_SYNC_DELAY_FILE": node.delay_file},
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=log,
-                **_platform.end_with_this_process(),
+                **platforms.end_with_this_process(),
             )
         assert process.stdout is not None
         _read_pipe(process.stdout, functools.partial(self._receive_output, node, process))
@@ -109,17 +109,17 @@ class Supervisor:
         await self.heal(node)
         await self.resume(node)
         if node.process is not None:
-            _platform.terminate(node.process)
+            platforms.terminate(node.process)
 
     async def pause(self, node: Node) -> None:
         if node.process is not None and not node.is_paused:
-            node.is_paused = _platform.pause(node.process)
+            node.is_paused = platforms.pause(node.process)
             if not node.is_paused:
                 self._reap(node)
 
     async def resume(self, node: Node) -> None:
         if node.process is not None:
-            _platform.resume(node.process)
+            platforms.resume(node.process)
             node.is_paused = False
 
     async def isolate(self, node: Node) -> None:
@@ -189,8 +189,8 @@ class Supervisor:
             return
         # Find the source of each link by the process that owns its socket. All nodes have the same IP address,
         # and TLS hides the node id in their messages.
-        sockets = _platform.sockets_by_ports()
-        owners = {name: node for node in self.nodes if node.process for name in _platform.open_files(node.process.pid)}
+        sockets = platforms.sockets_by_ports()
+        owners = {name: node for node in self.nodes if node.process for name in platforms.open_files(node.process.pid)}
         for link in links:
             source = owners.get(sockets.get((link.source_port, link.target.relay_port), ""))
             if link.target in isolated or source in isolated:
@@ -220,7 +220,7 @@ class Supervisor:
 
 def _read_pipe(pipe: IO[Any], receive: Callable[[bytes], None]) -> None:
     read = functools.partial(os.read, pipe.fileno(), _CHUNK_BYTES)
-    _platform.read_in_loop(asyncio.get_running_loop(), pipe, read, receive)
+    platforms.read_in_loop(asyncio.get_running_loop(), pipe, read, receive)
 
 
 async def _main(plan: dict[str, Any]) -> None:

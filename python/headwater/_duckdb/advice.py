@@ -14,8 +14,8 @@ from typing import Any, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from headwater._display.notebook import note_once
 from headwater._duckdb.query import Path
-from headwater._notebook import note_once
 from headwater._sources.names import RAW
 from headwater._sources.source import Source
 

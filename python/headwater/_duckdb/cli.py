@@ -12,12 +12,12 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from headwater._command import cluster_to_read, with_flags
+from headwater._display.notebook import note
 from headwater._duckdb.query import RESULT
 from headwater._duckdb.script import split_script, statements
 from headwater._duckdb.session import Session
-from headwater._notebook import note
-from headwater._platform import END_OF_INPUT, sync
+from headwater._process.commands import cluster_to_read, with_flags
+from headwater._process.platforms import END_OF_INPUT, sync
 from headwater._sources.names import RAW
 from headwater._sources.options import ReadOptions
 from headwater.errors import HeadwaterError, MisuseError, StorageError

@@ -17,6 +17,8 @@ from typing import Any
 
 import duckdb
 
+from headwater._dataframes.variants import has_json
+from headwater._display.notebook import note
 from headwater._duckdb import advice, mistakes
 from headwater._duckdb.bounds import Bounds
 from headwater._duckdb.planner import Need, repeated_columns
@@ -25,10 +27,8 @@ from headwater._duckdb.reader import Effort, Part, Reader
 from headwater._duckdb.rows import Rows
 from headwater._duckdb.script import COMPARISONS, keyword, quoted, split_query, tokens
 from headwater._duckdb.views import View, Views, unfiltered
-from headwater._notebook import note
+from headwater._process.user_warnings import warn
 from headwater._sources.source import Source
-from headwater._variants import has_json
-from headwater._warnings import warn
 from headwater.errors import CorruptRecordError
 
 Result = duckdb.DuckDBPyRelation | None

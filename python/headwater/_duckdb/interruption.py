@@ -13,9 +13,9 @@ from concurrent.futures import Future, wait
 from contextvars import copy_context
 from typing import TYPE_CHECKING, TypeVar
 
-from headwater import _progress
+from headwater._display import status_line
 from headwater._headwater import set_stop_check
-from headwater._warnings import for_caller
+from headwater._process.user_warnings import for_caller
 
 if TYPE_CHECKING:
     import duckdb
@@ -43,7 +43,7 @@ class Interruption:
         try:
             threading.Thread(target=copy_context().run, args=arguments, name="headwater-sql", daemon=True).start()
             # Polars installs a signal handler that restarts system calls, so a wait without a timeout would not end.
-            with _progress.task("running the query") as show_progress:
+            with status_line.task("running the query") as show_progress:
                 while not wait([outcome], _INTERRUPT_SECONDS).done:
                     show_progress()
             return outcome.result()

@@ -8,16 +8,16 @@ from collections.abc import Callable, Mapping, Sequence
 from os import PathLike
 from typing import Any, Unpack
 
-from headwater import _html, _notebook, _rows
+from headwater._arguments.durations import Duration, seconds
+from headwater._clients.types import ClusterLike
+from headwater._display import html, notebook, record_tables
 from headwater._duckdb.script import words
 from headwater._duckdb.session import sql
-from headwater._durations import Duration, seconds
 from headwater._headwater import Plan, SchemaCache, has_registry_url, is_backup, pinned, topic_names
 from headwater._live.charts import draw_chart
 from headwater._live.view import TIMEOUT_MS, LiveView, Picture
 from headwater._runtime.clients import Clients
 from headwater._sources.options import TableOptions, accepts
-from headwater._types import ClusterLike
 from headwater.errors import MisuseError, QueryError
 
 SHOWN_ROWS = 20
@@ -90,7 +90,7 @@ class _Query:
             cluster, {"default_api_timeout_ms": TIMEOUT_MS, **(options.get("config") or {})}
         ).for_scans
         # Only the thread of the cell can tell.
-        self._marimo = _notebook.marimo()
+        self._marimo = notebook.marimo()
         # The id and the offsets of each topic at the last look.
         self._offsets = self._look_up()
         self._due_at = 0.0
@@ -122,7 +122,7 @@ class _Query:
             if not ((is_empty and "Binder Error" in error.message) or "Table with name" in error.message):
                 raise
             text = f"waiting for records; so far: {error}"
-            return Picture(f"<div>{_html.dim(text)}</div>", text)
+            return Picture(f"<div>{html.dim(text)}</div>", text)
         return self._drawn(result, time.monotonic() - began)
 
     def _look_up(self) -> dict[str, Any]:
@@ -134,17 +134,17 @@ class _Query:
     def _drawn(self, result: Any, took: float) -> Picture:
         # DuckDB has a text for each of its types.
         count, rows = len(result), result.limit(SHOWN_ROWS).project("COLUMNS(*)::VARCHAR").fetchall()
-        kinds = [_rows.NumberText if NUMBERS.fullmatch(str(kind)) else str for kind in result.types]
-        columns: _rows.Columns = [
+        kinds = [record_tables.NumberText if NUMBERS.fullmatch(str(kind)) else str for kind in result.types]
+        columns: record_tables.Columns = [
             (name, [row[at] and kinds[at](row[at]) for row in rows]) for at, name in enumerate(result.columns)
         ]
         lines = [[name for name, _ in columns], *zip(*(values for _, values in columns), strict=True)]
-        text = "\n".join("  ".join(_html.shortened(str(value), 40) for value in line) for line in lines)
+        text = "\n".join("  ".join(html.shortened(str(value), 40) for value in line) for line in lines)
         when = f"as of {time.strftime('%H:%M:%S')}, in {took:.2f} s"
         if self._chart is None:
-            title = _html.heading("Query with", _html.counted(count, "row"), when)
+            title = html.heading("Query with", html.counted(count, "row"), when)
             note = f"showing the first {SHOWN_ROWS}" if count > SHOWN_ROWS else ""
-            return Picture(_rows.arrow_table(title, columns, note), text)
+            return Picture(record_tables.arrow_table(title, columns, note), text)
         if not count:
-            return Picture(f"<div>{_html.dim('no rows yet')}</div>", text)
+            return Picture(f"<div>{html.dim('no rows yet')}</div>", text)
         return draw_chart(self._chart, result, text, self._marimo)

@@ -13,13 +13,13 @@ from typing import NamedTuple
 
 import pyarrow as pa
 
+from headwater._display.notebook import note
 from headwater._duckdb.bounds import Bounds, key_type
 from headwater._duckdb.planner import Need
 from headwater._duckdb.query import CLOCKS, Limit, Purpose
 from headwater._duckdb.script import quoted
 from headwater._duckdb.views import View
 from headwater._headwater import TableColumns
-from headwater._notebook import note
 from headwater._sources.names import DECODED, renamings
 from headwater._sources.pushdown import ALL, Where
 from headwater._sources.source import Source

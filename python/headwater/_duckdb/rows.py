@@ -7,10 +7,10 @@ from typing import Any
 
 import pyarrow as pa
 
+from headwater._dataframes.variants import converted, with_leaves
 from headwater._headwater import TableColumns
+from headwater._process.user_warnings import warn
 from headwater._sources.source import Source
-from headwater._variants import converted, with_leaves
-from headwater._warnings import warn
 
 
 class Rows:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from itertools import accumulate, pairwise
 
-from headwater._extras import require
+from headwater._process.extras import require
 
 # Syntax that compares all columns of a table, and its pattern in tokens with spaces between them.
 COMPARISONS = {"DISTINCT *": r"\bdistinct (\S+ \. )?\*(?! exclude)", "NATURAL JOIN": r"\bnatural\b"}

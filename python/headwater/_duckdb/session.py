@@ -12,21 +12,21 @@ from functools import cache
 from os import PathLike
 from typing import TYPE_CHECKING, Any, Unpack
 
+from headwater._arguments.durations import Duration
+from headwater._clients.types import ClusterOrFiles
 from headwater._duckdb.interruption import Interruption
 from headwater._duckdb.mistakes import explained
 from headwater._duckdb.planner import plan
 from headwater._duckdb.script import keyword, statements, words
-from headwater._durations import Duration
-from headwater._extras import require
 from headwater._headwater import BackupSnapshot, is_backup, pinned, topic_names
+from headwater._process.extras import require
+from headwater._process.user_warnings import warn
 from headwater._scans.scan import Scan, open_scan, source_of
 from headwater._sources.options import ReadOptions, TableOptions, accepts
 from headwater._sources.source import Source
 from headwater._topic import Topic
-from headwater._types import ClusterOrFiles
-from headwater._warnings import warn
 from headwater.errors import MisuseError, QueryError
-from headwater.lake._formats import open_existing
+from headwater.lake._formats.detection import open_existing
 
 if TYPE_CHECKING:
     import duckdb

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from headwater import _html, _notebook
+from headwater._display import html, notebook
 from headwater._live.view import Picture
 from headwater.errors import MissingLibraryError, MisuseError
 
@@ -53,11 +53,11 @@ def _picture_of(drawn: Any, text: str, marimo: Any) -> Picture:
         if pyplot := sys.modules.get("matplotlib.pyplot"):
             pyplot.close(figure)
         source = f"data:image/png;base64,{base64.b64encode(image.getvalue()).decode()}"
-        return Picture(f'<img src="{source}" alt="{_html.escape(text)}" style="max-width:100%">', text)
+        return Picture(f'<img src="{source}" alt="{html.escape(text)}" style="max-width:100%">', text)
     if marimo:
         # Its interactive tables would lose their state in each refresh.
         return Picture(marimo.as_html(marimo.plain(drawn) if hasattr(drawn, "_repr_html_") else drawn).text, text)
-    if (shell := _notebook.shell()) is None:
+    if (shell := notebook.shell()) is None:
         return Picture("", str(drawn))
     if hasattr(drawn, "_repr_mimebundle_") and isinstance(bundle := drawn._repr_mimebundle_(), dict):
         return Picture("", text, bundle)

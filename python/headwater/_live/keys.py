@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import takewhile
 
-from headwater import _html
+from headwater._display import html
 
 LABEL_CHARACTERS = 6
 # Okabe and Ito's colors, which stay distinct with the common kinds of color blindness, and a violet. The last two
@@ -55,7 +55,7 @@ def labels(keys: Iterable[bytes]) -> dict[bytes, str]:
     """Returns a different label for each key: its start, or else the part in which it differs from similar keys."""
     by_start = defaultdict[str, list[bytes]](list)
     for key in sorted(set(keys)):
-        by_start[_html.shortened(text_of(key), LABEL_CHARACTERS)].append(key)
+        by_start[html.shortened(text_of(key), LABEL_CHARACTERS)].append(key)
     found = {group[0]: start for start, group in by_start.items() if len(group) == 1}
     similar = {start: group for start, group in by_start.items() if len(group) > 1}
     for start, group in similar.items():
@@ -69,7 +69,7 @@ def labels(keys: Iterable[bytes]) -> dict[bytes, str]:
 
 
 def text_of(key: bytes) -> str:
-    return _html.text_of(key)[0]
+    return html.text_of(key)[0]
 
 
 def _shared_length(texts: list[str]) -> int:
@@ -90,6 +90,6 @@ def _differences(texts: list[str], width: int) -> list[str]:
     while start and first[start - 1].isdigit() and longest - start - end < width:
         start -= 1
     rests = [text[start : len(text) - end] for text in texts]
-    heads = [_html.shortened(rest, width) for rest in rests]
-    tails = [_html.shortened(rest[-width:], width) for rest in rests]
+    heads = [html.shortened(rest, width) for rest in rests]
+    tails = [html.shortened(rest[-width:], width) for rest in rests]
     return max(heads, tails, key=lambda parts: len(set(parts)))

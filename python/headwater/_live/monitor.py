@@ -11,13 +11,13 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
+from headwater._clients.types import ClusterLike, GroupDescription, GroupLag, PartitionOffsets
+from headwater._display.record_tables import Fields
 from headwater._headwater import Broker, Record, partition_bounds, pinned, read_records
 from headwater._live.keys import Colors
 from headwater._live.view import TIMEOUT_MS
-from headwater._rows import Fields
 from headwater._runtime.clients import Clients
 from headwater._sources.preview import decoded_fields
-from headwater._types import ClusterLike, GroupDescription, GroupLag, PartitionOffsets
 from headwater.errors import AuthorizationError, BrokerError, MisuseError
 
 PARTITIONS_MAX = 8

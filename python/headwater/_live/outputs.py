@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Protocol
 
-from headwater import _notebook
+from headwater._display import notebook
 
 # The forms of one output, by MIME type.
 Bundle = dict[str, Any]
@@ -32,9 +32,9 @@ class Output(Protocol):
 
 def open_output(stop: Callable[[], None]) -> Output | None:
     """Returns None outside a notebook. Calls `stop` when the running cell runs again or is deleted."""
-    if shell := _notebook.shell():
+    if shell := notebook.shell():
         return JupyterOutput(shell, stop)
-    if marimo := _notebook.marimo():
+    if marimo := notebook.marimo():
         return MarimoOutput(marimo, stop)
     return None
 
@@ -89,7 +89,7 @@ def _current_cell(shell: Any) -> str | None:
 
 
 def _stop_views_of_cell(*_: object) -> None:
-    shell = _notebook.shell()
+    shell = notebook.shell()
     cells = {_current_cell(shell), *(shell.get_parent().get("metadata") or {}).get("deletedCells", ())}
     for output in list(_in_jupyter):
         if output.cell is not None and output.cell in cells:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice, pairwise
 
-from headwater import _html, _rows
+from headwater._display import html, record_tables
 from headwater._live import keys
 from headwater._live.monitor import FIRST_OFFSETS, LAST_OFFSETS, Group, Partition, ShownRecord, Snapshot
 from headwater._live.view import Picture
@@ -24,18 +24,18 @@ _BOX = "box-sizing:border-box;border-radius:3px;padding:1px;text-align:center;wh
 
 def draw(snapshot: Snapshot) -> Picture:
     rate = f"{_rate(snapshot.rates[-1])} records/s" if snapshot.rates else "measuring the rate"
-    records = _html.counted(sum(each.length for each in snapshot.offsets), "offset")
-    summary = f"{_html.counted(len(snapshot.offsets), 'partition')}, {records}, {rate}"
-    parts = [f"<div>{_html.heading('Topic', snapshot.topic, summary)} {_sparkline(snapshot.rates)}</div>"]
+    records = html.counted(sum(each.length for each in snapshot.offsets), "offset")
+    summary = f"{html.counted(len(snapshot.offsets), 'partition')}, {records}, {rate}"
+    parts = [f"<div>{html.heading('Topic', snapshot.topic, summary)} {_sparkline(snapshot.rates)}</div>"]
     lines = [f"{snapshot.topic}: {summary}", *map(_group_line, snapshot.groups)]
-    parts += [f"<div>{_html.heading('Group', group.name, _group_summary(group))}</div>" for group in snapshot.groups]
+    parts += [f"<div>{html.heading('Group', group.name, _group_summary(group))}</div>" for group in snapshot.groups]
     shown_records = [shown for partition in snapshot.partitions for shown in partition.shown_records.values()]
     labels = keys.labels(shown.key for shown in shown_records if shown.key is not None)
     rows = "".join(_partition(each, snapshot.groups, labels) for each in snapshot.partitions)
     parts.append(f'<div style="{_GRID};font-size:85%;line-height:1.25;margin:.5em 0">{rows}</div>')
     lines += [_partition_line(each, labels) for each in snapshot.partitions]
     left_out = [
-        f"{_html.counted(count, f'more {what}')}; choose with `{what}s`"
+        f"{html.counted(count, f'more {what}')}; choose with `{what}s`"
         for count, what in [
             (len(snapshot.offsets) - len(snapshot.partitions), "partition"),
             (snapshot.other_groups, "group"),
@@ -47,10 +47,10 @@ def draw(snapshot: Snapshot) -> Picture:
     if shown_records:
         marker = "; ▲ is a group's committed offset, where it would continue" if snapshot.groups else ""
         how = f"a row is a partition, and a box is a record with its offset and its key{marker}"
-        parts.append(f'<div style="font-size:85%">{_html.dim(how)}</div>')
-    parts += [f"<div>{_html.dim(text)}</div>" for text in [*left_out, *snapshot.events]]
+        parts.append(f'<div style="font-size:85%">{html.dim(how)}</div>')
+    parts += [f"<div>{html.dim(text)}</div>" for text in [*left_out, *snapshot.events]]
     if snapshot.newest:
-        parts.append(_rows.records_table("The newest records", snapshot.newest, snapshot.fields))
+        parts.append(record_tables.records_table("The newest records", snapshot.newest, snapshot.fields))
     return Picture("".join(parts), "\n".join([*lines, *left_out, *snapshot.events]))
 
 
@@ -87,7 +87,7 @@ def _label(shown: ShownRecord, labels: dict[bytes, str]) -> str:
 
 
 def _whole(key: bytes) -> str:
-    return _html.shortened(keys.text_of(key), 80)
+    return html.shortened(keys.text_of(key), 80)
 
 
 def _legend(labels: dict[bytes, str]) -> list[str]:
@@ -131,7 +131,7 @@ def _record(offset: int, shown: ShownRecord | None, labels: dict[bytes, str]) ->
         return _box(_offset(offset), "gap", f"border:1px dashed rgb({_GRAY});opacity:.6", f"offset {offset}: {reason}")
     color = shown.color or _GRAY
     style = f"background:rgba({color},{0.1 if shown.is_tombstone else 0.35});border:1px solid rgb({color})"
-    label = f"<b>{_html.escape(_label(shown, labels))}</b>"
+    label = f"<b>{html.escape(_label(shown, labels))}</b>"
     about = f"offset {offset}, {'no key' if shown.key is None else f'key {_whole(shown.key)}'}"
     if shown.is_tombstone:
         label = f"<s>{label}</s> ∅"
@@ -141,7 +141,7 @@ def _record(offset: int, shown: ShownRecord | None, labels: dict[bytes, str]) ->
 
 def _box(above: str, label: str, style: str, about: str) -> str:
     above = f'<div style="font-size:80%;opacity:.8">{above}</div>'
-    return f'<div style="{_BOX};{style}" title="{_html.escape(about)}">{above}{label}</div>'
+    return f'<div style="{_BOX};{style}" title="{html.escape(about)}">{above}{label}</div>'
 
 
 def _offset(offset: int) -> str:
@@ -160,7 +160,7 @@ def _partition(partition: Partition, groups: list[Group], labels: dict[bytes, st
         f'<div style="grid-column:1;align-self:center;margin-top:3px" title="partition {number}"><b>P{number}</b></div>'
     )
     markers = (_marker(group, number, [offsets for offsets, _ in boxes]) for group in groups)
-    return "".join([name, *(html for _, html in boxes), *markers])
+    return "".join([name, *(box for _, box in boxes), *markers])
 
 
 def _marker(group: Group, partition: int, boxes: list[range]) -> str:
@@ -169,8 +169,8 @@ def _marker(group: Group, partition: int, boxes: list[range]) -> str:
     readers = [str(number) for number, partitions in group.members.items() if partition in partitions]
     who = f"member{'s' * (len(readers) > 1)} {', '.join(readers[:_MEMBERS_MAX])}" if readers else "no member"
     where = "nothing committed" if committed is None else f"at {committed}, lag {lag or 0:,}"
-    about = _html.escape(f"{where}, {who}")
-    text = f"<b>{_html.escape(_html.shortened(group.name, 16))}</b> {about}"
+    about = html.escape(f"{where}, {who}")
+    text = f"<b>{html.escape(html.shortened(group.name, 16))}</b> {about}"
     place = "grid-column:2/-1"
     if committed is not None:
         box = next((at for at, offsets in enumerate(boxes) if committed < offsets.stop), len(boxes) - 1)

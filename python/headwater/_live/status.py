@@ -7,7 +7,7 @@ again. A page that removes style sheets, as GitHub does, never shows "live".
 
 from __future__ import annotations
 
-from headwater import _html
+from headwater._display import html
 from headwater._live.outputs import Bundle
 
 # The seconds are the delay of the animation, during which a browser has nothing to compute. marimo keeps the elements
@@ -32,10 +32,10 @@ def live(clock: str, beat: int, seconds: int, problem: str) -> Bundle:
 
 
 def ended(text: str, problem: str) -> Bundle:
-    return _bundle(_html.escape(text), text, problem)
+    return _bundle(html.escape(text), text, problem)
 
 
 def _bundle(line: str, text: str, problem: str) -> Bundle:
-    warning = _html.problem(problem) if problem else ""
-    html = _html.block(f'{warning}<div style="font-size:80%;opacity:.7">{line}</div>')
-    return {"text/html": html, "text/plain": f"{problem}\n{text}".lstrip()}
+    warning = html.problem(problem) if problem else ""
+    block = html.block(f'{warning}<div style="font-size:80%;opacity:.7">{line}</div>')
+    return {"text/html": block, "text/plain": f"{problem}\n{text}".lstrip()}

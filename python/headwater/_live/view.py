@@ -9,12 +9,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple, Self
 
-from headwater import _html, _notebook
+from headwater._display import html, notebook
 from headwater._headwater import set_stop_check
 from headwater._live import status
 from headwater._live.outputs import Bundle, MarimoOutput, Output, open_output
+from headwater._process.user_warnings import for_caller
 from headwater._runtime.waits import Stopped
-from headwater._warnings import for_caller
 from headwater.errors import ClosedError
 
 # How long `stop` waits for a refresh that has begun.
@@ -129,7 +129,7 @@ class CellDisplay:
         return "\n".join(filter(None, [self.problem, self.picture.text]))
 
     def _parts(self) -> list[Bundle]:
-        picture = self.picture.other or {"text/html": _html.block(self.picture.html)}
+        picture = self.picture.other or {"text/html": html.block(self.picture.html)}
         return [picture | {"text/plain": self.picture.text}, self._status()]
 
     def _status(self) -> Bundle:
@@ -196,7 +196,7 @@ class LiveView:
 
     def refresh(self) -> None:
         """Draws the picture now, and raises the error if that fails."""
-        with self._refresh_lock, _notebook.quiet():
+        with self._refresh_lock, notebook.quiet():
             began = time.monotonic()
             self._display.picture = self._draw()
             self._display.problem = ""

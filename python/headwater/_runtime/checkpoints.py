@@ -9,10 +9,10 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from headwater import _warnings
+from headwater._clients.types import Offsets, Position
 from headwater._headwater import Admin, Consumer, Loss, Plan, accept_losses
+from headwater._process import user_warnings
 from headwater._runtime.clients import Clients
-from headwater._types import Offsets, Position
 from headwater.errors import DataLossError, DataLossWarning, OffsetError
 
 
@@ -105,7 +105,7 @@ def describe_expired_keys(topic: str) -> str:
 
 
 def warn_of_loss(message: str) -> None:
-    _warnings.warn(message, DataLossWarning)
+    user_warnings.warn(message, DataLossWarning)
 
 
 def accept(

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from headwater._clients.types import ClusterLike
 from headwater._headwater import Admin, Consumer, Producer, connection_settings
-from headwater._types import ClusterLike
 from headwater.errors import ConfigError
 
 _PRODUCER_TUNING = ("batch_size", "compression_type", "linger_ms")

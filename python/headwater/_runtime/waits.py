@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from headwater._headwater import set_stop_check
-from headwater._warnings import for_caller
+from headwater._process.user_warnings import for_caller
 
 # A shorter wait is normal, and is not logged.
 SILENT_SECONDS_MAX = 2.0

@@ -13,9 +13,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from headwater import _notebook
+from headwater._display import notebook
+from headwater._process.user_warnings import for_caller
 from headwater._runtime.waits import Stopped, Waits
-from headwater._warnings import for_caller
 from headwater.errors import HeadwaterError
 
 BACKOFF_SECONDS_MIN = 0.2
@@ -114,7 +114,7 @@ class Worker(ABC):
         self.waits.attach()
         for step in (self._retry, self.close):
             try:
-                with _notebook.quiet(only_progress=True):
+                with notebook.quiet(only_progress=True):
                     step()
             except Stopped:
                 pass

@@ -1,7 +1,7 @@
 """`Scan`, the public form of a source, and the frames of Polars.
 
     a topic (`_sources/source.py`) ──────────┬► Source ─┬► Scan (`scan.py`)
-    a table and its topic (`lake/_scan.py`) ─┤          ├► a lazy frame of Polars (`frames.py`)
+    a table and its topic (`lake/_readers/table_source.py`) ─┤          ├► a lazy frame of Polars (`frames.py`)
     the current state of both (`state.py`) ──┘          └► a table of DuckDB (`_duckdb/`)
 
 A source pins its offsets at its first use, so all reads of a query see the same records. Filters are pushed down to the

@@ -12,13 +12,13 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
-from headwater import _progress
-from headwater._extras import require
+from headwater._display import status_line
 from headwater._headwater import TableColumns, TableRows
+from headwater._process.extras import require
+from headwater._process.user_warnings import warn
 from headwater._sources.names import RecordColumns, columns_with
 from headwater._sources.pushdown import ALL, Condition, where_of
 from headwater._sources.source import Source
-from headwater._warnings import warn
 
 pl = require("polars", "polars")
 
@@ -82,7 +82,7 @@ def _warn_of_lost_types(columns: TableColumns) -> None:
 
 
 def data_frame(source: Source) -> Any:
-    with _progress.task("reading"):
+    with status_line.task("reading"):
         source.prepare(keeps_all=True)
         return pl.concat([pl.DataFrame(schema=_schema(source)), *_frames(source)])
 

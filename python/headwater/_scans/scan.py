@@ -10,15 +10,16 @@ from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
-from headwater import _frames, _html, _notebook, _rows
-from headwater._extras import require
+from headwater._clients.types import ClusterOrFiles, Offsets
+from headwater._dataframes import conversion
+from headwater._display import html, notebook, record_tables
 from headwater._headwater import InferredSchema, TableColumns, pinned
+from headwater._process.extras import require
+from headwater._process.user_warnings import warn
 from headwater._sources.formats import open_topic
 from headwater._sources.names import DECODED, TOMBSTONE, renamings
 from headwater._sources.options import ReadOptions, ScanOptions, accepts
 from headwater._sources.source import Source, TopicSource, converted, describe_sample
-from headwater._types import ClusterOrFiles, Offsets
-from headwater._warnings import warn
 from headwater.errors import HeadwaterError, MisuseError
 
 if TYPE_CHECKING:
@@ -74,7 +75,7 @@ class Scan:
         """
         require("pandas", "pandas")
         require("pyarrow", "pandas")
-        return _frames.to_pandas(self.to_arrow())
+        return conversion.to_pandas(self.to_arrow())
 
     def to_polars(self) -> polars.DataFrame:
         """Reads all rows into a `polars.DataFrame`.
@@ -185,18 +186,18 @@ class Scan:
         """Shows the first rows of a second scan, so that looking at this one neither pins it nor reads all records."""
         if self._preview is None:
             return None
-        title = _html.heading("Scan of", self._topic)
+        title = html.heading("Scan of", self._topic)
         try:
-            with _notebook.quiet():
+            with notebook.quiet():
                 whole = self._preview()
-                shown = whole.look(_rows.SHOWN_ROWS)
+                shown = whole.look(record_tables.SHOWN_ROWS)
                 # Infer the types first, which is faster than doing so in the small batches of this read.
                 _ = shown.columns
-                columns = _rows.columns_of(shown, _rows.SHOWN_ROWS)
+                columns = record_tables.columns_of(shown, record_tables.SHOWN_ROWS)
         except (HeadwaterError, ValueError) as error:
-            return _html.table(title, [], [], str(error))
+            return html.table(title, [], [], str(error))
         sample = "" if shown is whole else f"; {describe_sample(self._topic)}"
-        return _rows.arrow_table(title, columns, f"the first rows{sample}")
+        return record_tables.arrow_table(title, columns, f"the first rows{sample}")
 
 
 @accepts(ScanOptions)
@@ -316,7 +317,7 @@ def open_scan(topic: str, cluster: Any, options: ReadOptions) -> Scan:
     """Returns the scan behind every reader of a topic, except for exports and consumers."""
     cluster = pinned(anchored(cluster), options.storage_options)
     source = _open(topic, cluster, options)
-    few_rows = replace(options, batch_size=_rows.SHOWN_ROWS)
+    few_rows = replace(options, batch_size=record_tables.SHOWN_ROWS)
     preview = partial(open_topic, topic, cluster, few_rows) if isinstance(source, TopicSource) else None
     return Scan(source, topic, repr(cluster), preview)
 
@@ -338,7 +339,7 @@ def _open(topic: str, cluster: Any, options: ReadOptions) -> Source:
         return CurrentState(history, options.columns, options)
     if options.lake is not None:
         require("pyarrow", "lake")
-        from headwater.lake._scan import TableSource
+        from headwater.lake._readers.table_source import TableSource
 
         return TableSource(topic, cluster, options)
     if options.catalog is not None:

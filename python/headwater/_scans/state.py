@@ -16,7 +16,9 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from headwater._clients.types import Offsets
 from headwater._headwater import Plan
+from headwater._process.user_warnings import warn
 from headwater._sources.changes import IS_DELETED, KEEP_BAD_ROWS, Changes, mark_bad_records
 from headwater._sources.names import (
     ACTION,
@@ -32,8 +34,6 @@ from headwater._sources.order import Order
 from headwater._sources.projection import ProjectedSource, Projection, selected
 from headwater._sources.pushdown import ALL, Where
 from headwater._sources.source import BATCH_ROWS_MAX, Source
-from headwater._types import Offsets
-from headwater._warnings import warn
 from headwater.errors import MisuseError, OffsetError
 
 _UNOPENED_EVENTS = (

@@ -16,6 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from headwater._headwater import Plan, canonical_keys, key_frames, unchanged_fields
+from headwater._process.user_warnings import warn
 from headwater._runtime.checkpoints import warn_of_loss
 from headwater._sources.names import (
     ACTION,
@@ -29,7 +30,6 @@ from headwater._sources.names import (
     record_columns_of,
 )
 from headwater._sources.order import MOVES_CHECKED_MAX, ChangeTime, Move, Order, Truncation
-from headwater._warnings import warn
 from headwater.errors import CorruptRecordError
 
 # New rows are collected until they are as large as the state, but at least this large.

@@ -9,8 +9,8 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import Any, NamedTuple
 
+from headwater._display.notebook import note_topic
 from headwater._headwater import Plan
-from headwater._notebook import note_topic
 from headwater._sources.options import ReadOptions, for_changes
 from headwater._sources.source import TopicSource
 

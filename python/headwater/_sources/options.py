@@ -15,12 +15,12 @@ from os import PathLike
 from types import EllipsisType
 from typing import Any, Literal, ParamSpec, Protocol, TypeAlias, TypedDict, TypeVar
 
-from headwater._durations import Duration
-from headwater._mistakes import explained
-from headwater._schemas import is_avro
+from headwater._arguments.durations import Duration
+from headwater._arguments.mistakes import explained
+from headwater._arguments.schemas import is_avro
+from headwater._clients.types import Position
 from headwater._sources.names import METADATA
 from headwater._sources.order import check_on_unknown_order
-from headwater._types import Position
 from headwater.errors import MisuseError
 
 _Parameters = ParamSpec("_Parameters")

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from headwater import _notebook
+from headwater._display import notebook
+from headwater._display.record_tables import Fields, columns_of
 from headwater._headwater import Plan, Record
-from headwater._rows import Fields, columns_of
 from headwater._sources.names import ALL_FIELDS, DECODED, VALUE_ERRORS
 from headwater._sources.source import TopicSource
 from headwater.errors import HeadwaterError
@@ -26,7 +26,7 @@ def decoded_fields(cluster: Any, config: Mapping[str, Any], records: Sequence[Re
     options = {"value_format": "auto", "bad_rows": "column", "config": config, "on_data_loss": "warn"}
     selected = {"partitions": list(offsets), "columns": [DECODED.partition, DECODED.offset, ALL_FIELDS]}
     try:
-        with _notebook.quiet():
+        with notebook.quiet():
             source = TopicSource(Plan(records[0].topic, cluster, start=starts, end=ends, **options, **selected))
             (_, partitions), (_, numbers), *fields = columns_of(source, len(records))
     except (HeadwaterError, ValueError):

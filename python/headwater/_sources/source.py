@@ -7,8 +7,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any, Self, TypeVar
 
-from headwater import _notebook, _progress
+from headwater._clients.types import Offsets
+from headwater._display import notebook, status_line
 from headwater._headwater import Plan
+from headwater._process.user_warnings import warn
 from headwater._runtime.checkpoints import accept, describe_expired_keys, warn_of_loss
 from headwater._sources.names import (
     ALL_FIELDS,
@@ -22,8 +24,6 @@ from headwater._sources.names import (
 )
 from headwater._sources.options import for_changes
 from headwater._sources.pushdown import ALL, Where
-from headwater._types import Offsets
-from headwater._warnings import warn
 
 # Also the default of `batch_size`.
 BATCH_ROWS_MAX = 65_536
@@ -166,7 +166,7 @@ class TopicSource(Source):
     def check_history(self) -> None:
         records = self._pinned_records()
         has_start = records.offset_limits[0] not in (None, "earliest") or records.times[0] is not None
-        if not has_start and any(first for first, _ in records.ranges.values()) and not _notebook.is_quiet():
+        if not has_start and any(first for first, _ in records.ranges.values()) and not notebook.is_quiet():
             warn_of_loss(describe_expired_keys(records.topic))
 
     def _pinned_records(self) -> Plan:
@@ -218,14 +218,14 @@ class TopicSource(Source):
         first_rows = self._pinned().look(min(rows, sys.maxsize))
         if first_rows is None:
             return self
-        _notebook.note_once(describe_sample(first_rows.topic, hint))
+        notebook.note_once(describe_sample(first_rows.topic, hint))
         return TopicSource(first_rows)
 
     def sample(self) -> TopicSource | None:
         plan = self._pinned()
         if plan.has_columns:
             return None
-        with _notebook.quiet():
+        with notebook.quiet():
             # A plan gives each warning once, so the sample needs a plan of its own.
             sample = plan.with_options(**plan.options).look(0)
         return None if sample is None else TopicSource(sample)
@@ -306,7 +306,7 @@ def describe_sample(topic: str, hint: str | None = None) -> str:
 def converted(source: Source, convert: Callable[[Any], _Table]) -> _Table:
     """Converts all rows with another library, and raises our exceptions instead of that library's."""
     stream = _WatchedStream(source)
-    with _progress.task("reading"):
+    with status_line.task("reading"):
         source.prepare(keeps_all=True)
         try:
             return convert(stream)
@@ -327,7 +327,7 @@ class _WatchedStream:
 
 def warn_of_missing_records(plan: Plan) -> None:
     """Warns of the losses that a plan has accepted, and if it ends early."""
-    if _notebook.is_quiet():
+    if notebook.is_quiet():
         return
     accept(plan.losses, "warn")
     for shortfall in plan.shortfalls:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from headwater._clients.types import ClusterLike
 from headwater._headwater import Admin as Native
-from headwater._types import ClusterLike
 from headwater.aio._client import Client, awaited
 
 

@@ -12,10 +12,10 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequenc
 from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING, Any, Literal, cast
 
-from headwater._durations import Duration, seconds
+from headwater._arguments.durations import Duration, seconds
+from headwater._clients.types import ClusterLike, GroupMembership, GroupMetadata, TopicPartition
 from headwater._headwater import Consumer as Native
 from headwater._headwater import Record
-from headwater._types import ClusterLike, GroupMembership, GroupMetadata, TopicPartition
 from headwater.aio._client import Client, awaited, documented_by, immediate, serializers
 from headwater.aio._loop import run
 from headwater.errors import MisuseError

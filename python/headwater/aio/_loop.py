@@ -10,7 +10,7 @@ import weakref
 from typing import Any
 
 from headwater._headwater import Operation, Wakeups
-from headwater._platform import read_in_loop
+from headwater._process.platforms import read_in_loop
 
 _numbers = itertools.count()
 _by_loop: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, _Waiting] = weakref.WeakKeyDictionary()

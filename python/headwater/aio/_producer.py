@@ -8,10 +8,10 @@ from contextlib import AbstractAsyncContextManager, suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from headwater._durations import Duration
+from headwater._arguments.durations import Duration
+from headwater._clients.types import ClusterLike, GroupMetadata, OffsetAndMetadata
 from headwater._headwater import Delivery, RecordMetadata
 from headwater._headwater import Producer as Native
-from headwater._types import ClusterLike, GroupMetadata, OffsetAndMetadata
 from headwater.aio._client import Client, awaited, can_wait, documented_by, immediate, serializers
 from headwater.aio._consumer import Consumer
 from headwater.aio._loop import run

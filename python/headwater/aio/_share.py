@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, cast
 
+from headwater._clients.share_loops import Loop
+from headwater._clients.types import ClusterLike
 from headwater._headwater import Record
 from headwater._headwater import ShareConsumer as Native
-from headwater._share import Loop
-from headwater._types import ClusterLike
 from headwater.aio._client import Client, awaited, documented_by, immediate, serializers
 from headwater.aio._loop import run
 

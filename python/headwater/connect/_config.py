@@ -11,7 +11,7 @@ from pathlib import Path
 from types import UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 
-from headwater._durations import Duration, seconds
+from headwater._arguments.durations import Duration, seconds
 from headwater._runtime.redaction import Expanded
 from headwater.connect._connector import Connector
 from headwater.connect._json import dumps

@@ -10,12 +10,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar, Literal, NamedTuple
 
-from headwater._durations import Duration
+from headwater._arguments.durations import Duration
+from headwater._clients.types import Position
 from headwater._headwater import Admin, Record
-from headwater._platform import volume_id
+from headwater._process.platforms import volume_id
 from headwater._runtime.dead_letters import is_rejected_record
 from headwater._runtime.worker import is_temporary
-from headwater._types import Position
 from headwater.errors import HeadwaterError, TransactionError
 
 # The format of positions, in the position topic and in the targets of sinks.

@@ -12,9 +12,9 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, BinaryIO, Literal
 
-from headwater._durations import Duration, seconds
-from headwater._extras import require
-from headwater._platform import is_litter, open_shared, read_at
+from headwater._arguments.durations import Duration, seconds
+from headwater._process.extras import require
+from headwater._process.platforms import is_litter, open_shared, read_at
 from headwater._runtime.redaction import rewritten
 from headwater._runtime.waits import sleep, waiting
 from headwater.connect._connector import (

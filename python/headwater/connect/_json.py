@@ -10,7 +10,7 @@ from datetime import date, time
 from decimal import Decimal
 from typing import Any
 
-from headwater._variants import loads
+from headwater._dataframes.variants import loads
 
 __all__ = ["document", "dumps", "loads", "to_bytes"]
 

@@ -10,19 +10,19 @@ from pathlib import Path
 from typing import Any, Literal
 
 from headwater import lake
-from headwater._durations import Duration, seconds
+from headwater._arguments.durations import Duration, seconds
+from headwater._clients.types import Position
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.redaction import rewritten
 from headwater._sources.options import DataFormat, Envelope, Schema
-from headwater._types import Position
 from headwater.connect._connector import Connector, Context, PipelineError
 from headwater.connect._runner.delivery import await_topic
 from headwater.connect._runner.transfer import Output
 from headwater.connect._runner.worker import PipelineWorker
 from headwater.errors import ConfigError
-from headwater.lake._formats import open_table
-from headwater.lake._table import Format
-from headwater.lake._transfer import Transfer
+from headwater.lake._commits.transfer import Transfer
+from headwater.lake._formats.detection import open_table
+from headwater.lake._tables.table import Format
 
 
 @dataclass(kw_only=True)

@@ -19,8 +19,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from headwater._durations import Duration
-from headwater._platform import is_litter, open_shared, read_at
+from headwater._arguments.durations import Duration
+from headwater._process.platforms import is_litter, open_shared, read_at
 from headwater._runtime.redaction import rewritten
 from headwater.connect._connector import Batch, Context, Message, Source, file_id
 

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import urlsplit
 
-from headwater._durations import Duration
-from headwater._extras import require
+from headwater._arguments.durations import Duration
+from headwater._process.extras import require
 from headwater._runtime.waits import waiting
 from headwater.connect._connector import (
     BATCH_BYTES_MAX,

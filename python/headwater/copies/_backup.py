@@ -9,11 +9,11 @@ from functools import partial
 from os import PathLike
 from typing import Any, Literal
 
-from headwater import _html
-from headwater._durations import Duration
+from headwater._arguments.durations import Duration
+from headwater._arguments.mistakes import explained
+from headwater._clients.types import ClusterLike, Position
+from headwater._display import html
 from headwater._headwater import start_backup, start_backup_check, start_backup_description, start_restore
-from headwater._mistakes import explained
-from headwater._types import ClusterLike, Position
 from headwater.copies._job import Copier
 from headwater.copies._progress import Progress
 from headwater.errors import MisuseError
@@ -118,9 +118,9 @@ class BackupDescription:
         return datetime.fromtimestamp(self.time_ms / 1000, UTC)
 
     def _repr_html_(self) -> str:
-        rows = [(one.topic, len(one.partitions), one.records, _html.size(one.size_bytes)) for one in self.topics]
+        rows = [(one.topic, len(one.partitions), one.records, html.size(one.size_bytes)) for one in self.topics]
         title = f"{self.location}, manifest {self.manifest} of {self.time:%Y-%m-%d %H:%M:%S} UTC"
-        return _html.table(title, ["topic", "partitions", "records", "size"], rows)
+        return html.table(title, ["topic", "partitions", "records", "size"], rows)
 
 
 @dataclass(frozen=True)

@@ -8,11 +8,11 @@ from functools import partial
 from os import PathLike
 from typing import Any, Literal
 
-from headwater._durations import Duration
+from headwater._arguments.durations import Duration
+from headwater._arguments.mistakes import explained
+from headwater._clients.types import ClusterLike, Position
 from headwater._headwater import Broker, start_copy, start_promotion, unlock_topics
 from headwater._headwater import mirror_status as status_as_json
-from headwater._mistakes import explained
-from headwater._types import ClusterLike, Position
 from headwater.copies._job import Copier
 from headwater.copies._progress import MirrorStatus, Progress, read_status
 from headwater.errors import MisuseError

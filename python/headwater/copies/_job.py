@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from headwater._durations import Duration
+from headwater._arguments.durations import Duration
 from headwater._headwater import CopyJob, set_stop_check
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.worker import Goal, Worker

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Any
 
-from headwater import _html
+from headwater._display import html
 
 
 @dataclass(frozen=True)
@@ -179,7 +179,7 @@ class Progress:
 
     def __str__(self) -> str:
         lag = "unknown" if self.lag is None else f"{self.lag:,}"
-        return f"copied {self.records:,} record{'' if self.records == 1 else 's'}, {_html.size(self.bytes)}, lag {lag}"
+        return f"copied {self.records:,} record{'' if self.records == 1 else 's'}, {html.size(self.bytes)}, lag {lag}"
 
     def _line(self) -> str:
         return f"{self}, retrying: {self.blocked_by}" if self.blocked_by else str(self)
@@ -189,4 +189,4 @@ class Progress:
 
     def _repr_html_(self) -> str:
         rows = [(one.topic, one.state, len(one.partitions)) for one in self.topics]
-        return _html.table(self._line(), ["topic", "state", "partitions"] if rows else [], rows)
+        return html.table(self._line(), ["topic", "state", "partitions"] if rows else [], rows)

@@ -4,8 +4,8 @@ from collections.abc import Iterable, Mapping
 from enum import Enum, IntEnum
 from typing import Any, NamedTuple, TypeVar, final
 
-from headwater import _types
-from headwater._types import TopicPartition as TopicPartition
+from headwater._clients import types
+from headwater._clients.types import TopicPartition as TopicPartition
 
 AnyEnum = TypeVar("AnyEnum", bound=Enum)
 Partitions = Iterable[TopicPartition]
@@ -102,15 +102,15 @@ def epoch_or_unknown(leader_epoch: int | None) -> int:
     return -1 if leader_epoch is None else leader_epoch
 
 
-def from_committed(found: _types.OffsetAndMetadata) -> OffsetAndMetadata:
+def from_committed(found: types.OffsetAndMetadata) -> OffsetAndMetadata:
     """Converts an offset that Headwater's client returned."""
     return OffsetAndMetadata(found.offset, found.metadata, epoch_or_unknown(found.leader_epoch))
 
 
-def to_committed(position: OffsetAndMetadata) -> _types.OffsetAndMetadata:
+def to_committed(position: OffsetAndMetadata) -> types.OffsetAndMetadata:
     """Converts an offset for Headwater's client to commit."""
     epoch = None if position.leader_epoch is None or position.leader_epoch < 0 else position.leader_epoch
-    return _types.OffsetAndMetadata(position.offset or 0, as_text(position.metadata) or "", epoch)
+    return types.OffsetAndMetadata(position.offset or 0, as_text(position.metadata) or "", epoch)
 
 
 def to_lookup(partition: TopicPartition, spec: Any) -> Any:

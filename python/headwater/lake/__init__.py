@@ -10,9 +10,9 @@ A table stores its offsets in the same commit as its files, so each record is ad
 directory needs no other package.
 """
 
+from headwater.lake._commits.merge import merge
 from headwater.lake._exporter import Exporter
-from headwater.lake._formats import TableDescription, describe_table
-from headwater.lake._merge import merge
+from headwater.lake._formats.detection import TableDescription, describe_table
 from headwater.lake._progress import Progress
 
 __all__ = ["Exporter", "Progress", "TableDescription", "describe_table", "merge"]

@@ -8,11 +8,11 @@ import warnings
 from json import dumps
 from typing import Any
 
-from headwater._command import cluster_to_read, with_flags
+from headwater._process.commands import cluster_to_read, with_flags
 from headwater.errors import BrokerError
 from headwater.lake._exporter import Exporter
 from headwater.lake._progress import Progress
-from headwater.lake._table import log
+from headwater.lake._tables.table import log
 
 WARNINGS_MAX = 100
 

@@ -1,4 +1,4 @@
-"""The public interface of an export, and the thread that decides when it commits. `_transfer.py` does the work."""
+"""The public interface of an export, and the thread that decides when it commits. `_commits/` does the work."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Unpack
 
-from headwater._durations import Duration, seconds
+from headwater._arguments.durations import Duration, seconds
+from headwater._clients.types import ClusterOrFiles
 from headwater._headwater import Producer, SchemaCache, is_backup
 from headwater._runtime.clients import Clients
 from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, dead_letter, sending_dead_letters
@@ -18,16 +19,15 @@ from headwater._runtime.topics import ensure_topic
 from headwater._runtime.waits import waiting
 from headwater._runtime.worker import Worker
 from headwater._sources.options import ReadOptions, TableOptions, accepts
-from headwater._types import ClusterOrFiles
 from headwater.errors import HeadwaterError, MisuseError, OffsetError
-from headwater.lake._files import Encoding
-from headwater.lake._formats import Location
+from headwater.lake._commits.feed import Feed
+from headwater.lake._commits.retention import DAY_SECONDS
+from headwater.lake._commits.transfer import Settings, Transfer
+from headwater.lake._formats.detection import Location
 from headwater.lake._progress import Progress
-from headwater.lake._retention import DAY_SECONDS
-from headwater.lake._source import Feed
-from headwater.lake._store import storage_errors
-from headwater.lake._table import Format, log
-from headwater.lake._transfer import Settings, Transfer
+from headwater.lake._stores.store import storage_errors
+from headwater.lake._tables.data_files import Encoding
+from headwater.lake._tables.table import Format, log
 
 # How often the lag is looked up between two commits.
 LAG_SECONDS = 5.0

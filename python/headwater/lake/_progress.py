@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from headwater import _html
-from headwater._types import Offsets
+from headwater._clients.types import Offsets
+from headwater._display import html
 
 
 @dataclass(frozen=True)
@@ -54,8 +54,8 @@ class Progress:
         return self.records + self.uncommitted, self.records + (self.lag or 0)
 
     def _repr_html_(self) -> str:
-        title = _html.heading("Exported", _html.counted(self.records, "record"))
-        note = f"wrote {_html.size(self.bytes_written)} in {_html.counted(self.files, 'file')}"
-        note += f", and {_html.counted(self.dead_letters, 'dead letter')}" if self.dead_letters else ""
-        note += f", with {_html.counted(self.bad_rows, 'bad row')}" if self.bad_rows else ""
-        return _html.table(title, ["partition", "end offset"], sorted(self.end_offsets.items()), note)
+        title = html.heading("Exported", html.counted(self.records, "record"))
+        note = f"wrote {html.size(self.bytes_written)} in {html.counted(self.files, 'file')}"
+        note += f", and {html.counted(self.dead_letters, 'dead letter')}" if self.dead_letters else ""
+        note += f", with {html.counted(self.bad_rows, 'bad row')}" if self.bad_rows else ""
+        return html.table(title, ["partition", "end offset"], sorted(self.end_offsets.items()), note)

@@ -11,7 +11,7 @@ Experimental: this module may change in any release.
 """
 
 # ruff: noqa: E402
-from headwater._extras import require as _require
+from headwater._process.extras import require as _require
 
 _require("polars", "streams")
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal, NoReturn, Self, cast
 
 import polars as pl
 
-from headwater._durations import Duration, milliseconds
+from headwater._arguments.durations import Duration, milliseconds
 from headwater.errors import MisuseError
 from headwater.streams import _testing
 from headwater.streams._errors import log

@@ -1,4 +1,4 @@
-//! Passes arguments that do not fit a call to `headwater._mistakes`, which says what to write instead.
+//! Passes arguments that do not fit a call to `headwater._arguments.mistakes`, which says what to write instead.
 //!
 //! PyO3 would raise a bare `TypeError` for them. So the calls that people try first also take `*extra` and `**unknown`,
 //! which their signatures in the stub do not show.
@@ -7,9 +7,9 @@ use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyTuple, PyType};
 
-/// Returns the module `headwater._mistakes`.
+/// Returns the module `headwater._arguments.mistakes`.
 pub(crate) fn module(py: Python<'_>) -> PyResult<Bound<'_, PyModule>> {
-    py.import("headwater._mistakes")
+    py.import("headwater._arguments.mistakes")
 }
 
 /// Fails if there are `extra` or `unknown` arguments. `function` takes `positional` arguments, including `self`.

@@ -1,4 +1,4 @@
-//! Issues Python warnings through `headwater._warnings`, which finds the user's line.
+//! Issues Python warnings through `headwater._process.user_warnings`, which finds the user's line.
 
 use std::ffi::CString;
 
@@ -20,7 +20,7 @@ pub(crate) fn warn_as_own(py: Python<'_>, class: &str, message: &str) -> PyResul
 /// Issues a warning of this category.
 pub(crate) fn warn_as(category: &Bound<'_, PyType>, message: &str) -> PyResult<()> {
     let py = category.py();
-    match py.import("headwater._warnings") {
+    match py.import("headwater._process.user_warnings") {
         Ok(module) => module.call_method1("warn", (message, category)).map(drop),
         #[expect(clippy::disallowed_methods, reason = "an interpreter that shuts down imports nothing")]
         Err(_) => PyErr::warn(py, category.as_any(), &CString::new(message)?, 1),

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from itertools import chain, pairwise
 from typing import Any, Literal
 
-from headwater._durations import Duration
+from headwater._arguments.durations import Duration
 from headwater._runtime.waits import wait_while
 from headwater.connect._connector import (
     BATCH_BYTES_MAX,

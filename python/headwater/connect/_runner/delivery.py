@@ -11,11 +11,11 @@ from collections.abc import Mapping, Sequence
 from contextlib import closing
 from typing import Any
 
+from headwater._clients.types import Offsets
 from headwater._headwater import Consumer, Record
 from headwater._runtime.checkpoints import History, accept, describe_expired_keys, resume
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import sleep, waiting
-from headwater._types import Offsets
 from headwater.connect._connector import (
     BATCH_BYTES_MAX,
     POSITION_FORMAT,

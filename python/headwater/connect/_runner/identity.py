@@ -19,7 +19,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from headwater._platform import machine_id
+from headwater._process.platforms import machine_id
 from headwater.connect._connector import Connector, PipelineError
 from headwater.connect._runner.status import read_status
 

@@ -9,12 +9,12 @@ from contextlib import closing
 from functools import partial
 from typing import Any
 
-from headwater._mistakes import explained
+from headwater._arguments.mistakes import explained
+from headwater._clients.types import ClusterLike
 from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.redaction import Redactor
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.waits import watched
-from headwater._types import ClusterLike
 from headwater.connect._config import validate
 from headwater.connect._connector import Connector, Context, PipelineError, Sink, Source
 from headwater.connect._lake import LakeSink, run_lake

@@ -9,9 +9,9 @@ from contextlib import closing
 from dataclasses import dataclass, field, replace
 from typing import Any, get_type_hints
 
-from headwater import _html
+from headwater._clients.types import ClusterLike
+from headwater._display import html
 from headwater._runtime.waits import watched
-from headwater._types import ClusterLike
 from headwater.connect._config import fits
 from headwater.connect._runner.topics import Cluster, status_topic
 from headwater.errors import AuthorizationError
@@ -99,7 +99,7 @@ class Statuses(dict[str, Status]):
         return "\n".join(lines + self._notes()) if self else "no pipelines"
 
     def _repr_html_(self) -> str:
-        return _html.table("Pipelines", _HEAD, self._rows(), "; ".join(self._notes()))
+        return html.table("Pipelines", _HEAD, self._rows(), "; ".join(self._notes()))
 
 
 def read_status(entries: Mapping[str, Any]) -> Status | None:

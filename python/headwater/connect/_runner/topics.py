@@ -13,11 +13,11 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
+from headwater._clients.types import ClusterLike
 from headwater._headwater import Producer, Record
 from headwater._runtime.clients import Clients
 from headwater._runtime.topics import ensure_topic, read_to_end
 from headwater._runtime.waits import sleep, waiting
-from headwater._types import ClusterLike
 from headwater.connect._json import dumps
 from headwater.errors import AuthorizationError
 

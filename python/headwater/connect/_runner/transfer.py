@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import closing, nullcontext, suppress
 from typing import Any
 
-from headwater._durations import milliseconds, seconds
+from headwater._arguments.durations import milliseconds, seconds
 from headwater._runtime.checkpoints import origins_of
 from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, dead_letter, place, sending_dead_letters
 from headwater._runtime.topics import TABLE_CONFIG

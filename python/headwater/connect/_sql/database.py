@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, unquote
 
-from headwater._extras import require
+from headwater._process.extras import require
 from headwater._runtime.redaction import rewritten
 from headwater._runtime.waits import sleep, wait_while, waiting
 from headwater.connect import _rows

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from enum import IntEnum
 from typing import Any
 
-from headwater._types import Acl, AclFilter
+from headwater._clients.types import Acl, AclFilter
 from headwater.kafka import errors
 from headwater.kafka.admin.results import call_each
 from headwater.kafka.client import Client

@@ -9,8 +9,8 @@ from enum import IntEnum
 from functools import partial
 from typing import Any, TypeAlias
 
+from headwater._clients.types import ConfigValue
 from headwater._headwater import Admin
-from headwater._types import ConfigValue
 from headwater.kafka.admin.results import as_dict, call_each
 from headwater.kafka.client import Client, Ignored, not_in_headwater
 from headwater.kafka.structs import expect_type, parse_enum

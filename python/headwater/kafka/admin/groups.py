@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Any, TypeAlias
 
-from headwater._types import GroupDescription
+from headwater._clients.types import GroupDescription
 from headwater.kafka import errors, structs
 from headwater.kafka.admin.results import T, as_dict, call_each
 from headwater.kafka.client import Client, Ignored, not_in_headwater

@@ -3,22 +3,22 @@
 from collections.abc import Callable, Collection, Iterable
 from typing import Any, NamedTuple, TypeVar
 
-from headwater import _types
+from headwater._clients import types
 from headwater.errors import HeadwaterError
 from headwater.kafka import errors
 
 T = TypeVar("T")
 
 FIELDS: dict[type, str] = {
-    _types.ClusterDescription: "cluster_id controller_id brokers",
-    _types.NodeDescription: "broker_id host port rack",
-    _types.TopicDescription: "name topic_id is_internal partitions",
-    _types.PartitionDescription: "partition_index leader_id leader_epoch replica_nodes isr_nodes",
-    _types.ConfigValue: "value config_source read_only is_sensitive documentation config_type synonyms",
-    _types.ConfigSynonym: "name value source",
-    _types.GroupListing: "group_id protocol_type group_state group_type",
-    _types.GroupDescription: "group_id group_state protocol_type protocol_data members",
-    _types.MemberDescription: "member_id group_instance_id client_id client_host member_assignment",
+    types.ClusterDescription: "cluster_id controller_id brokers",
+    types.NodeDescription: "broker_id host port rack",
+    types.TopicDescription: "name topic_id is_internal partitions",
+    types.PartitionDescription: "partition_index leader_id leader_epoch replica_nodes isr_nodes",
+    types.ConfigValue: "value config_source read_only is_sensitive documentation config_type synonyms",
+    types.ConfigSynonym: "name value source",
+    types.GroupListing: "group_id protocol_type group_state group_type",
+    types.GroupDescription: "group_id group_state protocol_type protocol_data members",
+    types.MemberDescription: "member_id group_instance_id client_id client_host member_assignment",
 }
 """kafka-python's names for the fields of Headwater's results, in their order. It lacks any further fields."""
 
@@ -30,11 +30,11 @@ def as_dict(result: object) -> dict[str, Any]:
         for name, value in zip(FIELDS[type(result)].split(), vars(result).values(), strict=False)
     }
     match result:
-        case _types.PartitionDescription(leader=None):
+        case types.PartitionDescription(leader=None):
             return {"error_code": errors.LeaderNotAvailableError.errno, **fields, "leader_id": -1}
-        case _types.PartitionDescription():
+        case types.PartitionDescription():
             return {"error_code": 0, **fields}
-        case _types.MemberDescription():
+        case types.MemberDescription():
             topics: dict[str, Any] = {}
             for topic, partition in result.assignment:
                 topics.setdefault(topic, {"topic": topic, "partitions": []})["partitions"].append(partition)

@@ -6,8 +6,8 @@ from dataclasses import astuple, dataclass
 from typing import Any, NamedTuple
 from uuid import UUID
 
+from headwater._clients.types import ConfigValue
 from headwater._headwater import Admin
-from headwater._types import ConfigValue
 from headwater.kafka import errors
 from headwater.kafka.admin.results import FIELDS, Outcome, as_dict, call_each
 from headwater.kafka.client import Client, Ignored, not_in_headwater, seconds

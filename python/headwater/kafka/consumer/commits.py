@@ -7,8 +7,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
+from headwater._clients.types import GroupMetadata
 from headwater._headwater import Consumer
-from headwater._types import GroupMetadata
 from headwater.kafka.client import seconds
 from headwater.kafka.errors import REBALANCED, CommitFailedError, KafkaTimeoutError
 from headwater.kafka.future import Future

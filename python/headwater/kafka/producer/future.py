@@ -13,7 +13,7 @@ import threading
 import time
 from typing import Any, NamedTuple
 
-from headwater import _exit
+from headwater._clients import at_exit
 from headwater._headwater import Producer
 from headwater.errors import HeadwaterError, TransactionError
 from headwater.kafka.client import GREENLET_POLL_SECONDS, uses_greenlets
@@ -70,7 +70,7 @@ class Deliveries:
         # A daemon thread: the interpreter must not wait for it before the exit hook that closes producers.
         self._thread = threading.Thread(target=self._run, name="headwater-deliveries", daemon=True)
         self._thread.start()
-        _exit.close_at_exit.add(self)
+        at_exit.close_at_exit.add(self)
 
     def wake(self) -> None:
         """Makes the thread poll until all records that were sent so far have a result."""

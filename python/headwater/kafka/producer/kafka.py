@@ -8,8 +8,8 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from headwater._clients.types import GroupMetadata
 from headwater._headwater import Admin, Producer
-from headwater._types import GroupMetadata
 from headwater.errors import MisuseError
 from headwater.kafka import errors
 from headwater.kafka.client import COMMON, RecordClient, check_topic_name

@@ -12,10 +12,10 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from headwater import errors
+from headwater._clients.types import TopicPartition
 from headwater._headwater import Consumer
 from headwater._runtime.waits import Obstacle, Stopped, interruptible
 from headwater._runtime.worker import Goal, Worker
-from headwater._types import TopicPartition
 from headwater.streams._errors import log
 from headwater.streams._operators.inputs import Repartition, Source
 from headwater.streams._operators.node import Node, Output

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import AbstractContextManager
 from dataclasses import asdict, dataclass
 
-from headwater import _html
+from headwater._display import html
 from headwater._runtime.waits import GROUP_SILENT_SECONDS_MAX, waiting
 
 
@@ -50,8 +50,8 @@ class Progress:
 
     def _repr_html_(self) -> str:
         values = asdict(self)
-        cells = [(_html.joined(value) or None) if isinstance(value, tuple) else value for value in values.values()]
-        return _html.table("Progress", [name.replace("_", " ") for name in values], [list(map(_html.or_dash, cells))])
+        cells = [(html.joined(value) or None) if isinstance(value, tuple) else value for value in values.values()]
+        return html.table("Progress", [name.replace("_", " ") for name in values], [list(map(html.or_dash, cells))])
 
 
 def waiting_for_cluster() -> AbstractContextManager[None]:

@@ -15,9 +15,9 @@ from dataclasses import replace
 
 import polars as pl
 
+from headwater._clients.types import GroupMetadata, OffsetAndMetadata
 from headwater._headwater import Admin
 from headwater._runtime.waits import Obstacle
-from headwater._types import GroupMetadata, OffsetAndMetadata
 from headwater.errors import HeadwaterError
 from headwater.streams._errors import StateError, log
 from headwater.streams._operators.inputs import Repartition, Source

@@ -8,12 +8,12 @@ from dataclasses import dataclass, field
 from functools import cached_property, partial
 from typing import Any, Literal
 
+from headwater._clients.types import ClusterLike
 from headwater._headwater import Admin, Consumer, Loss
 from headwater._runtime.checkpoints import accept
 from headwater._runtime.clients import Clients
 from headwater._runtime.topics import TABLE_CONFIG, ensure_topic
 from headwater._runtime.waits import Waits
-from headwater._types import ClusterLike
 from headwater.errors import AuthorizationError, BrokerError, MisuseError
 from headwater.streams._errors import RESET_HINT, StateError, log
 from headwater.streams._operators.inputs import Source, TableSource

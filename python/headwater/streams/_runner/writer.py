@@ -12,8 +12,8 @@ from typing import Any
 
 import polars as pl
 
+from headwater._clients.types import GroupMetadata, OffsetAndMetadata
 from headwater._runtime.dead_letters import REJECTED_HINT, is_rejected_record
-from headwater._types import GroupMetadata, OffsetAndMetadata
 from headwater.errors import HeadwaterError, MisuseError
 from headwater.streams._errors import StateError
 from headwater.streams._operators.node import RAW, RAW_KEY, REASON, Output, record_error

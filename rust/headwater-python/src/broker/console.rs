@@ -78,7 +78,8 @@ impl ConsoleServer {
             Some((server, _)) => Err(format!("the console already runs at {}", server.url())),
             None => Err("the console has been stopped".to_owned()),
         };
-        py.import("headwater._console")?.call_method1("ConsoleLink", parts.map_err(|why| misuse(py, &why))?)
+        py.import("headwater._display.console_link")?
+            .call_method1("ConsoleLink", parts.map_err(|why| misuse(py, &why))?)
     }
 
     /// Returns the running server, which stops when it is dropped.

@@ -55,7 +55,7 @@ pub(crate) struct Broker {
     data: PathBuf,
     /// Whether this object no longer keeps the broker running.
     is_released: AtomicBool,
-    /// A `headwater._secure.Secrets`, with `secure=True`.
+    /// A `headwater._cluster.secure.Secrets`, with `secure=True`.
     secrets: Option<Py<PyAny>>,
 }
 
@@ -113,7 +113,7 @@ impl Prepared {
             None => return Err(misuse(py, "secure=True needs an address in listen")),
             Some(Listener { host, .. }) => {
                 let secrets = py
-                    .import("headwater._secure")?
+                    .import("headwater._cluster.secure")?
                     .call_method1("Secrets", (directory.join(SECRETS_FOLDER), host))?;
                 config.splice(..0, pairs(Some(secrets.call_method1("broker_settings", (listen,))?.cast()?))?);
                 Some(secrets.unbind())
@@ -236,7 +236,8 @@ impl Broker {
         user: Option<&str>,
         password: Option<&str>,
     ) -> PyResult<Bound<'py, PyAny>> {
-        py.import("headwater._secure")?.call_method1("client_settings", (&self.secrets, user, password))
+        py.import("headwater._cluster.secure")?
+            .call_method1("client_settings", (&self.secrets, user, password))
     }
 
     #[getter]

@@ -1,4 +1,4 @@
-//! The files of `Broker(secure=True)`, for `headwater._secure`.
+//! The files of `Broker(secure=True)`, for `headwater._cluster.secure`.
 
 use std::io;
 use std::path::PathBuf;

@@ -84,7 +84,7 @@ impl Member {
         let member = Arc::new(Self {
             consumer: consumer.clone(),
             group,
-            origin: py.import("headwater._callers")?.call_method0("place")?.extract()?,
+            origin: py.import("headwater._clients.callers")?.call_method0("place")?.extract()?,
             owner: OwnerProcess::current(),
             last_use: Mutex::new(Some(LastUse::here())),
             checked: Mutex::default(),
@@ -179,7 +179,7 @@ impl Member {
 impl Idle {
     /// Returns the words by which the user can find this consumer.
     fn name(&self, py: Python<'_>) -> PyResult<String> {
-        let callers = py.import("headwater._callers")?;
+        let callers = py.import("headwater._clients.callers")?;
         let variable: Option<String> = callers.call_method1("variable_of", (&self.member_id,))?.extract()?;
         Ok(match variable {
             Some(variable) => format!("the consumer `{variable}`"),

@@ -52,7 +52,7 @@ impl ArrowBatch {
     }
 
     fn _repr_html_<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
-        slf.py().import("headwater._rows")?.call_method1("arrow_batch", (slf,))
+        slf.py().import("headwater._display.record_tables")?.call_method1("arrow_batch", (slf,))
     }
 
     fn __len__(&self) -> usize {

@@ -198,7 +198,7 @@ impl PollWarning {
 
 /// Shows a note, but only in a notebook. In a service, the situation is normal.
 pub(super) fn note(py: Python<'_>, text: &str) -> PyResult<()> {
-    let notebook = py.import("headwater._notebook")?;
+    let notebook = py.import("headwater._display.notebook")?;
     if notebook.call_method0("is_notebook")?.is_truthy()? {
         notebook.call_method1("note", (text,))?;
     }

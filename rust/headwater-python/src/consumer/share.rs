@@ -1,7 +1,7 @@
 //! `ShareConsumer`: each record that it returns owns the lock of its delivery.
 //!
 //! Only `accept` accepts a record. Accepting it when the program asks for the next one would lose the work of a program
-//! that catches an exception, or passes records to other threads. `headwater/_share.py` has the loops.
+//! that catches an exception, or passes records to other threads. `headwater/_clients/share_loops.py` has the loops.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -86,7 +86,8 @@ impl ShareConsumer {
         };
         let mut given = ClientSettings::read(cluster, config, &ShareConsumerConfig::keys())?;
         given.of_file.extend(group.map(|group| ("group.id".to_owned(), group)));
-        py.import("headwater._share")?.call_method1("check_settings", (Vec::from_iter(given.pairs()),))?;
+        py.import("headwater._clients.share_loops")?
+            .call_method1("check_settings", (Vec::from_iter(given.pairs()),))?;
         let (settings, topics) = (given.parse(py, &[])?, names_of(topics)?);
         let topics: Vec<&str> = topics.iter().map(String::as_str).collect();
         let inner =
@@ -137,7 +138,7 @@ impl ShareConsumer {
     }
 
     fn __iter__<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
-        slf.py().import("headwater._share")?.call_method1("BlockingLoop", (slf,))
+        slf.py().import("headwater._clients.share_loops")?.call_method1("BlockingLoop", (slf,))
     }
 
     fn accept(slf: &Bound<'_, Self>, records: &Bound<'_, PyAny>) -> Outcome {

@@ -26,7 +26,7 @@ impl From<Timeout> for Duration {
     }
 }
 
-/// Converts the argument `name` to seconds, for `headwater._durations`.
+/// Converts the argument `name` to seconds, for `headwater._arguments.durations`.
 #[pyfunction]
 pub(crate) fn duration_seconds(name: &str, duration: &Bound<'_, PyAny>) -> PyResult<f64> {
     read(name, duration).map(|duration| duration.as_secs_f64())

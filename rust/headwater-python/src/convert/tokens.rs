@@ -12,7 +12,7 @@ use pyo3::types::{PyDict, PyString, PyTuple};
 use crate::convert::config::{take, take_callable, take_dotted};
 use crate::errors::misuse;
 
-const LOGINS: &str = "headwater._logins";
+const LOGINS: &str = "headwater._clouds.logins";
 const KNOWN_MAX: usize = 256;
 
 /// The latest callbacks, with their object and argument. The least recently used comes first. Only locked with the GIL

@@ -1,4 +1,4 @@
-//! Converts between Rust types and the types of `headwater._types`.
+//! Converts between Rust types and the types of `headwater._clients.types`.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,9 @@ static RECORDS: PyOnceLock<Py<PyType>> = PyOnceLock::new();
 
 /// Creates `TopicPartition(topic, partition)`.
 pub(crate) fn topic_partition<'py>(py: Python<'py>, of: &TopicPartition) -> PyResult<Bound<'py, PyAny>> {
-    TOPIC_PARTITION.import(py, "headwater._types", "TopicPartition")?.call1((&*of.topic, of.partition))
+    TOPIC_PARTITION
+        .import(py, "headwater._clients.types", "TopicPartition")?
+        .call1((&*of.topic, of.partition))
 }
 
 /// Creates `OffsetAndMetadata(offset, metadata, leader_epoch)`.
@@ -28,7 +30,7 @@ pub(crate) fn offset_and_metadata<'py>(
     py: Python<'py>,
     of: &OffsetAndMetadata,
 ) -> PyResult<Bound<'py, PyAny>> {
-    let class = OFFSET_AND_METADATA.import(py, "headwater._types", "OffsetAndMetadata")?;
+    let class = OFFSET_AND_METADATA.import(py, "headwater._clients.types", "OffsetAndMetadata")?;
     class.call1((of.offset, &of.metadata, of.leader_epoch))
 }
 
@@ -37,7 +39,7 @@ pub(crate) fn offset_and_timestamp<'py>(
     py: Python<'py>,
     of: &OffsetAndTimestamp,
 ) -> PyResult<Bound<'py, PyAny>> {
-    OFFSET_AND_TIMESTAMP.import(py, "headwater._types", "OffsetAndTimestamp")?.call1((
+    OFFSET_AND_TIMESTAMP.import(py, "headwater._clients.types", "OffsetAndTimestamp")?.call1((
         of.offset,
         of.timestamp,
         of.leader_epoch,
@@ -46,7 +48,7 @@ pub(crate) fn offset_and_timestamp<'py>(
 
 /// Creates `GroupMembership(member_id, generation)`.
 pub(crate) fn membership(py: Python<'_>, of: (String, i32)) -> PyResult<Bound<'_, PyAny>> {
-    MEMBERSHIP.import(py, "headwater._types", "GroupMembership")?.call1(of)
+    MEMBERSHIP.import(py, "headwater._clients.types", "GroupMembership")?.call1(of)
 }
 
 /// Creates `GroupMetadata(group, generation, member_id, instance_id, topic_ids)`.
@@ -81,16 +83,16 @@ pub(crate) fn read_group_metadata(value: &Bound<'_, PyAny>) -> PyResult<GroupMet
 
 /// Creates a `Records` list, which notebooks show as a table.
 pub(crate) fn records(py: Python<'_>, records: Vec<Py<Record>>) -> PyResult<Bound<'_, PyAny>> {
-    RECORDS.import(py, "headwater._types", "Records")?.call1((PyList::new(py, records)?,))
+    RECORDS.import(py, "headwater._clients.types", "Records")?.call1((PyList::new(py, records)?,))
 }
 
-/// Creates an object of `headwater._types` by class name. Looks the class up on every call, so not for hot paths.
+/// Creates an object of `headwater._clients.types` by class name. Too slow for hot paths: it looks the class up.
 pub(crate) fn make<'py>(
     py: Python<'py>,
     class: &str,
     fields: impl pyo3::call::PyCallArgs<'py>,
 ) -> PyResult<Bound<'py, PyAny>> {
-    py.import("headwater._types")?.getattr(class)?.call1(fields)
+    py.import("headwater._clients.types")?.getattr(class)?.call1(fields)
 }
 
 /// Reads a `(topic, partition)` tuple.

@@ -322,7 +322,7 @@ impl Producer {
     }
 
     fn transaction<'py>(slf: Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
-        slf.py().import("headwater._transaction")?.call_method1("transaction", (slf,))
+        slf.py().import("headwater._clients.transaction")?.call_method1("transaction", (slf,))
     }
 
     #[pyo3(signature = (timeout=None))]

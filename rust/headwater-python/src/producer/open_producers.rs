@@ -1,5 +1,5 @@
 //! Delivers the records of producers that the program forgot to close: before a broker of this process stops, and
-//! before the process ends. `headwater._exit` knows the ways in which that happens.
+//! before the process ends. `headwater._clients.at_exit` knows the ways in which that happens.
 
 use std::io::{self, Write};
 use std::sync::{Arc, Weak};
@@ -30,7 +30,7 @@ static OPEN: Mutex<Vec<Entry>> = Mutex::new(Vec::new());
 
 /// Remembers a new producer.
 pub(crate) fn add(py: Python<'_>, producer: &Arc<Producer>, reports: &Arc<Reports>) -> PyResult<()> {
-    py.import("headwater._exit")?.call_method0("watch")?;
+    py.import("headwater._clients.at_exit")?.call_method0("watch")?;
     let (producer, reports) = (Arc::downgrade(producer), Arc::clone(reports));
     OPEN.lock().push(Entry { owner: OwnerProcess::current(), producer, reports });
     Ok(())

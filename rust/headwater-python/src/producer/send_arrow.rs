@@ -95,7 +95,7 @@ fn send_rows(
 ) -> PyResult<u64> {
     let py = data.py();
     let (data, is_in_memory): (Bound<'_, PyAny>, bool) =
-        py.import("headwater._frames")?.call_method1("to_send", (data,))?.extract()?;
+        py.import("headwater._dataframes.conversion")?.call_method1("to_send", (data,))?.extract()?;
     let reader = capsule::reader(&data)?;
     let env = env()?;
     let attached = env.now();

@@ -1,4 +1,4 @@
-//! Looks up the schemas of AWS Glue's registry with `headwater._glue`.
+//! Looks up the schemas of AWS Glue's registry with `headwater._clouds.glue`.
 
 use headwater_error::Explanation;
 use headwater_registry::Error;
@@ -7,7 +7,8 @@ use pyo3::prelude::*;
 /// The [`GlueClient`](headwater_registry::GlueClient). It runs on a thread for blocking work.
 pub(crate) fn schema_version(region: &str, id: &str) -> Result<Option<(String, String)>, Error> {
     let outcome = Python::try_attach(|py| {
-        let call = || py.import("headwater._glue")?.call_method1("schema_version", (region, id))?.extract();
+        let call =
+            || py.import("headwater._clouds.glue")?.call_method1("schema_version", (region, id))?.extract();
         call().map_err(|error: PyErr| {
             let text = |name| error.value(py).getattr(name).ok()?.extract::<String>().ok();
             let code = match text("kind").as_deref() {

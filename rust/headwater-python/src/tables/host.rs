@@ -30,7 +30,8 @@ pub(crate) struct PythonHost {
 
 impl PythonHost {
     pub(crate) fn new(py: Python<'_>, origin: Origin, registry: Option<Py<PyAny>>) -> PyResult<PythonHost> {
-        let hides_progress = py.import("headwater._progress")?.call_method0("is_hidden")?.is_truthy()?;
+        let hides_progress =
+            py.import("headwater._display.status_line")?.call_method0("is_hidden")?.is_truthy()?;
         Ok(PythonHost { origin, registry, hides_progress })
     }
 }
@@ -84,7 +85,7 @@ impl Host for PythonHost {
     }
 }
 
-/// Passes the progress of a pass on to a `Meter` of `headwater._progress`.
+/// Passes the progress of a pass on to a `Meter` of `headwater._display.status_line`.
 struct ProgressReporter {
     topic: String,
     activity: Activity,
@@ -106,7 +107,7 @@ impl ProgressReporter {
                 Activity::Reading => "reading",
             };
             let arguments = (activity, &self.topic, elapsed.as_secs_f64());
-            let meter = py.import("headwater._progress")?.call_method1("Meter", arguments)?;
+            let meter = py.import("headwater._display.status_line")?.call_method1("Meter", arguments)?;
             self.meter.get_or_init(|| Owned::new(meter.unbind()));
         }
         let Some(meter) = self.meter.get().and_then(Owned::get) else { return Ok(()) };

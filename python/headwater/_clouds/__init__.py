@@ -1,0 +1,1 @@
+"""Calls the libraries of Amazon, Microsoft and Google for Rust."""

@@ -1,0 +1,1 @@
+"""Moves tables between Arrow and pandas, Polars or DuckDB without changing a value."""

@@ -1,0 +1,184 @@
+"""Shows the progress of long reads as one status line, in a terminal or below a notebook's cell.
+
+The line is shared by the whole process, because other libraries read our scans in their own threads. It appears
+after two seconds, and is removed at the end. Jobs, pipelines and exporters use `_runtime/progress_bars.py`.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import shutil
+import sys
+import time
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from typing import Any
+
+from headwater._display import notebook
+
+SILENT_SECONDS = 2.0
+# A read that still needs this long says how to narrow it.
+LONG_SECONDS = 90.0
+_REDRAW_SECONDS = 0.25
+
+_LABELS = {"searching": "reading parts of `{}`", "inferring": "inferring the types of `{}`", "reading": "reading `{}`"}
+_HOW_TO_NARROW = (
+    "to read less, pass `start`, `end` or `partitions`, or in SQL add a condition on `__timestamp`, `__offset` or "
+    "`__partition`; with `grace`, the read stops soon after its end time"
+)
+
+
+def is_hidden() -> bool:
+    return not notebook.shows_progress()
+
+
+def overwrite_line(text: str) -> None:
+    """Replaces the current line of the terminal, and leaves the cursor at its start."""
+    # A line that wraps could not be overwritten.
+    print(f"\x1b[K{text[: shutil.get_terminal_size().columns - 1]}", end="\r", file=sys.stderr, flush=True)
+
+
+class _StatusLine:
+    """Has no lock, because a read can also end in a destructor. A race between threads only affects one picture."""
+
+    def __init__(self) -> None:
+        # When each of the running tasks has begun.
+        self.tasks: list[float] = []
+        # The read that has reported last.
+        self.meter: Meter | None = None
+        self._drawn_at = -_REDRAW_SECONDS
+        self._is_on_terminal = False
+        self._display_id: str | None = None
+        self._spinner: Any = None
+        self._spinning = ExitStack()
+
+    def draw(self, began: float, describe: Callable[[], str]) -> None:
+        """Shows the text, unless the work is too young or the last picture too recent."""
+        now = time.monotonic()
+        if now - min([began, *self.tasks]) < SILENT_SECONDS or now - self._drawn_at < _REDRAW_SECONDS:
+            return
+        # A closed stream is no reason for a read to fail.
+        with suppress(OSError, ValueError):
+            if self._show(describe()):
+                self._drawn_at = now
+
+    def _show(self, text: str) -> bool:
+        if (shell := notebook.shell()) is not None:
+            is_update, self._display_id = self._display_id is not None, self._display_id or uuid.uuid4().hex
+            bundle = notebook.small_print(text)
+            shell.display_pub.publish(bundle, transient={"display_id": self._display_id}, update=is_update)
+        elif (marimo := notebook.marimo()) is not None:
+            self._spinner = self._spinner or self._spinning.enter_context(marimo.status.spinner(subtitle=text))
+            self._spinner.update(subtitle=text)
+        elif sys.stderr is not None and sys.stderr.isatty():
+            self._is_on_terminal = True
+            overwrite_line(f"headwater: {text}")
+        else:
+            return False
+        return True
+
+    def remove(self) -> None:
+        display_id, self._display_id = self._display_id, None
+        self._drawn_at = -_REDRAW_SECONDS
+        with suppress(OSError, ValueError):
+            if display_id and (shell := notebook.shell()) is not None:
+                empty = {"text/plain": "", "text/html": ""}
+                shell.display_pub.publish(empty, transient={"display_id": display_id}, update=True)
+            # Only the thread of the cell can change its output.
+            if self._spinner and notebook.marimo() is not None:
+                self._spinner = None
+                self._spinning.close()
+        self.make_room()
+
+    def make_room(self, _: object = None) -> bool:
+        """Clears the line of the terminal. As a filter of notes, it lets each one pass."""
+        if self._is_on_terminal:
+            self._is_on_terminal = False
+            with suppress(OSError, ValueError):
+                overwrite_line("")
+        return True
+
+
+_line = _StatusLine()
+logging.getLogger("headwater.notes").addFilter(_line.make_room)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_line.tasks.clear)
+
+
+@contextmanager
+def task(activity: str) -> Iterator[Callable[[], None]]:
+    """Marks work that has several steps, so that their times add up. Yields a function to call while waiting for it."""
+    if is_hidden():
+        yield lambda: None
+        return
+    began = time.monotonic()
+
+    def describe() -> str:
+        meter = _line.meter
+        return meter.describe() if meter else f"{activity}: {_duration(time.monotonic() - began)}"
+
+    _line.tasks.append(began)
+    try:
+        yield lambda: _line.draw(began, describe)
+    finally:
+        with suppress(ValueError):
+            _line.tasks.remove(began)
+        _line.remove()
+
+
+class Meter:
+    """The progress of one pass over a topic or a table. Rust creates one for each pass that is not over at once.
+
+    Args:
+        activity: "reading", "inferring", or "searching" for a pass that does not know its length.
+        seconds: how long the pass has been running.
+    """
+
+    def __init__(self, activity: str, name: str, seconds: float = 0.0) -> None:
+        self._activity, self._label = activity, _LABELS[activity].format(name)
+        self._began = time.monotonic() - seconds
+        self._share = 0.0
+        self._bytes = 0
+        self._is_hidden = is_hidden()
+        self._has_advised = False
+
+    def update(self, done: int, total: int, bytes_read: int = 0) -> None:
+        if self._is_hidden:
+            return
+        self._share = 0.0 if self._activity == "searching" else min(done / max(total, 1), 1.0)
+        self._bytes = bytes_read
+        _line.meter = self
+        if not self._has_advised and (left := self._seconds_left()) is not None and left >= LONG_SECONDS:
+            self._has_advised = True
+            saving = "; `value_schema` or `sample` saves this pass" if self._activity == "inferring" else ""
+            notebook.note(f"{self._label} will take about {_duration(left)}; {_HOW_TO_NARROW}{saving}")
+        _line.draw(self._began, self.describe)
+
+    def close(self) -> None:
+        if _line.meter is self:
+            _line.meter = None
+            if not _line.tasks:
+                _line.remove()
+
+    def describe(self) -> str:
+        if self._activity == "searching":
+            # A search has many short passes, so only the time of the whole task says anything.
+            return f"{self._label}: {_duration(time.monotonic() - min([self._began, *_line.tasks]))}"
+        parts = [f"{int(100 * self._share)}%"]
+        elapsed = _duration(time.monotonic() - self._began)
+        parts.append(f"{self._bytes / 1e6:,.0f} MB in {elapsed}" if self._bytes else elapsed)
+        if (left := self._seconds_left()) is not None:
+            parts.append(f"about {_duration(left)} left")
+        return f"{self._label}: {', '.join(parts)}"
+
+    def _seconds_left(self) -> float | None:
+        elapsed = time.monotonic() - self._began
+        return elapsed * (1 - self._share) / self._share if self._share and elapsed >= SILENT_SECONDS else None
+
+
+def _duration(seconds: float) -> str:
+    if seconds < 90:
+        return f"{seconds:.0f} s"
+    return f"{seconds / 60:.0f} minutes" if seconds < 90 * 60 else f"{seconds / 3600:.1f} hours"

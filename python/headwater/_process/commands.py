@@ -1,0 +1,68 @@
+"""Runs the commands of `headwater` that are implemented in Python. The Rust tool has parsed their arguments."""
+
+from __future__ import annotations
+
+import importlib
+import json
+import re
+import shlex
+import signal
+import sys
+import warnings
+from pathlib import Path
+from typing import Any
+
+from headwater._headwater import BackupSnapshot
+from headwater._process.platforms import use_utf8
+from headwater.errors import ConfigError, HeadwaterError, MisuseError
+
+FAILED, USAGE, INTERRUPTED = 1, 2, 130
+_FLAGS = {
+    "config": "client-config",
+    "cluster": "bootstrap",
+    "tables": "topic-option",
+    "storage_options": "storage-option",
+    "basic.auth.user.info": "schema-registry-config basic.auth.user.info=USER:PASSWORD",
+}
+_SIGNALS = (signal.SIGINT, signal.SIGTERM)
+
+
+def run(module: str, arguments: str) -> int:
+    """Calls `main` of `module` with the JSON `arguments` that are not null, and returns the exit code."""
+    use_utf8()
+    for number in _SIGNALS:
+        signal.signal(number, signal.default_int_handler)
+    # Our warnings report lost records, so `PYTHONWARNINGS` must not hide them.
+    warnings.simplefilter("default", RuntimeWarning)
+    warnings.showwarning = lambda message, *_, **__: print(f"warning: {with_flags(message)}", file=sys.stderr)
+    given = {name: value for name, value in json.loads(arguments).items() if value is not None}
+    try:
+        return int(importlib.import_module(module).main(**given))
+    except KeyboardInterrupt:
+        return INTERRUPTED
+    except (HeadwaterError, OSError, ImportError) as error:
+        print(f"error: {with_flags(error)}", file=sys.stderr)
+        return USAGE if isinstance(error, ConfigError | MisuseError) else FAILED
+
+
+def cluster_to_read(
+    bootstrap: str, data: str | None, backup: str | None, at: str | None, options: dict[str, Any]
+) -> str | Path | BackupSnapshot:
+    """Returns what the options with these names select."""
+    if backup is not None:
+        return BackupSnapshot(backup, at=at, storage_options=options.get("storage_options"))
+    return Path(data) if data else bootstrap
+
+
+def with_flags(problem: object) -> str:
+    """Returns the text of an error or a warning, with options instead of Python's arguments."""
+    text = problem.describe(as_flag) if isinstance(problem, HeadwaterError) else str(problem)
+    return re.sub("`(overwrite|retype)=True`", r"`--\1`", text)
+
+
+def as_flag(name: str, value: str | None) -> str:
+    """Spells a Python argument as an option of the command line."""
+    flag = "--" + _FLAGS.get(name, name).replace("_", "-")
+    if value is None:
+        return flag
+    return f"{flag} {shlex.quote(value) if ' ' in value else value}"

@@ -1,0 +1,1 @@
+"""What changes a table: new records, new types, merged files and expired days."""

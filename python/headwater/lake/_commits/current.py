@@ -1,0 +1,273 @@
+"""Applies the changes of one commit to a table that has one row for each key. Needs pyarrow.
+
+The changes are in memory, and the table is not. The keys of every file are read, and a file that has a changed key is
+written again without it. This is copy-on-write, so readers need no delete files, and a row can move to another day.
+
+Undecoded keys are stored in their canonical form, so that a commit compares them without parsing them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from functools import reduce
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from headwater._headwater import Plan, TableColumns, TableRows
+from headwater._process.user_warnings import warn
+from headwater._runtime.waits import sleep
+from headwater._sources.changes import IS_DELETED, KEEP_BAD_ROWS, KEY, Changes, mark_bad_records, row_numbers
+from headwater._sources.names import ACTION, IS_TOMBSTONE, SOURCE_TIME
+from headwater._sources.order import ChangeTime, Order, Truncation
+from headwater.lake._errors import TooManyChangesError
+from headwater.lake._tables.data_files import Commit, read_listed
+from headwater.lake._tables.table import DataFile, State, Table
+
+CHANGES_BYTES_MAX = 96 << 20
+# Stored rows are compared in groups of at least this many, because each comparison hashes all changed keys again.
+COMPARED_ROWS_MIN = 1_000_000
+
+
+def with_bad_records(rows: TableRows, records: Plan, *, keeps_bad: bool) -> TableRows:
+    """Marks the rows that cannot be applied to the table as bad, or raises an error for the first."""
+    hint = None if keeps_bad else f"name a topic for such records as `dead_letters`; {KEEP_BAD_ROWS}"
+    batch = pa.record_batch(rows)
+    marked = mark_bad_records(batch, records, hint)
+    return rows if marked is batch else TableRows(marked)
+
+
+class Upsert:
+    """The changes between two states of a table.
+
+    A change is *partial* if it has Debezium's placeholder for a value that an update has left unchanged. That value is
+    then copied from the stored row.
+
+    Attributes:
+        state: the state of the table after the changes.
+        bad_rows: the number of changes with a bad key or value.
+        has_values: whether any record was not a tombstone.
+    """
+
+    def __init__(
+        self,
+        table: Table,
+        state: State,
+        plan: Plan,
+        on_unknown_order: str,
+        batches: Iterable[TableRows],
+        *,
+        is_last: bool,
+    ) -> None:
+        """Reads the records. Raises `TooManyChangesError` if a commit with fewer records is needed.
+
+        `is_last` says that no further commit of this run brings later records.
+        """
+        self.bad_rows = 0
+        self.has_values = False
+        self._table = table
+        self._fields = state.fields
+        self._applied_truncations = [Truncation(*values) for values in state.truncations]
+
+        partition_count = max(state.offsets, default=0) + 1
+        order = Order(state.topic, partition_count, on_unknown_order, warn)
+        self._changes = Changes(plan, order, self._applied_truncations, state.has_key_schemas)
+        self._add_records(batches, state)
+        if is_last:
+            self._changes.check_compaction("the next export adds them")
+
+        truncations = sorted(self._changes.truncations.values())
+        self._has_new_truncation = truncations != self._applied_truncations
+        self.state = replace(
+            state,
+            truncations=[list(truncation) for truncation in truncations],
+            has_key_schemas=self._changes.has_key_schemas,
+        )
+        key_type = pa.schema(state.fields).field(state.record.key).type
+        self._stores_canonical_keys = plan.key_format == "bytes" or pa.types.is_binary(key_type)
+
+        latest = self._changes.finish()
+        self._complete_changes, self._partial_changes = self._split_partial(latest)
+        # The next four have one entry for each changed key, in the same order.
+        keyed = latest.filter(latest[KEY].is_valid()) if latest[KEY].null_count else latest
+        self._changed_keys = keyed[KEY].combine_chunks()
+        self._record_keys = keyed[state.record.key]
+        self._partitions = keyed[state.record.partition].combine_chunks()
+        self._change_times = self._changes.change_times(keyed)
+        # The keys whose change is dropped, because their stored row comes from a later record in another partition.
+        self._stale_keys: list[pa.Array] = []
+
+    def _add_records(self, batches: Iterable[TableRows], state: State) -> None:
+        # An empty batch gives the result its columns, even if there are no records.
+        self._changes.add(pa.Table.from_batches([], pa.schema(state.fields)), pa.array([], pa.string()))
+        record_count = 0
+        for batch in batches:
+            if self._changes.nbytes > CHANGES_BYTES_MAX:
+                raise TooManyChangesError(record_count)
+            rows = pa.record_batch(batch.convert(state.fields, (state.record.topic, state.topic)))
+            if TableRows(rows.select([state.record.key])).has_lookalikes():
+                warn(
+                    f'the keys of `{state.topic}` have mixed types, and the table cannot tell "80" from 80 in them, so '
+                    "later changes can miss their rows; export to a new table without `key_format`"
+                )
+            actions = pa.record_batch(batch)[ACTION]
+            self._changes.add(pa.table(rows), actions)
+            self.has_values |= pc.equal(actions, IS_TOMBSTONE).false_count > 0
+            self.bad_rows += batch.count_bad()
+            record_count += len(batch)
+
+    def _split_partial(self, changes: pa.Table) -> tuple[pa.Table, pa.Table]:
+        """Returns the complete and the partial changes, without deletions."""
+        upserts = changes.filter(pc.invert(changes[IS_DELETED]))
+        placeholders = self._changes.unchanged(upserts)
+        if not placeholders:
+            return upserts, upserts[:0]
+        is_partial = reduce(pc.or_, placeholders.values())
+        return upserts.filter(pc.invert(is_partial)), upserts.filter(is_partial)
+
+    def write(self, commit: Commit, outdated: Sequence[DataFile]) -> None:
+        """Replaces the files with changed keys, and the `outdated` ones."""
+        commit.append(self._rows(commit, set(outdated)))
+        commit.bad_rows = self.bad_rows
+
+    def _rows(self, commit: Commit, outdated: set[DataFile]) -> Iterator[TableRows]:
+        """Yields the rows of the new files, and adds the files that they replace to `commit.removed`."""
+        completed_keys = []
+        for file in sorted(self._table.files(), key=lambda file: file.path):
+            keep = self._rows_to_keep(file)
+            if file.rows and file not in outdated and keep.false_count == 0:
+                continue
+            commit.removed.append(file)
+            if not file.rows:
+                continue
+            for stored in self._read(file, self._fields):
+                keep_in_batch = keep[: len(stored)]
+                keep = keep[len(stored) :]
+                yield from _batches(stored.filter(keep_in_batch))
+                if not len(self._partial_changes):
+                    continue
+                completed = self._complete_from(stored.filter(pc.invert(keep_in_batch)))
+                if len(completed):
+                    completed_keys.append(completed[KEY].combine_chunks())
+                    yield from self._new_rows(completed)
+        # The remaining partial changes have no stored row, so their placeholders become null.
+        yield from self._new_rows(_without_keys(self._partial_changes, [*completed_keys, *self._stale_keys]))
+        yield from self._new_rows(_without_keys(self._complete_changes, self._stale_keys))
+
+    def _rows_to_keep(self, file: DataFile) -> pa.BooleanArray:
+        """Marks the rows of a file that no change replaces, deletes or truncates."""
+        if not len(self._changed_keys) and not self._has_new_truncation:
+            return pa.repeat(True, file.rows)
+        keep = [pa.array([], pa.bool_())]
+        for stored in _in_large_groups(self._read(file, self._compared_columns())):
+            keys = self._keys_of(stored)
+            if self._stores_canonical_keys:
+                self._changes.check_spellings(pa.chunked_array([keys, self._changed_keys]))
+            survives = self._changes.survive_truncations(stored, self._applied_truncations)
+            # For each row, the index of the change with its key. Null if there is none, or if the row is truncated.
+            change_indexes = pc.if_else(survives, pc.index_in(keys, self._changed_keys), None)
+            is_unchanged = change_indexes.is_null()
+            is_newer = self._find_newer_rows(stored, keys, change_indexes)
+            keep.append(pc.and_(survives, pc.or_(is_unchanged, is_newer)))
+        return pa.concat_arrays(keep)
+
+    def _compared_columns(self) -> TableColumns:
+        """Returns the columns that `_rows_to_keep` reads."""
+        record = self.state.record
+        needed = [record.key, record.partition]
+        if self._has_new_truncation:
+            needed.append(record.offset)
+        # Times only order the changes of different partitions.
+        if len(self.state.offsets) > 1:
+            needed += [record.timestamp, SOURCE_TIME]
+        return self._fields.without([name for name in self._fields.names if name not in needed])
+
+    def _find_newer_rows(self, stored: pa.Table, keys: pa.Array, change_indexes: pa.Array) -> pa.Array:
+        """Marks the stored rows that are newer than the change of their key, and adds their keys to `_stale_keys`.
+
+        That is only possible if the key has moved to another partition. Within one, a change is always newer.
+        """
+        change_partitions = self._partitions.take(change_indexes)
+        stored_partitions = stored[self.state.record.partition]
+        is_moved = pc.not_equal(change_partitions, stored_partitions).fill_null(False).combine_chunks()
+        if not is_moved.true_count:
+            return is_moved
+
+        moved_indexes = change_indexes.filter(is_moved)
+        stored_times = self._changes.change_times(stored.filter(is_moved))
+        change_times = self._change_times.take(moved_indexes)
+        is_stored_later = _is_later(stored_times, change_times)
+        earlier = _select_times(is_stored_later, change_times, stored_times)
+        later = _select_times(is_stored_later, stored_times, change_times)
+        self._changes.check_moves(self._record_keys.take(moved_indexes), earlier, later)
+
+        # Expands the result for the moved rows to all rows.
+        is_newer = pc.replace_with_mask(is_moved, is_moved, is_stored_later.combine_chunks())
+        self._stale_keys.append(keys.filter(is_newer))
+        return is_newer
+
+    def _complete_from(self, replaced: pa.Table) -> pa.Table:
+        """Returns the partial changes that replace these stored rows, with the stored values for their placeholders."""
+        replaced = replaced.filter(self._changes.survive_truncations(replaced, self._applied_truncations))
+        keys = self._keys_of(replaced)
+        partial = self._partial_changes.filter(pc.is_in(self._partial_changes[KEY], keys))
+
+        # Treats each stored row as an earlier change of its key.
+        earlier = replaced.append_column(IS_DELETED, pa.repeat(False, len(keys)))
+        earlier = earlier.append_column(KEY, keys)
+        earlier = earlier.filter(pc.is_in(keys, partial[KEY].combine_chunks()))
+        history = pa.concat_tables([earlier, partial])
+        return self._changes.fill_placeholders(history, row_numbers(len(history)))
+
+    def _keys_of(self, stored: pa.Table) -> pa.Array:
+        if self._stores_canonical_keys:
+            return stored[self.state.record.key].cast(pa.large_binary()).combine_chunks()
+        return self._changes.keys_of(stored)
+
+    def _read(self, file: DataFile, fields: TableColumns) -> Iterator[pa.Table]:
+        for rows in read_listed(self._table, file, self.state.columns_of(fields), self.state):
+            sleep(0)
+            yield pa.table(pa.record_batch(rows.renamed(fields)))
+
+    def _new_rows(self, changes: pa.Table) -> Iterator[TableRows]:
+        """Converts changes to rows of the table."""
+        rows = self._changes.without_placeholders(changes).drop_columns([KEY, IS_DELETED])
+        if self._stores_canonical_keys:
+            index = rows.column_names.index(self.state.record.key)
+            rows = rows.set_column(index, rows.field(index), changes[KEY].cast(rows.field(index).type))
+        return _batches(rows)
+
+
+def _batches(rows: pa.Table) -> Iterator[TableRows]:
+    return (TableRows(batch) for batch in rows.to_batches() if len(batch))
+
+
+def _without_keys(changes: pa.Table, keys: list[pa.Array]) -> pa.Table:
+    if not keys:
+        return changes
+    return changes.filter(pc.invert(pc.is_in(changes[KEY], pa.concat_arrays(keys))))
+
+
+def _is_later(left: pa.Table, right: pa.Table) -> pa.ChunkedArray:
+    """Compares two tables of `ChangeTime` row by row, as Python compares tuples."""
+    is_later = pa.repeat(False, len(left))
+    # The first field that differs decides, so it is applied last.
+    for name in reversed(ChangeTime._fields):
+        is_later = pc.if_else(pc.equal(left[name], right[name]), is_later, pc.greater(left[name], right[name]))
+    return is_later
+
+
+def _select_times(condition: pa.ChunkedArray, if_true: pa.Table, if_false: pa.Table) -> pa.Table:
+    return pa.table({name: pc.if_else(condition, if_true[name], if_false[name]) for name in ChangeTime._fields})
+
+
+def _in_large_groups(batches: Iterable[pa.Table]) -> Iterator[pa.Table]:
+    collected: list[pa.Table] = []
+    for rows in batches:
+        collected.append(rows)
+        if sum(map(len, collected)) >= COMPARED_ROWS_MIN:
+            yield pa.concat_tables(collected)
+            collected = []
+    if collected:
+        yield pa.concat_tables(collected)

@@ -1,0 +1,97 @@
+"""Merges the small files of a table."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from datetime import date
+from itertools import accumulate
+from typing import Any
+
+from headwater._runtime.waits import interruptible, watched
+from headwater.lake._commits.retention import prune
+from headwater.lake._errors import ConflictError, MissingFileError
+from headwater.lake._formats.detection import Location, open_existing
+from headwater.lake._formats.directory import ParquetDirectory
+from headwater.lake._tables.data_files import FILE_BYTES_MAX, SMALL_BYTES_MAX, Encoding, committing
+from headwater.lake._tables.table import CONFLICTS_MAX, DataFile, Partition, Table, log, replaced_files
+
+# While following, only this many files with row counts of the same magnitude are merged. Merging each new file into
+# the large one would rewrite the same rows at every commit.
+SIMILAR_FILES_MIN = 10
+# Limits the scratch space of one commit, and the work that a conflict wastes.
+COMMIT_BYTES_MAX = 2 * FILE_BYTES_MAX
+_REPEATED_IN_STREAMS = (
+    "a stream that reads the files of `%s`, such as Spark's `readStream`, gets the rows of merged files again; "
+    "stream from an Iceberg or Delta table instead"
+)
+
+
+def merge(
+    table: Location, *, catalog: Any = None, storage_options: Mapping[str, Any] | None = None, zstd_level: int = 1
+) -> int:
+    """Merges the files under 64 MiB of each day into files of up to 256 MiB, and returns how many it has replaced.
+
+    Needs no broker, and may run beside an exporter. Iceberg and Delta keep the old files for earlier versions.
+
+    Args:
+        table: as `to` of `Exporter`.
+        catalog, storage_options, zstd_level: as in `Exporter`.
+
+    Raises:
+        MisuseError: the table does not exist.
+        StorageError: other writers committed first 20 times; let the exporter merge, with `merge=True`.
+    """
+
+    def merge_all() -> int:
+        with interruptible():
+            opened, _ = open_existing(table, catalog, storage_options)
+            prune(opened)
+            return merge_files(opened, Encoding(zstd_level), only_similar=False)
+
+    return watched("merge", merge_all, log)
+
+
+def merge_files(table: Table, encoding: Encoding, *, only_similar: bool) -> int:
+    replaced = conflicts = 0
+    while conflicts < CONFLICTS_MAX:
+        table.refresh()
+        table.recover()
+        groups = list(_groups(table, only_similar))
+        if table.state is None or not groups:
+            return replaced
+        table.check_no_gap()
+        if isinstance(table, ParquetDirectory) and not (table.state.is_merged or table.state.is_current):
+            log.warning(_REPEATED_IN_STREAMS, table.name)
+        try:
+            with committing(table, replace(table.state, is_merged=True), encoding) as commit:
+                while groups and sum(file.size for file in commit.files) < COMMIT_BYTES_MAX:
+                    commit.rewrite(groups.pop())
+            replaced += len(replaced_files(commit.files))
+        except MissingFileError:
+            conflicts += 1
+            if conflicts >= CONFLICTS_MAX:
+                raise
+            prune(table)
+        except ConflictError:
+            conflicts += 1
+    raise ConflictError
+
+
+def _groups(table: Table, only_similar: bool) -> Iterator[list[DataFile]]:
+    """Yields the groups of files that each become one file."""
+    candidates: dict[tuple[date | None, Partition, int], list[DataFile]] = defaultdict(list)
+    for file in sorted(table.entries(), key=lambda file: file.path):
+        if file.size < SMALL_BYTES_MAX:
+            magnitude = len(str(file.rows)) if only_similar else 0
+            candidates[file.day, file.partition, magnitude].append(file)
+    files_min = SIMILAR_FILES_MIN if only_similar else 2
+    for small in candidates.values():
+        if len(small) < files_min:
+            continue
+        replaceable = [file for file in small if not table.why_not_replaceable(file)]
+        if len(replaceable) < files_min:
+            continue
+        total_sizes = accumulate(file.size for file in replaceable)
+        yield [file for file, total in zip(replaceable, total_sizes, strict=True) if total <= FILE_BYTES_MAX]

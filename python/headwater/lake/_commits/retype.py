@@ -1,0 +1,98 @@
+"""Gives a table other types, from its own files. `exports/retyping.rs` in `headwater-arrow` converts the rows.
+
+The new files, the new types and the same offsets are one commit, so a kill leaves the old table or the new one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from datetime import date
+
+from headwater._headwater import Migration, TableRows
+from headwater._runtime.waits import sleep
+from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS
+from headwater.errors import MisuseError
+from headwater.lake._commits.feed import Feed
+from headwater.lake._tables.columns import (
+    changed_types,
+    check_key_type,
+    check_partitioning,
+    warn_about_added_columns,
+    warn_about_bad_rows,
+    warn_about_json,
+    warn_about_new_names,
+)
+from headwater.lake._tables.data_files import Encoding, committing, read_listed
+from headwater.lake._tables.table import DataFile, State, Table, listed, log
+
+
+def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encoding: Encoding) -> None:
+    """Commits the types that hold the rows of a table, and the records from the offsets of `state` up to `ends`."""
+    if not state.is_decoded:
+        raise MisuseError(
+            f"`retype` changes the types of fields, but the table `{table.name}` has bytes",
+            hint="export to a new table with `value_format`",
+            arguments={"retype": None, "value_format": None},
+        )
+    stored = table.state
+    assert stored is not None
+    files = sorted(table.files(), key=lambda file: (file.day or date.min, file.path))
+    bad_files = [file for file in files if _has_bad_rows(table, file, state)]
+    record_columns = [*KEY_ERRORS, *VALUE_ERRORS, state.record.headers]
+    records = (rows for file in bad_files for rows in _read(table, file, state, record_columns))
+    # A column of another type might have no days, and a wider one would round the fixed numbers.
+    restricted_columns = [*filter(None, [state.partition_by]), *state.fixed_columns]
+    if state.is_current:
+        # A converted key, such as "1.5" from `1.50`, might differ from the key of its next change.
+        restricted_columns.append(state.record.key)
+    # Another exporter may have passed the ends.
+    ends = {at: max(ends[at], offset) for at, offset in state.offsets.items()}
+    after, retyping = feed.retyping(table, state, ends, restricted_columns, records)
+    check_key_type(stored, after)
+
+    # The next records can bring a new version of their schema.
+    migration = Migration(state.inference, after.inference)
+    changed = changed_types(state.fields, after.fields)
+    fixed = [name for name in state.fixed_columns if not any(path[0] == name for path, _, _ in changed)]
+    after = replace(after, fixed_columns=fixed)
+    check_partitioning(after, is_new=False)
+
+    def converted(file: DataFile) -> Iterator[tuple[TableRows, TableRows]]:
+        return ((rows, retyping.rows(migration.rows(rows))) for rows in _read(table, file, state))
+
+    if after.fields == state.fields and not migration.affects(after.fields):
+        files = [file for file in bad_files if any(new.count_bad() < old.count_bad() for old, new in converted(file))]
+    after = replace(after, has_bad_rows=any(file not in files for file in bad_files))
+    if files or after != stored:
+        with committing(table, after, encoding) as commit:
+            commit.removed += files
+            commit.append(new for file in files for _, new in converted(file))
+        after = replace(after, has_bad_rows=after.has_bad_rows or commit.bad_rows > 0)
+
+    types = [f"`{'.'.join(path)}` from {old} to {new}" for path, old, new in changed]
+    log.info("changed types: %s; files rewritten: %d", listed(types) or "none", len(files))
+    warn_about_new_names(state, after)
+    warn_about_json(state, after)
+    warn_about_added_columns(stored, after)
+    if after.has_bad_rows:
+        problem = "the table still has bad rows, and `__value_error` or `__key_error` has their reasons"
+        hint = "if a value does not fit its column, repeat this with another type in `value_schema`"
+        if after.is_current:
+            hint += "; a row with a bad key needs a new table"
+        warn_about_bad_rows(problem, after.inference, hint)
+
+
+def _has_bad_rows(table: Table, file: DataFile, state: State) -> bool:
+    errors = [name for name in (KEY_ERRORS[0], VALUE_ERRORS[0]) if name in state.fields.names]
+    return bool(errors) and any(rows.count_bad() for rows in _read(table, file, state, errors))
+
+
+def _read(table: Table, file: DataFile, state: State, names: list[str] | None = None) -> Iterator[TableRows]:
+    """Yields the rows of a file with the names and types of `state.fields`, or with some of these."""
+    fields = state.fields
+    if names is not None:
+        fields = fields.without([name for name in fields.names if name not in names])
+    for rows in read_listed(table, file, state.columns_of(fields), state):
+        sleep(0)
+        yield rows.renamed(fields)

@@ -1,0 +1,1 @@
+"""The table formats: a Parquet directory, Iceberg and Delta. Each implements `Table`."""

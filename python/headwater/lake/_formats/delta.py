@@ -1,0 +1,622 @@
+"""A Delta table. deltalake reads its log and computes checkpoints; the entries of the log are written here.
+
+deltalake 1.7 does reject the slower of two writers. But it never syncs an entry, and one that a power failure has cut
+off makes the table unreadable. It also cannot commit files together with a property, and it drops the new columns of an
+append; `test_lake_maintenance.py` shows both failures. An entry is a few lines of JSON, and creating it is the commit.
+
+deltalake never accesses a bucket, where it would find its own endpoint and credentials. It reads a copy of the log.
+
+The offsets and last records are `txn` actions, which survive checkpoints and `OPTIMIZE`. The rest of the state is a
+table property. It rarely changes, which matters because such a change aborts the transactions of all other writers.
+`RESTORE` resets the property but not the `txn` actions, so the offsets then come from the restored version.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+import sys
+import time
+import uuid
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from dataclasses import replace
+from datetime import date, datetime, timedelta
+from itertools import count
+from pathlib import Path
+from posixpath import dirname
+from typing import IO, Any
+from urllib.parse import unquote
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from headwater._headwater import TableColumns, TableRows, __version__
+from headwater._process.extras import require
+from headwater._runtime.waits import waiting
+from headwater.errors import MisuseError, StorageError
+from headwater.lake._errors import warn
+from headwater.lake._formats.layout import HAS_DELETES, JsonType, PartitionField, SharedTable
+from headwater.lake._stores.file_names import is_own_data_path, new_data_path
+from headwater.lake._stores.store import SLOW_SECONDS, LocalStore, Store, scratch_directory
+from headwater.lake._tables.arrow import bounds
+from headwater.lake._tables.table import (
+    EPOCH,
+    KEPT_SECONDS,
+    STATE_PROPERTY,
+    DataFile,
+    NewFile,
+    Partition,
+    State,
+    replaced_files,
+)
+
+deltalake = require("deltalake", "delta")
+
+LOG = "_delta_log"
+# The entries and the checkpoints in it.
+LOG_FILE = re.compile(r"[0-9]{20}\.(json|checkpoint(\.[0-9]+\.[0-9]+)?\.parquet)")
+CHECKPOINT_COMMITS = 100
+DOWNLOADS_MAX = 8
+BOUND_LENGTH_MAX = 64
+ENGINE = "headwater/"
+STATISTICS_PROPERTY = "delta.dataSkippingStatsColumns"
+PARQUET = {"provider": "parquet", "options": {}}
+# A `txn` whose version is the number of rows after the last export.
+ROWS_APPLICATION = "headwater:rows"
+# The features of the protocol that the versions 2 to 6 of writers add.
+FEATURES_BY_VERSION = [
+    ["appendOnly", "invariants"],
+    ["checkConstraints"],
+    ["changeDataFeed", "generatedColumns"],
+    ["columnMapping"],
+    ["identityColumns"],
+]
+# The features that this writer supports, unless `RULES` finds that the table uses them.
+WRITER_FEATURES = {
+    *(name for names in FEATURES_BY_VERSION for name in names),
+    *("allowColumnDefaults", "deletionVectors", "domainMetadata", "inCommitTimestamp", "timestampNtz"),
+    *("typeWidening", "vacuumProtocolCheck", "variantType"),
+}
+# The properties of a table or of a column, as `NAME=VALUE`, that a writer would have to enforce or compute.
+RULES = re.compile(
+    r"delta\.(constraints\.|invariants=|generationExpression=|identity\.|columnMapping\.mode=(name|id)"
+    r"|enableInCommitTimestamps=true)|CURRENT_DEFAULT=",
+    re.I,
+)
+
+Action = dict[str, Any]
+
+
+def _entry(version: int) -> str:
+    return f"{LOG}/{version:020}.json"
+
+
+def _application(state: State, partition: int) -> str:
+    return f"headwater:{state.topic}:{state.topic_id}:{partition}"
+
+
+def _packed(record: str | None, offset: int) -> dict[str, int]:
+    """Packs a last record into the versions of two `txn` actions, where 0 means none.
+
+    The first has the distance of the record from `offset`, and its checksum. The second has its trace.
+    """
+    if not record:
+        return {":record": 0, ":trace": 0}
+    last_offset, checksum, *traces = record.split("-")
+    distance = offset - int(last_offset)
+    is_packable = 0 < distance < 1 << 31
+    return {
+        ":record": distance << 32 | int(checksum, 16) if is_packable else 0,
+        ":trace": int(traces[0], 16) if traces else 0,
+    }
+
+
+def _unpacked(offset: int, record: int, trace: int | None) -> str:
+    return f"{offset - (record >> 32)}-{record & 0xFFFF_FFFF:08x}" + (f"-{trace:x}" if trace else "")
+
+
+class DeltaTable(SharedTable):
+    format = "delta"
+
+    def __init__(self, store: Store) -> None:
+        if unquote(store.location) != store.location:
+            raise MisuseError(f"deltalake cannot read a table at `{store.location}`", hint="choose a path without `%`")
+        super().__init__()
+        self.name = store.location
+        self.scratch = store.scratch
+        self._store = store
+        self._version = -1
+        self._rows = 0
+        # The log entry of `_version`. It differs if the table was deleted and created again.
+        self._newest_entry: bytes | None = None
+        # The number of rows in the files without statistics, by their path.
+        self._counted_rows: dict[str, int] = {}
+        self._metadata: Action = {}
+        self._protocol: Action = {}
+        # The deletion vectors, by the path of their file.
+        self._vectors: dict[str, Action] = {}
+        # The columns of the commit that has begun, without the day.
+        self._columns = pa.schema([])
+        self._day_column: str | None = None
+        # The files of the log that were last copied.
+        self._downloads: dict[str, bytes] = {}
+
+    @contextmanager
+    def _loaded(self, version: int | None) -> Iterator[Any]:
+        """Yields a table that is only valid inside the block."""
+        store = self._store
+        is_readable = isinstance(store, LocalStore) and not store.unfinished_write()
+        location = nullcontext(self.name) if is_readable else self._copy_of_log(version)
+        with location as path, self._errors():
+            yield deltalake.DeltaTable(path, version=version)
+
+    @contextmanager
+    def _errors(self) -> Iterator[None]:
+        try:
+            with waiting(f"the log of `{self.name}`", after=SLOW_SECONDS):
+                yield
+        except (deltalake.exceptions.DeltaError, OSError) as error:
+            raise StorageError(f"cannot read the Delta table `{self.name}`: {error}") from None
+
+    @contextmanager
+    def _copy_of_log(self, version: int | None) -> Iterator[Path]:
+        """Yields a temporary table without data files, whose log has what a reader of this version needs."""
+
+        def download(name: str) -> bytes:
+            if (content := self._downloads.get(name) or self._store.read(f"{LOG}/{name}")) is None:
+                raise StorageError(f"`{name}` was removed from the log of `{self.name}` just now", retriable=True)
+            return content
+
+        names = _since_checkpoint(self._log_files(), version)
+        with waiting(f"the log of `{self.name}`", after=SLOW_SECONDS), ThreadPoolExecutor(DOWNLOADS_MAX) as pool:
+            self._downloads = dict(zip(names, pool.map(download, names), strict=True))
+        with scratch_directory(None) as scratch:
+            copy = scratch.new_path()
+            (copy / LOG).mkdir(parents=True)
+            for name, content in self._downloads.items():
+                (copy / LOG / name).write_bytes(content)
+            yield copy
+
+    def _log_files(self) -> list[str]:
+        return list(filter(LOG_FILE.fullmatch, self._store.names(LOG, "0")))
+
+    def refresh(self) -> None:
+        read = self._store.read
+        is_same = self.state and self._newest_entry and read(_entry(self._version)) == self._newest_entry
+        if is_same and not read(_entry(self._version + 1)):
+            return
+        self.state = None
+        self.gap = None
+        self._rows = 0
+        self._downloads = {}
+        self._version = -1
+        self._metadata = {}
+        self._protocol = {}
+        if not self._log_files() or self._load_without_columns():
+            self._define(None)
+            return
+        with self._loaded(None) as table, ExitStack() as others:
+            metadata = table.metadata()
+            protocol = table.protocol()
+            self._version = table.version()
+            self._metadata = {
+                "id": metadata.id,
+                "name": metadata.name,
+                "description": metadata.description,
+                "createdTime": metadata.created_time,
+                "format": PARQUET,
+                "schemaString": table.schema().to_json(),
+                "partitionColumns": metadata.partition_columns,
+                "configuration": metadata.configuration,
+            }
+            parts = {
+                "minReaderVersion": protocol.min_reader_version,
+                "minWriterVersion": protocol.min_writer_version,
+                "readerFeatures": protocol.reader_features,
+                "writerFeatures": protocol.writer_features,
+            }
+            self._protocol = {name: value for name, value in parts.items() if value is not None}
+            self._newest_entry = read(_entry(self._version))
+            self._define(self._read_state(table, others))
+
+    def _load_without_columns(self) -> bool:
+        """Loads a table that was created without columns, which deltalake cannot open. Returns whether it is one."""
+        found: Action = {}
+        for version in count():
+            if (actions := self._actions(version)) is None:
+                break
+            found |= {name: action[name] for action in actions for name in ("protocol", "metaData") if name in action}
+            if "metaData" not in found or json.loads(found["metaData"]["schemaString"])["fields"]:
+                return False
+        if found:
+            self._version = version - 1
+            self._metadata = found["metaData"]
+            self._protocol = found["protocol"]
+        return bool(found)
+
+    def _actions(self, version: int) -> list[Action] | None:
+        if (entry := self._store.read(_entry(version))) is None:
+            return None
+        try:
+            return [json.loads(line) for line in entry.splitlines() if line]
+        except ValueError:
+            raise StorageError(f"cannot read the Delta table `{self.name}`: `{_entry(version)}` is damaged") from None
+
+    def _define(self, state: State | None) -> None:
+        text = self._metadata.get("schemaString")
+        stored = pa.schema(deltalake.Schema.from_json(text).to_arrow() if text and json.loads(text)["fields"] else [])
+        self._set_definition(stored, _fields(self._metadata.get("partitionColumns", ())), state, is_planned=False)
+
+    def _stored_state(self) -> State:
+        """Tools that manage tables remove the properties that they do not know, so this also searches the log."""
+        stored = self._metadata["configuration"].get(STATE_PROPERTY)
+        version = self._version - 1
+        while stored is None and (actions := self._actions(version)):
+            metadata = next((action["metaData"] for action in actions if "metaData" in action), None)
+            if metadata is not None:
+                stored = metadata["configuration"].get(STATE_PROPERTY)
+            version -= 1
+        if stored is None:
+            raise self.foreign_rows_error()
+        return State.from_json(stored)
+
+    def _read_state(self, table: Any, others: ExitStack) -> State | None:
+        added = pa.table(table.get_add_actions())
+        if (
+            "deletionVectors" in self._protocol.get("writerFeatures", ())
+            and "deletion_vector" not in added.column_names
+        ):
+            raise MisuseError(f"the table `{self.name}` has deletion vectors", hint="install deltalake 1.7 or later")
+        if (
+            table.transaction_version(ROWS_APPLICATION) is None
+            and STATE_PROPERTY not in self._metadata["configuration"]
+        ):
+            if len(added):
+                raise self.foreign_rows_error()
+            return None
+        state = self._stored_state()
+        self._rows = sum(self._row_counts(added))
+        version, is_certain = self._version_with_offsets(table.version())
+        if version != table.version():
+            table = others.enter_context(self._loaded(version))
+        if not is_certain:
+            self.check_rows(self._rows, table.transaction_version(ROWS_APPLICATION))
+        offsets = {partition: table.transaction_version(_application(state, partition)) for partition in state.offsets}
+        if None in offsets.values():
+            raise self.unsupported("its offsets have been removed")
+        packed = {at: table.transaction_version(f"{_application(state, at)}:record") for at in offsets}
+        records = {
+            at: _unpacked(offsets[at], record, table.transaction_version(f"{_application(state, at)}:trace"))
+            for at, record in packed.items()
+            if record
+        }
+        return replace(state, offsets=offsets, last_records=records)
+
+    def _row_counts(self, added: pa.Table) -> list[int]:
+        """Returns the number of rows in each file. Other programs need not write it into the log."""
+        pairs = list(zip(added["path"].to_pylist(), added["num_records"].to_pylist(), strict=True))
+        known = self._counted_rows
+        self._counted_rows = {path: known.get(path) or self._count(path) for path, rows in pairs if rows is None}
+        return [self._counted_rows.get(path, rows) for path, rows in pairs]
+
+    def _count(self, path: str) -> int:
+        with suppress(FileNotFoundError, pa.ArrowInvalid), self._store.open(unquote(path)) as file:
+            return int(pq.read_metadata(file).num_rows)
+        # A missing or damaged file must not count as empty, so that the reader of its rows reports it.
+        return 1
+
+    def _version_with_offsets(self, newest: int) -> tuple[int, bool]:
+        """Returns the version whose offsets match the rows, and whether the log reaches back to its export.
+
+        Each program describes the target of a `RESTORE` in its own way, and perhaps as a local time. So this undoes
+        entries until the files are those after the `RESTORE` again.
+        """
+        found = newest
+        differing: set[tuple[str, str | None]] = set()
+        for version in range(newest, -1, -1):
+            if (actions := self._actions(version)) is None:
+                return newest, False
+            commit_info: Action = next((action["commitInfo"] for action in actions if "commitInfo" in action), {})
+            if differing or commit_info.get("operation") == "RESTORE":
+                files = (action.get("add") or action.get("remove") for action in actions)
+                differing ^= {
+                    (unquote(each["path"]), (each.get("deletionVector") or {}).get("pathOrInlineDv"))
+                    for each in files
+                    if each
+                }
+                found = version - 1
+            elif str(commit_info.get("engineInfo")).startswith(ENGINE):
+                return found, True
+        return newest, False
+
+    def recover(self) -> None:
+        self._store.recover()
+
+    def entries(self) -> list[DataFile]:
+        if self.state is None:
+            return []
+        with self._loaded(self._version) as table:
+            added = pa.table(table.get_add_actions())
+        wanted = ("path", "partition", "size_bytes", "deletion_vector")
+        rows = added.select([name for name in added.column_names if name in wanted]).to_pylist()
+        vectors = ((row["path"], row.get("deletion_vector")) for row in rows)
+        self._vectors = {path: vector for path, vector in vectors if vector and vector["pathOrInlineDv"]}
+        self._unreadable = dict.fromkeys(self._vectors, HAS_DELETES)
+        names = self._metadata["partitionColumns"]
+        day = self._day_finder(self._partition_fields)
+        files = []
+        for row, row_count in zip(rows, self._row_counts(added), strict=True):
+            values = {name: _number(row["partition"][name]) for name in names}
+            others = tuple(value for name, value in values.items() if name != self.state.day_column)
+            files.append(DataFile(row["path"], day((*values.values(),)), row_count, row["size_bytes"], others))
+        return files
+
+    def _other_partition_columns(self, day_column: str | None) -> list[str]:
+        return [name for name in self._metadata.get("partitionColumns", ()) if name != day_column]
+
+    def why_not_replaceable(self, file: DataFile) -> str | None:
+        assert self.state is not None
+        for name, value in zip(self._other_partition_columns(self.state.day_column), file.partition, strict=True):
+            if value is not None and name not in self.state.columns.names:
+                return f"another program has given it a value of the partition column `{name}`"
+        return super().why_not_replaceable(file)
+
+    def with_partition_values(self, file: DataFile, rows: TableRows) -> TableRows:
+        """The files of other programs lack the columns by which the table is partitioned."""
+        if not (file.partition and self.state):
+            return rows
+        batch = pa.record_batch(rows)
+        names = self._other_partition_columns(self.state.day_column)
+        columns = {name: batch[name] for name in batch.column_names}
+        for name, value in zip(names, file.partition, strict=True):
+            columns[name] = pa.repeat(pa.scalar(value, self._stored.field(name).type), len(rows))
+        return TableRows(pa.record_batch(columns))
+
+    def open(self, file: DataFile) -> IO[bytes]:
+        return self._store.open(unquote(file.path))
+
+    def begin(self, state: State) -> TableColumns:
+        self._check_writable()
+        layout = self._layout(state)
+        is_by_day = state.day_column in (layout.new_partition, *self._metadata.get("partitionColumns", ()))
+        self._day_column = state.day_column if is_by_day else None
+        self._columns = pa.schema([each for each in layout.columns if each.name != self._day_column])
+        return TableColumns(self._columns)
+
+    def _check_writable(self) -> None:
+        if unknown := {*self._protocol.get("writerFeatures", ())} - WRITER_FEATURES:
+            raise MisuseError(
+                f"the table `{self.name}` has the feature `{min(unknown)}`, which the exporter lacks",
+                hint="remove it with `ALTER TABLE … DROP FEATURE`, or export to another table",
+            )
+        schema = json.loads(self._metadata.get("schemaString", "{}"))
+        properties = [*self._metadata.get("configuration", {}).items(), *_column_properties(schema)]
+        if rule := next((name for name, value in properties if RULES.match(f"{name}={value}")), None):
+            raise MisuseError(
+                f"the table `{self.name}` has `{rule}`, which the exporter cannot apply to its rows",
+                hint="remove it, or export to another table",
+            )
+        for name in self._metadata.get("partitionColumns", ()):
+            type = self._stored.field(name).type
+            if not (pa.types.is_integer(type) or type in (pa.string(), pa.date32(), pa.bool_())):
+                raise self.unsupported(
+                    f"it is partitioned by `{name}`, which is not text, an integer, a date or a boolean"
+                )
+
+    def split(self, batches: Iterable[TableRows], day: date | None) -> Iterator[tuple[Partition, TableRows]]:
+        fields = _fields(self._other_partition_columns(self._day_column))
+        return self._split(batches, fields, self._day_column if day else None)
+
+    def stored_files(self) -> tuple[Store, list[str]]:
+        return self._store, [path for path in self._store.paths() if is_own_data_path(self._metadata["id"], path)]
+
+    def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
+        paths = self._store.paths()
+        # Another program may have added a file outside the store, by its URL.
+        return [file for file in files if unquote(file.path) not in paths and ":/" not in unquote(file.path)]
+
+    def remove(self, state: State, files: Sequence[DataFile]) -> None:
+        self.begin(state)
+        self.commit(state, [], files)
+
+    def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
+        if removed and self._metadata["configuration"].get("delta.appendOnly", "").lower() == "true":
+            raise MisuseError(
+                f"cannot remove files from the append-only table `{self.name}`",
+                hint="unset its property `delta.appendOnly`",
+            )
+        unused = self._unused_files() if state.is_current and self.state else []
+        self._commit(state, files, removed)
+        # An exporter that had uploaded one of these before this commit can no longer commit it.
+        for path in unused:
+            self._store.delete(path)
+            self._store.delete_if_empty(dirname(path))
+
+    def _unused_files(self) -> list[str]:
+        """Returns our files that no version has listed during `delta.deletedFileRetentionDuration`."""
+        with self._loaded(self._version) as table:
+            # A full vacuum would list the directory, and fail at a file name that deltalake cannot encode.
+            removed = table.vacuum(retention_hours=0, dry_run=True, enforce_retention_duration=False)
+            recent = set(removed) - set(table.vacuum(dry_run=True))
+        used = set(map(unquote, [*recent, *(file.path for file in self.entries())]))
+        return [path for path in self.stored_files()[1] if path not in used]
+
+    def _commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile]) -> None:
+        self._store.claim(self.format)
+        now_ms = time.time_ns() // 1_000_000
+        if removed:
+            operation = "MERGE" if files else "DELETE"
+        else:
+            operation = "OPTIMIZE" if state == self.state else "STREAMING UPDATE"
+        commit_info = {"timestamp": now_ms, "operation": operation, "engineInfo": ENGINE + __version__}
+        actions: list[Action] = [{"commitInfo": commit_info | {"operationParameters": {}}}]
+        metadata = self._next_metadata(state, now_ms)
+        protocol = _protocol(self._protocol, metadata)
+        if protocol != self._protocol:
+            actions.append({"protocol": protocol})
+        if metadata != self._metadata:
+            actions.append({"metaData": metadata})
+        for at, end in state.offsets.items():
+            versions = {"": end} | _packed(state.last_records.get(at), end)
+            actions += [
+                {"txn": {"appId": _application(state, at) + name, "version": n}} for name, n in versions.items()
+            ]
+        removals = [*((old, False) for old in replaced_files(files)), *((old, True) for old in removed)]
+        rows = self._rows + sum(file.rows for file in files) - sum(old.rows for old, _ in removals)
+        actions.append({"txn": {"appId": ROWS_APPLICATION, "version": rows}})
+        for file in files:
+            path = new_data_path(metadata["id"], state.folder(file.day) if self._day_column else "")
+            added = {"path": path, "size": file.size, "stats": _statistics(file, self._columns, metadata)}
+            # Streams skip the files that change no data.
+            added |= {"partitionValues": self._partition_values(file), "dataChange": not file.replaces}
+            actions.append({"add": {**added, "modificationTime": now_ms}})
+            self._store.upload(file.local, path)
+        for old, is_change in removals:
+            entry = {"path": old.path, "size": old.size, "partitionValues": self._partition_values(old)}
+            if vector := self._vectors.get(old.path):
+                entry["deletionVector"] = {name: value for name, value in vector.items() if value is not None}
+            actions.append({"remove": {**entry, "dataChange": is_change, "deletionTimestamp": now_ms}})
+        lines = "".join(f"{json.dumps(action)}\n" for action in actions)
+        self._store.write_if(_entry(self._version + 1), lines.encode(), None)
+        self._newest_entry = lines.encode()
+        self._version = self._version + 1
+        self._metadata = metadata
+        self._protocol = protocol
+        self._define(state)
+        self._rows = rows
+        self.gap = None
+        if self._version and self._version % CHECKPOINT_COMMITS == 0:
+            self._checkpoint()
+
+    def _next_metadata(self, state: State, now_ms: int) -> Action:
+        """Returns the columns and the properties after a commit."""
+        metadata = self._metadata or {"id": str(uuid.uuid4()), "createdTime": now_ms, "format": PARQUET}
+        columns = ",".join(
+            name for name in (state.record.offset, state.record.timestamp) if name in state.columns.names
+        )
+        # deltalake skips a file that lacks the bounds of a column for which it expects them.
+        defaults = {STATISTICS_PROPERTY: columns} if columns else {"delta.dataSkippingNumIndexedCols": "0"}
+        # The columns of a provisional table can still be dropped.
+        if state.is_provisional:
+            defaults = {}
+        if state.is_current:
+            defaults["delta.deletedFileRetentionDuration"] = f"interval {KEPT_SECONDS} seconds"
+        stored = replace(state, offsets=dict.fromkeys(state.offsets, 0), last_records={}).to_json()
+        metadata = metadata | {"configuration": defaults | metadata.get("configuration", {}) | {STATE_PROPERTY: stored}}
+        layout = self._layout(state)
+        old = json.loads(metadata.get("schemaString", "null"))
+        if (schema := layout.merged(old, json.loads(deltalake.Schema.from_arrow(layout.columns).to_json()))) != old:
+            metadata["schemaString"] = json.dumps(schema, separators=(",", ":"))
+        partition_columns = [layout.new_partition] if layout.new_partition else metadata.get("partitionColumns", [])
+        return metadata | {"partitionColumns": partition_columns}
+
+    def _partition_values(self, file: DataFile | NewFile) -> dict[str, str | None]:
+        values = {self._day_column: file.day.isoformat() if file.day else None} if self._day_column else {}
+        for name, value in zip(self._other_partition_columns(self._day_column), file.partition, strict=True):
+            if value == "":
+                warn(f"Delta stores empty text in the partition column `{name}` as null")
+            if isinstance(value, str | None):
+                values[name] = value or None
+            else:
+                is_date = self._stored.field(name).type == pa.date32()
+                values[name] = (EPOCH + timedelta(value)).isoformat() if is_date else json.dumps(value)
+        return values
+
+    def _checkpoint(self) -> None:
+        # Work in a copy of the log, because a checkpoint that a power failure has cut off makes the table unreadable.
+        with self._copy_of_log(self._version) as copy:
+            with self._errors():
+                deltalake.DeltaTable(copy).create_checkpoint()
+            # The sorting writes `_last_checkpoint` after the checkpoint that it names.
+            for file in sorted((copy / LOG).iterdir()):
+                if file.name not in self._downloads:
+                    self._store.write(f"{LOG}/{file.name}", file.read_bytes())
+
+
+def _since_checkpoint(names: list[str], version: int | None) -> list[str]:
+    """Returns the files of a log from its last complete checkpoint up to a version."""
+    names = [name for name in names if version is None or int(name[:20]) <= version]
+    # A checkpoint in parts has the names `VERSION.checkpoint.PART.PARTS.parquet`.
+    checkpoints: Counter[tuple[str, int]] = Counter()
+    for name in names:
+        if "checkpoint" in name:
+            fields = name.split(".")
+            part_count = int(fields[3]) if len(fields) > 3 else 1
+            checkpoints[name[:20], part_count] += 1
+    first = max((start for (start, parts), found in checkpoints.items() if found >= parts), default="")
+    return [name for name in names if name >= first]
+
+
+def _fields(partition_columns: Iterable[str]) -> list[PartitionField]:
+    return [PartitionField((name,), "identity", lambda value: value) for name in partition_columns]
+
+
+def _number(value: object) -> Any:
+    """Returns a date as its number, and any other value unchanged."""
+    return (value - EPOCH).days if type(value) is date else value
+
+
+def _column_properties(type: JsonType) -> Iterator[tuple[str, Any]]:
+    if isinstance(type, dict):
+        yield from type.get("metadata", {}).items()
+        for child in [*type.get("fields", ()), *(type.get(key) for key in ("type", "elementType", "valueType"))]:
+            yield from _column_properties(child)
+
+
+def _protocol(old: Action, metadata: Action) -> Action:
+    """Returns the protocol that the columns need. A table keeps its other features."""
+    old = old or {"minReaderVersion": 1, "minWriterVersion": 2}
+    if '"timestamp_ntz"' not in metadata["schemaString"] or "timestampNtz" in old.get("writerFeatures", ()):
+        return old
+    implied = [name for names in FEATURES_BY_VERSION[: old["minWriterVersion"] - 1] for name in names]
+    reader = old.get("readerFeatures", ["columnMapping"] if old["minReaderVersion"] == 2 else [])
+    return {
+        "minReaderVersion": 3,
+        "minWriterVersion": 7,
+        "readerFeatures": [*reader, "timestampNtz"],
+        "writerFeatures": [*old.get("writerFeatures", implied), "timestampNtz"],
+    }
+
+
+def _statistics(file: NewFile, schema: pa.Schema, metadata: Action) -> str:
+    """Returns the bounds of the columns that the table names, which its owner can change."""
+    names = {name.strip(" `") for name in metadata["configuration"].get(STATISTICS_PROPERTY, "").split(",")}
+    found = {field.name: rest for field, *rest in bounds(file, schema) if field.name in names}
+    for field in schema:
+        if field.name in names - found.keys() and not (pa.types.is_nested(field.type) or field.type == pa.binary()):
+            with pq.ParquetFile(file.local) as local:
+                values = local.read([field.name])[0]
+            if pa.types.is_temporal(field.type):
+                values = values.cast(pa.int32() if field.type == pa.date32() else pa.int64())
+            found[field.name] = [*pc.min_max(values).as_py().values(), values.null_count]
+    lows = {}
+    highs = {}
+    nulls = {}
+    for name, (low, high, null_count) in found.items():
+        nulls[name] = null_count
+        type = schema.field(name).type
+        # JSON has no infinite numbers.
+        if all(each is not None and (not isinstance(each, float) or math.isfinite(each)) for each in (low, high)):
+            lows[name] = _bound(low, type, is_upper=False)
+            highs[name] = _bound(high, type, is_upper=True)
+    return json.dumps({"numRecords": file.rows, "minValues": lows, "maxValues": highs, "nullCount": nulls})
+
+
+def _bound(raw: Any, type: pa.DataType, *, is_upper: bool) -> Any:
+    """Returns a bound in its JSON form. Dates and times come as integers."""
+    if isinstance(raw, str):
+        return raw[:BOUND_LENGTH_MAX] + chr(sys.maxunicode) * (is_upper and len(raw) > BOUND_LENGTH_MAX)
+    if not pa.types.is_temporal(type):
+        return f"{raw:f}" if pa.types.is_decimal(type) else raw
+    # The text form only has milliseconds, and the years 1 to 9999.
+    epoch = datetime(1970, 1, 1)
+    since = timedelta(raw) if type == pa.date32() else timedelta(microseconds=raw + 999 * is_upper)
+    moment = epoch + min(max(since, datetime.min - epoch), datetime.max - epoch)
+    if type == pa.date32():
+        return moment.date().isoformat()
+    return moment.isoformat(timespec="milliseconds") + ("Z" if type.tz else "")

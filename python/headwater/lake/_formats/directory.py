@@ -1,0 +1,357 @@
+"""A plain directory of Parquet files, whose readers take every `*.parquet` and know nothing of commits.
+
+    _headwater/timestamp_day=…/table.parquet   the manifest: offsets, files, and what the last commit publishes
+    _headwater/staged/7-…                      files of commit 7, under names that readers skip
+    timestamp_day=2026-03-01/part-….parquet
+
+Replacing the manifest is the commit. Only then do the files get their names, so readers never see an uncommitted
+record. Any writer completes this step before it makes the next commit, and repeating it does no harm.
+
+A table without days has the single folder `topic=NAME`, so that a merge can exchange a whole folder atomically. In a
+decoded table, `topic` may be a field, so the folder is `record_topic=NAME`.
+
+`overwrite` is a commit that replaces all files. If the new table has other folders, the manifest then moves.
+
+Some commits take several steps, between which readers would miss rows or get them twice. Until the last step, each of
+their folders has a file `unfinished-commit-7.parquet` that is not Parquet, so that such a query fails instead.
+
+Only the files that a manifest lists are replaced or deleted, and the staged ones, whose names prove that they are ours.
+
+Given a directory, Polars reads every file that is not empty, and rejects other formats. So the manifest is the footer
+of a Parquet file without rows, which has the columns of the table and a folder like those of the other files.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from datetime import date
+from posixpath import basename, dirname
+from stat import S_ISREG
+from typing import IO, Any, NamedTuple
+
+from headwater._headwater import TableColumns, exchange_paths, manifest_file, manifest_text
+from headwater._process.platforms import CAN_EXCHANGE_PATHS
+from headwater.errors import MisuseError, StorageError
+from headwater.lake._errors import ConflictError, warn
+from headwater.lake._stores.file_names import is_own_name, new_data_path, new_name
+from headwater.lake._stores.store import (
+    OWN_FOLDER,
+    LocalStore,
+    Store,
+    remove_unfinished,
+    rename,
+    scratch_directory,
+    sync,
+)
+from headwater.lake._tables.table import CONFLICTS_MAX, EPOCH, DataFile, NewFile, State, Table
+
+MANIFEST = "table.parquet"
+# An empty file that shows which folder the manifest has or will have.
+RESERVED = "reserved"
+STAGED = f"{OWN_FOLDER}/staged"
+BARRIER = re.compile(r"[^/]+=[^/]+/unfinished-commit-([0-9]+)\.parquet")
+BARRIER_TEXT = b"An export is replacing the files of this folder. If it was killed, run it again.\n"
+
+
+class _Manifest(NamedTuple):
+    state: State
+    folder: str
+    content: bytes
+    fields: dict[str, Any]
+
+
+class ParquetDirectory(Table):
+    format = "parquet"
+    has_schema = False
+
+    def __init__(self, store: Store) -> None:
+        self.name = store.location
+        self.scratch = store.scratch
+        self.store = store
+        self._stored: bytes | None = None
+        self._manifest: dict[str, Any] = {}
+        # Where the loaded manifest is.
+        self._folder: str | None = None
+        # A killed writer may have left barrier files.
+        self._may_have_barriers = True
+
+    def _folders_with(self, name: str) -> Iterator[tuple[str, bytes]]:
+        """Yields the folders of `OWN_FOLDER` that have this file, and its content."""
+        for folder in [f"{OWN_FOLDER}/{each}/" for each in self.store.names(OWN_FOLDER) if "=" in each]:
+            with suppress(NotADirectoryError):
+                if (content := self.store.read(folder + name)) is not None:
+                    yield folder, content
+
+    def refresh(self) -> None:
+        self.state = None
+        self._folder = None
+        self._stored = None
+        self._manifest = {"commit": 0, "files": {}}
+        # The first search can miss a manifest that is being moved.
+        if found := self._manifests() or self._manifests():
+            # A power failure during the move can leave it in both folders. `recover` then repeats the move.
+            newest = max(found, key=lambda each: (each.fields["commit"], each.folder != _manifest_folder(each.state)))
+            self.state, self._folder, self._stored, self._manifest = newest
+
+    def _manifests(self) -> list[_Manifest]:
+        """Returns the manifests, except for copies in other folders."""
+        found = []
+        is_damaged = False
+        for folder, stored in self._folders_with(MANIFEST):
+            if (text := manifest_text(stored)) is None:
+                is_damaged = True
+                continue
+            manifest = json.loads(text)
+            state = State.from_json(manifest["state"])
+            if folder in (_manifest_folder(state), manifest.get("first_folder")):
+                found.append(_Manifest(state, folder, stored, manifest))
+        if is_damaged and not found:
+            raise StorageError(f"the manifest of `{self.name}` is damaged", hint="export to a new table")
+        return found
+
+    def files(self) -> list[DataFile]:
+        files = self._manifest["files"].items()
+        return [DataFile(path, day and date.fromisoformat(day), rows, size) for path, (day, rows, size) in files]
+
+    def open(self, file: DataFile) -> IO[bytes]:
+        with suppress(KeyError, FileNotFoundError):
+            return self.store.open(self._manifest["staged"][file.path])
+        return self.store.open(file.path)
+
+    def begin(self, state: State) -> TableColumns:
+        if not state.columns.without([state.folder_column]).names:
+            raise self.unsupported("its files need a column besides `topic`")
+        if not state.day_column:
+            # pyarrow rejects a column that is both in a file and in the name of its folder.
+            return state.columns.without([state.folder_column])
+        # Without this type, pandas makes categories of the folder names, and fails if one of them is null.
+        day = dict.fromkeys(("name", "field_name"), state.day_column)
+        column = {**day, "pandas_type": "date", "numpy_type": "date32[day][pyarrow]", "metadata": None}
+        return state.columns.with_metadata({"pandas": json.dumps({"index_columns": [], "columns": [column]})})
+
+    def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
+        paths = self.store.paths()
+        return [file for file in files if file.path not in paths]
+
+    def remove(self, state: State, files: Sequence[DataFile]) -> None:
+        self._commit(state, [], files, deletes_removed=False)
+
+    def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
+        self._commit(state, files, removed, deletes_removed=True)
+
+    def _commit(
+        self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile], *, deletes_removed: bool
+    ) -> None:
+        self.store.claim(self.format)
+        folder = self._folder or self._reserve(_manifest_folder(state))
+        number = self._manifest["commit"] + 1
+        replaced = {old.path for file in files for old in file.replaces}
+        dropped = replaced | {file.path for file in removed}
+        listed = {path: entry for path, entry in self._manifest["files"].items() if path not in dropped}
+        staged = {}
+        with self.store.locked(folder):
+            if isinstance(self.store, LocalStore) and self.store.read(folder + MANIFEST) != self._stored:
+                # The caller still has its files.
+                raise ConflictError
+            for file in files:
+                path = new_data_path(self.format, _folder(state, file.day))
+                # A file that only gets other columns keeps its name, which replaces it atomically in a bucket too.
+                if len(file.replaces) == 1:
+                    path = file.replaces[0].path
+                listed[path] = (file.day and file.day.isoformat(), file.rows, file.size)
+                staged[path] = f"{STAGED}/{number}-{new_name(f'{STAGED}/{number}')}"
+                self.store.upload(file.local, staged[path])
+            manifest = {"commit": number, "state": state.to_json(), "files": listed, "first_folder": folder}
+            manifest |= {"staged": staged, "replaced": sorted(dropped if deletes_removed else replaced)}
+            manifest["moves_rows"] = deletes_removed and bool(removed)
+            content = manifest_file(self.begin(state), json.dumps(manifest))
+            self.store.write_if(folder + MANIFEST, content, self._stored)
+        self.refresh()
+        self.recover()
+
+    def replace_with(self, state: State, files: Sequence[NewFile]) -> None:
+        """Commits `state` and these files instead of all others, whatever other writers have committed."""
+        for _ in range(CONFLICTS_MAX):
+            self.refresh()
+            self.recover()
+            with suppress(ConflictError):
+                self.commit(state, files, self.files())
+                return
+        raise ConflictError
+
+    def _reserve(self, folder: str) -> str:
+        """Keeps two exporters from creating the table with different partitioning. Returns `folder`."""
+        self.store.write(folder + RESERVED, b"")
+        if [each for each, _ in self._folders_with(RESERVED)] == [folder]:
+            return folder
+        self.refresh()
+        if self.state:
+            raise ConflictError
+        raise self.unsupported("an export with another partitioning has started to create it")
+
+    def _staged(self) -> dict[str, int]:
+        """Returns the staged files, with the numbers of their commits."""
+        names = (name.partition("-") for name in self.store.names(STAGED))
+        return {
+            f"{STAGED}/{number}-{name}": int(number)
+            for number, _, name in names
+            if is_own_name(name, f"{STAGED}/{number}")
+        }
+
+    def recover(self) -> None:
+        if self.state is None or self._folder is None:
+            return
+        if isinstance(self.store, LocalStore):
+            remove_unfinished(self.store.root / OWN_FOLDER)
+        with self.store.locked(self._folder):
+            numbers = self._staged()
+            manifest_folder = _manifest_folder(self.state)
+            has_work = numbers or self._folder != manifest_folder or self._may_have_barriers
+            if has_work and self.store.read(self._folder + MANIFEST) != self._stored:
+                # Another writer has already completed the loaded commit.
+                return
+            # Files with a higher number belong to a commit that another writer is preparing.
+            unpublished = {staged for staged, number in numbers.items() if number <= self._manifest["commit"]}
+            self._publish_all(unpublished)
+            self._remove_barriers()
+            for staged in unpublished:
+                self.store.delete(staged)
+            if self._folder != manifest_folder:
+                self._move_manifest(self._folder, manifest_folder)
+
+    def _publish_all(self, unpublished: set[str]) -> None:
+        """Gives these staged files their names, and deletes the files that the loaded commit has replaced."""
+        folders: dict[str, dict[str, str]] = defaultdict(dict)
+        added: dict[str, str] = {}
+        old = set(self._manifest["replaced"])
+        gone = old - self._manifest["files"].keys()
+        for path, staged in self._manifest["staged"].items():
+            if staged in unpublished:
+                target = folders[dirname(path)] if gone or path in old else added
+                target[path] = staged
+        for folder in set(map(dirname, gone)) - set(map(dirname, self._manifest["staged"])):
+            if any(f"{folder}/{name}" in gone for name in self.store.names(folder)):
+                folders[folder] = {}
+        if self._manifest.get("moves_rows") and len(folders) > 1:
+            for folder in folders:
+                self._add_barrier(folder)
+        # Readers take the columns from the first file, so replace that file last. Add new records after it,
+        # because otherwise DuckDB would round their values to the old types.
+        for folder in sorted(folders, reverse=True):
+            self._publish(folder, folders[folder])
+            self.store.delete_if_empty(folder)
+        for path, staged in added.items():
+            self.store.move(staged, path)
+
+    def _barrier(self, folder: str) -> str:
+        return f"{folder}/unfinished-commit-{self._manifest['commit']}.parquet"
+
+    def _add_barrier(self, folder: str) -> None:
+        self._may_have_barriers = True
+        self.store.write(self._barrier(folder), BARRIER_TEXT)
+
+    def _remove_barriers(self) -> None:
+        """Removes the barrier files of the loaded commit, which must be complete, and of earlier ones."""
+        if not self._may_have_barriers:
+            return
+        # A listing does not enter a folder that is a link.
+        changed = [*self._manifest["replaced"], *self._manifest["staged"]] if self._manifest["replaced"] else []
+        paths = {self._barrier(dirname(path)) for path in changed}
+        for path in sorted(paths | self.store.paths()):
+            found = BARRIER.fullmatch(path)
+            if found and int(found[1]) <= self._manifest["commit"] and self.store.read(path) == BARRIER_TEXT:
+                self.store.delete(path)
+                self.store.delete_if_empty(dirname(path))
+        self._may_have_barriers = False
+
+    def _move_manifest(self, source: str, folder: str) -> None:
+        self.store.write(folder + RESERVED, b"")
+        self.store.delete(source + RESERVED)
+        self.store.move(source + MANIFEST, folder + MANIFEST)
+        # A rename does nothing if both names belong to the same file.
+        self.store.delete(source + MANIFEST)
+        self.store.delete_if_empty(source)
+        self._folder = folder
+
+    def _publish(self, folder: str, staged: dict[str, str]) -> None:
+        replaced = {path for path in self._manifest["replaced"] if dirname(path) == folder}
+        removed = {path for path in replaced if path not in self._manifest["files"]}
+        if isinstance(self.store, LocalStore) and replaced and CAN_EXCHANGE_PATHS and self.store.has_links:
+            try:
+                if _exchange_folder(self.store, folder, staged, removed):
+                    return
+            except OSError as error:
+                warn(f"cannot replace the files of `{self.name}` atomically ({error}); replacing them one by one")
+        if removed:
+            self._add_barrier(folder)
+        for path in removed:
+            self.store.delete(path)
+        for path in sorted(staged, reverse=True):
+            self.store.move(staged[path], path)
+
+
+@contextmanager
+def replacing(table: Table) -> Iterator[Table]:
+    """Yields a new table in a hidden directory, which replaces `table` unless the block raises."""
+    if not isinstance(table, ParquetDirectory) or not isinstance(store := table.store, LocalStore):
+        message = "`overwrite` only replaces a Parquet directory on a local disk"
+        raise MisuseError(message, hint="delete the table, or export to a new one", arguments={"overwrite": None})
+
+    # Inside the table, readers of `**/*.parquet` would find the new files.
+    with scratch_directory(store.root.parent) as scratch:
+        root = scratch.new_path() / "table"
+        root.mkdir(parents=True)
+        new = ParquetDirectory(LocalStore(root, is_private=True))
+        yield new
+        new.refresh()
+        if new.state is None:
+            raise MisuseError(
+                f"cannot replace `{table.name}`, because the new columns need a record or a value schema",
+                hint="export again when the topic has records",
+            )
+        files = [NewFile(root / file.path, file.day, file.rows, file.size) for file in new.files()]
+        table.replace_with(new.state, files)
+
+
+def _folder(state: State, day: date | None) -> str:
+    # Windows drops a dot at the end of a name. Readers decode the escape.
+    return state.folder(day) or f"{state.folder_column}={re.sub(r'[.]$', '%2E', state.topic)}/"
+
+
+def _manifest_folder(state: State) -> str:
+    # DuckDB 1.5 reads all days as text if a folder has none.
+    return f"{OWN_FOLDER}/{_folder(state, EPOCH)}"
+
+
+def _exchange_folder(store: LocalStore, folder: str, staged: dict[str, str], removed: set[str]) -> bool:
+    """Builds the next content of a folder from hard links, and exchanges the two.
+
+    Returns False, and changes nothing, if the folder is a symbolic link or has other entries than plain files.
+    """
+    live = store.root / folder
+    entries = {f"{folder}/{name}": (live / name).lstat() for name in store.names(folder)}
+    if not live.is_dir() or live.is_symlink() or not all(S_ISREG(entry.st_mode) for entry in entries.values()):
+        return False
+    # Inside the table, readers of `**/*.parquet` would find the files twice.
+    with scratch_directory(store.root.parent) as scratch:
+        copy = scratch.new_path()
+        copy.mkdir()
+        shutil.copymode(live, copy)
+        for path, source in ({path: path for path in entries.keys() - removed} | staged).items():
+            os.link(store.root / source, copy / basename(path))
+        sync(copy)
+        exchange_paths(copy, live)
+        # Another program may have saved a file in the meantime.
+        for file in list(copy.iterdir()):
+            known = entries.get(f"{folder}/{file.name}")
+            if known is None or not os.path.samestat(known, file.lstat()):
+                rename(file, live / file.name)
+                sync(live)
+        sync(store.root)
+    return True

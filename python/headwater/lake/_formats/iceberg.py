@@ -1,0 +1,614 @@
+"""An Iceberg table, in a catalog or in its own directory.
+
+The state is a table property, because snapshots expire. Each snapshot also has its offsets, so an export continues
+correctly after a rollback. A commit requires that the current snapshot is still the one that was loaded.
+
+A new table in a catalog is created empty. It has the state, but no position, which the first commit adds. So the next
+export knows that it may replace these columns, and that no record has been exported.
+
+Streams read `append` snapshots and skip `replace` snapshots. So a commit with both rewritten files and new rows has two
+snapshots, and the first one still has the old offsets. If a column gets another type, that is an `overwrite` snapshot,
+which stops streams: the column has a new id, so they would read null.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import replace
+from datetime import date
+from itertools import count, pairwise
+from typing import IO, Any, cast
+
+import pyarrow as pa
+from pyiceberg import exceptions, manifest, partitioning, transforms
+from pyiceberg.catalog import Catalog
+from pyiceberg.catalog.rest import RestCatalog
+from pyiceberg.conversions import to_bytes
+from pyiceberg.io import FileIO
+from pyiceberg.schema import Schema, assign_fresh_schema_ids
+from pyiceberg.serializers import FromInputFile
+from pyiceberg.table import Table as PyIcebergTable
+from pyiceberg.table import Transaction, update
+from pyiceberg.table.metadata import TableMetadata
+from pyiceberg.table.snapshots import Operation, Snapshot, Summary, ancestors_of
+from pyiceberg.table.sorting import SortOrder
+from pyiceberg.table.update.snapshot import _OverwriteFiles
+from pyiceberg.typedef import EMPTY_DICT, Record
+from pyiceberg.utils.concurrent import ExecutorFactory
+
+from headwater._headwater import TableColumns, TableRows
+from headwater.errors import MisuseError, StorageError
+from headwater.lake._errors import ConflictError, warn
+from headwater.lake._formats.iceberg_catalogs import catalog_errors, create_table, open_catalog
+from headwater.lake._formats.iceberg_directory import DirectoryCatalog
+from headwater.lake._formats.layout import (
+    HAS_DELETES,
+    JsonType,
+    Layout,
+    PartitionField,
+    SharedTable,
+    with_distinct_paths,
+)
+from headwater.lake._stores.file_names import is_own_data_path, new_data_path
+from headwater.lake._stores.store import StorageOptions, Store
+from headwater.lake._tables.arrow import bounds, table_schema
+from headwater.lake._tables.table import (
+    EPOCH,
+    KEPT_SECONDS,
+    STATE_PROPERTY,
+    DataFile,
+    NewFile,
+    Partition,
+    State,
+    replaced_files,
+)
+
+POSITION_PROPERTY = "headwater.position"
+# The newest format that pyiceberg writes.
+FORMAT_VERSION_MAX = 2
+# Credentials from a REST catalog expire, often without a stated time. Older ones are renewed before each file.
+CREDENTIALS_SECONDS = 5.0
+TRANSFORM_KINDS: dict[str, Any] = {
+    "identity": "identity",
+    "hour": "hour",
+    "day": "day",
+    "month": "longer",
+    "year": "longer",
+}
+
+
+class IcebergTable(SharedTable):
+    format = "iceberg"
+
+    def __init__(self, name: str, catalog: Store | Catalog | str, storage_options: StorageOptions = None) -> None:
+        super().__init__()
+        self.name = name
+        self._table: PyIcebergTable | None = None
+        self._loaded_at = 0.0
+        # How often a column has got a new id for another type.
+        self._retypings = 0
+        self._files: dict[str, manifest.DataFile] = {}
+        # The commit that has begun, and the number of rows after its last snapshot.
+        self._transaction: Transaction
+        self._next: Layout
+        self._next_fields: list[PartitionField]
+        self._day_column: str | None
+        self._rows = 0
+        self._catalog: Catalog
+        if isinstance(catalog, Store):
+            self.scratch = catalog.scratch
+            self._catalog = DirectoryCatalog(catalog, storage_options)
+        else:
+            self._catalog = open_catalog(catalog, storage_options)
+
+    def _errors(
+        self, action: str = "read", denied: str = "ask for the right to read it"
+    ) -> AbstractContextManager[None]:
+        vended = self._table.io.properties if self._table else {}
+        return catalog_errors(f"{action} the table `{self.name}`", self._catalog.properties, vended, denied=denied)
+
+    def _load(self) -> PyIcebergTable | None:
+        catalog = self._catalog
+        self._loaded_at = time.monotonic()
+        hint = "ask for the right to read it; some catalogs also deny a table that does not exist, so create it empty"
+        with self._errors("load", hint), suppress(exceptions.NoSuchTableError, exceptions.NoSuchNamespaceError):
+            return catalog.load() if isinstance(catalog, DirectoryCatalog) else catalog.load_table(self.name)
+        return None
+
+    def _io(self) -> FileIO:
+        assert self._table is not None
+        is_old = isinstance(self._catalog, RestCatalog) and time.monotonic() > self._loaded_at + CREDENTIALS_SECONDS
+        if is_old and (newest := self._load()):
+            self._table.io = newest.io
+        return self._table.io
+
+    def refresh(self) -> None:
+        self._use(self._load())
+
+    def _use(self, table: PyIcebergTable | None) -> None:
+        self._table = table
+        self.gap = None
+        self._retypings = 0
+        if table is None:
+            self._set_definition(pa.schema([]), (), None, is_planned=False)
+            return
+        with self._errors():
+            state, is_planned = self._read_state(table)
+            fields = _partition_fields(table.spec(), table.schema())
+            self._set_definition(table.schema().as_arrow(), fields, state, is_planned=is_planned)
+
+    def _read_state(self, table: PyIcebergTable) -> tuple[State | None, bool]:
+        """Returns the stored state, and whether its first commit is still to come."""
+        history = list(ancestors_of(table.current_snapshot(), table.metadata))
+        positions = (snapshot.summary[POSITION_PROPERTY] for snapshot in history if snapshot.summary)
+        in_history = next(filter(None, positions), None)
+        properties = table.properties
+        if not (in_history or POSITION_PROPERTY in properties or _rows(table)):
+            planned = State.from_json(properties[STATE_PROPERTY]) if STATE_PROPERTY in properties else None
+            return planned, True
+        properties = self._own_properties(table)
+        last = json.loads(properties[POSITION_PROPERTY])
+        position = json.loads(in_history) if in_history else last
+        self._retypings = last.get("retypings", 0)
+        # A rollback keeps the newest columns, and the old files have no values for one whose type has changed.
+        if position.get("retypings", 0) != self._retypings:
+            raise self.unsupported("it was rolled back to a snapshot in which a column had another type")
+        if not (in_history or _descends_from(table, history, last.get("snapshot_id"))):
+            self.check_rows(_rows(table), position["rows"])
+        checkpoint = {name: position[name] for name in ("topic_id", "offsets", "last_records") if name in position}
+        return State.from_json(properties[STATE_PROPERTY], **checkpoint), False
+
+    def _own_properties(self, table: PyIcebergTable) -> dict[str, str]:
+        """Returns the newest properties that include ours. Tools that manage tables remove those they do not know."""
+        older = (table.io.new_input(each.metadata_file) for each in reversed(table.metadata.metadata_log))
+        properties = table.properties
+        with suppress(StopIteration, FileNotFoundError):
+            while not {STATE_PROPERTY, POSITION_PROPERTY} <= properties.keys():
+                properties = FromInputFile.table_metadata(next(older)).properties
+            return properties
+        raise self.foreign_rows_error()
+
+    def recover(self) -> None:
+        if isinstance(self._catalog, DirectoryCatalog):
+            self._catalog.update_hint()
+
+    def entries(self) -> list[DataFile]:
+        if not (self._table and (snapshot := self._table.current_snapshot())):
+            return []
+        table = self._table
+        io = self._io()
+        with self._errors():
+            found = [entry.data_file for each in snapshot.manifests(io) for entry in each.fetch_manifest_entry(io)]
+            self._files = {file.file_path: file for file in found if file.content == manifest.DataFileContent.DATA}
+            if any(file.content == manifest.DataFileContent.EQUALITY_DELETES for file in found):
+                # pyiceberg cannot tell to which files they apply.
+                with_deletes = list(self._files)
+            else:
+                tasks = table.scan().plan_files() if len(found) > len(self._files) else ()
+                with_deletes = [task.file.file_path for task in tasks if task.delete_files]
+        self._unreadable = dict.fromkeys(with_deletes, HAS_DELETES)
+        days = {id: self._day_finder(_partition_fields(spec, table.schema())) for id, spec in table.specs().items()}
+        files = []
+        for path, file in self._files.items():
+            if file.file_format != manifest.FileFormat.PARQUET:
+                self._unreadable[path] = "it is not in the format Parquet"
+            values = tuple(file.partition[at] for at in range(len(file.partition)))
+            # Equal values mean something else in another partitioning.
+            partition = values if file.spec_id == table.metadata.default_spec_id else (*values, f"spec {file.spec_id}")
+            files.append(
+                DataFile(path, days[file.spec_id](values), file.record_count, file.file_size_in_bytes, partition)
+            )
+        return files
+
+    def open(self, file: DataFile) -> IO[bytes]:
+        with self._errors(), suppress(FileNotFoundError):
+            return cast("IO[bytes]", self._io().new_input(file.path).open())
+        raise FileNotFoundError(file.path)
+
+    def why_not_replaceable(self, file: DataFile) -> str | None:
+        assert self._table is not None
+        if self._files[file.path].spec_id in _specs_without_source(self._table):
+            return "it is partitioned by a column that was dropped, so another program must rewrite it first"
+        return super().why_not_replaceable(file)
+
+    def stored_files(self) -> tuple[Store, list[str]] | None:
+        # A tag or a second branch asks to keep the files of its snapshot.
+        if not (self._table and isinstance(self._catalog, DirectoryCatalog)) or len(self._table.metadata.refs) > 1:
+            return None
+        store = self._catalog.store
+        table_id = str(self._table.metadata.table_uuid)
+        return store, [path for path in store.paths() if is_own_data_path(table_id, path)]
+
+    def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
+        if isinstance(self._catalog, DirectoryCatalog):
+            paths = self._catalog.store.paths()
+            return [file for file in files if file.path.removeprefix(f"{self.name}/") not in paths]
+        io = self._io()
+        with self._errors():
+            found = ExecutorFactory.get_or_create().map(lambda file: io.new_input(file.path).exists(), files)
+            return [file for file, exists in zip(files, found, strict=True) if not exists]
+
+    def begin(self, state: State) -> TableColumns:
+        table = self._table or self._create(state)
+        if table.format_version > FORMAT_VERSION_MAX:
+            raise self.unsupported(f"pyiceberg cannot write version {table.format_version} of the format")
+        if unknown := [each for each in table.spec().fields if isinstance(each.transform, transforms.UnknownTransform)]:
+            raise self.unsupported(f"pyiceberg cannot compute its partition field `{unknown[0].name}`")
+        # This is the default of Iceberg's other libraries. It is not stored.
+        properties = {"commit.manifest-merge.enabled": "true"} | table.properties
+        if (orphaned_specs := _specs_without_source(table)) and (snapshot := table.current_snapshot()):
+            with self._errors():
+                if any(each.partition_spec_id in orphaned_specs for each in snapshot.manifests(self._io())):
+                    properties["commit.manifest-merge.enabled"] = "false"
+        table.metadata = table.metadata.model_copy(update={"properties": properties})
+        self._transaction = table.transaction()
+        self._next = self._layout(state)
+        # Readers fail at a table that has lost the source of an earlier partitioning.
+        earlier = [_partition_fields(spec, table.schema()) for spec in table.specs().values()]
+        self._check_not_retyped(self._next, [each.source for fields in earlier for each in fields if each.source])
+        with _column_errors():
+            self._change_columns(table.metadata)
+            if day := self._next.new_partition:
+                self._transaction.update_spec().add_identity(day).commit()
+            metadata = self._transaction.table_metadata
+        self._next_fields = _partition_fields(metadata.spec(), metadata.schema())
+        self._day_column = state.day_column
+        # From a struct instead of a list, pyarrow 18 would drop the ids inside maps.
+        return TableColumns(pa.schema(list(_with_ids(pa.struct(self._next.columns), metadata.schema().as_struct()))))
+
+    def _create(self, state: State) -> PyIcebergTable:
+        with _column_errors():
+            schema = assign_fresh_schema_ids(Catalog._convert_schema_if_needed(table_schema(state)))
+        spec = partitioning.PartitionSpec()
+        if day := state.day_column:
+            by_day = partitioning.PartitionField(
+                schema.find_field(day).field_id, 1000, transforms.IdentityTransform(), day
+            )
+            spec = partitioning.PartitionSpec(by_day)
+        properties = {STATE_PROPERTY: state.to_json()}
+        if isinstance(self._catalog, DirectoryCatalog):
+            self._use(self._catalog.stage(schema=schema, partition_spec=spec, properties=properties))
+        else:
+            properties["format-version"] = str(FORMAT_VERSION_MAX)
+            if state.is_current:
+                properties["write.metadata.delete-after-commit.enabled"] = "true"
+            create_table(self._catalog, self.name, schema=schema, partition_spec=spec, properties=properties)
+            self.refresh()
+        if self._table is None:
+            raise MisuseError(
+                f"the name `{self.name}` is taken, but the catalog does not return it as an Iceberg table",
+                hint="ask for the right to read it, or choose another name",
+            )
+        if self.state or self._table.properties.get(STATE_PROPERTY) != properties[STATE_PROPERTY]:
+            # Someone else has created it first.
+            raise ConflictError
+        return self._table
+
+    def _change_columns(self, metadata: TableMetadata) -> None:
+        layout = self._next
+        ids = count(metadata.last_column_id + 1)
+        stored = json.loads(metadata.schema().model_dump_json())
+        changed = layout.merged(stored, json.loads(Catalog._convert_schema_if_needed(layout.columns).model_dump_json()))
+        if changed == stored:
+            return
+        # Iceberg cannot change `long` to `double`, so the rewritten files get a new column with the old name.
+        new_ids: dict[int, int] = {}
+        fields = [
+            _with_new_ids(each, ids, new_ids, is_new=each["name"] in layout.retyped) for each in changed["fields"]
+        ]
+        keys = [new_ids.get(id, id) for id in metadata.schema().identifier_field_ids]
+        schema_id = max(each.schema_id for each in metadata.schemas) + 1
+        schema = Schema.model_validate({"fields": fields, "schema-id": schema_id, "identifier-field-ids": keys})
+        same = next((each.schema_id for each in metadata.schemas if each == schema), None)
+        updates: list[Any] = [update.AddSchemaUpdate(schema=schema)] if same is None else []
+        updates.append(update.SetCurrentSchemaUpdate.model_validate({"schema-id": -1 if same is None else same}))
+        order = metadata.sort_order_by_id(metadata.default_sort_order_id)
+        known = schema.field_ids
+        if order and any(each.source_id not in known for each in order.fields):
+            moved = [
+                each.model_copy(update={"source_id": new_ids.get(each.source_id, each.source_id)})
+                for each in order.fields
+            ]
+            kept = [each for each in moved if each.source_id in known]
+            order = SortOrder(*kept, order_id=max(each.order_id for each in metadata.sort_orders) + 1 if kept else 0)
+            updates.append(update.AddSortOrderUpdate.model_validate({"sort-order": order}))
+            updates.append(update.SetDefaultSortOrderUpdate.model_validate({"sort-order-id": -1}))
+        requirements = (
+            update.AssertCurrentSchemaId.model_validate({"current-schema-id": metadata.current_schema_id}),
+            update.AssertLastAssignedFieldId.model_validate({"last-assigned-field-id": metadata.last_column_id}),
+        )
+        self._transaction._apply(tuple(updates), requirements)
+
+    def adapted(self, state: State) -> State:
+        # Iceberg finds fields by their paths with dots.
+        return with_distinct_paths(super().adapted(state), self._stored)
+
+    def split(self, batches: Iterable[TableRows], day: date | None) -> Iterator[tuple[Partition, TableRows]]:
+        fields = self._next_fields
+        if day and [each[:2] for each in fields] == [((self._day_column,), "identity")]:
+            partition = ((day - EPOCH).days,)
+            return ((partition, rows) for _, rows in self._split(batches, ()))
+        return self._split(batches, fields)
+
+    def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
+        rewritten = [file for file in files if file.replaces]
+        added = [file for file in files if not file.replaces]
+        with self._committing(state):
+            if rewritten:
+                assert self.state is not None
+                operation = Operation.OVERWRITE if self._next.retyped else Operation.REPLACE
+                earlier = replace(self.state, columns=state.columns)
+                self._snapshot(operation, earlier, [file for file in rewritten if file.rows], replaced_files(files))
+            if added or not rewritten or state.checkpoint.text != earlier.checkpoint.text:
+                self._snapshot(Operation.OVERWRITE if removed else Operation.APPEND, state, added, removed)
+
+    def remove(self, state: State, files: Sequence[DataFile]) -> None:
+        self.begin(state)
+        with self._committing(state):
+            self._snapshot(Operation.DELETE, state, [], files)
+
+    @contextmanager
+    def _committing(self, state: State) -> Iterator[None]:
+        table = self._transaction._table
+        transaction = self._transaction
+        if isinstance(self._catalog, DirectoryCatalog):
+            self._catalog.store.claim(self.format)
+        self._io()
+        with self._errors("write the files of", "ask for the right to write to its location"):
+            self._rows = _rows(table)
+            yield
+            transaction.set_properties({STATE_PROPERTY: state.to_json()})
+        before = table.metadata
+        self._apply(transaction._updates, transaction._requirements)
+        if state.is_current and table.properties.get("gc.enabled", "true").lower() != "false":
+            self._clean_up(before)
+
+    def _apply(self, updates: tuple[Any, ...], requirements: tuple[Any, ...] = ()) -> None:
+        """Makes one attempt to commit.
+
+        pyiceberg's transaction would repeat a rejected commit on top of the other one, and so add the same records
+        twice. It would also delete the manifests, although a library that repeats a request is rejected by its own
+        first attempt.
+        """
+        table = self._transaction._table
+        hint = "ask for the right to change the table's snapshots and properties"
+        if any(isinstance(each, update.SetCurrentSchemaUpdate) for each in updates):
+            hint += " and its columns, or choose the columns that it has with `columns`"
+        try:
+            with self._errors("commit to", hint):
+                table._do_commit(updates, (*requirements, update.AssertTableUUID(uuid=table.metadata.table_uuid)))
+        except StorageError as error:
+            if error.retriable or isinstance(self._catalog, DirectoryCatalog):
+                raise
+            # Some catalogs call a commit invalid if another one, such as that of a branch, has taken its number.
+            newest = self._load()
+            if newest and newest.metadata.last_updated_ms != table.metadata.last_updated_ms:
+                raise ConflictError from None
+            raise
+
+    def _clean_up(self, before: TableMetadata) -> None:
+        """Removes old snapshots and their files, if the export may. The commit is complete without this."""
+        table = self._transaction._table
+        try:
+            if expired := _expired_snapshots(table.metadata):
+                # Someone could be rolling the table back to one of them.
+                head = {"ref": "main", "snapshot-id": table.metadata.current_snapshot_id}
+                removal = update.RemoveSnapshotsUpdate.model_validate({"snapshot-ids": expired})
+                self._apply((removal,), (update.AssertRefSnapshotId.model_validate(head),))
+            with self._errors("delete files of"):
+                _delete_unused_files(table, before)
+        except StorageError as error:
+            if not error.retriable:
+                hint = (
+                    "expire its snapshots with another program; the table property `gc.enabled=false` ends this warning"
+                )
+                warn(f"replaced files stay in the table's location: {error.message}", hint=hint)
+
+    def _snapshot(
+        self, operation: Operation, state: State, added: Sequence[NewFile], removed: Sequence[DataFile]
+    ) -> None:
+        """Adds a snapshot to the transaction. Its rows end at the offsets of `state`."""
+        transaction = self._transaction
+        metadata = self._transaction.table_metadata
+        entries = [self._uploaded(file, state, metadata) for file in added]
+        self._rows += sum(file.rows for file in added) - sum(file.rows for file in removed)
+        has_new_ids = bool(self._next.retyped and self.state and not self.state.is_provisional)
+        checkpoint = {"topic_id": state.topic_id, "offsets": state.offsets, "last_records": state.last_records}
+        position = {**checkpoint, "retypings": self._retypings + has_new_ids, "rows": self._rows}
+        properties = {POSITION_PROPERTY: json.dumps(position)}
+        self._io()
+        writer: Any
+        if removed:
+            writer = _Removal(operation, transaction, properties)
+        else:
+            writer = transaction.update_snapshot(properties).merge_append()
+        with writer as snapshot:
+            for old in removed:
+                snapshot.delete_data_file(self._files[old.path])
+            for entry in entries:
+                snapshot.append_data_file(entry)
+        transaction.set_properties({POSITION_PROPERTY: json.dumps(position | {"snapshot_id": snapshot.snapshot_id})})
+
+    def _uploaded(self, file: NewFile, state: State, metadata: TableMetadata) -> manifest.DataFile:
+        """Stores a file, and returns its entry."""
+        path = new_data_path(str(metadata.table_uuid), f"data/{state.folder(file.day)}")
+        if isinstance(self._catalog, DirectoryCatalog):
+            entry = _entry(file, f"{metadata.location}/{path}", self._next.columns, metadata)
+            self._catalog.store.upload(file.local, path)
+            return entry
+        location = self._transaction._table.location_provider().new_data_location(path.removeprefix("data/"))
+        # The name is unique, and looking for it first would need the right to list files.
+        with file.local.open("rb") as source, self._io().new_output(location).create(overwrite=True) as target:
+            shutil.copyfileobj(source, target)
+        return _entry(file, location, self._next.columns, metadata)
+
+
+class _Removal(_OverwriteFiles):
+    """Writes a snapshot that removes files. pyiceberg would call each one an `overwrite`, which stops streams."""
+
+    def __init__(self, operation: Operation, transaction: Transaction, properties: dict[str, str]) -> None:
+        super().__init__(Operation.OVERWRITE, transaction, transaction._table.io, snapshot_properties=properties)
+        self._stored_operation = operation
+
+    def _build_manifest_evaluator(self, spec_id: int) -> Callable[[manifest.ManifestFile], bool]:
+        # The threads of pyiceberg share its evaluator, and so can overlook the manifest of a file.
+        return lambda _: True
+
+    def _existing_manifests(self) -> list[manifest.ManifestFile]:
+        # pyiceberg would keep those that only record removals forever.
+        return [each for each in super()._existing_manifests() if each.has_added_files() or each.has_existing_files()]
+
+    def _summary(self, snapshot_properties: dict[str, str] = EMPTY_DICT) -> Summary:
+        return Summary(self._stored_operation, **super()._summary(snapshot_properties).additional_properties)
+
+
+@contextmanager
+def _column_errors() -> Iterator[None]:
+    try:
+        yield
+    except (ValueError, exceptions.ValidationError) as error:
+        hint = "choose others with `value_schema`"
+        raise MisuseError(
+            f"Iceberg rejects the columns: {error}", hint=hint, arguments={"value_schema": None}
+        ) from None
+
+
+def _with_new_ids(field: JsonType, ids: Iterator[int], new_ids: dict[int, int], *, is_new: bool) -> JsonType:
+    """Gives an id to the parts of a field that have none, or to all if it `is_new`. Adds the changes to `new_ids`."""
+    if isinstance(field, list):
+        return [_with_new_ids(each, ids, new_ids, is_new=is_new) for each in field]
+    if not isinstance(field, dict):
+        return field
+    numbered = {}
+    for key, value in field.items():
+        if key in ("id", "element-id", "key-id", "value-id") and (is_new or value < 0):
+            numbered[key] = new_ids[value] = next(ids)
+        else:
+            numbered[key] = _with_new_ids(value, ids, new_ids, is_new=is_new)
+    return numbered
+
+
+def _partition_fields(spec: partitioning.PartitionSpec, schema: Schema) -> list[PartitionField]:
+    def path(fields: Any, id: int) -> tuple[str, ...]:
+        for each in fields:
+            inner = path(getattr(each.field_type, "fields", ()), id)
+            if inner or each.field_id == id:
+                return (each.name, *inner)
+        return ()
+
+    def converted(by: partitioning.PartitionField) -> PartitionField:
+        source = path(schema.fields, by.source_id)
+        is_computed = source and not isinstance(by.transform, transforms.UnknownTransform | transforms.VoidTransform)
+        transform = by.transform.transform(schema.find_type(by.source_id)) if is_computed else lambda _: None
+        return PartitionField(source, TRANSFORM_KINDS.get(str(by.transform), "other"), transform)
+
+    return list(map(converted, spec.fields))
+
+
+def _specs_without_source(table: PyIcebergTable) -> set[int]:
+    """Returns the partitionings by a column that was dropped. pyiceberg cannot write their manifests again."""
+    known = table.schema().field_ids
+    return {id for id, spec in table.specs().items() if any(each.source_id not in known for each in spec.fields)}
+
+
+def _descends_from(table: PyIcebergTable, history: list[Snapshot], snapshot_id: int | None) -> bool:
+    """Returns whether the current snapshot certainly descends from one that has expired."""
+    if not (history and snapshot_id):
+        return False
+    writers = (each.added_snapshot_id for each in history[-1].manifests(table.io))
+    return snapshot_id == history[-1].parent_snapshot_id or snapshot_id in writers
+
+
+def _expired_snapshots(metadata: TableMetadata) -> list[int]:
+    """Returns the snapshots that were replaced longer ago than the table keeps them. Skips those of other branches."""
+    kept_ms = int(metadata.properties.get("history.expire.max-snapshot-age-ms", 1000 * KEPT_SECONDS))
+    kept_min = max(int(metadata.properties.get("history.expire.min-snapshots-to-keep", 1)), 1)
+    main = {each.snapshot_id for each in ancestors_of(metadata.current_snapshot(), metadata)}
+    named = {reference.snapshot_id for reference in metadata.refs.values()}
+    for name, reference in metadata.refs.items():
+        if name != "main" and reference.snapshot_ref_type == "branch":
+            named |= {each.snapshot_id for each in ancestors_of(metadata.snapshot_by_name(name), metadata)}
+    own = [
+        each
+        for each in metadata.snapshots
+        if each.snapshot_id in main or (each.summary and each.summary[POSITION_PROPERTY])
+    ]
+    own.sort(key=lambda each: (each.sequence_number, each.timestamp_ms))
+    pairs = list(pairwise(own))[: max(len(own) - kept_min, 0)]
+    limit = time.time() * 1000 - kept_ms
+    return [one.snapshot_id for one, later in pairs if later.timestamp_ms < limit and one.snapshot_id not in named]
+
+
+def _delete_unused_files(table: PyIcebergTable, before: TableMetadata) -> None:
+    """Deletes the files that only those snapshots list which the last commit has removed."""
+
+    def paths(snapshots: list[Snapshot]) -> set[str]:
+        manifests = {each.manifest_path: each for snapshot in snapshots for each in snapshot.manifests(table.io)}
+        data = (
+            entry.data_file.file_path for each in manifests.values() for entry in each.fetch_manifest_entry(table.io)
+        )
+        return {*data, *manifests, *(snapshot.manifest_list for snapshot in snapshots)}
+
+    kept = {snapshot.snapshot_id: snapshot for snapshot in table.metadata.snapshots}
+    removed = [snapshot for snapshot in before.snapshots if snapshot.snapshot_id not in kept]
+    if removed:
+        # A snapshot inside the history of the newest one has only the files of its parent, and newer ones.
+        newest, *between = ancestors_of(table.current_snapshot(), table.metadata)
+        skipped = {each.snapshot_id for each in between[:-1]}
+        roots = [newest, *(each for id, each in kept.items() if id not in skipped)]
+        # Another exporter may be deleting the same files.
+        with suppress(FileNotFoundError):
+            for path in paths(removed) - paths(roots):
+                with suppress(FileNotFoundError):
+                    table.io.delete(path)
+
+
+def _rows(table: PyIcebergTable) -> int:
+    """Returns the number of rows in the data files. Not every program writes it into the summary of a snapshot."""
+    manifests = snapshot.manifests(table.io) if (snapshot := table.current_snapshot()) else []
+    data = [each for each in manifests if each.content == manifest.ManifestContent.DATA]
+    return sum((each.added_rows_count or 0) + (each.existing_rows_count or 0) for each in data)
+
+
+def _with_ids(type: pa.DataType, iceberg: Any) -> pa.DataType:
+    """Adds the ids by which Iceberg's readers find the fields in a file."""
+
+    def marked(field: pa.Field, known: Any) -> pa.Field:
+        field = field.with_type(_with_ids(field.type, known.field_type))
+        return field.with_metadata({"PARQUET:field_id": str(known.field_id)})
+
+    if pa.types.is_struct(type):
+        known = {field.name: field for field in iceberg.fields}
+        return pa.struct(marked(field, known[field.name]) for field in type)
+    if pa.types.is_map(type):
+        return pa.map_(marked(type.key_field, iceberg.key_field), marked(type.item_field, iceberg.value_field))
+    return pa.list_(marked(type.value_field, iceberg.element_field)) if pa.types.is_list(type) else type
+
+
+def _entry(file: NewFile, path: str, columns: pa.Schema, metadata: Any) -> manifest.DataFile:
+    """Returns the entry of a file in a manifest."""
+    lows = {}
+    highs = {}
+    nulls = {}
+    for field, low, high, null_count in bounds(file, columns):
+        column = metadata.schema().find_field(field.name)
+        lows[column.field_id] = to_bytes(column.field_type, low)
+        highs[column.field_id] = to_bytes(column.field_type, high)
+        nulls[column.field_id] = null_count
+    return manifest.DataFile.from_args(
+        content=manifest.DataFileContent.DATA,
+        file_path=path,
+        file_format=manifest.FileFormat.PARQUET,
+        partition=Record(*file.partition),
+        record_count=file.rows,
+        file_size_in_bytes=file.size,
+        value_counts=dict.fromkeys(nulls, file.rows),
+        null_value_counts=nulls,
+        lower_bounds=lows,
+        upper_bounds=highs,
+        spec_id=metadata.default_spec_id,
+    )

@@ -1,0 +1,219 @@
+"""Uses an Iceberg catalog with the fewest rights and features, and reports its errors without its secrets.
+
+An export to an existing table only loads it and commits to it. Other requests follow from a rejection: the table is
+created if it is missing, its namespace if the catalog reports that as missing, and a location is named if the catalog
+wants one. Glue gives a new namespace no location, so none is created there unless the settings have one for the table.
+Staged creation is never used, because several catalogs lack it. A new table is empty until its first commit.
+"""
+
+from __future__ import annotations
+
+import copy
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from typing import Any
+
+import pydantic
+import requests
+from pyiceberg import catalog as catalogs
+from pyiceberg import exceptions
+from pyiceberg.catalog import Catalog
+
+from headwater._runtime.redaction import Redactor, secrets_in
+from headwater._runtime.waits import waiting
+from headwater.errors import ConfigError, HeadwaterError, MisuseError, StorageError
+from headwater.lake._errors import ConflictError
+from headwater.lake._formats.iceberg_files import with_own_files
+from headwater.lake._stores.store import SLOW_SECONDS, StorageOptions
+
+OUTAGES = (
+    exceptions.CommitStateUnknownException,
+    exceptions.ServerError,
+    exceptions.ServiceUnavailableError,
+    exceptions.WaitingForLockException,
+    requests.ConnectionError,
+    requests.Timeout,
+    requests.exceptions.ChunkedEncodingError,
+    ConnectionError,
+    TimeoutError,
+)
+# botocore, SQLAlchemy and Thrift are optional, and pyarrow reports the errors of S3 only as text.
+OUTAGE_TEXT = re.compile(
+    r"NETWORK_CONNECTION|SLOW_DOWN|ExpiredToken|Throttling|InternalService|ServiceUnavailable|OperationTimeout"
+    r"|EndpointConnectionError|ConnectionClosedError|(Connect|Read)TimeoutError|TTransportException|database is locked"
+    r"|Connection refused|server closed the connection"
+)
+DENIALS = (exceptions.ForbiddenError, PermissionError)
+LOGIN_ERRORS = (exceptions.UnauthorizedError, exceptions.AuthorizationExpiredError, exceptions.OAuthError)
+# Signatures in the URL of a file, and logins in a quoted header.
+SECRETS_IN_TEXT = re.compile(r"((?:sig|Signature|Credential|Token)=|Bearer |Basic )[^&\s'\"]+")
+SECRET_PART_LENGTH_MIN = 4
+
+
+@contextmanager
+def catalog_errors(action: str, *settings: Mapping[str, Any], denied: str | None = None) -> Iterator[None]:
+    """Converts the errors of pyiceberg and of its libraries. `denied` is the hint if a right is missing."""
+    try:
+        with waiting(f"a request to {action}", after=SLOW_SECONDS):
+            yield
+    except HeadwaterError:
+        raise
+    except exceptions.CommitFailedException:
+        raise ConflictError from None
+    except Exception as error:
+        hint = denied if _is_denial(error) else None
+        if isinstance(error, LOGIN_ERRORS):
+            hint = "check the login in the settings of the catalog"
+        message = f"cannot {action}: {_described(error, settings)}"
+        raise StorageError(message, retriable=_is_outage(error), hint=hint) from None
+
+
+def _is_denial(error: Exception) -> bool:
+    return isinstance(error, DENIALS) or bool(re.search("AccessDenied|ACCESS_DENIED", str(error)))
+
+
+def _is_outage(error: Exception) -> bool:
+    if isinstance(error, requests.exceptions.SSLError):
+        return False
+    status = getattr(getattr(error.__cause__, "response", None), "status_code", None)
+    return isinstance(error, OUTAGES) or status in (408, 429) or bool(OUTAGE_TEXT.search(f"{type(error)} {error}"))
+
+
+def _described(error: Exception, settings: tuple[Mapping[str, Any], ...]) -> str:
+    if isinstance(error, pydantic.ValidationError):
+        # Its text quotes the response, which can have credentials.
+        first = error.errors()[0]
+        return f"unexpected response: {first['msg']} at `{'.'.join(map(str, first['loc']))}`"
+    # A server may quote the request, whose token is in no setting.
+    sent = getattr(getattr(error.__cause__, "request", None), "headers", {})
+    headers = [value for each in settings for name, value in each.items() if name.startswith("header.")]
+    whole = [*secrets_in([*settings, dict(sent)]), *map(str, headers)]
+    parts = [part for text in whole for part in re.split("[ :;&]", text) if len(part) >= SECRET_PART_LENGTH_MIN]
+    text = Redactor({"secrets": [*whole, *parts]})(str(error) or type(error).__name__)
+    return SECRETS_IN_TEXT.sub(r"\1***", text)
+
+
+def open_catalog(given: object, storage_options: StorageOptions) -> Catalog:
+    """Returns a catalog that the export may adjust."""
+    if isinstance(given, Catalog):
+        catalog = copy.copy(given)
+    elif isinstance(given, str) and not re.search("[:/@=]", given):
+        settings = catalogs._ENV_CONFIG.get_catalog_config(given) or {}
+        if not settings:
+            raise ConfigError(
+                f"the Iceberg catalog `{given}` has no settings",
+                hint=f"describe it in `~/.pyiceberg.yaml`, or set PYICEBERG_CATALOG__{given.upper()}__URI",
+            )
+        try:
+            with catalog_errors(f"load the Iceberg catalog `{given}`", settings):
+                catalog = catalogs.load_catalog(given)
+        except StorageError as error:
+            if isinstance(error.__context__, ValueError | exceptions.NotInstalledError):
+                raise ConfigError(error.message) from None
+            raise
+    else:
+        # A URL or a dict may contain credentials.
+        raise MisuseError(
+            "`catalog` expects a pyiceberg `Catalog`, or the name of one",
+            hint="put its settings into `.pyiceberg.yaml`, or pass the result of `pyiceberg.catalog.load_catalog`",
+            arguments={"catalog": None},
+        )
+    catalog.properties = with_own_files(catalog.properties, storage_options)
+    if hasattr(catalog, "_update_glue_table"):
+        _adjust_glue(catalog)
+    return catalog
+
+
+def _is_glue(catalog: Catalog) -> bool:
+    """Returns whether a catalog is Glue, through its own API or its REST endpoint."""
+    return hasattr(catalog, "_update_glue_table") or catalog.properties.get("rest.signing-name") == "glue"
+
+
+def _adjust_glue(catalog: Any) -> None:
+    update = catalog._update_glue_table
+    is_s3_tables = getattr(catalog, "_is_s3tables_database", None)
+
+    def update_and_keep_comments(
+        database_name: str, table_name: str, table_input: dict[str, Any], version_id: str
+    ) -> None:
+        """Keeps the comments, the description and the owner, which only Glue stores and pyiceberg would erase.
+
+        `version_id` makes Glue reject the update if they change meanwhile.
+        """
+        old = catalog._get_glue_table(database_name, table_name)
+        comments = {each["Name"].lower(): each.get("Comment") for each in old["StorageDescriptor"].get("Columns", ())}
+        for column in table_input["StorageDescriptor"]["Columns"]:
+            if comment := comments.get(column["Name"].lower()):
+                column.setdefault("Comment", comment)
+        kept = {name: old[name] for name in ("Description", "Owner") if old.get(name)}
+        update(database_name, table_name, kept | table_input, version_id)
+
+    def is_known_as_s3_tables(database_name: str) -> bool:
+        """pyiceberg asks this at each commit, which would need the right to read the database."""
+        try:
+            return bool(is_s3_tables and is_s3_tables(database_name))
+        except Exception as error:
+            if _is_denial(error):
+                return False
+            raise
+
+    catalog._update_glue_table = update_and_keep_comments
+    catalog._is_s3tables_database = is_known_as_s3_tables
+
+
+def create_table(catalog: Catalog, name: str, **definition: Any) -> None:
+    """Creates an empty table, unless the name is taken."""
+    namespace = Catalog.namespace_from(name)
+    hint = "ask for the right to create tables in this namespace, or let its owner create the empty table"
+    with (
+        catalog_errors(f"create the table `{name}`", catalog.properties, denied=hint),
+        suppress(exceptions.TableAlreadyExistsError),
+    ):
+        try:
+            _create_with_location(catalog, name, definition)
+        except exceptions.NoSuchNamespaceError:
+            _check_new_namespace(catalog, name)
+            hint = "check the name, or let an administrator create the namespace"
+            with (
+                catalog_errors(
+                    f"create the missing namespace `{'.'.join(namespace)}`", catalog.properties, denied=hint
+                ),
+                suppress(exceptions.NamespaceAlreadyExistsError),
+            ):
+                catalog.create_namespace(namespace)
+            _create_with_location(catalog, name, definition)
+
+
+def _check_new_namespace(catalog: Catalog, name: str) -> None:
+    """Raises a `ConfigError` if the table would have no location in a namespace that the export creates."""
+    # At the REST endpoint, `warehouse` names the catalog. The catalog of S3 Tables chooses the locations.
+    warehouse = catalog.properties.get("warehouse", "")
+    if _is_glue(catalog) and "://" not in warehouse and "s3tablescatalog" not in warehouse:
+        raise ConfigError(
+            f"Glue has no database for the table `{name}`",
+            hint=f"check the name, or create the database with a location: {_glue_command('create', name)}",
+        ) from None
+
+
+def _glue_command(verb: str, name: str) -> str:
+    database = ".".join(Catalog.namespace_from(name))
+    option = f" --name {database}" if verb == "update" else ""
+    return f"`aws glue {verb}-database{option} --database-input Name={database},LocationUri=s3://BUCKET/PREFIX`"
+
+
+def _create_with_location(catalog: Catalog, name: str, definition: dict[str, Any]) -> None:
+    try:
+        catalog.create_table(name, **definition)
+    except (exceptions.BadRequestError, ValueError) as error:
+        if isinstance(error, pydantic.ValidationError) or "location" not in str(error).lower():
+            raise
+        # Glue's REST endpoint chooses no location.
+        properties = catalog.load_namespace_properties(Catalog.namespace_from(name))
+        if not (parent := properties.get("location") or properties.get("LocationUri")):
+            how = f" with {_glue_command('update', name)}" if _is_glue(catalog) else ""
+            raise ConfigError(
+                f"the catalog has no location for the table `{name}`: {_described(error, (catalog.properties,))}",
+                hint=f"add a `location` to its existing namespace{how}, or create the empty table yourself",
+            ) from None
+        catalog.create_table(name, location=f"{parent.rstrip('/')}/{Catalog.table_name_from(name)}", **definition)

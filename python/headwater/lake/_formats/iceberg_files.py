@@ -1,0 +1,171 @@
+"""How pyiceberg accesses files: buckets through `BucketStore`, and local writes with a sync.
+
+pyiceberg's own clients would each find an endpoint, a CA and credentials by their own rules. They are only used if a
+catalog has settings for its storage that `FROM_CATALOG` lacks, such as a signer.
+"""
+
+from __future__ import annotations
+
+import io
+import re
+from collections.abc import Mapping
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any
+
+from pyiceberg.io import PY_IO_IMPL, FileIO, InputFile, OutputFile, load_file_io
+from pyiceberg.io.pyarrow import PyArrowFile, PyArrowFileIO
+
+from headwater._headwater import is_bucket_url
+from headwater.lake._stores.store import BucketStore, StorageOptions, make_directory, scratch_directory, sync
+
+# The property of a `TableFileIO` that holds its `Buckets`.
+BUCKETS = "headwater.buckets"
+# The storage options for the properties of a catalog. Later entries take precedence.
+FROM_CATALOG = {
+    "glue.region": "aws_default_region",
+    "s3.endpoint": "aws_endpoint_url",
+    "s3.path-style-access": None,
+    **{
+        f"{scope}.{name}": f"aws_{name.replace('-', '_')}"
+        for scope in ("client", "s3")
+        for name in ("region", "access-key-id", "secret-access-key", "session-token")
+    },
+}
+
+
+class Buckets:
+    """Opens the buckets of one table, and keeps their connections and credentials from one commit to the next."""
+
+    def __init__(self, storage_options: StorageOptions, home: BucketStore | None = None) -> None:
+        self._given = storage_options
+        self._home = home
+        self._open: dict[str, tuple[StorageOptions, BucketStore]] = {}
+
+    def find(self, url: str, properties: Mapping[str, Any]) -> tuple[BucketStore, str] | None:
+        """Returns the store of a file and its path there; None if only pyiceberg understands the properties."""
+        if self._home and url.startswith(f"{self._home.location}/"):
+            return self._home, url.removeprefix(f"{self._home.location}/")
+        scheme, _, authority, path = url.split("/", 3)
+        scopes = "s3|client" if scheme.startswith("s3") else "gcs" if scheme.startswith("g") else "adls"
+        if not self._given and any(re.match(rf"({scopes})\.", name) for name in properties.keys() - FROM_CATALOG):
+            return None
+        own = {option: properties[name] for name, option in FROM_CATALOG.items() if option and name in properties}
+        root = f"{scheme}//{authority}"
+        options = self._given or own
+        if root not in self._open or self._open[root][0] != options:
+            self._open[root] = options, BucketStore(root, options)
+        return self._open[root][1], path
+
+    def properties(self) -> dict[str, Any]:
+        """Returns the properties with which pyiceberg creates a `TableFileIO` for these buckets."""
+        return {PY_IO_IMPL: f"{__name__}.{TableFileIO.__name__}", BUCKETS: self}
+
+
+def with_own_files(properties: dict[str, Any], storage_options: StorageOptions) -> dict[str, Any]:
+    """Returns the properties of a catalog with `TableFileIO`, unless the user has chosen a client for its buckets."""
+    is_local = properties.get("warehouse", "").startswith(("file:", "/", "."))
+    if PY_IO_IMPL in properties and not (is_local or storage_options):
+        return properties
+    return properties | Buckets(storage_options).properties()
+
+
+class TableFileIO(PyArrowFileIO):
+    def _object(self, location: str) -> _Object | None:
+        found = is_bucket_url(location) and self.properties[BUCKETS].find(location, self.properties)
+        return _Object(location, *found) if found else None
+
+    def _usual(self, location: str) -> FileIO:
+        """Returns what pyiceberg itself uses for a location."""
+        known = self.__dict__.setdefault("_by_scheme", {})
+        if (scheme := self.parse_location(location, self.properties)[0]) not in known:
+            properties = {name: value for name, value in self.properties.items() if name not in (PY_IO_IMPL, BUCKETS)}
+            known[scheme] = PyArrowFileIO(properties) if scheme == "file" else load_file_io(properties, location)
+        return known[scheme]  # type: ignore[no-any-return]
+
+    def new_input(self, location: str) -> Any:
+        found = self._object(location)
+        return self._usual(location).new_input(location) if found is None else found
+
+    def new_output(self, location: str) -> Any:
+        if (found := self._object(location)) is not None:
+            return found
+        scheme, host, path = self.parse_location(location, self.properties)
+        if scheme != "file":
+            return self._usual(location).new_output(location)
+        return _SyncedFile(location, path, self.fs_by_scheme(scheme, host))
+
+    def delete(self, location: str | InputFile | OutputFile) -> None:
+        url = location if isinstance(location, str) else location.location
+        if (found := self._object(url)) is None:
+            self._usual(url).delete(url)
+        else:
+            found.store.delete(found.path)
+
+
+class _Object(InputFile, OutputFile):
+    def __init__(self, location: str, store: BucketStore, path: str) -> None:
+        super().__init__(location)
+        self.store = store
+        self.path = path
+        self.size: int | None = None
+
+    def __len__(self) -> int:
+        return self.store.size(self.path) if self.size is None else self.size
+
+    def exists(self) -> bool:
+        with suppress(FileNotFoundError):
+            self.store.size(self.path)
+            return True
+        return False
+
+    def open(self, seekable: bool = True) -> Any:
+        return self.store.open(self.path)
+
+    def create(self, overwrite: bool = False) -> Any:
+        """Needs no check for an existing object, because each name has a random part."""
+        return _Upload(self)
+
+    def to_input_file(self) -> InputFile:
+        return self
+
+
+class _Upload:
+    """Collects the content of an object in a temporary file. Only `close` stores it."""
+
+    def __init__(self, target: _Object) -> None:
+        self._target = target
+        self._stack = ExitStack()
+        self._local = self._stack.enter_context(scratch_directory(None)).new_path()
+        self._file = self._stack.enter_context(self._local.open("wb"))
+        self.write = self._file.write
+        self.tell = self._file.tell
+
+    def close(self) -> None:
+        with self._stack:
+            if not self._file.closed:
+                self._target.size = self._file.tell()
+                self._file.close()
+                self._target.store.upload(self._local, self._target.path)
+
+    def __enter__(self) -> _Upload:
+        return self
+
+    def __exit__(self, error: object, *_: object) -> None:
+        (self._stack if error else self).close()
+
+
+class _SyncedWriter(io.BufferedWriter):
+    def close(self) -> None:
+        if not self.closed:
+            super().close()
+            sync(Path(self.name))
+            sync(Path(self.name).parent)
+
+
+class _SyncedFile(PyArrowFile):
+    """Is synced when it is closed, so that a commit never names a file that a power failure can lose."""
+
+    def create(self, overwrite: bool = False) -> Any:
+        make_directory(Path(self._path).parent)
+        return _SyncedWriter(io.FileIO(self._path, "w" if overwrite else "x"))

@@ -1,0 +1,1 @@
+"""Reads a table together with the newer records of its topic, for `lake=`."""

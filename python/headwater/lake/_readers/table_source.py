@@ -1,0 +1,356 @@
+"""The source of a scan with `lake=`: the files of a table, and then its topic from the table's checkpoint."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from dataclasses import replace
+from functools import cached_property
+from itertools import chain
+from typing import Any, NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from headwater._arguments.durations import seconds
+from headwater._clients.types import Offsets
+from headwater._display import status_line
+from headwater._display.notebook import note_once
+from headwater._headwater import Loss, Plan, TableColumns, TableRows
+from headwater._runtime.checkpoints import accept, warn_of_loss
+from headwater._sources.names import ACTION, IS_TOMBSTONE, MARKERS, METADATA, OPTIONAL_COLUMNS, TOMBSTONE
+from headwater._sources.options import ReadOptions
+from headwater._sources.projection import ProjectedSource, Projection, selected
+from headwater._sources.pushdown import ALL, Where, intersect
+from headwater._sources.source import BATCH_ROWS_MAX, TopicSource
+from headwater.errors import MisuseError, StorageError
+from headwater.lake._commits.feed import ERROR_COLUMNS, Feed
+from headwater.lake._commits.retention import report_missing
+from headwater.lake._errors import warn
+from headwater.lake._formats.detection import open_existing
+from headwater.lake._readers.selection import DAY_MS, Bound, Selection
+from headwater.lake._tables.columns import warn_about_bad_rows
+from headwater.lake._tables.data_files import read
+from headwater.lake._tables.table import EPOCH, DataFile, State, Table
+
+
+class _Snapshot(NamedTuple):
+    files: list[DataFile]
+    # The records that the table lacks.
+    tail: TopicSource
+    # The state that the table would have after an export of the tail.
+    whole: State
+    # The state that the files belong to.
+    stored: State
+
+
+class TableSource(ProjectedSource):
+    def __init__(self, topic: str, cluster: Any, options: ReadOptions) -> None:
+        if options.sample is not None:
+            raise MisuseError("`sample` has no effect with `lake`", arguments={"sample": None, "lake": None})
+        self._location = options.lake
+        self._catalog = options.catalog
+        self._storage_options = options.storage_options
+        self._columns = options.columns
+        self._includes_metadata = options.include_metadata
+        self._partitions = options.partitions
+        self._batch_size = options.batch_size or BATCH_ROWS_MAX
+        self._on_data_loss = options.on_data_loss
+        # The table may have what the topic has deleted, so this plan must not fail at a loss.
+        bounds = {"start": options.start, "end": options.end, "on_data_loss": "warn"}
+        self._bounds = Plan(topic, cluster, **bounds, batch_size=options.batch_size, config=options.config)
+        if options.grace is not None:
+            # The table is searched by its days, so the result is exact without it.
+            seconds("grace", options.grace)
+        shared = replace(options, columns=None, include_metadata=None, partitions=None, current_state=None, grace=None)
+        self._feed = Feed(topic, cluster, shared)
+
+    @cached_property
+    def _table(self) -> tuple[Table, State]:
+        table, state = open_existing(self._location, self._catalog, self._storage_options)
+        if state.is_current:
+            raise MisuseError(
+                f"`lake` needs a table with the history of the topic, but `{table.name}` has its current state",
+                hint="read that table with DuckDB, Polars, pandas or Spark",
+                arguments={"lake": None},
+            )
+        return table, state
+
+    @cached_property
+    def _selection(self) -> Selection:
+        self._feed.accept([loss for loss in self._bounds.losses if loss.kind != "deleted"])
+        ends = self._feed.ends(self._table[1])
+        bounds = self._bounds
+        start_limit, end_limit = bounds.offset_limits
+        start_ms, end_ms = bounds.times
+        topic_starts, topic_ends = zip(*bounds.ranges.values(), strict=True)
+        start = Bound(self._resolved(start_limit, topic_starts, ends), start_ms)
+        end = Bound(self._resolved(end_limit, topic_ends, ends), end_ms)
+        if unknown := {*(self._partitions or ()), *start.named, *end.named} - ends.keys():
+            raise MisuseError(
+                f"the table has no partition {min(unknown)}", hint=f"it has the partitions {sorted(ends)}"
+            )
+        return Selection(start, end, self._partitions, self._table[1].record)
+
+    def _resolved(self, given: Any, held: Sequence[int], ends: dict[int, int]) -> int | dict[int, int] | None:
+        """Returns the offsets of a bound. `held` are those of a scan of the topic alone, which skips deleted ones."""
+        if isinstance(given, Offsets):
+            if given.topic_id and any(loss.kind == "recreated" for loss in self._bounds.losses):
+                return None
+            return {at: min(offset, held[at]) for at, offset in given.items() if at < len(held)}
+        if given == "latest":
+            return ends
+        if isinstance(given, int) and given < 0:
+            return {at: max(end + given, 0) for at, end in ends.items()}
+        return 0 if given == "earliest" else given
+
+    @cached_property
+    def _rows(self) -> _Snapshot:
+        table, state = self._table
+        selection = self._selection
+        files = sorted(table.files(), key=lambda file: file.path)
+        if missing := self._missing([file for file in files if _may_match(state, selection, file)]):
+            report_missing(table, list(missing))
+            files = [file for file in files if file not in missing]
+            state = replace(state, has_deleted_rows=True)
+        elif state.has_deleted_rows and not _begins_in_table(state, selection, files):
+            note_once(f"rows of the table `{table.name}` have expired or were deleted, and this scan lacks them")
+        self._report_left_out(table, state)
+        state, ends = self._feed.resume(state, table.gap, selection.offsets, checks_compaction=True)
+        # Raises an error if the table lacks a column that the bounds need.
+        _fields(state.columns, selection.columns)
+        firsts = {at: min(max(offset, selection.offsets(at).start), ends[at]) for at, offset in state.offsets.items()}
+        # The tail has the records that are both in the period of the table and in that of the scan.
+        since, until = intersect(state.times, self._bounds.times)
+        if since is not None and until is not None:
+            since = min(since, until)
+        times = since, until
+        tail, whole = self._feed.read(table, replace(state, offsets=firsts, times=times), ends)
+        if state.has_bad_rows or (tail.inference and tail.inference.misfits):
+            warn_about_bad_rows(
+                f"values that do not fit the columns of `{table.name}` are null; `__value_error` has the reason, and "
+                "`__value_raw` the record",
+                whole.inference,
+            )
+        if state.has_lookalikes and "variant" in state.columns.types().values():
+            warn(
+                f'among mixed values, the table `{table.name}` stores a string such as "80" or "true" like the number '
+                "or the boolean, and this scan returns it as that",
+                hint="compare such values as text, in SQL with `->>`",
+            )
+        return _Snapshot(files, TopicSource(tail.narrow(tail.ranges)), whole, state)
+
+    def _report_left_out(self, table: Table, state: State) -> None:
+        """Reports if the scan asks for records that the exports have left out, because it leaves them out too."""
+        lacks_times = intersect(state.times, self._bounds.times) != self._bounds.times
+        lacks_partitions = self._partitions is None and state.options.get("partitions") is not None
+        if lacks_times or lacks_partitions:
+            warn(
+                f"the table `{table.name}` only has some times or partitions of its topic, and this scan lacks the "
+                "other records",
+                hint="pass the `start`, `end` and `partitions` of the export, or leave out `lake`",
+                arguments={"start": None, "end": None, "partitions": None, "lake": None},
+            )
+        elif state.lacks_records and state.times[0] is None:
+            note_once(f"the table `{table.name}` began late or has skipped records, and a scan does not add them")
+
+    def _missing(self, files: list[DataFile]) -> set[DataFile]:
+        """Returns the files that someone has deleted. A file that was merged just now is not one of them."""
+        if not (missing := {file.path for file in self._table[0].missing(files)}):
+            return set()
+        newest, _ = open_existing(self._location, self._catalog, self._storage_options)
+        return set(newest.missing([file for file in newest.files() if file.path in missing]))
+
+    @property
+    def selection(self) -> Sequence[str] | None:
+        return self._columns
+
+    @property
+    def optional_columns(self) -> Sequence[str]:
+        optional = (*OPTIONAL_COLUMNS, self.record.key, self.record.headers)
+        return [name for name in self._fields.names if name in optional] + self._derived_columns
+
+    @property
+    def _derived_columns(self) -> list[str]:
+        return [TOMBSTONE] if ACTION in self._fields.names and TOMBSTONE not in self._fields.names else []
+
+    @cached_property
+    def _fields(self) -> TableColumns:
+        """The columns of the table, and those of the record that it does not store because all rows have one value."""
+        whole = self._rows.whole
+        record = whole.record
+        if "columns" in whole.options:
+            return whole.fields
+        constant = [name for name in (record.key, record.topic, record.headers) if name not in whole.fields.names]
+        return whole.fields.widen(self.plan.select(constant))
+
+    def changes(self) -> TableSource:
+        whole = self._copy()
+        whole.projection = self._projection(None)
+        return whole
+
+    def check_history(self) -> None:
+        if self._rows.whole.has_deleted_rows:
+            problem = (
+                f"rows of the table `{self._location}` have expired or were deleted, so keys may be missing or outdated"
+            )
+            accept([Loss("deleted", problem)], self._on_data_loss)
+        elif self._rows.whole.lacks_records:
+            warn_of_loss(f"the table `{self._location}` lacks records of its topic, so keys may be missing or outdated")
+        markers = [name for name in MARKERS if name in self._rows.whole.fields.names]
+        if markers and self._rows.whole.options.get("envelope") == "connect":
+            warn(
+                f"the table `{self._location}` has `{markers[0]}` as an ordinary field, so rows that it deletes stay",
+                hint='export to a new table with `envelope="debezium"`',
+            )
+
+    @cached_property
+    def projection(self) -> Projection:
+        return self._projection(self._columns)
+
+    def _projection(self, chosen: Sequence[str] | None) -> Projection:
+        whole = self._rows.whole
+        schema = pa.schema(self._fields)
+        names = [name for name in whole.fields.names if name != ACTION or name in whole.options.get("columns", ())]
+        if self._derived_columns:
+            schema = schema.append(pa.field(TOMBSTONE, pa.bool_()))
+        if "columns" not in whole.options:
+            names = [name for name in names if name not in METADATA]
+            # Most libraries need at least one column, also for an empty topic.
+            if self._includes_metadata or not names:
+                names += [name for name in METADATA if name in schema.names]
+            # A table adds new columns at its end, but a scan has all fields first.
+            order = [*whole.record, *OPTIONAL_COLUMNS, *ERROR_COLUMNS]
+            names.sort(key=lambda name: order.index(name) if name in order else -1)
+            inferred = self.plan.value_schema if chosen is None and ACTION in schema.names else None
+            if inferred and inferred.has_tombstones and TOMBSTONE not in names:
+                names.append(TOMBSTONE)
+        return Projection(schema, selected(names, chosen, self.record))
+
+    @property
+    def plan(self) -> Plan:
+        return self._rows.tail.plan
+
+    def _history(self, selection: Selection, names: Sequence[str]) -> Iterator[pa.RecordBatch]:
+        table, _ = self._table
+        files, _, whole, stored = self._rows
+        # A batch without columns would lose its number of rows.
+        fields = _fields(whole.fields, [*names, *selection.columns] or whole.fields.names[:1])
+        columns = whole.columns_of(fields)
+        files = [file for file in files if _may_match(whole, selection, file)]
+        done = 0
+        total = sum(file.rows for file in files)
+        with closing(status_line.Meter("reading", table.name)) as meter:
+            for file in files:
+                try:
+                    for rows in read(table, file, columns, stored, whole):
+                        done += len(rows)
+                        meter.update(done, total)
+                        yield selection.apply(pa.record_batch(rows.renamed(fields)))
+                except FileNotFoundError:
+                    raise StorageError(
+                        f"`{file.path}` was merged or deleted after the scan began", hint="scan again"
+                    ) from None
+
+    def batches(self, expected_rows: int | None = None) -> Iterator[pa.RecordBatch]:
+        whole = self._rows.whole
+        needed = _fields(self._fields, self._source_columns or whole.fields.names[:1])
+        stored = self._history(self._selection, [name for name in needed.names if name in whole.fields.names])
+        derives_tombstones = TOMBSTONE in self.projection.sources and self._derived_columns
+        for batch in chain(map(TableRows, stored), self._rows.tail.batches()):
+            rows = pa.record_batch(batch.convert(needed, (whole.record.topic, whole.topic)))
+            rows = _with_header_lists(rows, whole.record.headers)
+            rows = self.projection.apply(_with_tombstones(rows) if derives_tombstones else rows)
+            yield from (rows.slice(first, self._batch_size) for first in range(0, len(rows), self._batch_size))
+
+    @property
+    def _source_columns(self) -> list[str]:
+        """The columns of `_fields` that the selected ones come from."""
+        names = self._fields.names
+        return [*dict.fromkeys(name if name in names else ACTION for name in self.projection.sources)]
+
+    def _copy(self) -> TableSource:
+        """Returns a source with the same pinned rows."""
+        part = TableSource.__new__(TableSource)
+        part._rows = self._rows
+        part._fields = self._fields
+        vars(part).update(vars(self))
+        return part
+
+    def pin(self) -> list[int]:
+        chosen = self._selection.partitions
+        return [number for number in self._rows.tail.pin() if chosen is None or number in chosen]
+
+    def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> TableSource:
+        part = self._copy()
+        tail = self._rows.tail
+        part.projection = self.projection.only(columns)
+        decoded = [name for name in part._source_columns if name in tail.columns]
+        tail = tail.narrow(decoded or None, where)
+        if where.newest is not None and self.record.timestamp in self._rows.whole.fields.names:
+            # If the tail has that many rows, the table's older ones cannot be among the newest.
+            where = where._replace(times=intersect(where.times, (tail.plan.times[0], None)))
+        part._selection = self._selection.within(where, self.pin())
+        part._rows = self._rows._replace(tail=tail)
+        return part
+
+    def restrict(self, where: Where) -> TableSource:
+        part = self.narrow(where=where)
+        is_whole = where._replace(newest=None) == ALL and part.plan.times == self.plan.times
+        return self if is_whole else part
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Pins the rows, but leaves out the open table."""
+        settings = ("_location", "_catalog", "_storage_options", "_columns", "_batch_size", "_on_data_loss")
+        pinned = ("_includes_metadata", "_selection", "_rows", "projection")
+        return {name: getattr(self, name) for name in (*settings, *pinned)}
+
+    def count(self) -> int:
+        if self._selection.columns:
+            return sum(map(len, self._history(self._selection, []))) + self._rows.tail.count()
+        return sum(file.rows for file in self._rows.files) + self._rows.tail.count()
+
+    def end_offsets(self) -> Offsets:
+        start = self._selection.start
+        end = self._selection.end
+        partitions = self._selection.partitions
+        tail = self._rows.tail.end_offsets()
+        ends = {at: offset for at, offset in tail.items() if partitions is None or at in partitions}
+        if end.time_ms is not None:
+            record = self.record
+            left_out = Selection(Bound(start.offsets, end.time_ms), Bound(end.offsets), partitions, record)
+            for rows in self._history(left_out, [record.partition, record.offset]):
+                for first in pa.table(rows).group_by(record.partition).aggregate([(record.offset, "min")]).to_pylist():
+                    at = first[record.partition]
+                    ends[at] = min(ends[at], first[f"{record.offset}_min"])
+        return Offsets(ends, self._rows.whole.topic_id, tail.last_records)
+
+
+def _with_header_lists(rows: pa.RecordBatch, column: str) -> pa.RecordBatch:
+    """Gives an empty list to the rows that were exported before the first header."""
+    index = rows.schema.get_field_index(column)
+    if index < 0 or not rows[index].null_count:
+        return rows
+    return rows.set_column(index, rows.field(index), rows[index].fill_null(pa.scalar([], rows[index].type)))
+
+
+def _with_tombstones(rows: pa.RecordBatch) -> pa.RecordBatch:
+    return rows.append_column(TOMBSTONE, pc.equal(rows[ACTION], IS_TOMBSTONE).fill_null(False))
+
+
+def _may_match(state: State, selection: Selection, file: DataFile) -> bool:
+    return state.partition_by != state.record.timestamp or not file.day or selection.has_day(file.day)
+
+
+def _begins_in_table(state: State, selection: Selection, files: list[DataFile]) -> bool:
+    """Returns whether a scan starts no earlier than the first day that the table still has."""
+    days = [file.day for file in files if file.day]
+    if state.partition_by != state.record.timestamp or not days:
+        return False
+    return selection.microseconds.start >= (min(days) - EPOCH).days * DAY_MS * 1000
+
+
+def _fields(columns: TableColumns, names: Sequence[str]) -> TableColumns:
+    if missing := set(names) - set(columns.names):
+        raise MisuseError(f"the table was exported without the column `{min(missing)}`, which this selection needs")
+    return columns.without([name for name in columns.names if name not in names])

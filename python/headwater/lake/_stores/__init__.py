@@ -1,0 +1,1 @@
+"""Where the files of a table are: on a disk or in a bucket."""

@@ -1,0 +1,40 @@
+"""What Iceberg and Delta need from pyarrow. A Parquet directory does not import this module."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from headwater._headwater import TableColumns, TableRows
+from headwater.lake._tables.table import NewFile, State
+
+
+def table_schema(state: State) -> pa.Schema:
+    """Returns the columns including the day. Neither format has a type for JSON text."""
+    schema = pa.schema(state.columns.with_plain_types())
+    return schema.append(pa.field(state.day_column, pa.date32())) if state.day_column else schema
+
+
+def with_day_column(columns: TableColumns, name: str) -> TableColumns:
+    return TableColumns(pa.schema(columns).append(pa.field(name, pa.date32())))
+
+
+def with_column_of(rows: TableRows, other: TableRows, name: str) -> TableRows:
+    return TableRows(pa.record_batch(rows).append_column(name, pa.record_batch(other)[name]))
+
+
+def bounds(file: NewFile, schema: pa.Schema) -> Iterator[tuple[pa.Field, int, int, int]]:
+    """Yields the minimum, the maximum and the number of nulls of the integer, date and timestamp columns."""
+    footer = pq.read_metadata(file.local)
+    for index, column in enumerate(footer.schema):
+        if column.path != column.name:
+            continue
+        field = schema.field(column.name)
+        groups = [footer.row_group(group).column(index).statistics for group in range(footer.num_row_groups)]
+        is_ordered = pa.types.is_integer(field.type) or pa.types.is_temporal(field.type)
+        if is_ordered and groups and all(group is not None and group.has_min_max for group in groups):
+            low = min(group.min_raw for group in groups)
+            high = max(group.max_raw for group in groups)
+            yield field, low, high, sum(group.null_count for group in groups)
