@@ -115,7 +115,7 @@ impl Drop for Held {
     }
 }
 
-fn close_locks_in_forked_children() {
+pub(super) fn close_locks_in_forked_children() {
     extern "C" fn in_child() {
         close_inherited_in_child();
     }

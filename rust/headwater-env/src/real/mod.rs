@@ -1,6 +1,7 @@
 //! The real environment: system clock, randomness, a tokio runtime, the file system and TCP.
 
 mod disk;
+mod folder_lock;
 mod liveness_mark;
 mod lock;
 mod memory;
@@ -14,6 +15,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 pub(crate) use disk::{RealDisk, RealFile};
 pub use disk::{is_held_code, sync_path};
+pub use folder_lock::FolderLock;
 use futures_util::future::BoxFuture;
 pub use liveness_mark::LivenessMark;
 use rand::TryRng;

@@ -1,9 +1,10 @@
-//! The lock of a data directory, tested with a second process that runs this test binary.
+//! The locks of data directories and other folders. A second process runs this test binary.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use headwater_env::real::FolderLock;
 use headwater_env::{Disk, LockError};
 
 const PATH_VARIABLE: &str = "HEADWATER_TEST_LOCK";
@@ -127,4 +128,23 @@ fn a_forked_child_releases_nothing() {
     let (other, answer) = start_other(&path);
     assert_eq!(answer, format!("held by {}", std::process::id()));
     end(other);
+}
+
+#[test]
+fn a_folder_lock_creates_no_file_and_follows_its_folder() {
+    let parent = tempfile::tempdir().unwrap();
+    let first = parent.path().join("first");
+    let second = parent.path().join("second");
+    Disk::REAL.create_dir_all(&first).unwrap();
+    let lock = FolderLock::try_acquire(&first).unwrap().unwrap();
+    assert!(lock.is_at(&first).unwrap());
+    assert!(Disk::REAL.read_dir(&first).unwrap().is_empty());
+
+    Disk::REAL.rename(&first, &second).unwrap();
+    Disk::REAL.create_dir_all(&first).unwrap();
+    assert!(!lock.is_at(&first).unwrap());
+    assert!(FolderLock::try_acquire(&first).unwrap().is_some());
+    assert!(FolderLock::try_acquire(&second).unwrap().is_none());
+    drop(lock);
+    assert!(FolderLock::try_acquire(&second).unwrap().is_some());
 }

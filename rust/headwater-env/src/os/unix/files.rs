@@ -186,6 +186,15 @@ pub(crate) fn try_lock_exclusively(file: &File) -> io::Result<bool> {
     }
 }
 
+/// What keeps a folder locked besides its open handle. Only Windows needs something.
+#[derive(Debug)]
+pub(crate) struct FolderGuard;
+
+/// Locks an open folder. Returns `None` if another handle has the lock.
+pub(crate) fn try_lock_folder(folder: &File) -> io::Result<Option<FolderGuard>> {
+    Ok(try_lock_for_handle(folder)?.then_some(FolderGuard))
+}
+
 /// Releases the lock of a handle and of its copies in other processes.
 pub(crate) fn unlock(file: &File) {
     // The handle has only one of the two kinds of lock.

@@ -7,19 +7,20 @@ use std::borrow::Cow;
 use std::ffi::OsString;
 use std::fs::{File, Metadata, OpenOptions};
 use std::os::windows::fs::{FileExt, OpenOptionsExt};
-use std::os::windows::io::AsRawHandle;
+use std::os::windows::io::{AsRawHandle, FromRawHandle, OwnedHandle};
 use std::path::{Component, Path, PathBuf, Prefix};
 use std::{env, io, ptr};
 
 use windows_sys::Win32::Foundation::{
-    ERROR_ACCESS_DENIED, ERROR_CRC, ERROR_DELETE_PENDING, ERROR_DEVICE_HARDWARE_ERROR, ERROR_FILE_CORRUPT,
-    ERROR_INVALID_FUNCTION, ERROR_IO_DEVICE, ERROR_LOCK_VIOLATION, ERROR_NOT_SUPPORTED,
+    ERROR_ACCESS_DENIED, ERROR_ALREADY_EXISTS, ERROR_CRC, ERROR_DELETE_PENDING, ERROR_DEVICE_HARDWARE_ERROR,
+    ERROR_FILE_CORRUPT, ERROR_INVALID_FUNCTION, ERROR_IO_DEVICE, ERROR_LOCK_VIOLATION, ERROR_NOT_SUPPORTED,
     ERROR_SHARING_VIOLATION, ERROR_TOO_MANY_OPEN_FILES, ERROR_USER_MAPPED_FILE,
 };
 use windows_sys::Win32::Storage::FileSystem::{
     BY_HANDLE_FILE_INFORMATION, DELETE, FILE_ADD_FILE, FILE_ADD_SUBDIRECTORY, FILE_FLAG_BACKUP_SEMANTICS,
     FILE_FLAG_OPEN_REPARSE_POINT, GetDiskFreeSpaceExW, GetFileInformationByHandle, LockFile,
 };
+use windows_sys::Win32::System::Threading::CreateEventW;
 
 use super::{check, is_one_of, wide};
 use crate::os::{DiskSpace, FileId, Volume};
@@ -180,6 +181,25 @@ pub(crate) fn try_lock_for_handle(file: &File) -> io::Result<bool> {
 
 pub(crate) fn try_lock_exclusively(file: &File) -> io::Result<bool> {
     try_lock_for_handle(file)
+}
+
+pub(crate) type FolderGuard = OwnedHandle;
+
+/// Windows cannot lock a folder. So the lock is an event that is named after the id of the folder, and that exists as
+/// long as a process has a handle of it.
+pub(crate) fn try_lock_folder(folder: &File) -> io::Result<Option<FolderGuard>> {
+    let id = FileId::of_open(folder)?;
+    let name = wide(format!(r"Global\headwater-{}-{}", id.device, id.number));
+    // SAFETY: the name ends with a zero, and the attributes are optional.
+    let handle = unsafe { CreateEventW(ptr::null(), 0, 0, name.as_ptr()) };
+    let status = io::Error::last_os_error();
+    // SAFETY: the handle is new, so nothing else owns it.
+    let event = (!handle.is_null()).then(|| unsafe { OwnedHandle::from_raw_handle(handle) });
+    // Access is denied if the event belongs to another user.
+    if is_one_of(&status, &[ERROR_ALREADY_EXISTS, ERROR_ACCESS_DENIED]) {
+        return Ok(None);
+    }
+    event.map(Some).ok_or(status)
 }
 
 /// Does nothing: no other process has a copy of the handle, so closing it releases the lock.
