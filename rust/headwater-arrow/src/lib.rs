@@ -9,7 +9,8 @@
 //! ```
 //!
 //! `values` and `types` are the vocabulary of all of them: single values, and the types of fields. `send` is the way
-//! back, from Arrow batches to records. Scans, exports and `send` share the threads of a [`Pool`].
+//! back, from Arrow batches to records. Scans, exports and `send` share the threads of a [`Pool`]. `ordering` decides
+//! which change of a key is the latest, and uses no other module.
 //!
 //! All calls block, so make them outside the async runtime. An [`Interrupt`] is checked between batches.
 //!
@@ -19,6 +20,7 @@
 pub mod exports;
 mod formats;
 mod interrupt;
+pub mod ordering;
 mod pool;
 mod scans;
 pub mod send;

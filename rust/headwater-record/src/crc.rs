@@ -10,6 +10,11 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(bytes)
 }
 
+/// Returns the CRC-32 of zlib, with which librdkafka chooses the partition of a key.
+pub fn crc32(bytes: &[u8]) -> u32 {
+    crc_fast::crc32_iso_hdlc(bytes)
+}
+
 /// Computes the CRC-32C of bytes that arrive in pieces.
 #[derive(Debug, Clone)]
 pub struct Crc32c(Digest);

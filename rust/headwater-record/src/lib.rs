@@ -41,7 +41,7 @@ pub use attributes::{Compression, TimestampType, UnknownCompression};
 pub use batch::{BatchIter, BatchView, batches};
 pub use builder::{BatchBuilder, BuildError, RecordHeader};
 pub use compression::{CompressError, DECOMPRESSED_BYTES_MAX, DecompressBuffer, DecompressError};
-pub use crc::{Crc32c, crc32c};
+pub use crc::{Crc32c, crc32, crc32c};
 pub use error::{BatchError, RecordDefect};
 pub use filter::{FilterError, Filtered, filter_records, records_from, without_records};
 pub use header::{
