@@ -47,11 +47,13 @@ __all__ = [
     "CopyJob",
     "Delivery",
     "FileLock",
+    "FolderLock",
     "Inference",
     "InferredSchema",
     "Loss",
     "Migration",
     "Operation",
+    "PlainColumn",
     "Plan",
     "Producer",
     "Recognition",
@@ -90,6 +92,7 @@ __all__ = [
     "manifest_text",
     "mirror_status",
     "murmur2",
+    "order_changes",
     "partition_bounds",
     "pinned",
     "prepare_secrets",
@@ -104,6 +107,7 @@ __all__ = [
     "start_copy",
     "start_promotion",
     "start_restore",
+    "survive_truncations",
     "sync_path",
     "topic_names",
     "unchanged_fields",
@@ -113,6 +117,7 @@ __all__ = [
     "volume_kind",
     "wider_sql_type",
     "write_client_file",
+    "write_file",
 ]
 
 __version__: str
@@ -1766,6 +1771,29 @@ def unchanged_fields(rows: object) -> TableRows | None:
     """Marks the values that change events have left out, in the columns that have any. Internal."""
 
 @final
+class PlainColumn:
+    """Booleans or integers, for any Arrow library or as a list. Internal."""
+    def to_list(self) -> list[int]: ...
+    def __arrow_c_array__(self, _requested_schema: object = None, /) -> tuple[object, object]: ...
+
+def survive_truncations(
+    changes: object, truncations: Sequence[tuple[int, int, int, int]]
+) -> tuple[PlainColumn, int | None]:
+    """Marks the changes that no truncation undoes. Internal, for `Order`, which describes the arguments.
+
+    Also returns the index of a truncation with the same times as a remaining row of another partition.
+    """
+
+def order_changes(
+    changes: object, partition_count: int
+) -> tuple[PlainColumn, tuple[int, int, int, Literal["ordered", "backward", "tie"]] | None]:
+    """Returns the indexes of the changes to apply, in their order. Internal, for `Order`, which describes the table.
+
+    Also returns the most doubtful move of a key: the index of a change, the earlier and the later partition, and what
+    their times say.
+    """
+
+@final
 class Migration:
     """What new schema versions change in the rows that were exported before them. Internal, for `headwater.lake`."""
     def __new__(cls, before: Inference | None, after: Inference | None) -> Self: ...
@@ -1904,6 +1932,20 @@ class FileLock:
     def __new__(cls, path: str | PathLike[str]) -> Self: ...
     def release(self) -> None:
         """Releases the lock, unless this is a forked child."""
+
+@final
+class FolderLock:
+    """A lock on a folder that creates no file in it. Errors are an `OSError`. Internal, for `headwater.lake`."""
+    @staticmethod
+    def try_acquire(path: str | PathLike[str]) -> FolderLock | None:
+        """Returns None if this or another process has the lock."""
+    def is_at(self, path: str | PathLike[str]) -> bool:
+        """Returns whether the path leads to the locked folder, and not to one that has replaced it."""
+    def release(self) -> None:
+        """Releases the lock, unless this is a forked child."""
+
+def write_file(path: str | PathLike[str], content: bytes) -> None:
+    """Replaces the content of a file atomically and durably, through the file `PATH.tmp`. Internal."""
 
 def sync_path(path: str | PathLike[str]) -> None:
     """Makes the content of a file, or the names in a directory, durable. Internal."""

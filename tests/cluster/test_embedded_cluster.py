@@ -226,16 +226,14 @@ def test_end_offsets_of_a_log_with_an_index_and_several_segments() -> None:
         assert cluster.status().partition("t").end_offsets == {0: 3000}
 
 
-def test_the_ports_are_saved_atomically_and_only_on_a_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def fail(_: Path) -> None:
-        raise OSError("the disk has failed")
-
+def test_the_ports_are_saved_atomically_and_only_on_a_change(tmp_path: Path) -> None:
     headwater.Cluster(1, tmp_path).close()
     file = tmp_path / "_headwater_cluster" / "ports"
     saved = (file.read_text(), file.stat().st_mtime_ns)
     headwater.Cluster(1, tmp_path).close()
-    monkeypatch.setattr("headwater._process.platforms.sync_path", fail)
-    with pytest.raises((OSError, headwater.HeadwaterError), match="the disk has failed"):
+    # The new content cannot be written to its temporary file.
+    file.with_suffix(".tmp").mkdir()
+    with pytest.raises((OSError, headwater.HeadwaterError), match=r"cluster\W+ports"):
         headwater.Cluster(2, tmp_path)
     assert (file.read_text(), file.stat().st_mtime_ns) == saved
 

@@ -25,8 +25,8 @@ from urllib.request import Request, urlopen
 from xml.sax.saxutils import escape
 
 import pytest
-from headwater._headwater import prepare_secrets
-from headwater._process import platforms
+from headwater._headwater import FolderLock, prepare_secrets
+from headwater.lake._stores import store as local_store
 
 from support import REPOSITORY
 from support.cluster import until
@@ -273,8 +273,8 @@ def _without_links(patch: pytest.MonkeyPatch, folder: Path) -> Iterator[str]:
 def _bare(patch: pytest.MonkeyPatch, folder: Path) -> Iterator[str]:
     """Only creates, overwrites and deletes files."""
     _remove(patch, folder, errno.ENOSYS, os, "link", "rename", "replace")
-    _remove(patch, folder, errno.ENOLCK, platforms, "lock_directory")
-    _remove(patch, folder, errno.EINVAL, platforms, "sync_path")
+    _remove(patch, folder, errno.ENOLCK, FolderLock, "try_acquire")
+    _remove(patch, folder, errno.EINVAL, local_store, "sync_path")
     yield str(folder)
 
 

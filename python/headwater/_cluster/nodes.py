@@ -28,8 +28,8 @@ from typing import Any, NamedTuple
 from headwater._clients import at_exit
 from headwater._cluster.secure import Secrets
 from headwater._cluster.status import POLL_SECONDS, NodeStatus
-from headwater._headwater import Broker, ConsoleServer, FileLock
-from headwater._process.platforms import real_clock, start_python, sync
+from headwater._headwater import Broker, ConsoleServer, FileLock, sync_path, write_file
+from headwater._process.platforms import real_clock, start_python
 from headwater.errors import (
     ClosedError,
     ConfigError,
@@ -287,21 +287,17 @@ def _claim(folder: Path) -> Path:
         if names:
             raise StorageError(f"no Cluster has created {folder}", hint="rename it, or use another directory")
         (folder / _MARKER).touch()
-        sync(folder)
-        sync(folder.parent)
+        sync_path(folder)
+        sync_path(folder.parent)
     return folder
 
 
 def _save_ports(directory: Path, ports: list[Ports]) -> None:
     """Saves the ports if they have changed. After a power failure, the file has either the old or the new ones."""
-    file, text = directory / "ports", "".join(" ".join(map(str, of_node)) + "\n" for of_node in ports)
-    if file.exists() and file.read_text() == text:
-        return
-    temporary = file.with_suffix(".tmp")
-    temporary.write_text(text)
-    sync(temporary)
-    temporary.replace(file)
-    sync(directory)
+    file = directory / "ports"
+    text = "".join(" ".join(map(str, of_node)) + "\n" for of_node in ports)
+    if not file.exists() or file.read_text() != text:
+        write_file(file, text.encode())
 
 
 def _choose_ports(directory: Path, count: int) -> list[Ports]:

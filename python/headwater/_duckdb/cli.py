@@ -16,8 +16,9 @@ from headwater._display.notebook import note
 from headwater._duckdb.query import RESULT
 from headwater._duckdb.script import split_script, statements
 from headwater._duckdb.session import Session
+from headwater._headwater import sync_path
 from headwater._process.commands import cluster_to_read, with_flags
-from headwater._process.platforms import END_OF_INPUT, sync
+from headwater._process.platforms import END_OF_INPUT
 from headwater._sources.names import RAW
 from headwater._sources.options import ReadOptions
 from headwater.errors import HeadwaterError, MisuseError, StorageError
@@ -132,7 +133,7 @@ def _write(session: Session, result: Any, format: str, to: str | None = None) ->
         except RuntimeError as error:
             raise error.__cause__ or error from None
         if path and is_file:
-            sync(written)
+            sync_path(written)
             written.replace(path)
             return
         with (

@@ -10,11 +10,11 @@ import re
 import signal
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, Protocol
 
-from headwater._headwater import is_held_code, is_linux, sync_path
+from headwater._headwater import is_held_code, is_linux
 
 if TYPE_CHECKING:
     import asyncio
@@ -34,11 +34,6 @@ _LITTER = re.compile(r"\..*|~\$.*|.*~|#.*#|thumbs\.db|desktop\.ini|icon\r|@eadir
 class _Readable(Protocol):
     def fileno(self) -> int: ...
     def close(self) -> None: ...
-
-
-def sync(path: Path) -> None:
-    """Makes the content of a file, or the names in a directory, durable."""
-    sync_path(path)
 
 
 def is_held(error: OSError) -> bool:
@@ -116,10 +111,9 @@ if sys.platform == "win32":
     from ctypes import wintypes
 
     _kernel = ctypes.WinDLL("kernel32", use_last_error=True)
-    for _function in (_kernel.CreateFileW, _kernel.CreateEventW, _kernel.CreateJobObjectW):
+    for _function in (_kernel.CreateFileW, _kernel.CreateJobObjectW):
         _function.restype = wintypes.HANDLE
     _kernel.GetTickCount64.restype = ctypes.c_uint64
-    _ACCESS_DENIED, _ALREADY_EXISTS = 5, 183
 
     def real_clock() -> float:
         return float(_kernel.GetTickCount64()) / 1000
@@ -148,21 +142,6 @@ if sys.platform == "win32":
         with winreg.OpenKey(winreg.HKEY_LOCAL_MACHINE, r"SOFTWARE\Microsoft\Cryptography") as key:
             return str(winreg.QueryValueEx(key, "MachineGuid")[0])
 
-    @contextlib.contextmanager
-    def lock_directory(directory: Path) -> Iterator[os.stat_result]:
-        # A directory cannot be locked, and an open file in it would prevent its rename. So the lock is an object of the
-        # system with the directory's id as its name, which exists as long as a process has a handle of it.
-        stat = directory.stat()
-        handle = _kernel.CreateEventW(None, False, False, rf"Global\headwater-{volume_id(directory)}-{stat.st_ino}")
-        try:
-            if (code := ctypes.get_last_error()) in (_ACCESS_DENIED, _ALREADY_EXISTS):
-                raise BlockingIOError(errno.EAGAIN, "the directory is locked", str(directory))
-            if not handle:
-                raise ctypes.WinError(code)
-            yield stat
-        finally:
-            _kernel.CloseHandle(wintypes.HANDLE(handle))
-
     @functools.cache
     def end_with_this_process() -> dict[str, Any]:
         # Children join the job of their parent. Its only handle closes when this process ends, which kills them.
@@ -190,22 +169,7 @@ if sys.platform == "win32":
         ctypes.WinDLL("ntdll").NtResumeProcess(wintypes.HANDLE(vars(process)["_handle"]))
 
 else:
-    import fcntl
     import time
-
-    # An `flock` belongs to the open file, so a forked child would keep it after its parent was killed. Each child
-    # therefore closes these descriptors. The mutex keeps a fork from happening between opening one and listing it.
-    _lock_descriptors: dict[object, int] = {}
-    _lock_mutex = threading.RLock()
-
-    def _close_inherited_locks() -> None:
-        while _lock_descriptors:
-            os.close(_lock_descriptors.popitem()[1])
-        _lock_mutex.release()
-
-    os.register_at_fork(
-        before=_lock_mutex.acquire, after_in_parent=_lock_mutex.release, after_in_child=_close_inherited_locks
-    )
 
     def real_clock() -> float:
         """Returns monotonic seconds for test tools. Unlike `time.monotonic`, it also runs under freezegun."""
@@ -226,23 +190,6 @@ else:
     def machine_id() -> str:
         """Returns an id of this machine, or raises `OSError`."""
         return Path("/etc/machine-id").read_text()
-
-    @contextlib.contextmanager
-    def lock_directory(directory: Path) -> Iterator[os.stat_result]:
-        """Holds the lock of a directory, also after a rename, and yields its identity. Or raises `BlockingIOError`."""
-        key = object()
-        with _lock_mutex:
-            descriptor = _lock_descriptors[key] = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            yield os.fstat(descriptor)
-        finally:
-            with _lock_mutex:
-                if _lock_descriptors.pop(key, None) is not None:
-                    # A child that has only just been forked still has the descriptor.
-                    with contextlib.suppress(OSError):
-                        fcntl.flock(descriptor, fcntl.LOCK_UN)
-                    os.close(descriptor)
 
     def end_with_this_process() -> dict[str, Any]:
         """Returns options for `start_python` with which the system kills the child if this process is killed.

@@ -72,7 +72,8 @@ mod _headwater {
     use super::errors::error_codes;
     #[pymodule_export]
     use super::platform::{
-        FileLock, exchange_paths, is_held_code, is_linux, local_time_zone, sync_path, volume_kind,
+        FileLock, FolderLock, exchange_paths, is_held_code, is_linux, local_time_zone, sync_path,
+        volume_kind, write_file,
     };
     #[pymodule_export]
     use super::producer::delivery::{Delivery, RecordMetadata};
@@ -102,6 +103,8 @@ mod _headwater {
     };
     #[pymodule_export]
     use super::tables::loss::{Loss, accept_losses};
+    #[pymodule_export]
+    use super::tables::ordering::{PlainColumn, order_changes, survive_truncations};
     #[pymodule_export]
     use super::tables::plan::Plan;
     #[pymodule_export]

@@ -1,9 +1,11 @@
-//! The calls to the system that Python's `os` lacks.
+//! Locks, durable writes, and the other calls to the system that Python's `os` lacks.
 
+use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use headwater_env::sync::Mutex;
-use headwater_env::{DirLock, Disk, LockError, Volume, is_held};
+use headwater_env::{DirLock, Disk, LockError, Volume, crashsafe, is_held, real};
 use headwater_error::Explain;
 use jiff::tz::TimeZone;
 use pyo3::exceptions::PyOSError;
@@ -15,24 +17,36 @@ use crate::wait::without_gil;
 /// `errno.EBUSY`, on all systems.
 const EBUSY: i32 = 16;
 
-/// Makes the content of a file, or the names in a directory, durable. An `OSError` names the path.
+/// Converts an error to the subclass of `OSError` that Python's own call would raise.
+fn os_error(error: &io::Error, path: PathBuf) -> PyErr {
+    let text = error.to_string();
+    let path = path.into_os_string();
+    if is_held(error) {
+        return PyOSError::new_err((EBUSY, text, path));
+    }
+    // On Windows, Python derives `errno` from the last argument. Other systems ignore it.
+    let code = error.raw_os_error();
+    PyOSError::new_err((code, text, path, code))
+}
+
+/// Makes the content of a file, or the names in a directory, durable.
 #[pyfunction]
 pub(crate) fn sync_path(py: Python<'_>, path: PathBuf) -> PyResult<()> {
-    without_gil(py, || headwater_env::real::sync_path(&path)).map_err(|error| {
-        let (code, text, path) = (error.raw_os_error(), error.to_string(), path.into_os_string());
-        match is_held(&error) {
-            true => PyOSError::new_err((EBUSY, text, path)),
-            // On Windows, Python derives `errno` from the last argument. Other systems ignore it.
-            false => PyOSError::new_err((code, text, path, code)),
-        }
-    })
+    without_gil(py, || real::sync_path(&path)).map_err(|error| os_error(&error, path))
+}
+
+/// Replaces the content of a file atomically and durably.
+#[pyfunction]
+pub(crate) fn write_file(py: Python<'_>, path: PathBuf, content: &[u8]) -> PyResult<()> {
+    without_gil(py, || crashsafe::write_file(&Disk::REAL, &path, content))
+        .map_err(|error| os_error(&error, path))
 }
 
 /// Returns whether the system's error `code` from a call that names `paths` means that another program has a file open.
 #[pyfunction]
 pub(crate) fn is_held_code(py: Python<'_>, code: i32, paths: Vec<PathBuf>) -> bool {
     let paths = Vec::from_iter(paths.iter().map(PathBuf::as_path));
-    without_gil(py, || headwater_env::real::is_held_code(code, &paths))
+    without_gil(py, || real::is_held_code(code, &paths))
 }
 
 /// Exchanges two paths atomically.
@@ -62,6 +76,31 @@ impl FileLock {
 
     fn release(&self) {
         self.0.lock().take();
+    }
+}
+
+/// A lock on a folder that creates no file in it. No call waits for the lock, so that the caller can handle Ctrl-C.
+#[pyclass(frozen, module = "headwater._headwater")]
+pub(crate) struct FolderLock(Mutex<Option<Arc<real::FolderLock>>>);
+
+#[pymethods]
+impl FolderLock {
+    #[staticmethod]
+    fn try_acquire(py: Python<'_>, path: PathBuf) -> PyResult<Option<Self>> {
+        let lock = without_gil(py, || real::FolderLock::try_acquire(&path));
+        let lock = lock.map_err(|error| os_error(&error, path))?;
+        Ok(lock.map(|lock| Self(Mutex::new(Some(Arc::new(lock))))))
+    }
+
+    fn is_at(&self, py: Python<'_>, path: PathBuf) -> PyResult<bool> {
+        // The mutex is only held together with the GIL, so a forked child never inherits it in its locked state.
+        let Some(lock) = self.0.lock().clone() else { return Ok(false) };
+        without_gil(py, || lock.is_at(&path)).map_err(|error| os_error(&error, path))
+    }
+
+    fn release(&self, py: Python<'_>) {
+        let lock = self.0.lock().take();
+        without_gil(py, || drop(lock));
     }
 }
 

@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import IO, Any, TypeAlias, TypeVar, cast
 from urllib.parse import unquote
 
-from headwater._headwater import BucketClient, is_bucket_url, volume_kind
+from headwater._headwater import BucketClient, FolderLock, is_bucket_url, sync_path, volume_kind
 from headwater._process import platforms
 from headwater._runtime.waits import sleep, wait_while, waiting
 from headwater._runtime.worker import is_temporary
@@ -197,7 +197,7 @@ def when_closed(change: Callable[[], T], path: Path) -> T:
 
 def sync(path: Path) -> None:
     try:
-        when_closed(lambda: platforms.sync(path), path)
+        when_closed(lambda: sync_path(path), path)
     except OSError as error:
         # A network drive or a mounted bucket stores a file when it is closed, and a name at once.
         if not platforms.is_unsupported(error):
@@ -237,26 +237,31 @@ def locked_directory(directory: Path, *, waits: bool = True) -> Iterator[bool]:
 
     Yields False if the file system has no locks.
     """
+    before = directory.stat()
+    lock: FolderLock | None = None
 
     def is_taken() -> bool:
+        nonlocal lock
         try:
-            locked.append(lock.enter_context(platforms.lock_directory(directory)))
+            lock = FolderLock.try_acquire(directory)
         except OSError as error:
-            if waits and isinstance(error, BlockingIOError):
-                return True
             # NFS only locks what is open for writing.
-            if not (platforms.is_unsupported(error) or error.errno in (errno.ENOLCK, errno.EBADF)):
-                raise
-        return False
+            if platforms.is_unsupported(error) or error.errno in (errno.ENOLCK, errno.EBADF):
+                return False
+            raise
+        if lock is None and not waits:
+            raise BlockingIOError(errno.EAGAIN, "the directory is locked", str(directory))
+        return lock is None
 
-    before = directory.stat()
-    locked: list[os.stat_result] = []
-    with ExitStack() as lock:
+    try:
         wait_while(is_taken, f"another exporter to finish its commit to `{directory.parent}`; it may be paused")
-        if not all(os.path.samestat(earlier, directory.stat()) for earlier in (before, *locked)):
+        if not os.path.samestat(before, directory.stat()) or (lock and not lock.is_at(directory)):
             # The directory was deleted and created again.
             raise ConflictError
-        yield bool(locked)
+        yield lock is not None
+    finally:
+        if lock:
+            lock.release()
 
 
 class Scratch:

@@ -72,6 +72,14 @@ pub(crate) fn array<'py>(py: Python<'py>, batch: &RecordBatch) -> PyResult<Bound
     PyTuple::new(py, [schema, array])
 }
 
+/// Exports a column as a pair of capsules.
+pub(crate) fn column<'py>(py: Python<'py>, column: &dyn Array) -> PyResult<Bound<'py, PyTuple>> {
+    let data_type = FFI_ArrowSchema::try_from(column.data_type()).map_err(|error| arrow_error(&error))?;
+    let schema = PyCapsule::new_with_value(py, data_type, SCHEMA)?;
+    let array = PyCapsule::new_with_value(py, FFI_ArrowArray::new(&column.to_data()), ARRAY)?;
+    PyTuple::new(py, [schema, array])
+}
+
 /// Reads a table from any Python object with `__arrow_c_stream__` or `__arrow_c_array__`. The reader may need the GIL
 /// on another thread, so do not hold it while reading.
 pub(crate) fn reader(data: &Bound<'_, PyAny>) -> PyResult<Box<dyn RecordBatchReader + Send>> {

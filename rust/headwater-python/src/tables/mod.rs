@@ -11,6 +11,7 @@ pub(crate) mod host;
 pub(crate) mod inference;
 pub(crate) mod inspect;
 pub(crate) mod loss;
+pub(crate) mod ordering;
 pub(crate) mod plan;
 pub(crate) mod plan_options;
 pub(crate) mod preview;
