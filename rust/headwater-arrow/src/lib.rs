@@ -64,7 +64,7 @@ pub use tables::BadRows;
 pub use tables::arguments::{PartArguments, TableArguments};
 pub use tables::decoder::{BatchLimits, Decoder, Filled};
 pub use tables::error::DecodeError;
-pub use tables::inferred::{Coverage, Inference, Inferred};
+pub use tables::inferred::{Coverage, Inferred};
 pub use tables::key_set::KeySet;
 pub use tables::options::{FieldSource, TableOptions};
 pub use tables::poll::{RawRange, Unread, decode_fetched};

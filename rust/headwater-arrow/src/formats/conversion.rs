@@ -1,7 +1,5 @@
 //! Converts the records of one schema version to the columns that all versions share. See [`super::lineage`].
 
-use serde::{Deserialize, Serialize};
-
 use super::cell::Cell;
 use super::model::Read;
 use super::reader::FIELD_BYTES;
@@ -13,8 +11,7 @@ const ADDED_BYTES_BASE: usize = 1 << 20;
 const ADDED_BYTES_PER_BYTE: usize = 8 << 10;
 
 /// The default of a field.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Constant {
     Null,
     Text(String),

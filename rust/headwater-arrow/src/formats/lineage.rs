@@ -4,13 +4,14 @@
 //! or aliases, or by the full name of a union's branch. Adding a writer returns the [`Conversion`] of its records.
 //!
 //! Columns follow renames only while the versions of a subject are added for the first time. After that their names
-//! stay, so a table that stores its lineage keeps its columns. Exports and SQL sinks store the serialized form.
+//! stay, so a table that stores its lineage keeps its columns.
+
+mod stored;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Fields};
-use serde::{Deserialize, Serialize};
 
 use super::avro;
 use super::cell::{Cell, apply_database_types};
@@ -35,7 +36,7 @@ pub(crate) type Lineages = BTreeMap<String, Lineage>;
 pub(crate) type Family = usize;
 
 /// The columns of a topic's keys or values, across all versions of their schemas.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Lineage {
     /// The labels of the registered schemas that were added, each with its position in that order.
     versions: BTreeMap<String, usize>,
@@ -43,29 +44,22 @@ pub(crate) struct Lineage {
     root: Node,
     bytes: usize,
     /// What the resolver has not reported yet.
-    #[serde(skip)]
     pub(super) warnings: BTreeSet<String>,
 }
 
 /// A node of the lineage: the forms and the members that all versions have had at one position of a row.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Node {
-    #[serde(skip_serializing_if = "is_default")]
     form: Form,
     /// Whether a version of this Protobuf field is repeated.
-    #[serde(skip_serializing_if = "is_default")]
     is_repeated: bool,
-    #[serde(skip_serializing_if = "is_default")]
     members: Vec<Member>,
     /// The elements of an Avro array or map.
-    #[serde(skip_serializing_if = "is_default")]
     items: Option<Box<Node>>,
 }
 
 /// Whether the first version had a union. Later versions are converted to that form.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum Form {
     #[default]
     Unknown,
@@ -75,20 +69,15 @@ enum Form {
 }
 
 /// A field of a record, or a branch of a union.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Member {
     column: String,
     /// Its names in all versions, oldest first. The next two lists have the same order.
     names: Vec<String>,
     keys: Vec<(Family, String)>,
-    #[serde(skip_serializing_if = "is_default")]
     aliases: Vec<(Family, String)>,
     /// The default in the first version that has the field, and in each version that changes it.
-    #[serde(skip_serializing_if = "is_default")]
     defaults: BTreeMap<Family, BTreeMap<usize, Constant>>,
-    /// Stored tables have this field under its former name.
-    #[serde(rename = "place")]
     pub(crate) node: Node,
 }
 
@@ -405,7 +394,7 @@ fn numbered(name: &str) -> impl Iterator<Item = String> {
 
 /// Counts a text towards [`BYTES_MAX`].
 fn charge(bytes: &mut usize, text: &str) -> Option<()> {
-    *bytes += ENTRY_BYTES + text.len();
+    *bytes = bytes.saturating_add(ENTRY_BYTES + text.len());
     (*bytes <= BYTES_MAX).then_some(())
 }
 
@@ -734,9 +723,4 @@ fn own_branch(branches: &Record, names: &[String]) -> Option<usize> {
     rules
         .iter()
         .find_map(|rule| identities.iter().position(|branch| names.iter().any(|name| rule(branch, name))))
-}
-
-/// Tells serde to leave out a field that has its default.
-pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }

@@ -10,7 +10,7 @@ use super::cell::{Cell, apply_database_types, quote_strings};
 use super::conversion::Conversion;
 use super::debezium::ADDED_FIELDS;
 use super::framing::SchemaHeader;
-use super::lineage::ExistingColumns;
+use super::lineage::{ExistingColumns, Lineage};
 use super::model::DecodeBudget;
 use super::options::{Decoding, Format, Part};
 use super::reader::Reader;
@@ -86,7 +86,7 @@ impl RowDecoder {
 
     /// Returns which fields fill which columns so far, as text for [`RowDecoder::resume`].
     pub fn lineage(&self) -> String {
-        serde_json::to_string(&self.resolver.lineage).unwrap_or_default()
+        self.resolver.lineage.to_stored().to_string()
     }
 
     /// Returns the path of each field that has a default for the records from before it existed, and that default.
@@ -104,7 +104,10 @@ impl RowDecoder {
     /// # Errors
     /// The lineage is damaged.
     pub fn resume(&mut self, lineage: Option<&str>, columns: ExistingColumns) -> serde_json::Result<()> {
-        self.resolver.lineage = lineage.map(serde_json::from_str).transpose()?.unwrap_or_default();
+        if let Some(text) = lineage {
+            let stored = Lineage::from_stored(&serde_json::from_str(text)?);
+            self.resolver.lineage = stored.ok_or_else(|| serde::de::Error::custom("invalid structure"))?;
+        }
         self.resolver.existing = columns;
         Ok(())
     }

@@ -22,7 +22,7 @@ use super::records::{Records, Subset};
 use super::sample::Sample;
 use crate::formats::options::{Decoding, Part};
 use crate::formats::recognize::Recognizer;
-use crate::tables::inferred::{Coverage, Inference, Inferred};
+use crate::tables::inferred::{Coverage, Inferred};
 use crate::tables::options::{FieldSource, TableOptions};
 use crate::tables::projection::Projection;
 use crate::tables::survey::Survey;
@@ -41,7 +41,6 @@ pub struct Table {
     /// The records that [`Table::restrict`] has selected from, if the types were still open then.
     unrestricted: Option<Records>,
     options: TableOptions,
-    coverage: Coverage,
     /// What earlier tables have inferred, if this one continues them.
     earlier: Option<Arc<Inferred>>,
     /// Whether the target of the rows has timestamps with nanoseconds.
@@ -58,7 +57,6 @@ impl Table {
         Ok(Table {
             records,
             unrestricted: None,
-            coverage: options.coverage(),
             earlier: None,
             nanoseconds: true,
             inferred: OnceLock::new(),
@@ -96,10 +94,10 @@ impl Table {
         }
         let inferred = self.inferred()?;
         let host = &self.records.host;
-        let projection = self.options.inferred(inferred, self.coverage)?;
+        let projection = self.options.inferred(inferred, self.options.coverage())?;
         if self.earlier.is_none() && self.options.infers(Part::Value) {
             let format = self.options.recognized.as_deref();
-            host.note_fields(self.records.topic(), format, &inferred.schema(self.coverage))?;
+            host.note_fields(self.records.topic(), format, &inferred.schema(self.options.coverage()))?;
         }
         host.warn(&self.new_warnings(inferred))?;
         Ok(self.projection.get_or_init(|| projection))
@@ -127,12 +125,9 @@ impl Table {
     }
 
     /// Returns the inference behind the columns; `None` if they need none.
-    pub fn inference(&self) -> Result<Option<Inference>, ScanError> {
+    pub fn inference(&self) -> Result<Option<&Arc<Inferred>>, ScanError> {
         self.projection()?;
-        Ok(self
-            .inferred
-            .get()
-            .map(|inferred| Inference { inferred: inferred.clone(), coverage: self.coverage }))
+        Ok(self.inferred.get())
     }
 
     /// Infers the types, and meanwhile decodes and caches `columns` for the next read. The cache stays within the
@@ -204,9 +199,7 @@ impl Table {
         }
         let table = Table { options: TableOptions { columns, ..self.options.clone() }, ..self.clone() };
         match self.inferred.get() {
-            Some(inferred) => {
-                table.with_inference(Inference { inferred: inferred.clone(), coverage: self.coverage })
-            }
+            Some(inferred) => table.with_inference(inferred.clone()),
             None => Ok(Table { projection: known_projection(&table.options)?, ..table }),
         }
     }
@@ -272,9 +265,9 @@ impl Table {
     }
 
     /// Returns the table with the columns of this inference.
-    pub fn with_inference(self, Inference { inferred, coverage }: Inference) -> Result<Table, ScanError> {
-        let projection = self.options.inferred(&inferred, coverage)?;
-        Ok(Table { coverage, inferred: inferred.into(), projection: projection.into(), ..self })
+    pub fn with_inference(self, inferred: Arc<Inferred>) -> Result<Table, ScanError> {
+        let projection = self.options.inferred(&inferred, self.options.coverage())?;
+        Ok(Table { inferred: inferred.into(), projection: projection.into(), ..self })
     }
 
     fn has_types(&self) -> bool {

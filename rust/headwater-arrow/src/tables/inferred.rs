@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow_schema::DataType;
-use serde::{Deserialize, Serialize};
 
 use super::error::DecodeError;
 use super::names::column_of_field;
 use super::projection::Column;
 use super::survey::Survey;
 use super::value_schema::ValueSchema;
-use crate::formats::lineage::{Lineage, Lineages, is_default};
+use crate::formats::lineage::{Lineage, Lineages};
 use crate::formats::options::Part;
 use crate::formats::recognize::Recognizer;
 use crate::types::guard::Guard;
@@ -24,7 +23,7 @@ use crate::types::widening::Published;
 const MISFITS_MAX: usize = 8;
 
 /// The shapes and the counts that inference has collected from a set of records. The default has seen no records.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inferred {
     pub(crate) fields: FieldShapes,
     /// Number of records seen.
@@ -32,40 +31,29 @@ pub struct Inferred {
     /// Number of these whose value or key cannot be decoded; tombstones do not count.
     pub bad: u64,
     /// The one field `key`, if keys are decoded.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) key: FieldShapes,
     /// Describes the first bad record, for the warning.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) first_bad: String,
     /// The full names of the values' record types, up to a limit.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub record_types: BTreeSet<String>,
     /// Which fields of the schemas fill which columns.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) lineages: Lineages,
     /// Whether a record had no value. Otherwise a row of nulls is a value whose fields are null.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub has_tombstones: bool,
     /// Whether the records have keys and headers, and whether they are text.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub survey: Survey,
     /// Whether a valid value had no record type, as in plain JSON.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) has_untyped: bool,
     /// Whether values that are not objects were read as the field `value`.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub(super) wraps_values: bool,
     /// The paths of the first fields with values that the columns of a table cannot take, see [`Inferred::publish`].
-    #[serde(default, skip_serializing_if = "is_default")]
     pub misfits: BTreeSet<String>,
     /// The fields of the values and of the keys that an exported table has already stored.
-    #[serde(skip)]
     pub(super) published: Option<[Published; 2]>,
 }
 
 /// How the records that a schema was inferred from relate to those that it will decode.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Coverage {
     /// Inference has seen all records. A field that was always null is a `string`, as in Spark.
     All,
@@ -74,44 +62,6 @@ pub enum Coverage {
     SoFar,
     /// Other records may follow. A value that would have changed the schema is a bad value.
     Sample,
-}
-
-/// The result of inference for one read. Other processes and later exports continue from its text form.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Inference {
-    /// The fields and the record types.
-    pub inferred: Arc<Inferred>,
-    /// Whether they come from all records of the read.
-    pub coverage: Coverage,
-}
-
-impl Inference {
-    /// Returns a copy that only tells whether there were bad records, so that it changes only when the columns do.
-    #[must_use]
-    pub fn without_counts(&self) -> Inference {
-        let inferred = Inferred {
-            records: 1,
-            bad: self.inferred.bad.min(1),
-            first_bad: String::new(),
-            misfits: BTreeSet::new(),
-            // The columns of a table show its survey.
-            survey: Survey::default(),
-            published: None,
-            ..Inferred::clone(&self.inferred)
-        };
-        Inference { inferred: Arc::new(inferred), coverage: self.coverage }
-    }
-
-    /// Returns the text form, which [`Inference::from_json`] reads.
-    pub fn to_json(&self) -> String {
-        serde_json::to_string(&(self.coverage, &*self.inferred)).unwrap_or_default()
-    }
-
-    /// Reads the result of [`Inference::to_json`]; `None` if the text is something else.
-    pub fn from_json(text: &str) -> Option<Inference> {
-        let (coverage, inferred) = serde_json::from_str(text).ok()?;
-        Some(Inference { inferred: Arc::new(inferred), coverage })
-    }
 }
 
 impl Inferred {
@@ -288,15 +238,5 @@ impl Inferred {
             )
         });
         [text, json, rounded, encoded, too_many_fields].into_iter().flatten()
-    }
-
-    /// Returns the text form, which [`Inferred::from_json`] reads.
-    pub fn to_json(&self) -> String {
-        serde_json::to_string(self).unwrap_or_default()
-    }
-
-    /// Reads the result of [`Inferred::to_json`]; `None` if the text is something else.
-    pub fn from_json(text: &str) -> Option<Inferred> {
-        serde_json::from_str(text).ok()
     }
 }

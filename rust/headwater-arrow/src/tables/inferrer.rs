@@ -19,7 +19,7 @@ use super::prefilter::{InputColumns, PartFilter, Prefilter};
 use super::projection::{Column, ColumnSource, Projection};
 use super::selection::Selection;
 use crate::formats::framing::{SchemaHeader, framing_hint};
-use crate::formats::lineage::is_default;
+use crate::formats::lineage::Lineage;
 use crate::formats::options::{Decoding, Part};
 use crate::formats::reader::{Reader, ReaderVersion};
 use crate::formats::resolver::{Resolver, ResolverVersion};
@@ -215,7 +215,7 @@ impl<'a> Inferrer<'a> {
         }
         let lineages =
             self.part_readers.into_iter().map(|part| (part.resolver.subject, part.resolver.lineage));
-        self.inferred.lineages.extend(lineages.filter(|(_, lineage)| !is_default(lineage)));
+        self.inferred.lineages.extend(lineages.filter(|(_, lineage)| *lineage != Lineage::default()));
     }
 }
 

@@ -164,5 +164,7 @@ pub(crate) fn to_text(schema: &Schema) -> String {
 
 /// Reads the result of [`to_text`]; `None` if the text is something else.
 pub(crate) fn from_text(text: &str) -> Option<Schema> {
-    arrow_ipc::convert::try_schema_from_ipc_buffer(&BASE64_STANDARD.decode(text).ok()?).ok()
+    let bytes = BASE64_STANDARD.decode(text).ok()?;
+    // Arrow panics at a type that does not exist, such as an integer of 7 bits.
+    std::panic::catch_unwind(|| arrow_ipc::convert::try_schema_from_ipc_buffer(&bytes).ok()).ok()?
 }

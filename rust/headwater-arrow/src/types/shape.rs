@@ -11,14 +11,12 @@
 //! | objects or arrays among other values | `variant` |
 //! | other values of different types | `string` with the JSON text |
 //!
-//! Shapes only grow, and the order of merging changes nothing but the order of the fields. Exports store shapes
-//! in their files, so the serialized form is a file format.
+//! Shapes only grow, and the order of merging changes nothing but the order of the fields.
 
 use std::sync::Arc;
 
-use arrow_schema::{DataType, Field, FieldRef, Fields, Schema};
+use arrow_schema::{DataType, Field, FieldRef, Fields};
 use indexmap::IndexMap;
-use serde::{Deserialize, Serialize};
 
 use super::ddl::map_of;
 use super::fields::{self, ValueSchemaError};
@@ -41,8 +39,7 @@ pub(crate) const LIST_DEPTH: usize = 2;
 const FIELD_BYTES: usize = 512;
 
 /// The type of the values seen for a field.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
     Null,
     Boolean,
@@ -68,8 +65,7 @@ pub(crate) enum Shape {
 }
 
 /// The fields of objects, in the order in which they first appear.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Vec<(String, Shape)>", into = "Vec<(String, Shape)>")]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FieldShapes(pub(crate) IndexMap<String, Shape>);
 
 impl From<Vec<(String, Shape)>> for FieldShapes {
@@ -78,41 +74,16 @@ impl From<Vec<(String, Shape)>> for FieldShapes {
     }
 }
 
-impl From<FieldShapes> for Vec<(String, Shape)> {
-    fn from(objects: FieldShapes) -> Vec<(String, Shape)> {
-        objects.0.into_iter().collect()
-    }
-}
-
 /// Nested objects whose fields no schema declares.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Stored", into = "Stored")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Undeclared {
     pub(crate) fields: FieldShapes,
     /// The largest number of keys in one object.
     pub(crate) keys_max: usize,
 }
 
-/// The serialized form of [`Undeclared`]. Pairs of name and shape would nest deep shapes beyond the limit of
-/// `serde_json`.
-type Stored = (usize, Vec<String>, Vec<Shape>);
-
-impl From<Stored> for Undeclared {
-    fn from((keys_max, names, shapes): Stored) -> Undeclared {
-        Undeclared { fields: FieldShapes(names.into_iter().zip(shapes).collect()), keys_max }
-    }
-}
-
-impl From<Undeclared> for Stored {
-    fn from(objects: Undeclared) -> Stored {
-        let (names, shapes) = objects.fields.0.into_iter().unzip();
-        (objects.keys_max, names, shapes)
-    }
-}
-
 /// A field whose type the user has fixed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "(String, bool)", into = "(String, bool)")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Chosen {
     pub(crate) field: FieldRef,
     /// Whether a record or a schema has had the field.
@@ -120,23 +91,8 @@ pub(crate) struct Chosen {
 }
 
 impl Chosen {
-    pub(super) fn new(field: &FieldRef, is_seen: bool) -> Result<Chosen, ValueSchemaError> {
+    pub(crate) fn new(field: &FieldRef, is_seen: bool) -> Result<Chosen, ValueSchemaError> {
         Ok(Chosen { field: fields::checked(&vec![field.clone()].into())?[0].clone(), is_seen })
-    }
-}
-
-impl TryFrom<(String, bool)> for Chosen {
-    type Error = &'static str;
-
-    fn try_from((text, is_seen): (String, bool)) -> Result<Chosen, &'static str> {
-        let chosen = |schema: Schema| Chosen::new(schema.fields().first()?, is_seen).ok();
-        fields::from_text(&text).and_then(chosen).ok_or("invalid type")
-    }
-}
-
-impl From<Chosen> for (String, bool) {
-    fn from(chosen: Chosen) -> (String, bool) {
-        (fields::to_text(&Schema::new(vec![chosen.field])), chosen.is_seen)
     }
 }
 

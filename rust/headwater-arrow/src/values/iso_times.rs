@@ -9,7 +9,6 @@ use arrow_array::types::Date32Type;
 use arrow_cast::parse::Parser;
 use arrow_schema::{DataType, TimeUnit};
 use chrono::{Datelike, NaiveDate};
-use serde::{Deserialize, Serialize};
 
 use super::scalar::Scalar;
 use super::search::{POWERS_OF_TEN, append_digits};
@@ -18,9 +17,8 @@ use super::search::{POWERS_OF_TEN, append_digits};
 const NANOSECOND_YEARS: RangeInclusive<i32> = 1678..=2261;
 
 /// Whether the strings of a field are dates, or timestamps with or without a zone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Kind {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
     Date,
     Local,
     Zoned,
@@ -29,11 +27,11 @@ enum Kind {
 }
 
 /// The properties of a field's dates and timestamps that determine its type.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Times {
-    kind: Kind,
+    pub(crate) kind: Kind,
     /// Microseconds would drop digits of some.
-    needs_nanos: bool,
+    pub(crate) needs_nanos: bool,
     /// The column can count nanoseconds.
     pub(crate) allows_nanos: bool,
 }

@@ -10,6 +10,7 @@ pub(crate) mod limit;
 pub(crate) mod numbers;
 pub(crate) mod scalar;
 pub(crate) mod search;
+pub(crate) mod stored;
 pub(crate) mod time_zone;
 pub(crate) mod times;
 pub(crate) mod variant;

@@ -6,7 +6,6 @@ use std::str::from_utf8;
 use arrow_array::types::Decimal128Type;
 use arrow_cast::parse::parse_decimal;
 use arrow_schema::DataType;
-use serde::{Deserialize, Serialize};
 
 use super::decimal::{Decimal, WideDecimal};
 use super::scalar::PRECISION_MAX;
@@ -146,18 +145,18 @@ pub(crate) fn not_finite(word: &[u8]) -> Option<f64> {
 }
 
 /// The properties of a field's numbers that determine its type.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Numbers {
     /// All are written without a fraction or an exponent.
-    integers: bool,
+    pub(crate) integers: bool,
     /// All are integers of 64 bits.
-    longs: bool,
+    pub(crate) longs: bool,
     /// All keep their digits as a `double`.
-    doubles: bool,
+    pub(crate) doubles: bool,
     /// The largest number of digits before the point, up to 255.
-    whole_digits: u8,
+    pub(crate) whole_digits: u8,
     /// The largest number of digits after the point, up to 255.
-    scale: u8,
+    pub(crate) scale: u8,
 }
 
 impl Numbers {

@@ -1,14 +1,12 @@
 //! The types without nested fields that schemas declare.
 
 use arrow_schema::{DataType, TimeUnit};
-use serde::{Deserialize, Serialize};
 
 /// The most digits of `decimal128`, which is the widest decimal of Spark, Polars, DuckDB, Iceberg and Delta.
 pub(crate) const PRECISION_MAX: u8 = 38;
 
-/// A declared type without nested fields. Exports store it in their files.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+/// A declared type without nested fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scalar {
     Int,
     Long,

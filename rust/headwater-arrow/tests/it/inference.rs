@@ -208,12 +208,7 @@ proptest! {
 }
 
 #[test]
-fn the_stored_form_does_not_change() {
-    let mut inferred = infer(&values(&[r#"{"a": [1.5], "b": {"c": null, "d": "x"}}"#]), 1).unwrap();
-    // An export does not store its survey.
-    inferred.survey = Default::default();
-    let stored = r#"{"fields":[["a",{"list":{"number":{"integers":false,"longs":false,"doubles":true,"whole_digits":1,"scale":1}}}],["b",{"undeclared":[2,["c","d"],["null","text"]]}]],"records":1,"bad":0,"has_untyped":true}"#;
-    assert_eq!(inferred.to_json(), stored);
+fn the_deepest_fields_can_be_stored() {
     let deep = format!("{}1{}", r#"{"a":"#.repeat(100), "}".repeat(100));
     let inferred = infer(&values(&[&deep]), 1).unwrap();
     assert_eq!(Inferred::from_json(&inferred.to_json()), Some(inferred));
@@ -222,9 +217,8 @@ fn the_stored_form_does_not_change() {
 #[test]
 fn an_inference_without_counts_changes_only_with_the_columns() {
     let stored = |texts: &[&str]| {
-        let inferred = infer(&values(texts), texts.len()).unwrap().into();
-        let inference = Inference { inferred, coverage: Coverage::Sample }.without_counts();
-        assert_eq!(Inference::from_json(&inference.to_json()).as_ref(), Some(&inference));
+        let inference = infer(&values(texts), texts.len()).unwrap().without_counts();
+        assert_eq!(Inferred::from_json(&inference.to_json()).as_ref(), Some(&inference));
         inference
     };
     let row = r#"{"a": true}"#;

@@ -198,8 +198,7 @@ pub(crate) struct Migration(exports::Migration);
 impl Migration {
     #[new]
     fn new(before: Option<&Inference>, after: Option<&Inference>) -> Self {
-        let [before, after] =
-            [before, after].map(|one| one.map(|one| one.0.inferred.clone()).unwrap_or_default());
+        let [before, after] = [before, after].map(|one| one.map(|one| one.0.clone()).unwrap_or_default());
         Self(exports::Migration::new(&before, &after))
     }
 

@@ -1,6 +1,8 @@
 //! The results of inference, which a `Plan` returns. The stub documents them.
 
-use headwater_arrow::{Envelope, Format, Part, ReadAs, Recognizer};
+use std::sync::Arc;
+
+use headwater_arrow::{Envelope, Format, Inferred, Part, ReadAs, Recognizer};
 use pyo3::prelude::*;
 use pyo3::types::PyType;
 
@@ -9,59 +11,59 @@ use crate::errors::misuse;
 /// The fields and the record types that a plan has inferred.
 #[pyclass(frozen, eq, module = "headwater._headwater")]
 #[derive(PartialEq)]
-pub(crate) struct Inference(pub(super) headwater_arrow::Inference);
+pub(crate) struct Inference(pub(super) Arc<Inferred>);
 
 #[pymethods]
 impl Inference {
     #[new]
     fn new(py: Python<'_>, text: &str) -> PyResult<Inference> {
-        let inference = headwater_arrow::Inference::from_json(text).map(Inference);
+        let inference = Inferred::from_json(text).map(|inferred| Inference(inferred.into()));
         inference.ok_or_else(|| misuse(py, "the stored schema is damaged, or of a newer version"))
     }
 
     #[getter]
     fn records(&self) -> u64 {
-        self.0.inferred.records
+        self.0.records
     }
 
     #[getter]
     fn bad_records(&self) -> u64 {
-        self.0.inferred.bad
+        self.0.bad
     }
 
     #[getter]
     fn record_types(&self) -> Vec<&String> {
-        self.0.inferred.record_types.iter().collect()
+        self.0.record_types.iter().collect()
     }
 
     #[getter]
     fn has_schemas(&self) -> bool {
-        self.0.inferred.has_schemas()
+        self.0.has_schemas()
     }
 
     #[getter]
     fn declared_parts(&self) -> Vec<&'static str> {
         let parts = [Part::Value, Part::Key].into_iter();
-        parts.filter(|part| self.0.inferred.is_declared(*part)).map(Part::name).collect()
+        parts.filter(|part| self.0.is_declared(*part)).map(Part::name).collect()
     }
 
     #[getter]
     fn chosen_fields(&self) -> Vec<String> {
-        self.0.inferred.chosen_fields()
+        self.0.chosen_fields()
     }
 
     #[getter]
     fn has_data_keys(&self) -> bool {
-        self.0.inferred.has_data_keys()
+        self.0.has_data_keys()
     }
 
     #[getter]
     fn misfits(&self) -> Vec<&String> {
-        self.0.inferred.misfits.iter().collect()
+        self.0.misfits.iter().collect()
     }
 
     fn without_counts(&self) -> Inference {
-        Inference(self.0.without_counts())
+        Inference(self.0.without_counts().into())
     }
 
     fn to_text(&self) -> String {

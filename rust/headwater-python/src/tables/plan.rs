@@ -183,7 +183,7 @@ impl Plan {
 
     #[getter]
     fn inference(&self, py: Python<'_>) -> PyResult<Option<Inference>> {
-        Ok(self.run(py, Table::inference)?.map(Inference))
+        Ok(self.run(py, Table::inference)?.cloned().map(Inference))
     }
 
     #[getter]
@@ -234,7 +234,7 @@ impl Plan {
 
     #[pyo3(signature = (inference, *, nanoseconds=false))]
     fn after(&self, py: Python<'_>, inference: Option<&Inference>, nanoseconds: bool) -> PyResult<Plan> {
-        let earlier = inference.map(|inference| Inferred::clone(&inference.0.inferred));
+        let earlier = inference.map(|inference| Inferred::clone(&inference.0));
         self.derive(py, |table| table.after(earlier.unwrap_or_default(), nanoseconds))
     }
 
@@ -248,7 +248,7 @@ impl Plan {
     ) -> PyResult<Plan> {
         let mut earlier = Inferred::default();
         if let Some(inference) = inference {
-            earlier = Inferred::clone(&inference.0.inferred);
+            earlier = Inferred::clone(&inference.0);
             earlier.publish(&columns, &fixed);
         }
         earlier.survey = Survey::of_table(&stored.0.0);
