@@ -1,6 +1,5 @@
 """Checks the exercises of 02-plain-python.ipynb."""
 
-import difflib
 import json
 from collections import defaultdict
 
@@ -46,15 +45,3 @@ def exercise_3(broker, departures, read):
     )
     source = {json.dumps(d) for d in departures if (d["dep_delay"] or 0) > 60}
     check("each that was late is there", {json.dumps(m.value) for m in late} == source, "go through all `messages`")
-
-
-def exercise_4(changed, program):
-    check("it is a text", isinstance(changed, str), "program.replace(old, new) gives the text with new in place of old")
-    lines = [line for line in difflib.ndiff(program.splitlines(), changed.splitlines()) if line[0] in "+-"]
-    check("something was changed", lines != [], "replace the name of the module after `from`")
-    check("one line was changed, and it is the import", len(lines) == 2 and "import Kafka" in lines[0], str(lines))
-    check(
-        "it imports Headwater's classes",
-        "from headwater.kafka import" in lines[1],
-        "the module is called headwater.kafka",
-    )

@@ -24,7 +24,6 @@ These modules need no separate import:
     connect   sources and sinks: databases, files and MQTT (experimental)
     copies    backups, clones and mirrors
     errors    the exceptions and warnings
-    kafka     the API of kafka-python
     lake      continuous exports, and the upkeep of their tables
     streams   jobs with windows and joins (experimental)
     testing   helpers for tests
@@ -66,7 +65,6 @@ if _typing.TYPE_CHECKING:
     from headwater import connect as connect
     from headwater import copies as copies
     from headwater import errors as errors
-    from headwater import kafka as kafka
     from headwater import lake as lake
     from headwater import streams as streams
     from headwater import testing as testing
@@ -81,7 +79,7 @@ if _typing.TYPE_CHECKING:
     from headwater.lake._exporter import export
 else:
     # In the order in which an unknown name is looked up.
-    _MODULES = ("errors", "types", "copies", "lake", "testing", "connect", "streams", "kafka", "aio")
+    _MODULES = ("errors", "types", "copies", "lake", "testing", "connect", "streams", "aio")
     _LAZY = {
         "Cluster": "_cluster.cluster",
         "Scan": "_scans.scan",

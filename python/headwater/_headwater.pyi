@@ -76,7 +76,6 @@ __all__ = [
     "deliver_at_exit",
     "deliver_on_sigterm",
     "duration_seconds",
-    "error_codes",
     "exchange_paths",
     "first_rows",
     "forget_inferences",
@@ -544,12 +543,6 @@ class Producer:
     @property
     def buffered_bytes(self) -> int:
         """Bytes of records that are neither delivered nor failed yet; at most `buffer_memory`."""
-    @property
-    def _is_idle(self) -> bool:
-        """Whether all records have a result and no transaction is open. Internal, for `headwater.kafka`."""
-    @property
-    def _reported(self) -> int:
-        """The number of records with a callback that have a result. Internal, for `headwater.kafka`."""
     def _use_asyncio(self) -> None: ...
     def _produce(
         self, topic: str, value: Any, key: Any, headers: Any, partition: Any, timestamp: Any, on_delivery: Any
@@ -559,8 +552,6 @@ class Producer:
     ) -> Operation | Delivery: ...
     def _end_block(self, commit: bool) -> None:
         """Ends the block of `transaction`. A failed commit is aborted."""
-    def _run_callbacks_in_poll_only(self) -> None:
-        """From now on, no other call runs callbacks or waits for them. Internal, for `headwater.kafka`."""
     def partitions_for(self, topic: str) -> list[int]:
         """The partition numbers of a topic."""
     def __enter__(self) -> Self: ...
@@ -834,11 +825,6 @@ class Consumer:
     def _next_unless_idle(self, timeout: Duration) -> Record | None: ...
     def __iter__(self) -> Iterator[Record]: ...
     def __next__(self) -> Record: ...
-    def _read_ahead(self, max_records: int, timeout: Duration | None, convert: Callable[[Record], object]) -> bool:
-        """Refills the buffer of `_take_ahead` with `convert(record)`, if it is empty. Failures work as in `poll`.
-
-        Returns whether the buffer has records.
-        """
     def _use_asyncio(self, is_callback_running: Callable[[], bool]) -> None: ...
     def _callback_ended(self) -> None: ...
     def _revoke_all(self, has_failed: bool) -> None:
@@ -847,8 +833,6 @@ class Consumer:
         """The second step of `close`: commits, and leaves the group."""
     def _next_ready(self) -> Record | None:
         """Returns the next record that was read ahead; None if there is none, or other tasks should run first."""
-    def _take_ahead(self) -> Any:
-        """Returns the next converted record that was read ahead; None if there is none."""
     def position(self, partition: _Partition, *, timeout: Duration | None = None) -> int:
         """Returns the offset of the next record that `poll` will return; waits until it is known.
 
@@ -1215,14 +1199,6 @@ class Admin:
             isolation_level: with "read_committed", a partition ends before its first open transaction.
             timeout: overrides `default_api_timeout_ms`.
         """
-    def _offsets_with_times(
-        self,
-        specs: Mapping[_PartitionKey, _OffsetSpec],
-        *,
-        isolation_level: Literal["read_uncommitted", "read_committed"] = "read_uncommitted",
-        timeout: Duration | None = None,
-    ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
-        """Like `list_offsets`, with an `at` for each partition. Internal, for `headwater.kafka`."""
     def create_acls(self, acls: Acl | Iterable[Acl]) -> None:
         """Creates ACLs, such as `Acl("alice", "read", "topic", "flights")`. One that exists is not an error.
 
@@ -1676,9 +1652,6 @@ def replica_end_offset(folder: PathLike[str]) -> int | None:
 def duration_seconds(name: str, duration: Duration) -> float:
     """Converts the argument `name` to seconds. Internal, for `headwater._arguments.durations`."""
 
-def error_codes() -> list[tuple[int, str, bool, str]]:
-    """Returns number, name, whether it is retriable and meaning of each error code. Internal, for `headwater.kafka`."""
-
 _DecodedRow: TypeAlias = tuple[dict[str, Any], dict[str, str], str | None, tuple[str, ...], str | None, int | None]
 
 @final
@@ -1710,7 +1683,7 @@ class RowDecoder:
         """The same for the key."""
 
 def murmur2(data: bytes) -> int:
-    """Returns the hash that chooses the partition of a key. Internal, for `headwater.kafka`."""
+    """Returns the hash that chooses the partition of a key. Internal."""
 
 @final
 class TableColumns:

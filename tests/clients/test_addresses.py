@@ -7,7 +7,7 @@ from pathlib import Path
 
 import headwater
 import pytest
-from headwater import aio, kafka
+from headwater import aio
 from headwater.errors import ConfigError
 from support import server
 
@@ -48,8 +48,6 @@ def test_no_client_connects_without_the_security_in_its_address(protocol: str, c
     for client in (headwater.Producer, headwater.Consumer, headwater.Admin):
         with pytest.raises(ConfigError, match=hint):
             client(address, security_protocol=configured)
-    with pytest.raises(kafka.errors.KafkaConfigurationError, match=hint):
-        kafka.KafkaProducer(bootstrap_servers=address, security_protocol=configured or "PLAINTEXT")
 
 
 def test_the_command_line_checks_the_protocol() -> None:

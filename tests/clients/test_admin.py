@@ -96,7 +96,7 @@ def test_resetting_a_misspelled_setting_is_an_error(target: Target, topic: str) 
 
 def test_offset_lookups(target: Target, topic: str) -> None:
     admin = headwater.Admin(target)
-    first, second, third = (headwater.TopicPartition(topic, n) for n in range(3))
+    first, second = (headwater.TopicPartition(topic, n) for n in range(2))
     with headwater.Producer(target) as producer:
         producer.produce_many(topic, ["v"] * 10, partition=0, timestamps=range(1_000, 1_010))
     moment = datetime.fromtimestamp(1.004, UTC)
@@ -104,14 +104,9 @@ def test_offset_lookups(target: Target, topic: str) -> None:
     assert admin.list_offsets([first], at=moment) == {first: 4}
     assert admin.list_offsets([first], at="max_timestamp") == {first: 9}
     assert admin.list_offsets([first]) == {first: 10}
-    specs: Any = {first: moment, second: "latest", third: "@0"}
-    found = {first: (4, 1_004, 0), second: (0, -1, 0), third: None}
-    assert admin._offsets_with_times(specs) == found
-    assert admin._offsets_with_times(specs, isolation_level="read_committed", timeout=30) == found
-    assert admin._offsets_with_times({first: "earliest_local", second: "latest_tiered"}) == {
-        first: (0, -1, 0),
-        second: None,
-    }
+    assert admin.list_offsets([first], at="earliest_local") == {first: 0}
+    assert admin.list_offsets([first], at="latest_tiered") == {first: None}
+    assert admin.list_offsets([first], isolation_level="read_committed", timeout=30) == {first: 10}
 
 
 @pytest.mark.parametrize(

@@ -22,11 +22,8 @@ client, address, topic, value_size = sys.argv[1:]
 kept = []
 
 def send(keep=True):
-    import headwater.kafka
-    if client == "KafkaProducer":
-        producer = headwater.kafka.KafkaProducer(bootstrap_servers=address, linger_ms=60_000)
-    else:
-        producer = headwater.Producer(address, linger_ms=60_000)
+    import headwater
+    producer = headwater.Producer(address, linger_ms=60_000)
     value = bytes(int(value_size))
     if client == "callback":
         producer.produce(topic, value, on_delivery=lambda error, at: None)
@@ -102,34 +99,27 @@ def run(folder: Path, code: str, *arguments: object) -> subprocess.CompletedProc
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("client", ["produce", "KafkaProducer"])
 @pytest.mark.parametrize("ending", ENDINGS)
-def test_the_record_is_delivered(
-    ending: str, client: str, broker: headwater.Broker, topic: str, tmp_path: Path
-) -> None:
-    if sys.version_info >= (3, 12) and client == "KafkaProducer" and "exit handler" in ending:
-        pytest.skip("exit handlers cannot start threads")
-    done = run(tmp_path, ENDINGS[ending], client, broker.bootstrap_servers, topic, 1)
+def test_the_record_is_delivered(ending: str, broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
+    done = run(tmp_path, ENDINGS[ending], "produce", broker.bootstrap_servers, topic, 1)
     assert (done.returncode, done.stderr) == (1 if ending == "dropped" else 0, "")
     assert broker.topics[topic].count() == 1
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("client", ["produce", "callback", "send", "KafkaProducer"])
+@pytest.mark.parametrize("client", ["produce", "callback", "send"])
 @pytest.mark.parametrize("ending", ["the script ends", "dropped", "fork", "a daemon thread holds it"])
 def test_a_rejected_record_causes_a_warning(
     ending: str, client: str, broker: headwater.Broker, topic: str, tmp_path: Path
 ) -> None:
     headwater.Admin(broker).alter_topic_config(topic, {"max.message.bytes": 1_000})
     done = run(tmp_path, ENDINGS[ending], client, broker.bootstrap_servers, topic, 5_000)
-    # A KafkaProducer also logs the failure.
-    assert done.stderr.count("were not delivered") in ((1, 2) if client == "KafkaProducer" else (1,)), done.stderr
+    assert done.stderr.count("were not delivered") == 1, done.stderr
 
 
-@pytest.mark.parametrize("client", ["produce", "KafkaProducer"])
-def test_a_terminated_worker_warns(client: str, broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
+def test_a_terminated_worker_warns(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
     headwater.Admin(broker).alter_topic_config(topic, {"max.message.bytes": 1_000})
-    done = run(tmp_path, ENDINGS["a daemon is terminated"], client, broker.bootstrap_servers, topic, 5_000)
+    done = run(tmp_path, ENDINGS["a daemon is terminated"], "produce", broker.bootstrap_servers, topic, 5_000)
     assert "were not delivered" in done.stderr
 
 
@@ -186,16 +176,3 @@ def test_flush_reports_the_failure_of_a_dropped_delivery(broker: headwater.Broke
         producer.send(topic, os.urandom(5_000))
         with pytest.raises(headwater.errors.BrokerError, match="1 records were not delivered"):
             producer.flush()
-
-
-def test_a_callback_can_send_while_the_process_ends(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
-    code = """
-        from headwater.kafka import KafkaProducer
-        def chain(producer, count):
-            if count:
-                producer.send(topic, b"v").add_callback(lambda _: chain(producer, count - 1))
-        for _ in range(2):
-            chain(KafkaProducer(bootstrap_servers=address, linger_ms=60_000), 3)
-    """
-    done = run(tmp_path, code, "KafkaProducer", broker.bootstrap_servers, topic, 1)
-    assert (done.returncode, done.stderr, broker.topics[topic].count()) == (0, "", 6)

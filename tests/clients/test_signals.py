@@ -11,7 +11,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import headwater
-import headwater.kafka
 import polars as pl
 import pyarrow as pa
 import pytest
@@ -69,7 +68,6 @@ CALLS: dict[str, Callable[[str], object]] = {
     "list_topics": lambda at: headwater.Admin(at).list_topics(),
     "poll_arrow": lambda at: headwater.Consumer(at, "t").poll_arrow(),
     "produce": lambda at: headwater.Producer(at).produce("t", b"v"),
-    "KafkaConsumer": lambda at: headwater.kafka.KafkaConsumer(bootstrap_servers=at),
 }
 
 

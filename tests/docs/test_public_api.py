@@ -33,8 +33,8 @@ def test_tab_shows_few_names_and_all_modules_work_without_an_import() -> None:
     program = """if True:
         import sys, headwater
         print(*[name for name in dir(headwater) if not name.startswith("_")])
-        print(*[name for name in ("aio", "connect", "kafka", "streams", "types") if f"headwater.{name}" in sys.modules])
-        headwater.aio.Producer, headwater.connect.Runner, headwater.copies.clone, headwater.kafka.KafkaProducer
+        print(*[name for name in ("aio", "connect", "streams", "types") if f"headwater.{name}" in sys.modules])
+        headwater.aio.Producer, headwater.connect.Runner, headwater.copies.clone
         headwater.lake.Exporter, headwater.streams.Job, headwater.testing.fresh_topic, headwater.types.Acl
     """
     shown, loaded = map(str.split, run(program).stdout.splitlines())

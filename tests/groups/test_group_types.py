@@ -10,7 +10,6 @@ from dataclasses import astuple
 import headwater as hw
 import headwater.aio
 import pytest
-from headwater.kafka import KafkaAdminClient
 from support.abuse import join
 from support.apache_kafka import Kafka
 from support.cluster import until
@@ -101,9 +100,6 @@ def assert_shown(address, admin, rest, group, kind, *, lag):
         assert (described.group_type, described.state, member.member_type) == (kind, "Stable", kind)
         assert member.epoch == described.epoch > 0
         assert {(group, 0), (group, 1)} <= set(member.assignment)
-    kafka_python = KafkaAdminClient(bootstrap_servers=address)
-    assert len(kafka_python.describe_groups([group])[group]["members"]) == 1
-    kafka_python.close()
     for shown in (
         headwater_json("group", "describe", group, "-b", address),
         next(row for row in headwater_json("group", "list", "-b", address) if row["group"] == group),

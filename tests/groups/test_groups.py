@@ -8,7 +8,6 @@ from contextlib import nullcontext
 
 import headwater
 import pytest
-from headwater.kafka import KafkaConsumer
 from support.cluster import until
 
 pytestmark = pytest.mark.strict_warnings
@@ -75,15 +74,10 @@ def test_two_members_share_and_one_takes_over(target: Target, topic: str, strate
     first.close()
 
 
-@pytest.mark.parametrize("mirror", [False, True], ids=["headwater", "headwater.kafka"])
-def test_a_member_removed_while_it_processes_records_can_close(target: Target, topic: str, mirror: bool) -> None:
+def test_a_member_removed_while_it_processes_records_can_close(target: Target, topic: str) -> None:
     produce(target, topic, 100)
     settings = {"auto_offset_reset": "earliest", "heartbeat_interval_ms": 100, "enable_auto_commit": False}
-    address = target if isinstance(target, str) else target.bootstrap_servers
-    if mirror:
-        consumer = KafkaConsumer(topic, bootstrap_servers=address, group_id=topic, **settings)
-    else:
-        consumer = headwater.Consumer(target, topic, group=topic, **settings)
+    consumer = headwater.Consumer(target, topic, group=topic, **settings)
     # The other records of this poll stay in the iteration buffer.
     next(iter(consumer))
     with headwater.Admin(target) as admin:

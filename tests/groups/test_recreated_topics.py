@@ -7,7 +7,7 @@ from contextlib import ExitStack
 from uuid import uuid4
 
 import pytest
-from headwater import Admin, Consumer, Producer, kafka
+from headwater import Admin, Consumer, Producer
 from headwater.errors import OffsetError, TransactionError
 from support.cluster import until
 from support.server import shared_server
@@ -100,22 +100,3 @@ def test_an_automatic_commit_leaves_the_topic_out(topics: Topics) -> None:
     with topics.read(auto_commit_interval_ms=600_000):
         topics.recreate()
     assert topics.committed() == [0, 3]
-
-
-def test_the_api_of_kafka_python(topics: Topics) -> None:
-    partition, cluster = kafka.TopicPartition(*topics.recreated), {"bootstrap_servers": topics.address}
-    settings = {"group_id": topics.group, "enable_auto_commit": False, "auto_offset_reset": "earliest"}
-    with (
-        kafka.KafkaConsumer(**cluster, **settings) as consumer,
-        kafka.KafkaProducer(**cluster, transactional_id=topics.group) as producer,
-    ):
-        consumer.assign([partition])
-        offsets = {partition: kafka.OffsetAndMetadata(next(consumer).offset + 1, "", -1)}
-        topics.recreate()
-        with pytest.raises(kafka.errors.KafkaError, match="recreated"):
-            consumer.commit(offsets)
-        producer.init_transactions()
-        producer.begin_transaction()
-        with pytest.raises(kafka.errors.KafkaError, match="recreated"):
-            producer.send_offsets_to_transaction(offsets, consumer.group_metadata())
-        producer.abort_transaction()

@@ -15,7 +15,7 @@ from typing import Any
 import headwater
 import pyarrow as pa
 import pytest
-from headwater import aio, kafka
+from headwater import aio
 from headwater.errors import MisuseError
 from support import REPOSITORY
 from support.notebook import Notebook, open_notebook
@@ -80,7 +80,6 @@ def test_every_client_explains_a_closed_port() -> None:
             "admin": lambda: headwater.Admin(address).list_topics(),
             "asyncio": lambda: asyncio.run(aio.Admin(address).list_topics()),
             "position": lambda: headwater.Consumer(address).partitions_for("t"),
-            "kafka-python": lambda: kafka.KafkaProducer(bootstrap_servers=address),
             "head": lambda: headwater.Topic("t", address).head(),
             "scan": lambda: headwater.scan("t", address).count(),
             "sql": lambda: headwater.sql("FROM t", address),
@@ -111,7 +110,6 @@ def test_a_new_group_says_what_it_skips(broker: Any, topic: str) -> None:
     found = first_warnings(
         {
             "new": poll("new"),
-            "kafka-python": lambda: next(kafka.KafkaConsumer(topic, bootstrap_servers=broker, group_id="new too")),
             "on purpose": poll("latest", auto_offset_reset="latest"),
         }
     )
@@ -138,11 +136,10 @@ def test_a_forgotten_consumer_is_named(broker: Any, topic: str) -> None:
         consumers[0].poll(timeout=60)
         join("list").poll(timeout=600)
 
-    def with_kafka_python() -> None:
-        settings = {"bootstrap_servers": broker, "group_id": "kafka", "auto_offset_reset": "earliest"}
-        first = kafka.KafkaConsumer(topic, **settings)
-        next(first)
-        next(kafka.KafkaConsumer(topic, **settings))
+    async def with_asyncio() -> None:
+        first = aio.Consumer(broker, topic, group="asyncio", auto_offset_reset="earliest")
+        await first.poll(timeout=60)
+        await aio.Consumer(broker, topic, group="asyncio", auto_offset_reset="earliest").poll(timeout=600)
 
     def on_another_cluster() -> object:
         with headwater.Broker() as other, join("elsewhere") as old:
@@ -162,7 +159,7 @@ def test_a_forgotten_consumer_is_named(broker: Any, topic: str) -> None:
             "classic": lambda: in_a_variable("classic"),
             "consumer": lambda: in_a_variable("consumer", group_protocol="consumer"),
             "list": in_a_list,
-            "kafka-python": with_kafka_python,
+            "asyncio": lambda: asyncio.run(with_asyncio()),
             "cluster": on_another_cluster,
             "thread": in_another_thread,
         }
@@ -172,7 +169,7 @@ def test_a_forgotten_consumer_is_named(broker: Any, topic: str) -> None:
         assert f'the consumer `old` is still a member of the group "{group}"' in found[group]
         assert re.search(r"\nhint: call close\(\) .* 300 s", found[group])
     assert re.search(r"the consumer from line \d+ of .*test_first_hour.py is still", found["list"])
-    assert "the consumer `first` is still" in found["kafka-python"]
+    assert "the consumer `first` is still" in found["asyncio"]
 
 
 @pytest.mark.long

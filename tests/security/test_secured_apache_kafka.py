@@ -11,8 +11,6 @@ from typing import Any
 
 import headwater
 import pytest
-from headwater.kafka import KafkaConsumer, KafkaProducer, errors
-from headwater.kafka.net.sasl.oauth import AbstractTokenProvider
 from support import server
 from support.secured_kafka import (
     KEY_PASSWORD,
@@ -287,7 +285,7 @@ def test_large_records_tables_and_exports(kafka: dict[str, str], topic: str, tmp
         assert "hunter2" not in repr([admin, producer, table, table.scan()]) + table._repr_html_()
 
 
-class Provider(AbstractTokenProvider):
+class Provider:
     def __init__(self) -> None:
         self.calls = 0
         self.is_valid = True
@@ -417,17 +415,3 @@ def test_the_command_line(topic: str, properties: Path, tmp_path: Path, monkeypa
         assert failed.returncode != 0
         assert b"rejected the SCRAM-SHA-256 login" in failed.stdout + failed.stderr
         assert b"hunter2" not in failed.stdout + failed.stderr
-
-
-def test_the_replacement_of_kafka_python(kafka: dict[str, str], topic: str) -> None:
-    mutual = {**CHAIN, "ssl_keyfile": "aes.key", "ssl_password": PASSWORD.encode, "sasl_mechanism": None}
-    with KafkaProducer(bootstrap_servers=kafka["mutual"], **mutual) as producer:
-        producer.send(topic, b"x").get(30)
-    login = {**SASL_TLS, "sasl_mechanism": "PLAIN", "sasl_plain_username": "alice", "sasl_plain_password": PASSWORD}
-    for settings in (login, {**OAUTH, "sasl_oauth_token_provider": Provider()}):
-        with KafkaConsumer(topic, bootstrap_servers=kafka["sasltls"], auto_offset_reset="earliest", **settings) as read:
-            assert next(read).value == b"x"
-    with fails_at_once("rejected", errors.SaslAuthenticationFailedError):
-        KafkaProducer(bootstrap_servers=kafka["sasltls"], **{**login, "sasl_plain_password": "hunter2"})
-    with fails_at_once("this port uses TLS", errors.KafkaConnectionError):
-        KafkaProducer(bootstrap_servers=kafka["tls"])

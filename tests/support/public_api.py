@@ -15,7 +15,6 @@ from typing import Any
 import headwater
 
 SNAPSHOT = Path(__file__).parents[1] / "docs/public_api.txt"
-# `headwater.kafka` has the API of kafka-python, with which its own tests compare it.
 MODULES = ["", ".aio", ".connect", ".copies", ".errors", ".lake", ".streams", ".testing", ".types"]
 # Only calls create these, so their constructors are not public.
 NOT_CONSTRUCTED = {"Aggregate", "ConsoleLink", "GroupLag", "LiveView", "Replay", "Scan", "Stream", "Table", "Windows"}

@@ -216,11 +216,11 @@ def test_progress() -> None:
 def test_hints(openapi: Any) -> None:
     assert words("Hints", "Python") <= vars(headwater.HeadwaterError()).keys()
     assert words("Hints", "REST") <= set(openapi["components"]["schemas"]["Error"]["required"])
-    # A hint in the message would be missing from the attribute. `headwater.kafka` keeps the forms of kafka-python.
+    # A hint in the message would be missing from the attribute.
     package = Path(headwater.__file__).parent
     hidden = [
         f"{file.relative_to(package)}:{node.lineno}"
-        for file in set(package.rglob("*.py")) - set(package.glob("kafka/**/*.py"))
+        for file in package.rglob("*.py")
         for node in ast.walk(ast.parse(file.read_text()))
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.args
         if node.func.id.endswith("Error") and not hasattr(builtins, node.func.id)

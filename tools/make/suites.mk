@@ -192,8 +192,3 @@ sim-parts:
 # Fuzz all decoders, for SECONDS=n each.
 fuzz:
 	@tools/scripts/fuzz $(or $(SECONDS),60) $(TARGETS)
-
-.PHONY: record
-# Save what kafka-python returns for tests/support/kafka_python_examples, for `make test`.
-record: .venv/tools.stamp .venv/dev.stamp
-	@cd tests && python -m support.kafka_python_examples $(EXAMPLES)

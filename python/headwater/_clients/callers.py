@@ -45,10 +45,8 @@ def variable_of(member_id: str) -> str | None:
     return None
 
 
-def _is_member(value: object, member_id: str, depth: int = 2) -> bool:
-    """Also looks into the consumers of `headwater.aio` and `headwater.kafka`, which wrap a native one."""
-    if type(value) is Consumer:
-        return value.member_id == member_id
-    if not depth or not str(type(value).__module__).startswith(("headwater.aio", "headwater.kafka")):
-        return False
-    return any(_is_member(part, member_id, depth - 1) for part in list(getattr(value, "__dict__", {}).values()))
+def _is_member(value: object, member_id: str) -> bool:
+    # A consumer of `headwater.aio` wraps a native one.
+    if str(type(value).__module__).startswith("headwater.aio"):
+        value = getattr(value, "_native", None)
+    return type(value) is Consumer and value.member_id == member_id

@@ -4,7 +4,6 @@ use std::str::FromStr;
 
 use headwater_client::{ClientError, ConfigError, ProduceError, ProducerConfig};
 use headwater_error::{Explain, Explanation};
-use headwater_protocol::ErrorCode;
 use pyo3::prelude::*;
 use pyo3::types::{IntoPyDict, PyDict};
 
@@ -93,13 +92,6 @@ impl ExceptionClass {
         });
         made.map_or_else(|error| error, PyErr::from_value)
     }
-}
-
-/// Returns `(number, name, is retriable, meaning)` for each of Kafka's error codes.
-#[pyfunction]
-pub(crate) fn error_codes() -> Vec<(i16, &'static str, bool, &'static str)> {
-    let row = |code: &ErrorCode| (code.code(), code.name(), code.is_retriable(), code.message());
-    ErrorCode::ALL.iter().map(row).collect()
 }
 
 /// Creates a `MisuseError`; `message` says what was expected.

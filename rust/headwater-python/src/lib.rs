@@ -69,7 +69,6 @@ mod _headwater {
     #[pymodule_export]
     use super::copies::{CopyJob, mirror_status, start_copy, start_promotion, unlock_topics};
     #[pymodule_export]
-    use super::errors::error_codes;
     #[pymodule_export]
     use super::platform::{
         FileLock, FolderLock, exchange_paths, is_held_code, is_linux, local_time_zone, sync_path,

@@ -9,8 +9,8 @@
 //! Commits, positions and the lag only count returned records. If the application fails, the records of the last call
 //! are delivered again too.
 //!
-//! Python's `headwater.Consumer` and `headwater.kafka` both use this to iterate over a poll one record at a time, and
-//! to return to a record whose deserializer has failed.
+//! Python's `Consumer` uses this to iterate over a poll one record at a time, and to return to a record whose
+//! deserializer has failed.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -168,14 +168,6 @@ impl<F: RecordFormat> ReadAhead<F> {
         let taken: Vec<_> = buffer.unread().iter().take(count).map(clone).collect();
         buffer.advance(taken.len());
         taken
-    }
-
-    /// Reads the records of `poll` ahead, unless there are still unread ones.
-    pub fn fill<E>(&self, poll: impl FnOnce() -> Result<Vec<F::Record>, E>) -> Result<(), E> {
-        if !self.state().buffer.unread().is_empty() {
-            return Ok(());
-        }
-        poll().map(|records| self.extend(records))
     }
 
     /// Adds the records of a poll to the unread ones.

@@ -69,7 +69,10 @@ fn poll(ahead: &ReadAhead<Offsets>) -> DecodeResult<Offsets> {
 
 fn iterate(ahead: &ReadAhead<Offsets>, count: usize) -> Vec<i64> {
     let next = |_| {
-        ahead.fill(|| poll(ahead)).unwrap();
+        if let Some(record) = ahead.take_one(Clone::clone) {
+            return record.1;
+        }
+        ahead.extend(poll(ahead).unwrap());
         ahead.take_one(Clone::clone).unwrap().1
     };
     (0..count).map(next).collect()

@@ -404,30 +404,6 @@ impl Admin {
         })
     }
 
-    #[pyo3(signature = (specs, *, isolation_level="read_uncommitted", timeout=None))]
-    fn _offsets_with_times(
-        slf: &Bound<'_, Self>,
-
-        specs: &Bound<'_, PyDict>,
-        isolation_level: &str,
-        timeout: Option<Timeout>,
-    ) -> Outcome {
-        let isolation = choice(slf.py(), "isolation_level", isolation_level)?;
-        let specs = specs
-            .iter()
-            .map(|(partition, spec)| Ok((read_partition(&partition)?, read_offset_spec("specs", &spec)?)))
-            .collect::<PyResult<BTreeMap<TopicPartition, OffsetSpec>>>()?;
-        call(slf, async move |py, this| {
-            let limited = timeout.map(|Timeout(limit)| this.inner.within(limit));
-            let admin = limited.as_ref().unwrap_or(&this.inner);
-            let found = all_or_error(py, this.style.wait(py, admin.list_offsets(&specs, isolation)).await?)?;
-            by_partition(py, found, |found| match found {
-                Some(found) => tuples::offset_and_timestamp(py, &found),
-                None => Ok(py.None().into_bound(py)),
-            })
-        })
-    }
-
     fn create_acls(slf: &Bound<'_, Self>, acls: &Bound<'_, PyAny>) -> Outcome {
         let acls = access::read_each(acls, access::read_acl)?;
         call(slf, async move |py, this| {

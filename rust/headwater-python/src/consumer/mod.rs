@@ -1,7 +1,7 @@
 //! `Consumer`: returns lists of records, one call into Rust per list.
 //!
 //! Iteration reads such a list ahead and returns its records one at a time. The client's [`ReadAhead`] tracks which
-//! of them the program has received. `headwater.kafka` iterates with `_read_ahead` and `_take_ahead`.
+//! of them the program has received.
 
 mod close;
 mod forgotten;
@@ -34,10 +34,10 @@ use pyo3::types::{PyDict, PyString, PyTuple};
 use pyo3::{IntoPyObjectExt, PyTraverseError, PyVisit};
 use tokio::sync::Notify;
 
-use crate::call::{Client, Outcome, Style, call, run_blocking};
+use crate::call::{Client, Outcome, Style, call};
 use crate::consumer::forgotten::Member;
 use crate::consumer::listener::Listener;
-use crate::consumer::poll::{Turn, deadline};
+use crate::consumer::poll::deadline;
 use crate::consumer::poll_arrow::{Decoding, poll_arrow};
 use crate::consumer::poll_warning::PollWarning;
 use crate::consumer::record::{Deserializers, Record};
@@ -247,7 +247,7 @@ impl Consumer {
             let Some(turn) = this.turn(py, deadline).await? else { return tuples::records(py, Vec::new()) };
             let mut records = this.ahead.take(max_records, |record| record.clone_ref(py));
             if records.is_empty() {
-                records = this.poll_records(py, turn, max_records, deadline, None).await?;
+                records = this.poll_records(py, turn, max_records, deadline).await?;
             }
             tuples::records(py, records)
         })
@@ -353,28 +353,6 @@ impl Consumer {
             return Ok(None);
         }
         Ok(self.ahead.take_one(|record| record.clone_ref(py)))
-    }
-
-    #[pyo3(name = "_read_ahead")]
-    fn read_ahead(
-        &self,
-        max_records: usize,
-        timeout: Option<Timeout>,
-        convert: &Bound<'_, PyAny>,
-    ) -> PyResult<bool> {
-        let py = convert.py();
-        self.check_open(py)?;
-        let mut has_records = true;
-        self.ahead.fill(|| {
-            let polled = self.poll_records(py, Turn(None), max_records, deadline(timeout), Some(convert));
-            run_blocking(polled).inspect(|records| has_records = !records.is_empty())
-        })?;
-        Ok(has_records)
-    }
-
-    #[pyo3(name = "_take_ahead")]
-    fn take_ahead<'py>(&self, py: Python<'py>) -> Option<Bound<'py, PyAny>> {
-        self.ahead.take_one(|record| record.clone_ref(py))?.get().value(py)
     }
 
     #[pyo3(signature = (partition, *, timeout=None))]

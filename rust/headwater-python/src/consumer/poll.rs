@@ -60,7 +60,7 @@ impl Consumer {
         if let Some(record) = take() {
             return Ok(Some(record));
         }
-        self.ahead.extend(self.poll_records(py, turn, RECORDS_MAX, deadline, None).await?);
+        self.ahead.extend(self.poll_records(py, turn, RECORDS_MAX, deadline).await?);
         Ok(take())
     }
 
@@ -71,7 +71,6 @@ impl Consumer {
         mut turn: Turn<'_>,
         records: usize,
         deadline: Instant,
-        convert: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Vec<Py<Record>>> {
         if turn.0.as_mut().and_then(|decoding| decoding.take()).is_some() {
             self.rewind_unread(py)?;
@@ -84,7 +83,7 @@ impl Consumer {
             .await?;
         let decoded = self.ahead.decode(&fetched, records.min(1024), |piece, into| {
             let topic = self.topic_name(py, &piece.topic);
-            match decode(py, piece, &topic, &self.deserializers, convert, into, &mut bytes_left) {
+            match decode(py, piece, &topic, &self.deserializers, into, &mut bytes_left) {
                 Ok(true) => Ok(()),
                 Ok(false) => Err(DecodeStop::Full),
                 Err(error) if error.is_instance_of::<PyException>(py) => {

@@ -401,7 +401,7 @@ fn add_note(py: Python<'_>, error: PyErr, batch: &Batch, (part, offset): (&str, 
     error
 }
 
-/// Creates the records of one fetched partition. With `convert`, the value of each is `convert(record)`.
+/// Creates the records of one fetched partition.
 ///
 /// Subtracts their memory from `bytes_left`, and returns false if that ends them early.
 pub(crate) fn decode(
@@ -409,7 +409,6 @@ pub(crate) fn decode(
     fetched: &FetchedPartition,
     topic: &Py<PyString>,
     deserializers: &Deserializers,
-    convert: Option<&Bound<'_, PyAny>>,
     into: &mut Vec<Py<Record>>,
     bytes_left: &mut usize,
 ) -> PyResult<bool> {
@@ -431,21 +430,9 @@ pub(crate) fn decode(
             }
         };
         *bytes_left = bytes_left.saturating_sub(found.headers.len() * FetchedPartition::HEADER_BYTES);
-        let record = Py::new(py, found.record(py, batch, block.as_ptr() as usize, deserializers)?)?;
-        into.push(match convert {
-            Some(convert) => converted(&record, convert)?,
-            None => record,
-        });
+        into.push(Py::new(py, found.record(py, batch, block.as_ptr() as usize, deserializers)?)?);
     }
     Ok(false)
-}
-
-/// Returns a record at the same position whose only content is the value `convert(record)`.
-fn converted(record: &Py<Record>, convert: &Bound<'_, PyAny>) -> PyResult<Py<Record>> {
-    let value = Field::Deserialized(convert.call1((record,))?.unbind());
-    let Record { batch, offset, timestamp, .. } = record.get();
-    let (batch, key) = (Arc::clone(batch), Field::Raw(NULL));
-    Py::new(convert.py(), Record { batch, offset: *offset, timestamp: *timestamp, key, value, headers: None })
 }
 
 /// The memory addresses of a field; `None` if it is null.

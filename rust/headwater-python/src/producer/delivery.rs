@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
@@ -79,9 +79,6 @@ pub(crate) struct Reports {
     running: watch::Sender<Running>,
     /// A callback's exception that [`run_while_sending`](Self::run_while_sending) deferred.
     exception: Mutex<Option<PyErr>>,
-    /// The number of records that were ever reported.
-    total: AtomicUsize,
-    is_poll_only: AtomicBool,
     /// The error of a report that is still in the queue.
     unreported_error: Mutex<Option<ClientError>>,
     abandoned: Mutex<Abandoned>,
@@ -123,7 +120,6 @@ impl Running {
 impl DeliverySink for Reports {
     fn on_delivery(&self, report: BatchReport) {
         let mut queue = self.queue.lock();
-        self.total.fetch_add(report.len(), Ordering::Relaxed);
         if let Some(error) = report.error() {
             self.unreported_error.lock().get_or_insert_with(|| error.clone());
         }
@@ -158,20 +154,6 @@ impl Reports {
     /// Returns the number of records with pending callbacks.
     pub(crate) fn len(&self) -> usize {
         self.queue.lock().iter().map(BatchReport::len).sum()
-    }
-
-    /// Returns the number of records that were ever reported.
-    pub(crate) fn total(&self) -> usize {
-        self.total.load(Ordering::Relaxed)
-    }
-
-    /// Leaves all callbacks to the thread that calls `poll`.
-    pub(crate) fn run_in_poll_only(&self) {
-        self.is_poll_only.store(true, Ordering::Relaxed);
-    }
-
-    pub(crate) fn is_poll_only(&self) -> bool {
-        self.is_poll_only.load(Ordering::Relaxed)
     }
 
     /// Returns the error of a record whose callback has not run, once.
@@ -264,7 +246,7 @@ impl Reports {
 
     /// Runs pending callbacks, unless this thread is inside one: callbacks run one after the other.
     pub(crate) fn run_unless_nested(&self, py: Python<'_>) -> PyResult<()> {
-        if !self.waiting() || self.is_poll_only() || self.running.borrow().includes_current_thread() {
+        if !self.waiting() || self.running.borrow().includes_current_thread() {
             return Ok(());
         }
         self.run_callbacks(py)

@@ -388,20 +388,6 @@ impl Producer {
         self.inner.memory_used()
     }
 
-    #[getter(_is_idle)]
-    fn is_idle(&self) -> bool {
-        self.inner.is_idle()
-    }
-
-    #[getter(_reported)]
-    fn reported(&self) -> usize {
-        self.reports.total()
-    }
-
-    fn _run_callbacks_in_poll_only(&self) {
-        self.reports.run_in_poll_only();
-    }
-
     fn partitions_for(slf: &Bound<'_, Self>, topic: String) -> Outcome {
         slf.get().check_open(slf.py())?;
         call(slf, async move |py, this| {
@@ -641,9 +627,6 @@ impl Producer {
         let started = now();
         let result = self.style.wait(py, call).await;
         warn_of_delivered(py, &self.inner);
-        if self.reports.is_poll_only() {
-            return result;
-        }
         self.reports.run_callbacks(py)?;
         result?;
         let left = timeout.map(|timeout| timeout.saturating_sub(started.elapsed()));

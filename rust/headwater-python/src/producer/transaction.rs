@@ -36,9 +36,7 @@ impl Producer {
     /// An exception of a callback must not look like a failed commit: the program would repeat a committed transaction.
     fn run_callbacks_of_transaction(&self, py: Python<'_>) {
         warn_of_delivered(py, &self.inner);
-        if !self.reports.is_poll_only()
-            && let Err(error) = self.reports.run_callbacks(py)
-        {
+        if let Err(error) = self.reports.run_callbacks(py) {
             error.write_unraisable(py, None);
         }
     }

@@ -153,7 +153,7 @@ fn read(
         fetched.decoded_bytes_max = origin.limit().0;
         // Like a table, the result has all requested records.
         let mut bytes_left = usize::MAX;
-        decode(py, &fetched, &name, &Deserializers::default(), None, &mut records, &mut bytes_left)?;
+        decode(py, &fetched, &name, &Deserializers::default(), &mut records, &mut bytes_left)?;
         next = until;
     }
     Ok(records)

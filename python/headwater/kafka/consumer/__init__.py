@@ -1,3 +1,0 @@
-"""Reading records."""
-
-from headwater.kafka.consumer.group import KafkaConsumer as KafkaConsumer

@@ -1,1 +1,0 @@
-"""Import path of kafka-python."""

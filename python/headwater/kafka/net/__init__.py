@@ -1,1 +1,0 @@
-"""The part of `kafka.net` that programs import."""

@@ -1,3 +1,0 @@
-"""Sending records."""
-
-from headwater.kafka.producer.kafka import KafkaProducer as KafkaProducer

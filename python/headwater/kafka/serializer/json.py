@@ -1,3 +1,0 @@
-"""Import path of kafka-python."""
-
-from headwater.kafka.serializer import JsonSerializer as JsonSerializer
