@@ -115,8 +115,7 @@ def test_values_are_exact_or_reported(pipeline, pg, source):
     pg("alter table t replica identity full")
     for change in ("select", "insert into t select * from t"):
         pg(change)
-        decimals, *warnings = pipeline.run(source).warnings
-        assert "`public.t.c0` and other decimals as base64 text" in decimals
+        warnings = pipeline.run(source).warnings
         assert [warning.split("`")[1] for warning in warnings] == [f"public.t.c{number}" for number in range(4)]
     rows = [list(event["after"].values()) for event in pipeline.values(f"{pg.name}.public.t")]
     assert rows == 2 * [list((reported | exact).values())]
@@ -238,11 +237,11 @@ def test_a_lost_or_recreated_slot_is_an_error(pipeline, pg, source):
     assert changes(pipeline) == [("r", 1)]
 
 
-def test_truncated_and_recreated_tables_are_reported(pipeline, pg, source):
+def test_a_truncation_can_be_skipped_and_a_recreated_table_is_reported(pipeline, pg, source):
     pipeline.run(source)
     source.truncates = False
     pg("truncate t")
-    assert "truncated" in pipeline.run(source).warnings[0]
+    assert pipeline.run(source).records == 0
     pg("drop table t; create table t (id int primary key)")
     with pytest.raises(PipelineError, match="not in the publication"):
         pipeline.run(source)

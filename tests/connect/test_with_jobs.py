@@ -25,7 +25,7 @@ def test_upserts_keep_every_window(broker, pipeline, sql):
 
 
 @pytest.mark.parametrize(("kind", "key"), [("timestamptz", None), ("timestamp", "id")])
-def test_windows_over_changes(broker, pipeline, pg, caplog, *, kind, key):
+def test_windows_over_changes(broker, pipeline, pg, *, kind, key):
     pg(f"create table orders (id int primary key, shop text, price numeric(10,2), created {kind} not null)")
     pg("insert into orders values (1, 'a', 1.5, '2024-05-01 09:00Z'), (2, 'a', 2, '2024-05-01 09:10Z')")
     source, topic = PostgresSource(url=pg.url, tables=["orders"]), f"{pipeline.name}.public.orders"
@@ -40,7 +40,6 @@ def test_windows_over_changes(broker, pipeline, pg, caplog, *, kind, key):
     progress = job.catch_up()
     assert (progress.records, progress.skipped, progress.late) == (7, 4, 0)
     assert hourly.state().select("shop", "n", "total").rows() == [("a", 3, Decimal("7.5"))]
-    assert caplog.text.count("has only new rows") == 1
 
     job = streams.Job(f"{pipeline.name}-all", broker)
     changes = job.stream(topic, f"{ORDER}, __op string", key=key, time="created", envelope="debezium", changes="all")

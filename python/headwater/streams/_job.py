@@ -143,8 +143,9 @@ class Job(Runnable[Instance, Progress]):
             future: in a stream that feeds windows, a record is invalid if its `time` is further ahead of its
                 timestamp, because it would make other records late. None allows any time.
             changes: which changes are events; required for a topic with Debezium's events. "inserts" includes the
-                rows of a snapshot. With "all", `__op string` in the schema tells them apart. No event takes back an
-                earlier one, so use `table` for results that follow the database.
+                rows of a snapshot, but misses a changed row whose insert compaction has removed. With "all",
+                `__op string` in the schema tells the changes apart. No event takes back an earlier one, so use `table`
+                for results that follow the database.
             options: `value_format`, `key_format`, `envelope`, `csv_delimiter` and `schema_registry`, as in `scan`.
         """
         key = column_names(key)

@@ -77,11 +77,6 @@ class Events:
         self._from = f"{'only' if is_plain else ''} {quote_table(self._name_now)} t"
         self._topic = topic_name(options.prefix, self.table)
         self._types = {name: look_up(database, oid, modifier) for name, oid, modifier in relation.columns}
-        if not options.schemas and (decimals := [name for name, kind in self._types.items() if kind.is_decimal]):
-            context.warn(
-                f"without `schemas`, readers get `{self.table}.{decimals[0]}` and other decimals as base64 text, "
-                "unless their `value_schema` names the type"
-            )
         self._converters = [(name, kind.convert) for name, kind in self._types.items()]
         # Only the catalog has the order of the key columns. Use it unless the key has changed since this event.
         key = database.index_columns(self._name_now, "indisreplident") or database.primary_key(self._name_now)
@@ -130,7 +125,6 @@ class Events:
 
     def truncated(self, transaction: Transaction, lsn: int) -> list[Message]:
         if not self._options.truncates:
-            self._warn(f"`{self.table}` was truncated, and `truncates` is false: copies of the table keep their rows")
             return []
         # The changes of one transaction have the same time in the database. So readers need the timestamps of the
         # records to tell which changes in other partitions come before the truncation.

@@ -69,7 +69,7 @@ class PostgresSource(DatabaseConnector, Source):
             topics were copied without the position.
         on_schema_change: "warn" continues after a change that has no events: a renamed or rewritten column, a new key,
             a renamed enum value, a detached partition, or an attached one with rows.
-        truncates: False only warns about `TRUNCATE`.
+        truncates: False skips `TRUNCATE`, so copies of the table keep their rows.
     """
 
     tables: list[str]

@@ -41,10 +41,6 @@ class Type(NamedTuple):
     schema: dict[str, Any]
     convert: Callable[[str], Any]
 
-    @property
-    def is_decimal(self) -> bool:
-        return str(self.schema.get("items", self.schema).get("name")).endswith("Decimal")
-
     def placeholder(self) -> Any:
         """Returns what stands for an unchanged TOAST value, or None if the type cannot hold that."""
         if self.schema["type"] == "string":

@@ -7,7 +7,7 @@ because they can wait for each other, as when two rows swap a unique value.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 
 from headwater.connect._sql.database import MARK, Database, Postgres, quote, quote_table
 from headwater.errors import ConfigError
@@ -52,7 +52,7 @@ def unique_hint(database: Database) -> str:
     return f"replace the constraint with an index that is not unique{other}"
 
 
-def act_as_replica(database: Database, table: str, warn: Callable[[str], None]) -> None:
+def act_as_replica(database: Database, table: str) -> None:
     """Turns off foreign keys, deferrable constraints and triggers until the transaction ends."""
     if not isinstance(database, Postgres):
         raise ConfigError("`replica` needs PostgreSQL", hint="remove it: in SQLite, the sink never checks foreign keys")
@@ -69,5 +69,3 @@ def act_as_replica(database: Database, table: str, warn: Callable[[str], None]) 
             "`replica` needs the permission to set `session_replication_role`",
             hint=f"run `{grant}`; before PostgreSQL 15, connect as a superuser",
         ) from None
-    if triggers := "`, `".join(database.ordinary_triggers(table)):
-        warn(f"`replica` skips these triggers of `{table}`: `{triggers}`; `ENABLE ALWAYS TRIGGER` lets one fire")

@@ -469,12 +469,6 @@ class Postgres(Database):
             and current_setting('session_replication_role') <> 'replica' order by oid"""
         return list(self.execute(sql, quote_table(table), with_incoming))
 
-    def ordinary_triggers(self, table: str) -> list[str]:
-        """Returns the user's triggers that do not fire for a replica."""
-        sql = f"""{_WITH_TREE} select distinct tgname from pg_trigger
-            where tgrelid in (table tree) and tgenabled = 'O' and not tgisinternal order by tgname"""
-        return [name for (name,) in self.execute(sql, quote_table(table))]
-
     def index_columns(self, table: str, condition: str) -> list[str]:
         sql = f"""select attname from pg_index, unnest(indkey) with ordinality as k(number, place), pg_attribute
             where indrelid = to_regclass({MARK}) and {condition} and place <= indnkeyatts

@@ -83,7 +83,7 @@ class SqlSink(DatabaseConnector, RowSink):
             store.create_table()
             state = store.load(allows_other_table=bool(self.replaces))
             key = self._table_key(database)
-            self._prepare_transaction(database, context)
+            self._prepare_transaction(database)
             check_unique(database, self.table, key, state.columns, partition_count)
             self._check_insert(database, key)
 
@@ -125,10 +125,10 @@ class SqlSink(DatabaseConnector, RowSink):
                 return len(context.admin.describe_topic(self.topic).partitions)
         return 1
 
-    def _prepare_transaction(self, database: Database, context: Context) -> None:
+    def _prepare_transaction(self, database: Database) -> None:
         """Applies `replica` to the current transaction, and rejects the foreign keys that it would still check."""
         if self.replica:
-            act_as_replica(database, self.table, context.warn)
+            act_as_replica(database, self.table)
         check_foreign_keys(database, self.table, changes_rows=self.mode == "upsert")
 
     def open(self, context: Context) -> Mapping[str, Any]:
@@ -143,7 +143,7 @@ class SqlSink(DatabaseConnector, RowSink):
         self._store.create_table()
         self._store.create_row()
         state = self._store.load(allows_other_table=bool(self.replaces))
-        self._prepare_transaction(database, context)
+        self._prepare_transaction(database)
         check_unique(database, self.table, self._key, state.columns, partition_count)
         database.execute("commit")
 
@@ -273,7 +273,7 @@ class SqlSink(DatabaseConnector, RowSink):
         Checks the constraints again, because the table and the topic can change at any time.
         """
         table = self._table(state)
-        self._prepare_transaction(self._database, self._context)
+        self._prepare_transaction(self._database)
         if clears:
             table.clear()
         changes = self._with_record_types(changes, state)
@@ -362,13 +362,10 @@ class SqlSink(DatabaseConnector, RowSink):
 
     def _with_record_types(self, changes: Changes, state: State) -> Changes:
         """Adds the field `__type` once the topic has shown more than one record type."""
-        known = state.record_types
         names = {row.record_type for row in changes.values() if row.record_type and not row.op}
-        state.record_types = sorted(names.union(known))[:2]
+        state.record_types = sorted(names.union(state.record_types))[:2]
         if len(state.record_types) < 2:
             return changes
-        if len(known) == 1:
-            self._warn(f"the new column `__type` is null in earlier rows, whose record type is `{known[0]}`")
         return {key: replace(row, fields={"__type": row.record_type} | row.fields) for key, row in changes.items()}
 
     def on_caught_up(self) -> None:

@@ -196,18 +196,12 @@ class Source(Node):
         """Drops tombstones, and the database changes that this stream does not include."""
         records = records.filter(~records[TOMBSTONE])
         if self._only_inserts:
-            skipped = ["u", "d", "t"]
-            warning = (
-                "has only new rows, and misses a changed row if compaction has removed its insert; for results that "
-                "follow updates and deletions, use `job.table`"
-            )
-        elif self.has_changes and self.key:
-            skipped, warning = ["t"], "skips truncate events, because they have no key"
-        else:
+            return records.filter(~self.is_operation("u", "d", "t"))
+        if not (self.has_changes and self.key):
             return records
-        events = records.filter(~self.is_operation(*skipped))
+        events = records.filter(~self.is_operation("t"))
         if len(events) < len(records):
-            output.warnings.add(f"the stream of `{self.topic}` {warning}")
+            output.warnings.add(f"the stream of `{self.topic}` skips truncate events, because they have no key")
         return events
 
     def require_default_partitioner(self, rows: pl.DataFrame, count: int) -> None:

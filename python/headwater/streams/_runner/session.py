@@ -37,7 +37,6 @@ from headwater.streams._runner.writer import Writer
 CLOSED = "windows closed"
 _IDLE_CHECK_SECONDS = 0.5
 _OUTAGE_SECONDS = 2
-_SILENCE_WARNING_MS = 60_000
 # Tables are also read without a batch. Otherwise compaction could remove a tombstone before it is applied.
 _TABLE_READ_SECONDS = 5
 
@@ -60,7 +59,6 @@ class Session:
         self._idle_checked_at = 0.0
         # The last time for which a partition of a table was checked for being idle.
         self._awaited_times: dict[tuple[Node, int], int] = {}
-        self._has_warned = False
         self._readers: dict[Node, Reader] = {node: Reader(settings, node) for node in plan.inputs}
         self._tables = [TableReader(settings, table, admin) for table in plan.tables]
         self._tables_read_at = time.monotonic()
@@ -253,17 +251,13 @@ class Session:
         The alternative, a stored flag for an idle partition, would still be set after a crash. Windows would then close
         before the records that have arrived meanwhile are read.
         """
-        now, idle_ms = time.monotonic(), self._settings.idle_ms
-        if now < self._idle_checked_at + _IDLE_CHECK_SECONDS or self._has_warned:
+        now = time.monotonic()
+        idle_ms = self._settings.idle_ms
+        if idle_ms is None or now < self._idle_checked_at + _IDLE_CHECK_SECONDS:
             return
         self._idle_checked_at = now
         for source in self._plan.peers:
-            for task, seconds in self._silent(source, now, idle_ms or _SILENCE_WARNING_MS):
-                if idle_ms is None:
-                    message = "job %s: windows wait for the silent partition %s-%d; see the argument `idle` of `Job`"
-                    log.warning(message, self._settings.name, source.topic, task.partition)
-                    self._has_warned = True
-                    return
+            for task, seconds in self._silent(source, now, idle_ms):
                 if task.advance(source, int(seconds * 1000) - idle_ms):
                     self._due.add(task.partition)
 
