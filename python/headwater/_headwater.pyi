@@ -928,7 +928,8 @@ class ShareConsumer:
     A record is finished only by `accept` or `reject`. Until then, its lock is renewed in the background (KIP-1222). It
     is released if its loop ends, the consumer closes, the process dies, or the program drops the record. After
     `share.delivery.count.limit` deliveries, 5 by default, the group gives up on it. A group that this class starts
-    waits 1, 4, 16 and 64 seconds between them, and then writes the record to the topic `dlq.GROUP`.
+    waits 1, 4, 16 and 64 seconds between them, and then writes the record to the topic `dlq.GROUP`. These defaults,
+    and everything else that Headwater adds to Kafka's share groups, are experimental.
 
     A loop holds one record at a time, and raises `MisuseError` if it continues without an acknowledgement. Several
     threads can each run their own loop; all methods are thread-safe.
@@ -1139,6 +1140,8 @@ class Admin:
 
         Other readers of the topics see no change, and workers can keep running. Each letter is sent back once, so it is
         safe to repeat the call. Apache Kafka does not support this.
+
+        Experimental: it may change in any release.
         """
     def describe_group(self, group: str) -> GroupDescription:
         """A group of any type, and its members."""

@@ -337,6 +337,8 @@ class RedriveResult:
 
     The group delivers `records` again. The records of `missing` letters are no longer in their topics. `remaining`
     letters need another call when the workers have caught up.
+
+    Experimental: it may change in any release.
     """
 
     records: int

@@ -18,9 +18,9 @@ pub(super) const GROUP_KEYS: &[Key] = &[
         .synonyms(&[("group.consumer.session.timeout.ms", Unit::Same)]),
     Key::boolean("errors.deadletterqueue.copy.record.enable", "false", "Whether a dead letter contains the key and the value of its record. Otherwise its headers only say where the record is."),
     Key::string("errors.deadletterqueue.topic.name", "", "The topic that gets a dead letter for each record that a share group rejects or delivers too often (KIP-1191); empty for none. It needs the prefix `errors.deadletterqueue.topic.name.prefix` and the topic setting `errors.deadletterqueue.group.enable`."),
-    Key::int("headwater.retry.backoff.max.ms", "900000", "The limit up to which the wait of `headwater.retry.backoff.ms` grows, in milliseconds.")
+    Key::int("headwater.retry.backoff.max.ms", "900000", "The limit up to which the wait of `headwater.retry.backoff.ms` grows, in milliseconds. Experimental.")
         .at_least(0),
-    Key::int("headwater.retry.backoff.ms", "0", "How long a record of a share group waits after its first failed delivery, in milliseconds. Each further wait is four times as long. Headwater's `ShareConsumer` sets 1000 for a new group.")
+    Key::int("headwater.retry.backoff.ms", "0", "How long a record of a share group waits after its first failed delivery, in milliseconds. Each further wait is four times as long. Headwater's `ShareConsumer` sets 1000 for a new group. Experimental.")
         .at_least(0),
     Key::int("share.assignment.interval.ms", "0", "The shortest time between two assignments of a share group in Kafka, in milliseconds. Here each member gets its assignment at once.")
         .at_least(0)

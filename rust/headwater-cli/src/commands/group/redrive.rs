@@ -9,7 +9,7 @@ use crate::options::examples;
 use crate::session::Session;
 use crate::table::{self, counted};
 
-/// Send the dead letters of a share group back to that group
+/// Send the dead letters of a share group back to that group (experimental)
 ///
 /// The group delivers their records again; other readers of the topics see no change. Workers can keep running. Each
 /// letter is sent back once, so it is safe to repeat this command.
