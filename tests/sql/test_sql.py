@@ -410,6 +410,16 @@ def test_names(broker: Any, tmp_path: Path) -> None:
             rows(query, broker)
 
 
+def test_show_all_tables_lists_the_topics_and_the_users_tables() -> None:
+    with headwater.Broker() as broker:
+        send(broker, "orders", [{"n": 7}])
+        topic = ("temp", "main", "orders", None, None, True)
+        assert rows("SHOW ALL TABLES", broker) == [topic]
+        table = ("memory", "main", "t", ["a"], ["INTEGER"], False)
+        assert rows("CREATE TABLE t (a int); FROM t; show all tables -- again", broker) == [table, topic]
+        assert rows("SELECT name, 'SHOW ALL TABLES' FROM (SHOW ALL TABLES)", broker) == [("orders", "SHOW ALL TABLES")]
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
     "script",

@@ -8,8 +8,9 @@ from typing import Any, NamedTuple
 
 # Begins the name of the table behind `current_state(NAME)`. No topic has a space in its name.
 STATE = "current state of "
-# The table with the result of the last statement.
-RESULT = "headwater_result.rows"
+# The table with the result of the last statement, and its database.
+RESULT_DATABASE = "headwater_result"
+RESULT = f"{RESULT_DATABASE}.rows"
 # SQL gives these names a value unless a column has them.
 CLOCKS = ("current_date", "current_timestamp")
 IDENTITIES = ("user", "current_user", "session_user", "current_role", "current_catalog", "current_schema")

@@ -17,6 +17,7 @@ from headwater._clients.types import ClusterOrFiles
 from headwater._duckdb.interruption import Interruption
 from headwater._duckdb.mistakes import explained
 from headwater._duckdb.planner import plan
+from headwater._duckdb.query import RESULT_DATABASE
 from headwater._duckdb.script import keyword, statements, words
 from headwater._headwater import BackupSnapshot, is_backup, pinned, topic_names
 from headwater._process.extras import require
@@ -170,8 +171,10 @@ class Session:
 
     def _run(self, text: str, params: Any, topics: list[str], stop: Interruption) -> duckdb.DuckDBPyRelation | None:
         from headwater._duckdb.executor import Executor
+        from headwater._duckdb.views import without_internals
         from headwater._scans.state import current_state
 
+        text = without_internals(text)
         # A topic and its current state share one source, so they have the same offsets.
         open_topic = cache(lambda names: self._open(names, has_limit="limit" in words(text.lower())))
 
@@ -217,7 +220,7 @@ def _connect(engine: Any, threads: object) -> duckdb.DuckDBPyConnection:
     config = {"temp_directory": spill, "python_enable_replacements": False}
     connection: duckdb.DuckDBPyConnection = engine.connect(config=config)
     weakref.finalize(connection, shutil.rmtree, spill, ignore_errors=True)
-    connection.execute("SET TimeZone = 'UTC'; ATTACH ':memory:' AS headwater_result")
+    connection.execute(f"SET TimeZone = 'UTC'; ATTACH ':memory:' AS {RESULT_DATABASE}")
     # A failed search for bounds must not end the transaction of its statement. DuckDB 1.5 needs no setting for that.
     with suppress(engine.CatalogException):
         connection.execute("SET default_transaction_invalidation_policy = 'SYNTACTIC_ERRORS_DO_NOT_INVALIDATE'")
