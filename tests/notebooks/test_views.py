@@ -6,6 +6,7 @@ import json
 import pickle
 import re
 from collections.abc import Iterator
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ import pyarrow as pa
 import pytest
 from headwater import Topic
 from headwater._live.keys import Colors, labels
+from headwater._live.monitor import TopicMonitor
 from headwater.errors import MisuseError
 from support.apache_kafka import Kafka
 from support.cluster import until
@@ -214,6 +216,28 @@ def test_the_cost_of_a_picture_has_a_limit() -> None:
         relay.reset()
         view.refresh()
         assert (relay.connections, relay.received_bytes < 1 << 20) == (0, True)
+
+
+def test_a_picture_only_reads_the_partitions_that_have_changed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("headwater._live.monitor.REREAD_SECONDS", 0)
+    with distant_broker() as (broker, relay), headwater.Producer(broker, compression_type="none") as producer:
+
+        def fill(key: str) -> None:
+            admin.create_topic("t", partitions=8)
+            for partition in range(8):
+                producer.send("t", b"x" * 100_000, key=key, partition=partition).result(60)
+
+        admin = headwater.Admin(broker)
+        fill("old")
+        with closing(TopicMonitor("t", relay.address, {}, None, None)) as monitor:
+            monitor.poll()
+            admin.delete_topics("t")
+            fill("new")
+            assert {record.key for record in monitor.poll().newest} == {b"new"}
+            producer.send("t", "x", key="later", partition=0).result(60)
+            relay.reset()
+            assert monitor.poll().newest[0].key == b"later"
+            assert relay.received_bytes < 150_000
 
 
 def test_a_query_shows_every_type_and_notices_a_recreated_topic(broker: Any, topic: str) -> None:

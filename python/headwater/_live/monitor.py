@@ -5,6 +5,7 @@ Each poll has a bounded cost: it reads a few offsets of a few partitions, and as
 
 from __future__ import annotations
 
+import math
 import time
 import zlib
 from collections import deque
@@ -50,6 +51,7 @@ class Partition(NamedTuple):
     offsets: PartitionOffsets
     windows: list[range]
     shown_records: dict[int, ShownRecord]
+    newest: list[Record]
 
 
 class Group(NamedTuple):
@@ -101,7 +103,8 @@ class TopicMonitor:
         self._cluster = pinned(cluster)
         self._config = clients.for_scans
         self._snapshot = Snapshot(topic, [], [], [], 0, [], [], [], [], {})
-        self._read_at = 0.0
+        self._checked_at = -math.inf
+        self._topic_id: str | None = None
         self._colors = Colors([])
         self._ends = deque[tuple[float, int]]()
         self._rates = deque[float](maxlen=RATES_MAX)
@@ -125,11 +128,9 @@ class TopicMonitor:
         groups = self._groups()
         offsets = [PartitionOffsets(*each) for each in partition_bounds(self._topic, self._cluster, self._config)]
         self._measure(offsets)
-        shown = self._shown(offsets)
-        partitions = before.partitions
-        newest = before.newest
-        if shown != [each.offsets for each in partitions] or time.monotonic() > self._read_at + REREAD_SECONDS:
-            partitions, newest = self._read(shown)
+        partitions = self._partitions(self._shown(offsets))
+        candidates = [record for each in partitions for record in each.newest]
+        newest = sorted(candidates, key=lambda each: (each.timestamp, each.offset), reverse=True)[:NEWEST_RECORDS]
         fields = before.fields if newest == before.newest else decoded_fields(self._cluster, self._config, newest)
         others = max(len(self._readers) - GROUPS_MAX, 0)
         absent = [name for name in self._chosen_groups or () if name not in self._readers]
@@ -160,12 +161,32 @@ class TopicMonitor:
             raise MisuseError(f"the topic `{self._topic}` has no partition {min(missing, key=str)!r}")
         return [each for each in offsets if each.partition in self._chosen_partitions]
 
-    def _read(self, shown: list[PartitionOffsets]) -> tuple[list[Partition], list[Record]]:
-        self._read_at = time.monotonic()
-        partitions = {each.partition: Partition(each, _windows(each), {}) for each in shown}
-        if self._colors.partitions != list(partitions):
-            self._colors = Colors(list(partitions))
-        newest: list[Record] = []
+    def _partitions(self, shown: list[PartitionOffsets]) -> list[Partition]:
+        """Only reads the partitions that may have changed, because each costs two whole record batches."""
+        known = {each.offsets: each for each in self._snapshot.partitions}
+        numbers = [each.partition for each in shown]
+        if self._may_have_other_records() or self._colors.partitions != numbers:
+            known = {}
+        if self._colors.partitions != numbers:
+            self._colors = Colors(numbers)
+        read = self._read([each for each in shown if each not in known])
+        return [known.get(each) or read[each.partition] for each in shown]
+
+    def _may_have_other_records(self) -> bool:
+        """Returns whether it is time to read a topic again that is compacted, or that was recreated."""
+        if time.monotonic() < self._checked_at + REREAD_SECONDS:
+            return False
+        self._checked_at = time.monotonic()
+        earlier_id = self._topic_id
+        self._topic_id = self._admin.describe_topic(self._topic).topic_id
+        try:
+            policy = self._admin.describe_topic_config(self._topic)["cleanup.policy"].value
+        except AuthorizationError:
+            return True
+        return self._topic_id != earlier_id or "compact" in str(policy)
+
+    def _read(self, changed: list[PartitionOffsets]) -> dict[int, Partition]:
+        partitions = {each.partition: Partition(each, _windows(each), {}, []) for each in changed}
         for index in (0, 1):
             windows = {at: each.windows[index] for at, each in partitions.items() if len(each.windows) > index}
             ranges = {at: (window.start, window.stop) for at, window in windows.items() if window}
@@ -174,9 +195,8 @@ class TopicMonitor:
             for at, records in found.items():
                 partitions[at].shown_records.update((each.offset, self._shown_record(each)) for each in records)
                 if index + 1 == len(partitions[at].windows):
-                    newest += records[-NEWEST_RECORDS:]
-        newest.sort(key=lambda each: (each.timestamp, each.offset), reverse=True)
-        return list(partitions.values()), newest[:NEWEST_RECORDS]
+                    partitions[at].newest.extend(records[-NEWEST_RECORDS:])
+        return partitions
 
     def _shown_record(self, record: Record) -> ShownRecord:
         key = record.key
