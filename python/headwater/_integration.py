@@ -5,9 +5,9 @@ An engine plans its reads in one process, runs them in others, and reports probl
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from headwater._arguments.durations import milliseconds
 from headwater._arguments.schemas import is_definition, is_partial
@@ -16,6 +16,7 @@ from headwater._display import notebook
 from headwater._headwater import (
     ClusterSnapshot,
     Connections,
+    Inference,
     InferredSchema,
     Loss,
     Plan,
@@ -102,23 +103,33 @@ class ReadPlan:
         return map(pa.record_batch, self._plan.batches())
 
 
-def common_schemas(
-    first: ReadPlan, *others: ReadPlan
-) -> tuple[InferredSchema | None, InferredSchema | None, pa.Schema, bool]:
-    """Infers the schemas of values and of keys that fit all plans. Returns them, the resulting columns, and whether
-    inference has found plain JSON without any key.
+class CommonSchemas(NamedTuple):
+    """The result of `common_schemas`."""
+
+    values: InferredSchema | None
+    keys: InferredSchema | None
+    columns: pa.Schema
+    inference: Inference | None
+    #: Whether inference has found plain JSON without any key.
+    is_keyless: bool
+
+
+def common_schemas(plans: Sequence[ReadPlan], earlier: Inference | None = None) -> CommonSchemas:
+    """Infers the schemas of values and of keys that fit all plans, and the records of an `earlier` inference.
 
     Timestamps of plain JSON have microseconds. A read warns if that drops digits.
     """
     import pyarrow as pa
 
-    plan = _wrapping_if_needed(first._plan).after(None)
+    first, *others = (each._plan for each in plans)
+    plan = first.after(earlier) if earlier else _wrapping_if_needed(first).after(None)
     for other in others:
-        plan = other._plan.after(plan.inference)
+        plan = other.after(plan.inference)
     columns = pa.schema(plan)
     inference = plan.inference
     is_plain = bool(inference and inference.records and not inference.has_schemas)
-    return plan.value_schema, plan.key_schema, columns, is_plain and "key" in plan.unused_columns
+    is_keyless = is_plain and "key" in plan.unused_columns
+    return CommonSchemas(plan.value_schema, plan.key_schema, columns, inference, is_keyless)
 
 
 def _wrapping_if_needed(plan: Plan) -> Plan:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 import warnings
 from collections.abc import Iterator
 from dataclasses import replace
@@ -12,21 +13,24 @@ from typing import Any
 import pyarrow as pa
 
 from pyspark_headwater.abandoned import end_quietly_if_abandoned
-from pyspark_headwater.bad_rows import warn_of_bad_rows
 from pyspark_headwater.clients import schema_cache
 from pyspark_headwater.cluster import Origin, open_origin
 from pyspark_headwater.cores import task_threads
 from pyspark_headwater.errors import SourceError, import_headwater, warn, with_options, without_traceback
+from pyspark_headwater.inference import Fields, fields_of, scan_options
 from pyspark_headwater.kafka_settings import RETRY_FIRST_TOKEN
 from pyspark_headwater.loss import report_loss, report_losses
 from pyspark_headwater.options import ReadOptions
-from pyspark_headwater.planning import OffsetRange, Task
+from pyspark_headwater.planning import Task
 from pyspark_headwater.record_types import check_record_types
 from pyspark_headwater.schema import Layout
+from pyspark_headwater.stream_types import check_same_types, types_of
 from pyspark_headwater.zones import instants, session_zone
 
 #: The most memory of the small batches that are copied into one.
 JOINED_BYTES_MAX = 1 << 20
+#: Python has one handler of warnings for all threads, and Sail runs several tasks in one process.
+_CATCHING_WARNINGS = threading.Lock()
 _OMITTED_KEYS = "the query leaves out the keys of `{}`, because `load()` found none; set `includeColumns=__key`"
 
 
@@ -68,12 +72,10 @@ def _joined(batches: Iterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
 
 def _read_topics(task: Task, layout: Layout, read: ReadOptions, origin: Origin | None) -> Iterator[pa.RecordBatch]:
     for topic, of_topic in groupby(task.ranges, key=lambda part: part.topic):
-        parts = {part.partition: part for part in of_topic}
-        with without_traceback(f"reading {_named(topic, parts)}"):
+        own = replace(task, ranges=tuple(of_topic))
+        with without_traceback(f"reading {_named(own)}"):
             origin = origin or _open(task, read)
-            for batch in _read_topic(replace(task, ranges=tuple(parts.values())), layout, read, origin):
-                if layout.warns_of_bad_rows:
-                    warn_of_bad_rows(batch, topic, layout)
+            for batch in _read_topic(own, layout, read, origin):
                 if layout.omits_keys and batch.column("__key").null_count < len(batch):
                     _warn_once(layout.plan_id, _OMITTED_KEYS.format(topic))
                 if layout.compares_types:
@@ -91,10 +93,24 @@ def _open(task: Task, read: ReadOptions) -> Origin:
     return origin
 
 
-def _named(topic: str, parts: dict[int, OffsetRange]) -> str:
+def _named(task: Task) -> str:
     # Keeps the message short: the error from `headwater` names the partition if it matters.
-    first = " and ".join(map(str, list(parts.values())[:2]))
-    return first if len(parts) <= 2 else f"{first} and {len(parts) - 2} more partitions of {topic}"
+    first = " and ".join(map(str, task.ranges[:2]))
+    others = len(task.ranges) - 2
+    return first if others <= 0 else f"{first} and {others} more partitions of {task.ranges[0].topic}"
+
+
+def _selection(task: Task) -> dict[str, Any]:
+    """Returns the options of `headwater.scan` that select the ranges of one topic."""
+    since, until = (None if ms is None else f"@{ms}" for ms in (task.since_ms, task.until_ms))
+    offsets = import_headwater().types.Offsets
+    topic_id = task.ranges[0].topic_id
+    return {
+        "start": (offsets({part.partition: part.start for part in task.ranges}, topic_id), since),
+        "end": (offsets({part.partition: part.end for part in task.ranges}, topic_id), until),
+        "partitions": [part.partition for part in task.ranges],
+        "on_data_loss": "warn",
+    }
 
 
 def _read_topic(task: Task, layout: Layout, read: ReadOptions, origin: Origin) -> Iterator[pa.RecordBatch]:
@@ -109,10 +125,22 @@ def _read_topic(task: Task, layout: Layout, read: ReadOptions, origin: Origin) -
                 part = replace(part, start=offsets[0].as_py(), end=offsets[-1].as_py() + 1)
                 _reject_local_times(batch, replace(task, ranges=(part,)), layout, read, origin)
             yield batch
+    except import_headwater().errors.CorruptRecordError:
+        if layout.stream_fields is not None:
+            _check_types_hold(task, layout.stream_fields, read, origin)
+        raise
     except import_headwater().errors.BrokerError as error:
         if error.code != "UNKNOWN_TOPIC_OR_PARTITION":
             raise
         report_loss(f"topic {task.ranges[0].topic} was deleted before the query read it", read)
+
+
+def _check_types_hold(task: Task, fields: Fields, read: ReadOptions, origin: Origin) -> None:
+    """Raises a `SourceError` with a wider schema if the records of a task need one."""
+    plan = origin.plan(task.ranges[0].topic, **_selection(task), **scan_options(read))
+    with warnings.catch_warnings(action="ignore"):
+        wider = fields_of([plan], earlier=fields)
+    check_same_types(types_of(fields), wider, read, f"a value in {_named(task)}")
 
 
 def _reject_local_times(batch: pa.RecordBatch, task: Task, layout: Layout, read: ReadOptions, origin: Origin) -> None:
@@ -120,8 +148,8 @@ def _reject_local_times(batch: pa.RecordBatch, task: Task, layout: Layout, read:
     first, again = pa.Table.from_batches([batch]), list(_scan(task, layout, read, origin, "+01:00"))
     if not again or instants(first) != instants(pa.Table.from_batches(again)):
         raise SourceError(
-            f"{task.ranges[0]} has a time without a zone, and Spark does not tell a Python source the time zone of the "
-            "session when it is read as an RDD",
+            f"{task.ranges[0]} has a time without a zone, and a Python source does not get the time zone of the "
+            "session in Sail, or when it is read as an RDD",
             hint='add `.option("timeZone", spark.conf.get("spark.sql.session.timeZone"))`, or use `timestamp_ntz`',
         )
 
@@ -132,18 +160,8 @@ def _scan(task: Task, layout: Layout, read: ReadOptions, origin: Origin, zone: s
     if read.value_format is not None:
         more = {**read.decoding.arguments(read.value_format, *layout.schemas(zone)), "bad_rows": layout.bad_rows}
         more["schema_registry"] = schema_cache(layout.plan_id, read.decoding.registry)
-    since, until = (None if ms is None else f"@{ms}" for ms in (task.since_ms, task.until_ms))
-    offsets, topic_id = import_headwater().types.Offsets, task.ranges[0].topic_id
-    plan = origin.plan(
-        task.ranges[0].topic,
-        start=(offsets({part.partition: part.start for part in task.ranges}, topic_id), since),
-        end=(offsets({part.partition: part.end for part in task.ranges}, topic_id), until),
-        partitions=[part.partition for part in task.ranges],
-        columns=layout.columns,
-        on_data_loss="warn",
-        threads=read.threads or task_threads(task.count),
-        **more,
-    )
+    threads = read.threads or task_threads(task.count)
+    plan = origin.plan(task.ranges[0].topic, **_selection(task), columns=layout.columns, threads=threads, **more)
     report_losses(plan.losses, read)
     # The records of a recreated topic belong to the next batch.
     if all(loss.kind != "recreated" for loss in plan.losses):
@@ -155,7 +173,7 @@ def _scan(task: Task, layout: Layout, read: ReadOptions, origin: Origin, zone: s
 def _next(batches: Iterator[Any], layout: Layout, read: ReadOptions) -> Any:
     """Returns the next batch or None, after reporting the records that were skipped on the way."""
     category = import_headwater().errors.DataLossWarning
-    with warnings.catch_warnings(record=True) as caught:
+    with _CATCHING_WARNINGS, warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", category)
         warnings.simplefilter("always", RuntimeWarning)
         rows = next(batches, None)

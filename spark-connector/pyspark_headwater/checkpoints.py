@@ -5,8 +5,10 @@ A note is written as the name of a topic without partitions, which spark-sql-kaf
 
     {"flights": {"0": 17, "1": 4}, "(flights id=Xk3… last=0:16-5be0c1a7,1:3-09f2d4e1 start=0:9,1:4)": {}}
 
-`id` is the id of the topic, and `last` has the last record that was read in each partition. `start` is only there
+`id` is the id of the topic, and `last` has a recent record that was read in each partition. `start` is only there
 if the micro-batch does not begin where the one before has ended: the first one, and after losses or new partitions.
+
+A stream that infers types has one more note, with percent-encoded paths: `(types: price=bigint address.zip=string)`.
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
+from urllib.parse import quote, unquote
 
 from pyspark_headwater.errors import SourceError, import_headwater
 from pyspark_headwater.offsets import Offsets
@@ -21,6 +24,8 @@ from pyspark_headwater.subscription import TopicPartition
 
 #: Key with the number of a later format. Checkpoints without it have format 1.
 _FORMAT = "(format)"
+#: The first word of the note with the types. No topic can have this name.
+_TYPES = "types:"
 
 _Value = TypeVar("_Value")
 
@@ -35,6 +40,8 @@ class Checkpoint:
     last_records: Mapping[TopicPartition, str] = field(default_factory=dict)
     #: Where the micro-batch begins; empty if that is the end of the one before.
     start: Offsets = field(default_factory=dict)
+    #: The types that the columns have had, by path; empty if the user has given all of them.
+    types: Mapping[str, str] = field(default_factory=dict)
 
     @classmethod
     def parse(cls, stored: Mapping[str, Any]) -> Checkpoint:
@@ -48,16 +55,20 @@ class Checkpoint:
         start: Offsets = {}
         ids: dict[str, str | None] = {}
         last_records: dict[TopicPartition, str] = {}
+        types: dict[str, str] = {}
         for name, partitions in stored.items():
             if not name.startswith("("):
                 offsets |= {(name, int(number)): offset for number, offset in partitions.items()}
                 continue
-            topic, *words = name.strip("()").split()
+            topic, *words = name[1:-1].split()
             note = dict(word.partition("=")[::2] for word in words)
+            if topic == _TYPES:
+                types = {unquote(path): unquote(kind) for path, kind in note.items()}
+                continue
             ids[topic] = note.get("id")
             last_records |= _parsed(topic, note.get("last"))
             start |= {partition: int(offset) for partition, offset in _parsed(topic, note.get("start")).items()}
-        return cls(offsets, ids, last_records, start)
+        return cls(offsets, ids, last_records, start, types)
 
     def to_json(self) -> dict[str, Any]:
         """Returns the form for Spark. It is sorted, because Spark compares offsets as text."""
@@ -67,6 +78,8 @@ class Checkpoint:
             note = {"id": self.ids.get(topic), "last": _text(last_records.get(topic)), "start": _text(start.get(topic))}
             if words := [f"{name}={value}" for name, value in note.items() if value]:
                 stored[f"({topic} {' '.join(words)})"] = {}
+        if words := [f"{quote(path, '[]')}={quote(kind, '(,)')}" for path, kind in sorted(self.types.items())]:
+            stored[f"({_TYPES} {' '.join(words)})"] = {}
         return stored
 
     def of_topics(self) -> dict[str, Any]:

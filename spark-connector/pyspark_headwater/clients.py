@@ -17,6 +17,7 @@ from pyspark import TaskContext
 
 from pyspark_headwater.errors import import_headwater
 from pyspark_headwater.kafka_settings import RETRY_FIRST_TOKEN
+from pyspark_headwater.spark_version import is_sail
 
 #: The most clients of each kind that a process keeps.
 KEPT_MAX = 16
@@ -49,7 +50,8 @@ def producer(bootstrap: str, settings: Mapping[str, str], *, is_new: bool = Fals
         settings = {**RETRY_FIRST_TOKEN, **settings}
     key = bootstrap, _login(bootstrap, settings), run
     last_action, lent = _idle_producers.pop(key, (None, None))
-    if lent is None or is_new or last_action != action:
+    # Sail does not tell a task its query.
+    if lent is None or is_new or last_action != action or is_sail():
         lent = import_headwater().Producer(bootstrap, **settings)
     with ExitStack() as after_error:
         yield after_error.enter_context(lent)

@@ -17,6 +17,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from types import ModuleType
 
+from pyspark_headwater.spark_version import is_sail
+
 #: The options for arguments of `headwater`, unless they only differ by camel case.
 _OPTIONS = {
     "columns": "includeColumns",
@@ -107,6 +109,10 @@ def warn(message: str, *, hint: str | None = None) -> None:
 @contextmanager
 def warnings_in_log() -> Iterator[None]:
     """Writes the warnings of `headwater` with `warn`, without their hints about its Python classes."""
+    if is_sail():
+        # Its threads share the handler of warnings, and the user sees them anyway.
+        yield
+        return
     with warnings.catch_warnings():
         warnings.showwarning = lambda message, *_, **__: warn(with_options(str(message).partition("\nhint: ")[0]))
         yield

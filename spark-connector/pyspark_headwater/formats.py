@@ -6,7 +6,9 @@ import re
 from dataclasses import dataclass, field
 from typing import Any
 
-FORMATS = ("json", "avro", "protobuf", "json-schema", "auto", "string", "short", "int", "long", "float", "double")
+#: The formats that are also a type.
+SIMPLE_FORMATS = ("string", "short", "int", "long", "float", "double")
+FORMATS = ("json", "avro", "protobuf", "json-schema", "auto", *SIMPLE_FORMATS)
 VALUE_FORMATS = (*FORMATS, "csv")
 #: The columns that a typed read has on request. `includeMetadata` adds the first five.
 METADATA_COLUMNS = ("__topic", "__partition", "__offset", "__timestamp", "__timestampType")

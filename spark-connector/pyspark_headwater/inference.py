@@ -5,16 +5,16 @@ from __future__ import annotations
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import pyarrow as pa
 
-from pyspark_headwater.cluster import open_origin, plan_of
+from pyspark_headwater.cluster import Origin, open_origin, plan_of
 from pyspark_headwater.errors import OptionError, warn
 from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.selection import selections
-from pyspark_headwater.subscription import Assigned
+from pyspark_headwater.subscription import Assigned, TopicPartition
 
 #: Spark shows no progress during `load()`, so an inference says what it does after this time.
 SILENT_SECONDS = 10
@@ -32,47 +32,70 @@ class Fields:
     keys: Any
     #: The columns that `headwater.scan` makes of them: `__key`, and one for each field of the values.
     columns: pa.Schema
+    #: The result of inference; None if the options give all types.
+    inference: Any
     #: Whether inference has found plain JSON without any key.
     is_keyless: bool
 
     @property
     def has_bad_records(self) -> bool:
         """Whether inference found a key or a value that cannot be decoded."""
-        return any(schema is not None and schema.bad_records for schema in (self.values, self.keys))
+        return bool(self.inference and self.inference.bad_records)
 
 
 def find_fields(read: ReadOptions) -> Fields:
     """Returns the types in `valueSchema` and `keySchema`, and infers the missing ones."""
-    from headwater._integration import common_schemas
-
-    options = read.decoding.arguments(read.value_format, read.value_schema, read.key_schema)
-    options |= {"columns": ["__key", "__fields"], "sample": read.value_sample, "bad_rows": read.bad_rows}
-    if read.infers_values or (read.decoding.key_format and read.key_schema is None):
-        plans = _plans(read, options)
+    options = scan_options(read)
+    if read.inferred_parts:
+        plans = _plans(read, options | {"sample": read.value_sample})
         with _notice_if_slow(0 if read.value_sample else sum(map(_offset_count, plans))):
-            values, keys, columns, is_keyless = common_schemas(*plans)
+            return fields_of(plans)
+    if read.infers_values or (read.decoding.key_format and read.key_schema is None):
+        # A simple format or an `.avsc` file fixes the types, but a scan only tells them after it has seen a record.
+        origin = open_origin(read)
+        topic, number = _subscribed(read, origin)[0]
+        plan = origin.plan(topic, partitions=[number], start=-1, **options)
     else:
         # A scan with known types does not look at its topic.
-        values, keys, columns, is_keyless = common_schemas(plan_of("-", read, **options))
-    assert values is not None, "a query with fields has a `valueFormat`"
-    return Fields(values, keys, pa.schema(list(columns)[: 1 + len(values.names)]), is_keyless)
+        plan = plan_of("-", read, **options)
+    return replace(fields_of([plan]), inference=None, is_keyless=False)
+
+
+def scan_options(read: ReadOptions) -> dict[str, Any]:
+    """Returns the options of the plans for `fields_of`."""
+    options = read.decoding.arguments(read.value_format, read.value_schema, read.key_schema)
+    return options | {"columns": ["__key", "__fields"], "bad_rows": read.bad_rows}
+
+
+def fields_of(plans: list[Any], earlier: Fields | None = None) -> Fields:
+    """Returns the fields that hold the records of all plans, and those that `earlier` was inferred from."""
+    from headwater._integration import common_schemas
+
+    found = common_schemas(plans, earlier.inference if earlier else None)
+    assert found.values is not None, "a query with fields has a `valueFormat`"
+    columns = pa.schema(list(found.columns)[: 1 + len(found.values.names)])
+    return Fields(found.values, found.keys, columns, found.inference, found.is_keyless)
 
 
 def _plans(read: ReadOptions, options: dict[str, Any]) -> list[Any]:
     """Returns the plans of the selected records, in the order for inference."""
     origin, plans = open_origin(read), []
-    for topic, selection in selections(read, origin.subscribed(read.subscription), origin):
+    for topic, selection in selections(read, _subscribed(read, origin), origin):
         # Only the plan of a whole topic knows that no other record can say more about its registered schemas.
         if not isinstance(read.subscription, Assigned) and selection["partitions"] == origin.partitions_of(topic):
             del selection["partitions"]
         plans.append(origin.plan(topic, threads=read.threads, **selection, **options))
-    if not plans:
-        raise OptionError(
-            "no topic matches subscribePattern, so the types cannot be inferred",
-            hint=f"list all types in the option {'valueSchema' if read.infers_values else 'keySchema'}",
-        )
     # A plan falls back on a sample of its topic if neither it nor an earlier one has found a record.
     return sorted(plans, key=lambda plan: _offset_count(plan) == 0)
+
+
+def _subscribed(read: ReadOptions, origin: Origin) -> list[TopicPartition]:
+    if partitions := origin.subscribed(read.subscription):
+        return partitions
+    raise OptionError(
+        "no topic matches subscribePattern, so the types cannot be inferred",
+        hint=f"list all types in the option {'valueSchema' if read.infers_values else 'keySchema'}",
+    )
 
 
 def _offset_count(plan: Any) -> int:

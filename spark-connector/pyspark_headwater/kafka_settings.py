@@ -1,8 +1,8 @@
 """The `kafka.*` options: which settings are passed to the Headwater client, ignored or rejected.
 
 Settings that only tune the Java client do not change any rows, so they are accepted and ignored, and jobs can migrate
-unchanged. Unknown settings are errors. So are settings that the client does not support but that would change which
-data is read. The client checks the settings for TLS and SASL itself.
+unchanged. Settings that the client does not support but that would change which data is read are errors. The
+client checks the settings for TLS and SASL itself.
 """
 
 from __future__ import annotations
@@ -118,6 +118,9 @@ REJECTED_IN_WRITES = {
     "partitioner.class": "Java classes are not available; set the column partition instead",
     "transactional.id": "tasks write with an idempotent producer, without transactions",
 }
+#: All known settings, but of those for TLS and SASL only the ones that turn them on.
+SETTINGS = CONSUMER | PRODUCER | WITHOUT_EFFECT | {*REJECTED_IN_READS, *REJECTED_IN_WRITES}
+SETTINGS |= {"security.protocol", "sasl.mechanism", "sasl.jaas.config"}
 
 
 def consumer_settings(options: Mapping[str, str]) -> dict[str, str]:
@@ -126,7 +129,7 @@ def consumer_settings(options: Mapping[str, str]) -> dict[str, str]:
     Raises:
         OptionError: a setting is not supported, unknown or has an invalid value.
     """
-    settings = _pick(options, CONSUMER, REJECTED_IN_READS, others=PRODUCER)
+    settings = _pick(options, CONSUMER, REJECTED_IN_READS)
     return _checked(settings, "Consumer")
 
 
@@ -136,7 +139,7 @@ def producer_settings(options: Mapping[str, str]) -> dict[str, str]:
     Raises:
         OptionError: a setting is not supported, unknown or has an invalid value.
     """
-    settings = _pick(options, PRODUCER, REJECTED_IN_WRITES, others=CONSUMER)
+    settings = _pick(options, PRODUCER, REJECTED_IN_WRITES)
     # The Java producer also extends its default to make room for one request.
     waits = [settings.get("request_timeout_ms", "0").strip(), settings.get("linger_ms", _LINGER_MS).strip()]
     if all(map(str.isdecimal, waits)) and sum(map(int, waits)) > _DELIVERY_TIMEOUT_MS:
@@ -153,22 +156,16 @@ def _is_among(name: str, known: Iterable[str]) -> bool:
     return name in known or name.startswith(SECURITY)
 
 
-def _pick(
-    options: Mapping[str, str], known: Iterable[str], rejected: Mapping[str, str], others: Iterable[str]
-) -> dict[str, str]:
+def _pick(options: Mapping[str, str], known: Iterable[str], rejected: Mapping[str, str]) -> dict[str, str]:
     settings = {}
     for option, value in options.items():
         name = option.lower().removeprefix(PREFIX)
-        if not option.lower().startswith(PREFIX) or name == "bootstrap.servers":
+        if not option.lower().startswith(PREFIX):
             continue
         if name in rejected:
             raise OptionError(f"option {PREFIX}{name} is not supported", hint=rejected[name])
         if _is_among(name, known):
             settings[name.replace(".", "_")] = value
-        elif name not in WITHOUT_EFFECT and name not in others:
-            raise OptionError(
-                f"option {PREFIX}{name} is unknown to Headwater's client", hint="remove it or correct its name"
-            )
     return settings
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import UserDict
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
@@ -32,10 +31,10 @@ def load(
     """
     warn_of_local_workers()
     given = {"kafka.bootstrap.servers": bootstrap_servers, **options}
-    source = DefaultSource(_Options({name: _text(value) for name, value in given.items() if value is not None}))
+    source = DefaultSource({name: _text(value) for name, value in given.items() if value is not None})
     if isinstance(schema, str):
         schema = spark.createDataFrame([], schema).schema
-    columns = source.schema() if schema is None else schema
+    columns = source.columns() if schema is None else schema
     reader = source.reader(columns)
     shares = reader.partitions()
 
@@ -49,16 +48,3 @@ def load(
 
 def _text(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
-
-
-class _Options(UserDict[str, str]):
-    """Ignores the case of names, as Spark does."""
-
-    def __setitem__(self, name: str, value: str) -> None:
-        self.data[name.lower()] = value
-
-    def __getitem__(self, name: str) -> str:
-        return self.data[name.lower()]
-
-    def __contains__(self, name: object) -> bool:
-        return str(name).lower() in self.data

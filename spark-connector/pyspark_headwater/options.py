@@ -1,23 +1,28 @@
-"""The options of the source and the sink, and their parsing.
-
-docs/reference/spark-options.md is generated from the table `OPTIONS`. Options that are not in the table are errors,
-with the nearest name as a hint. (spark-sql-kafka silently ignores misspelt options.)
-"""
+"""The options of the source and the sink, and their parsing. docs/reference/spark-options.md describes them."""
 
 from __future__ import annotations
 
 import difflib
 import re
+from collections import UserDict
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
-from enum import Enum, Flag, auto
+from dataclasses import dataclass, field
+from enum import Flag, auto
 from pathlib import PureWindowsPath
 from typing import Any
 
 from pyspark_headwater.cores import THREADS_MAX
-from pyspark_headwater.errors import OptionError, import_headwater
-from pyspark_headwater.formats import FORMATS, METADATA_COLUMNS, OPTIONAL_COLUMNS, VALUE_FORMATS, Decoding, key_type
-from pyspark_headwater.kafka_settings import PREFIX, consumer_settings, producer_settings
+from pyspark_headwater.errors import OptionError, import_headwater, warn
+from pyspark_headwater.formats import (
+    FORMATS,
+    METADATA_COLUMNS,
+    OPTIONAL_COLUMNS,
+    SIMPLE_FORMATS,
+    VALUE_FORMATS,
+    Decoding,
+    key_type,
+)
+from pyspark_headwater.kafka_settings import PREFIX, SECURITY, SETTINGS, consumer_settings, producer_settings
 from pyspark_headwater.offsets import (
     EARLIEST,
     LATEST,
@@ -29,7 +34,6 @@ from pyspark_headwater.offsets import (
     Latest,
     partition_numbers,
 )
-from pyspark_headwater.planning import SHARED_TASK_RECORDS
 from pyspark_headwater.secrets import REGISTRY, STORAGE, registry_settings, storage_options
 from pyspark_headwater.subscription import Subscription, subscription
 
@@ -43,426 +47,50 @@ class Use(Flag):
     READ = BATCH | STREAM
 
 
-class Relation(Enum):
-    """How an option compares with the option of spark-sql-kafka."""
-
-    SAME = "same"
-    DIFFERENT = "different"
-    REJECTED = "rejected"
-    ADDED = "added"
-
-
-@dataclass(frozen=True)
-class Option:
-    """A row of the table; `note` describes the difference, or why the option is rejected."""
-
-    name: str
-    use: Use
-    default: str
-    meaning: str
-    relation: Relation = Relation.SAME
-    note: str = ""
-
-
-_NEGATIVE_TIME = (
-    "Negative times are rejected; spark-sql-kafka passes them to the brokers, where -1 means the end of a partition "
-    "and -2 its beginning."
+#: The options that only typed reads have.
+_NEED_A_FORMAT = (
+    *("valueSchema", "valueSample", "badRows", "keyFormat", "keySchema", "schemaInference"),
+    *("envelope", "csvDelimiter", "includeColumns", "includeMetadata", "timeZone"),
 )
-
-_ONE_OF_THREE = "none; set exactly one of `subscribe`, `subscribePattern`, `assign`"
-
-OPTIONS = (
-    Option(
-        "kafka.bootstrap.servers",
-        Use.READ | Use.WRITE,
-        "required, except with `backup`",
-        "Addresses of brokers, `host:port` separated by commas.",
+_NAMES = {
+    Use.READ | Use.WRITE: (
+        *("kafka.bootstrap.servers", "kafka.config.file", "includeHeaders", "valueFormat"),
+        *(f"schemaRegistry.{name}" for name in ("url", "user", "password", "https.ca.location")),
+        *("schemaRegistry.proxy.host", "schemaRegistry.proxy.port"),
     ),
-    Option(
-        "backup",
-        Use.BATCH,
-        "none",
-        "[Reads a backup](../guides/read-backups.md#spark) instead of a cluster: the URL of a bucket, or a directory "
-        "on all machines. `kafka.isolation.level` then defaults to `read_committed`.",
-        Relation.ADDED,
+    Use.READ: (
+        *("subscribe", "subscribePattern", "assign", "failOnDataLoss", "groupIdPrefix", "kafka.group.id"),
+        *("startingOffsets", "startingTimestamp", "startingOffsetsByTimestamp", "startingOffsetsByTimestampStrategy"),
+        *("minPartitions", "maxRecordsPerPartition", "threads"),
+        *("kafkaConsumer.pollTimeoutMs", "fetchOffset.numRetries", "fetchOffset.retryIntervalMs"),
+        *_NEED_A_FORMAT,
     ),
-    Option(
-        "backupAt",
-        Use.BATCH,
-        "the latest manifest at `load()`",
-        "The state of the backup at a time, such as `2026-07-01T10:15Z`, or at the manifest with this number.",
-        Relation.ADDED,
-    ),
-    Option(
-        "storage.*",
-        Use.BATCH,
-        "the variables and the login of the cloud on each machine",
-        "The [settings of the store](stores.md) of `backup`, such as `storage.account_name`. Write a key as "
-        "`storage.secret.account_key`, so that Spark hides it.",
-        Relation.ADDED,
-    ),
-    Option("subscribe", Use.READ, _ONE_OF_THREE, "Topics to read, separated by commas."),
-    Option(
-        "subscribePattern",
-        Use.READ,
-        _ONE_OF_THREE,
-        "A Java regular expression. Reads all topics whose name contains a match (use `^…$` for whole names), except "
-        "internal ones.",
-        Relation.DIFFERENT,
-        "Intersections and unions of character classes (`[a-z&&[^b]]`) and Unicode properties are not supported.",
-    ),
-    Option("assign", Use.READ, _ONE_OF_THREE, 'Partitions to read, `{"topic": [0, 1]}`.'),
-    Option(
-        "startingOffsets",
-        Use.READ,
-        "`earliest` in batch, `latest` in streams",
-        'Where to start: `earliest`, `latest` (streams only), or `{"topic": {"0": 17, "1": -2}}` with an offset for '
-        "every partition; -2 is the earliest and -1 the latest offset. A stream only uses it on its first start and "
-        "then continues from its checkpoint. Partitions that are added later are read from their beginning. The "
-        "`endOffset` of a progress report is a valid value.",
-        Relation.DIFFERENT,
-        "`latest` can begin [a few seconds before](#where-latest-begins) `start()`; in spark-sql-kafka it begins a "
-        "moment after it.",
-    ),
-    Option(
-        "endingOffsets",
-        Use.BATCH,
-        "`latest`",
-        "Where to stop: `latest`, or an (exclusive) offset for every partition; -1 is the latest.",
-    ),
-    Option(
-        "startingTimestamp",
-        Use.READ,
-        "none",
-        "A batch reads the records with this timestamp or a later one, in milliseconds since 1970. A stream starts "
-        "each partition at the first such record, and reads all records after it. Overrides "
-        "`startingOffsetsByTimestamp` and `startingOffsets`.",
-        Relation.DIFFERENT,
-        f"In a batch, spark-sql-kafka also returns older records that follow the first match. {_NEGATIVE_TIME}",
-    ),
-    Option(
-        "endingTimestamp",
-        Use.BATCH,
-        "none",
-        "Read the records with an earlier timestamp. Overrides `endingOffsetsByTimestamp` and `endingOffsets`.",
-        Relation.DIFFERENT,
-        "Reads each partition to its end, unless you set `grace`; spark-sql-kafka stops at the first newer record, and "
-        f"so misses late ones. {_NEGATIVE_TIME}",
-    ),
-    Option(
-        "grace",
-        Use.BATCH,
-        "no limit",
-        "How far a record may be behind the newest one before it in its partition, such as `5m`. A read with an ending "
-        "time then stops once the records are this much newer than that time, and can miss those that came later.",
-        Relation.ADDED,
-    ),
-    Option(
-        "startingOffsetsByTimestamp",
-        Use.READ,
-        "none",
-        'Like `startingTimestamp`, with a time for every partition: `{"topic": {"0": 1700000000000}}`. Overrides '
-        "`startingOffsets`.",
-        Relation.DIFFERENT,
-        _NEGATIVE_TIME,
-    ),
-    Option(
-        "endingOffsetsByTimestamp",
-        Use.BATCH,
-        "none",
-        "Like `endingTimestamp`, with a time for every partition. Overrides `endingOffsets`.",
-        Relation.DIFFERENT,
-        _NEGATIVE_TIME,
-    ),
-    Option(
-        "startingOffsetsByTimestampStrategy",
-        Use.READ,
-        "`error`",
-        "What to do with a partition that has no record at or after the starting time: `error`, or `latest` to start "
-        "at its end.",
-    ),
-    Option(
-        "minPartitions",
-        Use.READ,
-        "none",
-        "Minimum number of tasks. Partitions with many records are split into several tasks.",
-        Relation.DIFFERENT,
-        "Exact if there are enough records, while spark-sql-kafka only approximates it. Without it, partitions with "
-        f"few records in a micro-batch share a task, up to {SHARED_TASK_RECORDS:,} records in total; in "
-        "spark-sql-kafka each partition has its own task.",
-    ),
-    Option(
-        "maxRecordsPerPartition",
-        Use.READ,
-        "none",
-        "Maximum number of offsets that one task reads. Larger ranges are split into several tasks.",
-        Relation.DIFFERENT,
-        "Always applies; in batch reads, spark-sql-kafka ignores it unless `minPartitions` exceeds the number of "
-        "partitions.",
-    ),
-    Option(
-        "threads",
-        Use.READ,
-        "the cores of an executor divided by the number of tasks, but at least `spark.task.cpus`",
-        "The threads that decompress and decode the records of one task, and that infer the fields on the driver "
-        f"(there by default one for each core). Up to {THREADS_MAX}. The rows and their order do not depend on it.",
-        Relation.ADDED,
-    ),
-    Option(
-        "maxOffsetsPerTrigger",
-        Use.STREAM,
-        "none",
-        "Maximum number of offsets per batch, shared in proportion to the partitions' backlogs, at least one each.",
-        Relation.DIFFERENT,
-        "0 is rejected; in spark-sql-kafka it reads nothing. Needs Spark 4.2; earlier versions do not pass the start "
-        "of a batch to Python sources, so the option is rejected there.",
-    ),
-    Option(
-        "minOffsetsPerTrigger",
-        Use.STREAM,
-        "none",
-        "Wait until this many new offsets are available, but no longer than `maxTriggerDelay`.",
-        Relation.DIFFERENT,
-        "Needs Spark 4.2. Ignored with `Trigger.AvailableNow`, which never waits for new records.",
-    ),
-    Option(
-        "maxTriggerDelay",
-        Use.STREAM,
-        "`15m`",
-        "Maximum wait for `minOffsetsPerTrigger`, such as `30s` or `1h30m`. A number is milliseconds.",
-        Relation.DIFFERENT,
-        "Needs Spark 4.2.",
-    ),
-    Option(
-        "failOnDataLoss",
-        Use.READ,
-        "`true`",
-        "Whether a query fails if records were deleted before it read them (retention, a deleted topic, offsets out of "
-        "range). With `false` it logs a warning with the offsets, and reads the remaining records.",
-    ),
-    Option(
-        "includeHeaders",
-        Use.READ | Use.WRITE,
-        "`false`",
-        "Whether reads return a column `headers`, which is null for records without headers. Writes always use a "
-        "column `headers` if there is one.",
-    ),
-    Option(
-        "groupIdPrefix",
-        Use.READ,
-        "`spark-kafka-source`",
-        "Prefix of the consumer group's name.",
-        Relation.DIFFERENT,
-        "Accepted but ignored, because tasks do not join a group.",
-    ),
-    Option(
-        "kafka.group.id",
-        Use.READ,
-        "none",
-        "A stream [commits the offsets](#progress-and-lag) of its finished batches to this consumer group, so that its "
-        "lag can be seen. Batch reads ignore it.",
-        Relation.DIFFERENT,
-        "The query does not join the group; spark-sql-kafka commits nothing.",
-    ),
-    Option(
-        "kafkaConsumer.pollTimeoutMs",
-        Use.READ,
-        "`spark.network.timeout`",
-        "How long a task waits for records.",
-        Relation.DIFFERENT,
-        "Accepted but ignored; `kafka.default.api.timeout.ms` limits how long a broker may be unreachable.",
-    ),
-    Option(
-        "fetchOffset.numRetries",
-        Use.READ,
-        "`3`",
-        "How often a stream tries to fetch the offsets of a batch. Each attempt can take "
-        "`kafka.default.api.timeout.ms`.",
-        Relation.DIFFERENT,
-        "Batch reads, and new streams that have not reached their cluster yet, make one attempt.",
-    ),
-    Option(
-        "fetchOffset.retryIntervalMs",
-        Use.READ,
-        "`1000`",
-        "Wait between these attempts, in milliseconds.",
-    ),
-    Option(
-        "topic",
-        Use.WRITE,
-        "none",
-        "The topic of all rows. Overrides the column `topic`; required if there is no such column.",
-    ),
-    Option(
-        "partitionColumn",
-        Use.WRITE,
-        "`partition` if there is no `valueFormat`",
-        "The column with the partition of each row, such as `__partition`. Without one, the key chooses the partition.",
-        Relation.ADDED,
-    ),
-    Option(
-        "kafka.*",
-        Use.READ | Use.WRITE,
-        "Kafka's",
-        "Settings of Kafka's consumer and producer, including those for [TLS and SASL](../guides/secured-clusters.md).",
-        Relation.DIFFERENT,
-        "Settings that only tune the Java client are ignored. Unknown settings and Kerberos are rejected.",
-    ),
-    Option(
-        "kafka.config.file",
-        Use.READ | Use.WRITE,
-        "none",
-        "Path of a `client.properties` file on the driver and every executor, which keeps passwords out of the job. "
-        "Reads take only the settings of connections from it.",
-        Relation.ADDED,
-    ),
-    Option(
-        "kafka.auto.offset.reset, kafka.enable.auto.commit, kafka.interceptor.classes, kafka.key.deserializer, "
-        "kafka.value.deserializer",
-        Use.READ,
-        "",
-        "Rejected, as by spark-sql-kafka.",
-        Relation.REJECTED,
-        "Spark stores the offsets, and keys and values are binary.",
-    ),
-    Option(
-        "kafka.key.serializer, kafka.value.serializer",
-        Use.WRITE,
-        "",
-        "Rejected, as by spark-sql-kafka.",
-        Relation.REJECTED,
-        "Keys and values are strings or binary.",
-    ),
-    Option(
-        "kafka.partitioner.class, kafka.interceptor.classes, kafka.transactional.id",
-        Use.WRITE,
-        "",
-        "Rejected; spark-sql-kafka accepts them.",
-        Relation.REJECTED,
-        "They need Java classes or a transaction. Set the column `partition` to choose partitions.",
-    ),
-    Option(
-        "valueFormat",
-        Use.READ | Use.WRITE,
-        "none",
-        "`json`, `avro`, `protobuf`, `json-schema` or `auto`: reads replace the column `value` with one typed column "
-        "per field; JSON that is not an object gives a typed column `value`. `csv` reads a line with the columns of "
-        "`valueSchema`. `string`, `short`, `int`, `long`, `float` and `double` read what the serializers of Kafka "
-        "write. Writes (`json` or `avro`) encode each column as a field. The [columns](#columns) of the record begin "
-        "with `__`.",
-        Relation.ADDED,
-    ),
-    Option(
-        "valueSchema",
-        Use.READ,
-        "inferred",
-        "The fields of the values, such as `carrier string, delay long`. With `, ...` at its end, the other "
-        "fields are inferred. Without it and without `.schema(…)`, all are "
-        "inferred at `load()`, from the registered schemas and [the selected records](#columns). A later field is left "
-        "out, with a warning. For records without a registry: "
-        "the text of an `.avsc` or `.proto` file, or its path on all machines.",
-        Relation.ADDED,
-    ),
-    Option("keyFormat", Use.READ, "none", "Decodes the column `__key`, with the same formats.", Relation.ADDED),
-    Option(
-        "keySchema",
-        Use.READ,
-        "inferred",
-        "Like `valueSchema`, for the keys. It can also be a single type, such as `long`.",
-        Relation.ADDED,
-    ),
-    Option(
-        "includeColumns",
-        Use.READ,
-        "`__type` if there are several record types",
-        "[Optional columns](#columns) to add, separated by commas.",
-        Relation.ADDED,
-    ),
-    Option(
-        "includeMetadata",
-        Use.READ,
-        "`false`",
-        "Whether a typed read has the topic, the partition, the offset and the time of each record.",
-        Relation.ADDED,
-    ),
-    Option(
-        "timeZone",
-        Use.READ,
-        "that of the session",
-        "The zone of [times without a zone](#time-zones), such as `Asia/Tokyo`.",
-        Relation.ADDED,
-    ),
-    Option(
-        "envelope",
-        Use.READ,
-        "JSON that is encoded twice is opened",
-        "`connect` or `debezium`: reads the row inside each value. `none` reads each value as it is.",
-        Relation.ADDED,
-    ),
-    Option("csvDelimiter", Use.READ, "`,`", "The character between the fields of `csv`.", Relation.ADDED),
-    Option(
-        "schemaRegistry.url",
-        Use.READ | Use.WRITE,
-        "the registry of the cluster",
-        "The URL of another schema registry. For reads, it can be `glue://REGION`.",
-        Relation.ADDED,
-    ),
-    Option(
-        "schemaRegistry.user, schemaRegistry.password",
-        Use.READ | Use.WRITE,
-        "none",
-        "The login at that registry.",
-        Relation.ADDED,
-    ),
-    Option(
-        "schemaRegistry.bearer.auth.*, schemaRegistry.https.ca.location",
-        Use.READ | Use.WRITE,
-        "none",
-        "A token for that registry, or [a source of tokens](security.md#schema-registries), instead of a password.",
-        Relation.ADDED,
-    ),
-    Option(
-        "schemaRegistry.proxy.host, schemaRegistry.proxy.port",
-        Use.READ | Use.WRITE,
-        "`HTTPS_PROXY` or `HTTP_PROXY`",
-        "An HTTP proxy for that registry and the issuer of its tokens.",
-        Relation.ADDED,
-    ),
-    Option(
-        "schemaRegistry.ssl.*",
-        Use.READ | Use.WRITE,
-        "the system's CAs",
-        "[TLS settings](security.md) for that registry, such as `schemaRegistry.ssl.ca.location` for its own "
-        "CA. Files must exist on the driver and on every executor.",
-        Relation.ADDED,
-    ),
-    Option(
-        "valueSample",
-        Use.READ,
-        "all selected records",
-        "The number of records of each topic to infer the fields from.",
-        Relation.ADDED,
-    ),
-    Option(
-        "badRows",
-        Use.READ,
-        "`column` if inference finds bad values or the schema has one of its columns, otherwise `fail`; a stream with "
-        "inferred fields [continues with a warning](#columns)",
-        "What to do with values that do not fit the schema: `fail` reports topic, partition and offset; `column` sets "
-        "the bad fields to null, and keeps the value in a column `__value_raw`, with the reason in `__value_error`.",
-        Relation.ADDED,
-    ),
-)
+    Use.BATCH: ("endingOffsets", "endingTimestamp", "endingOffsetsByTimestamp", "grace", "backup", "backupAt"),
+    Use.STREAM: ("maxOffsetsPerTrigger", "minOffsetsPerTrigger", "maxTriggerDelay"),
+    Use.WRITE: ("topic", "partitionColumn"),
+}
+#: The queries that each option applies to.
+OPTIONS = {name: use for use, names in _NAMES.items() for name in names}
 
 #: Options that Spark itself adds.
 _SPARK_OPTIONS = {"checkpointlocation", "queryname"}
-_KNOWN = {name.lower(): replace(option, name=name) for option in OPTIONS for name in option.name.split(", ")}
+#: An unknown option with this similarity to a known one, from 0 to 1, counts as a misspelling.
+_MISSPELLING_SIMILARITY = 0.85
 #: The prefixes of the options that Headwater's clients check.
-_PASSED_ON = (PREFIX, STORAGE, f"{REGISTRY}ssl.", f"{REGISTRY}bearer.auth.")
-_NEED_A_FORMAT = (
-    *("valueSchema", "valueSample", "badRows", "keyFormat", "keySchema"),
-    *("envelope", "csvDelimiter", "includeColumns", "includeMetadata", "timeZone", "schemaRegistry.url"),
-)
+_PASSED_ON = (*(PREFIX + start for start in SECURITY), STORAGE, f"{REGISTRY}ssl.", f"{REGISTRY}bearer.auth.")
+
+
+class Options(UserDict[str, str]):
+    """Ignores the case of names. Spark does that by itself, but Sail and `load` do not."""
+
+    def __setitem__(self, name: str, value: str) -> None:
+        self.data[name.lower()] = value
+
+    def __getitem__(self, name: str) -> str:
+        return self.data[name.lower()]
+
+    def __contains__(self, name: object) -> bool:
+        return str(name).lower() in self.data
 
 
 @dataclass(frozen=True)
@@ -495,6 +123,7 @@ class ReadOptions:
     include_columns: tuple[str, ...]
     time_zone: str | None
     value_sample: int | None
+    schema_inference: bool
     bad_rows: str | None
     decoding: Decoding
 
@@ -504,6 +133,18 @@ class ReadOptions:
         from headwater._integration import is_partial
 
         return self.value_schema is None or is_partial(self.value_schema)
+
+    @property
+    def inferred_parts(self) -> list[str]:
+        """Those of `"value"` and `"key"` whose types come from the records or from their registered schemas."""
+        decoding = self.decoding
+        parts = {
+            "value": (self.value_format, decoding.value_definition or not self.infers_values),
+            "key": (decoding.key_format, decoding.key_definition or self.key_schema),
+        }
+        return [
+            part for part, (name, is_given) in parts.items() if name not in (None, *SIMPLE_FORMATS) and not is_given
+        ]
 
     @property
     def scan_settings(self) -> dict[str, str]:
@@ -518,18 +159,19 @@ class ReadOptions:
             use: `Use.BATCH`, `Use.STREAM`, or `Use.READ` if it is not known yet which of them.
 
         Raises:
-            OptionError: an option is missing, unknown, not supported or has an invalid value.
+            OptionError: an option is missing, not supported or has an invalid value.
         """
         # Spark imports this package even where headwater and pyarrow are missing.
         from headwater._integration import is_definition
 
         from pyspark_headwater.zones import checked_zone
 
-        _check_known(options, use)
+        _check_use(options, use)
         strategy = _one_of(options, "startingOffsetsByTimestampStrategy", ("error", "latest"))
         default_start: Bound = Latest() if Use.STREAM in use else Earliest()
         definition = options["valueSchema"] if is_definition(options.get("valueSchema", "")) else None
         keys = options.get("keySchema", "")
+        schema_inference = _flag(options, "schemaInference", default=False)
         read = cls(
             bootstrap="" if "backup" in options else _bootstrap(options),
             snapshot=snapshot_of(options),
@@ -556,7 +198,9 @@ class ReadOptions:
             include_columns=_included_columns(options),
             time_zone=checked_zone(options["timeZone"]) if "timeZone" in options else None,
             value_sample=_count(options, "valueSample"),
-            bad_rows=_one_of(options, "badRows", ("fail", "column")),
+            schema_inference=schema_inference,
+            # Otherwise one bad record at `load()` would let every later value that does not fit become null.
+            bad_rows=_one_of(options, "badRows", ("fail", "column")) or ("fail" if schema_inference else None),
             decoding=Decoding(
                 value_definition=definition,
                 key_format=_one_of(options, "keyFormat", FORMATS),
@@ -577,7 +221,7 @@ class ReadOptions:
             raise OptionError(
                 f"option minOffsetsPerTrigger ({minimum}) must not exceed maxOffsetsPerTrigger ({maximum})"
             )
-        for name in _NEED_A_FORMAT:
+        for name in (*_NEED_A_FORMAT, "schemaRegistry.url"):
             if self.value_format is None and name in options:
                 raise OptionError(f"option {name} needs valueFormat=json or another format")
         if "keySchema" in options and self.decoding.key_format is None:
@@ -618,9 +262,9 @@ class WriteOptions:
         """Parses the options of a write.
 
         Raises:
-            OptionError: an option is missing, unknown, not supported or has an invalid value.
+            OptionError: an option is missing, not supported or has an invalid value.
         """
-        _check_known(options, Use.WRITE)
+        _check_use(options, Use.WRITE)
         _flag(options, "includeHeaders", default=False)
         topic = options.get("topic")
         return cls(
@@ -638,32 +282,36 @@ def _included_columns(options: Mapping[str, str]) -> tuple[str, ...]:
     return (*_some_of(options, "includeColumns", OPTIONAL_COLUMNS), *metadata)
 
 
-def _check_known(options: Mapping[str, str], use: Use) -> None:
-    if "provider" in {name.lower() for name in options}:
+def check_names(options: Mapping[str, str]) -> None:
+    """Warns of unknown options, which spark-sql-kafka ignores too.
+
+    Raises:
+        OptionError: one of them looks like a misspelling.
+    """
+    if "provider" in options:
         # Spark sets this option only for catalog tables. Without this check, the error would be about missing options.
         raise OptionError(
             "catalog tables are not supported, because Spark passes their options only when the table is created",
             hint="use CREATE TEMPORARY VIEW … USING headwater OPTIONS (…)",
         )
+    spellings = {name.lower(): name for name in OPTIONS} | {PREFIX + name: PREFIX + name for name in SETTINGS}
+    for name in map(str.lower, options):
+        if name in spellings or name in _SPARK_OPTIONS or name.startswith(_PASSED_ON):
+            continue
+        # A setting without its prefix, such as `group.id`, is no typo: tutorials have them, and Spark ignores them.
+        is_bare_setting = PREFIX + name in spellings
+        similar = difflib.get_close_matches(name, spellings, n=1, cutoff=_MISSPELLING_SIMILARITY)
+        if similar and not is_bare_setting:
+            raise OptionError(f"option {name} is unknown", hint=f"did you mean {spellings[similar[0]]}?")
+        warn(f"ignoring the unknown option {name}")
+
+
+def _check_use(options: Mapping[str, str], use: Use) -> None:
     if "backup" in options and Use.BATCH not in use:
         raise OptionError("option backup is for batch reads", hint="use it with `spark.read`")
-    for name in options:
-        lower = name.lower()
-        if lower in _SPARK_OPTIONS or lower.startswith(_PASSED_ON):
-            continue
-        if lower == "path":
-            raise OptionError("set the topic with the option subscribe (reading) or topic (writing), not with a path")
-        option = _KNOWN.get(lower)
-        if option is None:
-            similar = difflib.get_close_matches(lower, _KNOWN, n=1)
-            hint = (
-                f"did you mean {_KNOWN[similar[0]].name}?"
-                if similar
-                else "see docs/reference/spark-options.md for all options"
-            )
-            raise OptionError(f"option {name} is unknown", hint=hint)
-        if use == Use.STREAM and use not in option.use and option.use & Use.BATCH:
-            raise OptionError(f"option {option.name} is for batch reads, because a stream has no end")
+    for name in _NAMES[Use.BATCH] if use == Use.STREAM else ():
+        if name in options:
+            raise OptionError(f"option {name} is for batch reads, because a stream has no end")
 
 
 def snapshot_of(options: Mapping[str, str]) -> Any:

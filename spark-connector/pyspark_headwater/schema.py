@@ -93,12 +93,12 @@ def typed_schema(fields: Fields, read: ReadOptions) -> StructType:
             f'write would make strings of them; to keep them, set valueSchema to "`{mixed[0]}` variant, ..."'
         )
     by_default = ["__type"] if len(fields.values.record_types) > 1 else []
-    by_default += ["__tombstone"] if fields.values.has_tombstones else []
+    by_default += ["__tombstone"] if "value" in read.inferred_parts and fields.values.has_tombstones else []
     optional = dict.fromkeys([*by_default, *read.include_columns])
     found += [StructField(name, _OPTIONAL[name]) for name in optional if name in _OPTIONAL]
     if fields.keys is not None:
         found.append(_with_json_names(key, spark_schema(pa.schema(fields.keys))[0], "key"))
-    elif "__key" in optional or not fields.is_keyless:
+    elif "__key" in optional or read.schema_inference or not fields.is_keyless:
         found.append(key)
     if keeps_bad_rows and fields.keys is not None:
         found += [StructField(name, kind) for name, kind in _BAD_KEYS.items()]
@@ -167,23 +167,20 @@ class Layout:
     only_type: str | None = None
     #: Whether records have types that the DataFrame does not show, so that `record_types.py` must compare them.
     compares_types: bool = False
-    #: Whether bad records become rows with nulls although the user has not asked for that, so that they need a warning.
-    warns_of_bad_rows: bool = False
     #: Whether inference has left out `__key`, so that a later key needs a warning.
     omits_keys: bool = False
+    #: The fields of a stream whose types are inferred, and so must be kept from changing.
+    stream_fields: Fields | None = None
     plan_id: UUID = field(default_factory=uuid4)
     #: The session's time zone, unless it is configured.
     default_zone: str = field(default_factory=driver_zone)
 
     @classmethod
-    def of(
-        cls, schema: StructType, read: ReadOptions, known: Fields | None = None, *, is_stream: bool = False
-    ) -> Layout:
+    def of(cls, schema: StructType, read: ReadOptions, known: Fields | None = None) -> Layout:
         """Returns the layout of a DataFrame.
 
         Args:
             known: the fields that `schema` was made from, if any.
-            is_stream: whether it is for a stream, which must not stop at a record that inference could not see.
 
         Raises:
             OptionError: the user's schema has columns that do not exist, or none for bad values.
@@ -238,12 +235,8 @@ class Layout:
         )
         has_types = not (is_plain or read.decoding.value_definition)
         compares_types = bool(only_type or (has_types and isinstance(values, pa.Schema) and "__type" not in sources))
-        warns = is_stream and known is not None and read.infers_values and read.bad_rows is None
-        bad_rows = "column" if warns else bad_rows
         omits_keys = known is not None and "__key" not in sources and "__key_bytes" not in sources
-        return cls(
-            arrow_schema(schema), tuple(sources), values, keys, bad_rows, only_type, compares_types, warns, omits_keys
-        )
+        return cls(arrow_schema(schema), tuple(sources), values, keys, bad_rows, only_type, compares_types, omits_keys)
 
     @property
     def columns(self) -> list[str]:

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from pyspark.sql.types import StructType
 
 from pyspark_headwater.errors import OptionError, SourceError, import_headwater, warnings_in_log, without_traceback
 from pyspark_headwater.latest import Moment
-from pyspark_headwater.options import ReadOptions, Use, WriteOptions, snapshot_of
+from pyspark_headwater.options import Options, ReadOptions, Use, WriteOptions, check_names, snapshot_of
 from pyspark_headwater.pickling import SentToWorkers
 from pyspark_headwater.secrets import check_secrets
-from pyspark_headwater.spark_version import DataSource
+from pyspark_headwater.spark_version import DataSource, is_sail
 
 if TYPE_CHECKING:
     from pyspark.sql.datasource import (
@@ -23,6 +24,9 @@ if TYPE_CHECKING:
 
     from pyspark_headwater.inference import Fields
 
+#: Marks the Arrow schema that `schema` gives to Sail, to tell it from one of the user.
+_OWN_SCHEMA = {b"headwater.schema": b"source"}
+
 
 class DefaultSource(SentToWorkers, DataSource):
     """Reads and writes topics of any Kafka-compatible cluster. Spark requires the name `DefaultSource`."""
@@ -31,12 +35,14 @@ class DefaultSource(SentToWorkers, DataSource):
     _fields: Fields | None = None
 
     def __init__(self, options: Any) -> None:
+        options = Options(options)
         super().__init__(options)
         self._loaded = Moment()
         # This is the only call that every `load()` makes. Later errors may quote the plan, with its options.
         with without_traceback("checking the options"):
             import_headwater()
             check_secrets(options)
+            check_names(options)
             if snapshot := snapshot_of(options):
                 # Inference, planning and all tasks must read the same manifest.
                 options["backup"], options["backupAt"] = snapshot.location, str(snapshot.manifest)
@@ -46,8 +52,15 @@ class DefaultSource(SentToWorkers, DataSource):
         """Returns the name for `format(…)`."""
         return "headwater"
 
-    def schema(self) -> StructType:
+    def schema(self) -> Any:
         """Returns the columns if the user gave no schema. Without `valueFormat` they are those of spark-sql-kafka."""
+        from pyspark_headwater.conversion import arrow_schema
+
+        columns = self.columns()
+        return arrow_schema(columns).with_metadata(_OWN_SCHEMA) if is_sail() else columns
+
+    def columns(self) -> StructType:
+        """Returns `schema` in the types of Spark, and notes the fields and the present offsets."""
         from pyspark_headwater.inference import find_fields
         from pyspark_headwater.schema import fixed_schema, typed_schema
 
@@ -59,6 +72,17 @@ class DefaultSource(SentToWorkers, DataSource):
                 return fixed_schema(headers=read.include_headers)
             return typed_schema(self._fields, read)
 
+    def _in_spark_types(self, schema: Any) -> StructType:
+        """Converts a schema of Sail, which asks another instance of the source for `schema`."""
+        from pyspark_headwater.conversion import arrow_schema, spark_schema
+
+        if isinstance(schema, StructType):
+            return schema
+        if schema.metadata == _OWN_SCHEMA and arrow_schema(columns := self.columns()).equals(schema):
+            return columns
+        self._fields = None
+        return spark_schema(schema)
+
     def reader(self, schema: StructType) -> DataSourceReader:
         """Creates the reader of a batch."""
         from pyspark_headwater.reader import BatchReader
@@ -66,33 +90,37 @@ class DefaultSource(SentToWorkers, DataSource):
 
         with without_traceback("planning the read"):
             read = ReadOptions.parse(self.options, Use.BATCH)
-            layout = Layout.of(schema, read, self._fields)
-            return BatchReader(layout, read)
+            columns = self._in_spark_types(schema)
+            layout = Layout.of(columns, read, self._fields)
+            # Sail only accepts batches with exactly its schema, whose timestamps name the zone of its session.
+            return BatchReader(layout if columns is schema else replace(layout, arrow=schema), read)
 
     def streamReader(self, schema: StructType) -> DataSourceStreamReader:
         """Creates the reader of a stream."""
         from pyspark_headwater.schema import Layout
         from pyspark_headwater.stream import FailingStreamReader, new_stream_reader
+        from pyspark_headwater.stream_types import check_inference_is_allowed
 
         try:
             read = ReadOptions.parse(self.options, Use.STREAM)
-            if self._fields is not None and not self._fields.values.names:
-                raise OptionError(
-                    "the topic has no schema and no records to infer the fields from", hint="set the option valueSchema"
-                )
-            layout = Layout.of(schema, read, self._fields, is_stream=True)
+            layout = Layout.of(schema, read, self._fields)
+            if self._fields is not None and read.inferred_parts:
+                check_inference_is_allowed(self._fields, read)
+                layout = replace(layout, stream_fields=self._fields)
             return new_stream_reader(layout, read, self._loaded.for_query())
         except SourceError as reason:
             return FailingStreamReader(reason)
 
     def writer(self, schema: StructType, overwrite: bool) -> DataSourceWriter:
         """Creates the writer of a batch."""
+        from pyspark_headwater.conversion import spark_schema
         from pyspark_headwater.writer import BatchWriter
 
         with without_traceback("planning the write"):
             if overwrite:
                 raise OptionError("topics can only be appended to", hint="write with mode append instead of overwrite")
-            return BatchWriter(schema, WriteOptions.parse(self.options))
+            columns = schema if isinstance(schema, StructType) else spark_schema(schema)
+            return BatchWriter(columns, WriteOptions.parse(self.options))
 
     def streamWriter(self, schema: StructType, overwrite: bool) -> DataSourceStreamWriter:
         """Creates the writer of a stream. In complete mode every batch appends the whole result."""

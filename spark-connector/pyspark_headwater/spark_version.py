@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING, Any
 
 try:
@@ -13,7 +14,7 @@ except ModuleNotFoundError as error:
         'headwater-spark needs Spark 3.5 or later, but pyspark is not installed\nhint: pip install "pyspark[sql]>=4"'
     ) from None
 
-__all__ = ["HAS_DATA_SOURCES", "HAS_VARIANTS", "DataSource", "DataSourceReader", "InputPartition"]
+__all__ = ["HAS_DATA_SOURCES", "HAS_VARIANTS", "DataSource", "DataSourceReader", "InputPartition", "is_sail"]
 
 _VERSION = tuple(map(int, pyspark.__version__.split(".")[:2]))
 if _VERSION < (3, 5):
@@ -38,3 +39,8 @@ else:
 
     class InputPartition:
         pass
+
+
+def is_sail() -> bool:
+    """Returns whether Sail calls the source. It runs tasks as threads of its own process, and uses Arrow's schemas."""
+    return "pysail._native" in sys.modules

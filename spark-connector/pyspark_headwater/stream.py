@@ -4,8 +4,8 @@ Problem: Spark does not store the start of the first batch but calls `initialOff
 after a crash, and "latest" would have moved by then. So `initialOffset` always returns a placeholder, and the end of
 the first batch also contains its start.
 
-Planning a batch takes the same few requests for any number of topics: one `Cluster` has the offsets of all of them, and
-fetches the record batches that the checks for lost data compare.
+Planning a batch takes the same few requests for any number of topics, because one `Cluster` has the offsets of all of
+them. It rarely fetches records: `headwater` only compares those of the checkpoint after a sign of a rollback.
 """
 
 from __future__ import annotations
@@ -37,6 +37,7 @@ from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.pickling import SentToWorkers
 from pyspark_headwater.planning import Task, prorate, ranges, tasks
 from pyspark_headwater.schema import Layout
+from pyspark_headwater.stream_types import check_same_types, types_of
 from pyspark_headwater.subscription import TopicPartition
 
 if TYPE_CHECKING:
@@ -46,6 +47,8 @@ if TYPE_CHECKING:
 BEGINNING: dict[str, Any] = {"(start)": {}}
 #: How often a query checks whether it has fallen behind compaction.
 COMPACTION_CHECK_SECONDS = 600
+#: How often the checkpoint gets a newer record of a partition. Each costs a fetch of a whole record batch.
+RECORD_REFRESH_SECONDS = 60
 
 
 class StreamReader(SentToWorkers, DataSourceStreamReader):
@@ -67,6 +70,9 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         self._last_batch_at: float | None = None
         #: When the query next looks for records that compaction has removed.
         self._compaction_due_at = -math.inf
+        #: When the checkpoint has last got a record of each partition.
+        self._refreshed_at: dict[TopicPartition, float] = {}
+        self._types = types_of(layout.stream_fields) if layout.stream_fields else {}
         #: Spark can plan a batch several times. This keeps its warnings from being repeated.
         self._reported: set[str] = set()
 
@@ -80,6 +86,7 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
             return []
         read, last = self.read_options, Checkpoint.parse(end)
         with without_traceback("planning the batch"):
+            self._check_types(last)
             if start == BEGINNING and last.offsets and not last.start:
                 raise SourceError(
                     "the first batch in the checkpoint is unfinished, and only spark-sql-kafka knows where it starts",
@@ -114,6 +121,7 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
             # The address has worked before, so a restarted query waits for its cluster like one that is running.
             self._has_reached_cluster = True
             before = Checkpoint.parse(start)
+            self._check_types(before)
             # The batch that ends at `start` is finished now. Spark only calls `commit` for it once there is another.
             self._group_offsets.commit_soon(before.offsets)
             end = self._retried(lambda: self._batch_after(before, limited=limited))
@@ -151,7 +159,13 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         if limited:
             last = self._limited(first, last)
         last_records = {**resumed.last_records, **self._last_records(resumed, last, cluster)}
-        return Checkpoint(last, resumed.ids, last_records, start=first)
+        # A field that this run has not seen keeps its type, because it may come back.
+        types = {**before.types, **self._types} if self._types else {}
+        return Checkpoint(last, resumed.ids, last_records, first, types)
+
+    def _check_types(self, stored: Checkpoint) -> None:
+        if self.layout.stream_fields is not None and not self._types.items() <= stored.types.items():
+            check_same_types(stored.types, self.layout.stream_fields, self.read_options, "this restart")
 
     def _look_up(self) -> Cluster:
         cluster = Cluster(self.read_options, first=not self._has_reached_cluster)
@@ -214,7 +228,6 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         changed = moved | {topic for topic in ids if before.ids.get(topic) not in (None, ids[topic])}
         checks_compaction = bool(moved) and time.monotonic() > self._compaction_due_at
         compared = {partition: record for partition, record in records.items() if partition[0] in changed}
-        cluster.fetch_ahead({at: (_offset(record), offsets[at]) for at, record in compared.items()})
         starts = Checkpoint(offsets, before.ids, compared).of_topics() if changed else {}
         records = {partition: record for partition, record in records.items() if partition not in compared}
         for topic in sorted(changed):
@@ -231,14 +244,20 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         return Checkpoint(offsets, ids, records)
 
     def _last_records(self, first: Checkpoint, last: Offsets, cluster: Cluster) -> dict[TopicPartition, str]:
-        """Returns the last records before `last`, for the partitions with new records."""
-        ends = {partition: offset for partition, offset in last.items() if offset != first.offsets[partition]}
+        """Returns the last records before `last`, for the partitions that have moved and are due for a newer one."""
+        now = time.monotonic()
+        self._refreshed_at = {
+            at: then for at, then in self._refreshed_at.items() if now < then + RECORD_REFRESH_SECONDS
+        }
+        noted = first.offsets | {at: _offset(record) + 1 for at, record in first.last_records.items()}
+        ends = {at: end for at, end in last.items() if end > noted[at] and at not in self._refreshed_at}
         cluster.fetch_ahead({partition: (end - 1, end) for partition, end in ends.items()})
-        starts = Checkpoint({partition: first.offsets[partition] for partition in ends}, first.ids).of_topics()
+        starts = Checkpoint({partition: end - 1 for partition, end in ends.items()}, first.ids).of_topics()
         found: dict[TopicPartition, str] = {}
         for topic, end in Checkpoint(ends, first.ids).of_topics().items():
             plan = cluster.plan(topic, start=starts[topic], end=end, partitions=[*end], on_data_loss="warn")
             found |= in_topic(topic, plan.end_offsets.last_records)
+        self._refreshed_at |= dict.fromkeys(ends, now)
         return found
 
     def _check_none_removed(self, first: Offsets, last: Offsets) -> None:

@@ -11,6 +11,7 @@ from datetime import date
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+import headwater
 import pytest
 from headwater.errors import StorageError
 from support.lakes import Lake, today
@@ -75,8 +76,10 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
         "spark.sql.catalog.spark_catalog": "org.apache.spark.sql.delta.catalog.DeltaCatalog",
         "spark.databricks.delta.snapshotPartitions": "1",
     }
-    with SparkSession.builder.master("local[1]").config(map=settings).getOrCreate() as session:
-        yield session
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PYSPARK_PYTHON", sys.executable)
+        with SparkSession.builder.master("local[1]").config(map=settings).getOrCreate() as session:
+            yield session
 
 
 def with_changes(local: Lake) -> str:
@@ -155,6 +158,33 @@ def test_spark_streams_from_a_delta_table(spark: SparkSession, new_lake: Callabl
     table.export(retention="1d", merge=True, commit_records=1)
     writer.start(checkpointLocation=str(tmp_path / "checkpoint")).awaitTermination()
     assert sorted((row.n, row.amount) for row in rows) == [(0, 0.5), (1, 1), (2, 7), (3, 7)]
+
+
+def test_a_stream_into_delta_stops_until_the_table_is_widened(
+    spark: SparkSession, broker: headwater.Broker, topic: str, tmp_path: Path
+) -> None:
+    from pyspark.errors import StreamingQueryException
+    from support.spark.streams import options_in
+
+    def run(**types: str) -> None:
+        options = {"kafka.bootstrap.servers": broker.bootstrap_servers, "subscribe": topic, "valueFormat": "json"}
+        frame = spark.readStream.format("headwater").load(**options, startingOffsets="earliest", **types)
+        writer = frame.writeStream.format("delta").option("checkpointLocation", str(tmp_path / "checkpoint"))
+        writer.trigger(availableNow=True).start(table).awaitTermination()
+
+    table = str(tmp_path / "table")
+    with headwater.Producer(broker) as producer:
+        producer.send(topic, {"price": 20}).result(60)
+        run(schemaInference="true")
+        producer.send(topic, {"price": 19.5}).result(60)
+    with pytest.raises(StreamingQueryException, match="widen the table") as error:
+        run(schemaInference="true")
+
+    stored = spark.read.format("delta").load(table)
+    wider = stored.withColumn("price", stored.price.cast("double"))
+    wider.write.format("delta").mode("overwrite").save(table, overwriteSchema=True)
+    run(**options_in(str(error.value)))
+    assert spark.read.format("delta").load(table).groupBy().sum("price").first() == (39.5,)
 
 
 def test_spark_governs_a_delta_table(spark: SparkSession, new_lake: Callable[..., Lake]) -> None:

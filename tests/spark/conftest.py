@@ -7,6 +7,7 @@ spark-sql-kafka need the Spark version of its jars and are skipped on any other.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from importlib.util import find_spec
 from pathlib import Path
 
 import headwater
@@ -26,6 +27,8 @@ WITH_BOTH_SOURCES = [
 collect_ignore = [] if WITH_SPARK_SQL_KAFKA else [*WITH_BOTH_SOURCES]
 if not pyspark.__version__.startswith("3."):
     collect_ignore.append("test_spark_3.py")
+if find_spec("pysail") is None:
+    collect_ignore.append("test_sail.py")
 
 
 @pytest.fixture(scope="session")

@@ -3,7 +3,7 @@
 #
 #   spark.sh jars                   fetch the jars of spark-sql-kafka, if missing
 #   spark.sh versions               install the other Spark versions, if missing
-#   spark.sh pytest VERSION ARG...  run pytest on another Spark version, which is installed if missing
+#   spark.sh pytest VERSION ARG...  run pytest on another Spark version or on `sail`, which is installed if missing
 #
 # SPARK_CACHE (default .cache) keeps spark-jars/ and pyspark-VERSION/; PYTHON (default python) is the interpreter
 set -euo pipefail
@@ -12,6 +12,7 @@ SPARK_CACHE=${SPARK_CACHE:-$here/../../.cache}
 PYTHON=${PYTHON:-python}
 # tests/lake reads Iceberg tables with 4.1.
 OTHER_SPARKS=(4.0.5 4.1.4 4.3.0)
+SAIL=(pysail==0.7.2 pyspark-client==4.2.0)
 
 fetch_jars() { # only jars that pyspark lacks: a second slf4j or zstd would shadow Spark's
   [ -f "$SPARK_CACHE/spark-jars/.complete" ] && return 0
@@ -26,7 +27,9 @@ fetch_spark() { # VERSION: outside the environment, which can only have one pysp
   [ -d "$SPARK_CACHE/pyspark-$1/pyspark" ] && return 0
   local new=$SPARK_CACHE/pyspark-$1.new
   rm -rf "$new"
-  "$PYTHON" -m pip install -q --no-compile --target "$new" "pyspark==$1"
+  local packages=("pyspark==$1")
+  [ "$1" != sail ] || packages=(--no-deps "${SAIL[@]}")
+  "$PYTHON" -m pip install -q --no-compile --target "$new" "${packages[@]}"
   mv "$new" "$SPARK_CACHE/pyspark-$1"
 }
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from pyspark.sql import SparkSession
 from support.server import Server
-from support.snippets import EXAMPLES, ROOT, SPARK_3_PAGE, needs_spark, pages, run_example, run_page
+from support.snippets import EXAMPLES, ROOT, SAIL_PAGE, SPARK_3_PAGE, needs_spark, pages, run_example, run_page
 
-PAGES = [page for page in pages() if needs_spark(page) and page != SPARK_3_PAGE]
+PAGES = [page for page in pages() if needs_spark(page) and page not in (SAIL_PAGE, SPARK_3_PAGE)]
 
 
 @pytest.fixture(autouse=True)

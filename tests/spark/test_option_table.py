@@ -5,7 +5,6 @@ Intended differences are marked in the case (`only_headwater_rejects`) and must 
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -16,13 +15,14 @@ from py4j.protocol import Py4JJavaError
 from pyspark.errors import PySparkException
 from pyspark.sql import SparkSession
 from pyspark.sql.types import StructType
-from pyspark_headwater.options import OPTIONS, Option, Relation, Use
+from pyspark_headwater.options import Use
 from support.spark.option_cases import BATCH, STREAM, WRITE, Case, Write
+from support.spark.option_page import ROWS, Row
 from support.spark.rows import PARTITIONS, TopicRow, scan_rows, sort_key, spark_rows, write_events
 from support.spark.session import SHORT_WAITS
 
 SOURCES = ("kafka", "headwater")
-_ROWS = {name: option for option in OPTIONS for name in re.split(r",\s*", option.name)}
+_ROWS = {name: row for row in ROWS for name in row.names}
 
 
 class Failed(NamedTuple):
@@ -111,9 +111,7 @@ def compare(case: Case | Write, kafka: Read | Failed, ours: Read | Failed) -> No
     row = _ROWS[case.option]
     if case.only_headwater_rejects:
         assert isinstance(kafka, Read), f"spark-sql-kafka fails too: {kafka}"
-        assert row.relation in (Relation.DIFFERENT, Relation.REJECTED), (
-            "the table does not document that Headwater rejects it"
-        )
+        assert row.compared in ("different", "rejected"), "the table does not document that Headwater rejects it"
         assert isinstance(ours, Failed), "Headwater accepts it"
     if isinstance(ours, Failed):
         assert case.only_headwater_rejects or isinstance(kafka, Failed), f"only Headwater fails: {ours.message}"
@@ -196,17 +194,17 @@ def test_only_headwater_rejects_misspelt_options(spark: SparkSession, bootstrap:
     assert "did you mean startingOffsets" in ours.message
 
 
-def options_with_a_test(use: Use) -> set[str]:
+def options_with_a_test(use: Use) -> set[Row]:
     cases: list[Case] | list[Write] = {Use.BATCH: BATCH, Use.STREAM: STREAM, Use.WRITE: WRITE}[use]
-    return {_ROWS[case.option].name for case in cases}
+    return {_ROWS[case.option] for case in cases}
 
 
-@pytest.mark.parametrize("option", [o for o in OPTIONS if o.relation is not Relation.ADDED], ids=lambda o: o.name)
-def test_every_option_has_a_case(option: Option) -> None:
+@pytest.mark.parametrize("option", [row for row in ROWS if row.compared != "added"], ids=lambda row: row.names[0])
+def test_every_option_has_a_case(option: Row) -> None:
     uses = [use for use in (Use.BATCH, Use.STREAM, Use.WRITE) if use in option.use]
-    assert any(option.name in options_with_a_test(use) for use in uses)
+    assert any(option in options_with_a_test(use) for use in uses)
 
 
 @pytest.mark.parametrize("case", [*BATCH, *STREAM, *WRITE], ids=str)
 def test_options_marked_same_have_no_differences(case: Case | Write) -> None:
-    assert _ROWS[case.option].relation is not Relation.SAME or not case.only_headwater_rejects
+    assert _ROWS[case.option].compared != "same" or not case.only_headwater_rejects

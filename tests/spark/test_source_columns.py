@@ -65,19 +65,19 @@ def test_a_schema_overrides_the_options(bootstrap: str, topic: str, capsys: pyte
     assert frame.rows("n", "__timestampType") == [(1, 0)]
 
 
-def test_a_stream_reports_the_keys_that_it_leaves_out(
+def test_a_batch_reports_the_keys_that_it_leaves_out(
     bootstrap: str, topic: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     send(bootstrap, topic, {"n": 1})
-    query = Query(bootstrap, subscribe=topic, **JSON)
-    assert query.run() == [{"n": 1}]
+    frame = Frame(bootstrap, subscribe=topic, **JSON)
+    assert frame.rows("n") == [(1,)]
     assert "__key" not in capsys.readouterr().err
     send(bootstrap, topic, {"n": 2}, key="Oslo")
-    assert query.run() == [{"n": 2}]
+    assert frame.rows("n") == [(1,), (2,)]
     assert "set `includeColumns=__key`" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("types", [{"includeColumns": "__key"}, {"valueSchema": "n long"}], ids=["named", "chosen"])
+@pytest.mark.parametrize("types", [{"schemaInference": "true"}, {"valueSchema": "n long"}], ids=["inferred", "chosen"])
 def test_the_first_key_of_a_stream_comes_later(bootstrap: str, topic: str, types: dict[str, str]) -> None:
     send(bootstrap, topic, {"n": 1})
     query = Query(bootstrap, subscribe=topic, includeHeaders="true", **JSON, **types)
@@ -95,7 +95,7 @@ def test_a_stream_passes_on_keys_headers_and_later_tombstones(
     admin.create_topic(copy := f"{topic}-copy", partitions=1, topic_config={"retention.ms": -1})
     send(bootstrap, topic, {"n": 1}, key="a", headers={"h": "1"})
     included = {"includeHeaders": "true", "includeColumns": "__tombstone", "includeMetadata": str(has_metadata)}
-    query = Query(bootstrap, subscribe=topic, **included, **JSON)
+    query = Query(bootstrap, subscribe=topic, valueSchema="n long", **included, **JSON)
     send(bootstrap, topic, {}, key="b")
     send(bootstrap, topic, None, key="a")
     write(bootstrap, query.schema, query.run(), topic=copy, valueFormat="json")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import time
 import uuid
 from contextlib import ExitStack, suppress
@@ -16,6 +17,7 @@ import pytest
 from pyspark import TaskContext
 from pyspark.sql.types import IntegerType, LongType, StringType, StructType
 from pyspark_headwater import clients, stream
+from pyspark_headwater.checkpoints import Checkpoint
 from pyspark_headwater.errors import DataLossError, SourceError
 from support.distance import distant_broker
 from support.server import free_port
@@ -74,6 +76,51 @@ def test_the_cost_of_a_batch(
     assert (relay.connections, relay.requests) == (0, 3 + len(more))
 
 
+@pytest.mark.parametrize(("partitions", "busy", "new_bytes"), [(4, 4, 200_000), (48, 1, 16_000), (12, 1, 1)])
+def test_a_running_planner_fetches_almost_no_records(
+    *, distant: Any, topic: str, monkeypatch: pytest.MonkeyPatch, partitions: int, busy: int, new_bytes: int
+) -> None:
+    def bytes_of_a_batch(count: int, size: int) -> int:
+        with headwater.Producer(broker, compression_type="none") as producer:
+            for partition in range(count):
+                producer.produce(topic, bytes(size), partition=partition)
+        relay.reset()
+        assert len(query.run()) == count
+        return relay.received_bytes
+
+    broker, relay = distant
+    clock = SimpleNamespace(monotonic=lambda: 0)
+    monkeypatch.setattr(stream, "time", clock)
+    headwater.Admin(broker).create_topic(topic, partitions=partitions)
+    query = Query(relay.address, subscribe=topic, startingOffsets="earliest", **REMOTE)
+    bytes_of_a_batch(partitions, 200_000)
+    first_records = Checkpoint.parse(query.end).last_records
+    for _ in range(2):
+        assert bytes_of_a_batch(busy, new_bytes) < busy * new_bytes + 10_000
+    assert Checkpoint.parse(query.end).last_records == first_records
+
+    clock.monotonic = lambda: stream.RECORD_REFRESH_SECONDS
+    assert bytes_of_a_batch(busy, new_bytes) < 2 * busy * new_bytes + 10_000
+    assert len(Checkpoint.parse(query.end).last_records.items() - first_records.items()) == busy
+    assert bytes_of_a_batch(busy, new_bytes) < busy * new_bytes + 10_000
+
+
+def test_a_running_planner_notices_a_rollback(tmp_path: Path) -> None:
+    address = f"127.0.0.1:{free_port()}"
+    with headwater.Broker(tmp_path / "data", listen=address) as broker:
+        topics = create(broker, 1)
+    shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    with headwater.Broker(tmp_path / "data", listen=address) as broker:
+        query = Query(address, subscribe=topics[0], startingOffsets="earliest")
+        for value in (b"first", b"second"):
+            assert send(broker, topics, value) == records_of(query)
+    with headwater.Broker(tmp_path / "copy", listen=address) as broker:
+        for _ in range(3):
+            send(broker, topics, b"other")
+        with pytest.raises(DataLossError, match="rolled back"):
+            query.run()
+
+
 def test_a_task_joins_its_small_batches(distant: Any) -> None:
     broker, relay = distant
     topics = create(broker, 3)
@@ -93,6 +140,7 @@ def test_joined_batches_keep_nested_values(bootstrap: str, topic: str) -> None:
             value = f'{{"list": {[{"a": n}] * n}, "mixed": {mixed}, "any": {mixed}}}'.replace("'", '"')
             producer.produce(topic, value, partition=n, headers=[("h", b"v")] * n)
     options = {"subscribe": topic, "valueFormat": "json", "valueSchema": "any variant, ...", "includeHeaders": "true"}
+    options["schemaInference"] = "true"
     joined = Query(bootstrap, None, startingOffsets="earliest", **options).run()
     assert joined == Query(bootstrap, None, startingOffsets="earliest", minPartitions="3", **options).run()
     assert [(len(row["list"]), row["mixed"]) for row in joined] == [(0, "a"), (1, "[1]"), (2, None)]

@@ -12,11 +12,10 @@ from pathlib import Path
 
 import headwater
 import pytest
-from pyspark import SparkContext, cloudpickle
+from pyspark import cloudpickle
 from pyspark.errors import AnalysisException, PythonException, StreamingQueryException
 from pyspark.sql import SparkSession
-from pyspark_headwater import DefaultSource, check_workers
-from pyspark_headwater.errors import MissingWheelError
+from pyspark_headwater import DefaultSource
 from support import TESTS
 from support.server import Server
 from support.spark.rows import write_events
@@ -124,22 +123,21 @@ def test_a_stream_survives_a_restart_of_the_broker(spark: SparkSession, own_serv
         query.stop()
 
 
-def test_check_workers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(SparkContext, "_active_spark_context", None)
-    monkeypatch.setenv("PYSPARK_PYTHON", sys.executable)
-    check_workers()
-    bare = tmp_path / "python"
-    bare.write_text(f'#!/bin/sh\nexec {sys.executable} -I -S "$@"\n')
-    bare.chmod(0o755)
-    monkeypatch.setenv("PYSPARK_PYTHON", str(bare))
-    message = (
-        f"{bare}, which does not have headwater and pyspark_headwater\nhint: set PYSPARK_PYTHON to {sys.executable}"
+@pytest.mark.slow
+@pytest.mark.every_spark
+def test_the_readme_works_with_a_launcher_as_the_python_of_the_driver(tmp_path: Path) -> None:
+    program = textwrap.dedent(
+        """\
+        from pathlib import Path
+        from support.snippets import ROOT, run_page
+        from support.spark.session import local_session
+        with local_session(Path.cwd(), quick=True) as spark:
+            run_page(ROOT / "README.md", "", {"spark": spark})
+        """
     )
-    with pytest.raises(MissingWheelError, match=re.escape(message)):
-        check_workers()
-    monkeypatch.setenv("PYSPARK_PYTHON", "/nowhere/python")
-    with pytest.raises(MissingWheelError, match="/nowhere/python, which does not exist"):
-        check_workers()
+    variables = {"PYTHONPATH": os.pathsep.join([str(TESTS), os.environ["PYTHONPATH"]])}
+    variables["PYSPARK_DRIVER_PYTHON"] = str(Path(sys.executable).with_name("jupyter"))
+    subprocess.run([sys.executable, "-c", program], env=os.environ | variables, cwd=tmp_path, check=True, timeout=280)
 
 
 def test_unpickling_without_headwater(tmp_path: Path) -> None:

@@ -11,12 +11,12 @@ from types import SimpleNamespace
 import headwater
 import pytest
 from pyspark import TaskContext
-from pyspark_headwater import cluster
+from pyspark_headwater import DefaultSource, cluster
 from pyspark_headwater.batches import _named
 from pyspark_headwater.cores import executor_cores
 from pyspark_headwater.errors import OptionError
 from pyspark_headwater.options import ReadOptions, Use, WriteOptions
-from pyspark_headwater.planning import SHARED_TASK_RECORDS, OffsetRange, prorate, ranges, split, tasks
+from pyspark_headwater.planning import SHARED_TASK_RECORDS, OffsetRange, Task, prorate, ranges, split, tasks
 from pyspark_headwater.quick_ack import send_delayed_acks
 from pyspark_headwater.subscription import Assigned, Pattern, Topics, subscription
 from pyspark_headwater.zones import driver_zone, session_zone
@@ -31,8 +31,8 @@ READ = {"kafka.bootstrap.servers": "localhost:9092", "subscribe": "t"}
         ({"assign": '{"t": [0]}'}, "exactly one of .* is expected, got subscribe and assign"),
         ({"subscribe": " , "}, 'option subscribe expects topics separated by commas, got ","'),
         ({"startingoffset": "earliest"}, "option startingoffset is unknown\nhint: did you mean startingOffsets"),
-        ({"rowsPerSecond": "5"}, "option rowsPerSecond is unknown\nhint: see docs/reference/spark-options.md"),
-        ({"path": "flights"}, "set the topic with the option subscribe"),
+        ({"kafka.isolation_level": "read_committed"}, "did you mean kafka.isolation.level"),
+        ({"kafka.securty.protocol": "SSL"}, "did you mean kafka.security.protocol"),
         ({"startingOffsets": "begin"}, 'option startingOffsets expects .*, got "begin"'),
         ({"startingOffsets": '{"t": {"0": "5"}}'}, 'option startingOffsets .* got "0": "5" for topic t'),
         ({"startingOffsets": '{"t": {"0": -3}}'}, 'got "0": -3 for topic t'),
@@ -91,7 +91,7 @@ READ = {"kafka.bootstrap.servers": "localhost:9092", "subscribe": "t"}
 )
 def test_invalid_options_of_a_read(options: dict[str, str], message: str) -> None:
     with pytest.raises(OptionError, match=message) as error:
-        ReadOptions.parse(READ | options, Use.BATCH)
+        ReadOptions.parse(DefaultSource(READ | options).options, Use.BATCH)
     assert "\n" not in str(error.value).replace("\nhint: ", "", 1)
 
 
@@ -117,7 +117,20 @@ def test_a_stream_has_no_end(name: str) -> None:
 )
 def test_invalid_options_of_a_write(options: dict[str, str], message: str) -> None:
     with pytest.raises(OptionError, match=message):
-        WriteOptions.parse({"kafka.bootstrap.servers": "localhost:9092"} | options)
+        WriteOptions.parse(DefaultSource({"kafka.bootstrap.servers": "localhost:9092"} | options).options)
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        *("stopGracefullyOnShutdown", "truncate", "path", "inferSchema", "maxFilesPerTrigger"),
+        *("auto.offset.reset", "group.id", "bootstrap.servers", "kafka.zookeeper.connect"),
+    ],
+)
+def test_an_option_that_spark_sql_kafka_ignores_only_warns(name: str, capsys: pytest.CaptureFixture[str]) -> None:
+    source = DefaultSource(READ | {name: "true"})
+    assert ReadOptions.parse(source.options, Use.STREAM) == ReadOptions.parse(READ, Use.STREAM)
+    assert capsys.readouterr().err.count(f"ignoring the unknown option {name.lower()}") == 1
 
 
 def test_java_tuning_options_are_ignored() -> None:
@@ -204,9 +217,9 @@ def test_small_partitions_share_a_task() -> None:
 def test_messages_name_only_a_few_partitions() -> None:
     parts = {number: OffsetRange("t", number, 0, 5) for number in range(500)}
     one, two = "t-0 from offset 0 to 5", "t-1 from offset 0 to 5"
-    assert _named("t", {0: parts[0]}) == one
-    assert _named("t", {0: parts[0], 1: parts[1]}) == f"{one} and {two}"
-    assert _named("t", parts) == f"{one} and {two} and 498 more partitions of t"
+    assert _named(Task((parts[0],))) == one
+    assert _named(Task((parts[0], parts[1]))) == f"{one} and {two}"
+    assert _named(Task(tuple(parts.values()))) == f"{one} and {two} and 498 more partitions of t"
 
 
 def test_a_limit_is_shared_in_proportion_to_the_backlog() -> None:

@@ -8,6 +8,7 @@ import json
 import math
 import sys
 import time
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -121,7 +122,7 @@ def test_long_after_load_latest_only_goes_by_timestamps_that_can_be_true(
         send(bootstrap, topic, {"n": 0}, age_seconds=9 * HOUR, partition=partition)
     with monkeypatch.context() as earlier:
         earlier.setattr(latest, "time", clock(3 * HOUR))
-        query = Query(bootstrap, subscribe=topic, valueFormat="json")
+        query = Query(bootstrap, subscribe=topic, valueFormat="json", schemaInference="true")
     send(bootstrap, topic, {"n": 1}, age_seconds=2 * HOUR)
     send(bootstrap, topic, {"n": 2})
     send(bootstrap, topic, {"n": 3}, age_seconds=5 * HOUR, partition=1)
@@ -130,38 +131,6 @@ def test_long_after_load_latest_only_goes_by_timestamps_that_can_be_true(
     warnings = capsys.readouterr().err
     assert f"the timestamps in {topic}-1 do not tell" in warnings
     assert f"begins {topic}-0 at offset 2, and misses" in warnings
-
-
-def test_a_stream_continues_after_a_value_that_needs_another_type(
-    bootstrap: str, topic: str, capsys: pytest.CaptureFixture[str]
-) -> None:
-    send(bootstrap, topic, {"id": 1, "price": 20})
-    options = {"subscribe": topic, "valueFormat": "json", "startingOffsets": "earliest"}
-    default = Query(bootstrap, **options)
-    keeping, failing = (Query(bootstrap, **options, badRows=choice) for choice in ("column", "fail"))
-    batch = Frame(bootstrap, **options)
-    send(bootstrap, topic, {"id": 2, "price": 19.5}, "no object", {"id": 4, "price": 7})
-    assert [(row["id"], row["price"]) for row in default.run()] == [(1, 20), (2, None), (None, None), (4, 7)]
-    (warning, hint) = capsys.readouterr().err.splitlines()
-    assert f"{topic}-0: the value at offset 1 " in warning
-    assert "`price`: expected long, got 19.5" in warning
-    assert ("so far: 2" in warning, "valueSchema" in hint) == (True, True)
-    assert keeping.run()[1]["__value_raw"] == b'{"id": 2, "price": 19.5}'
-    assert capsys.readouterr().err == ""
-    for read in (failing.run, lambda: batch.rows("id")):
-        with pytest.raises(SourceError, match="offset 1 is bad"):
-            read()
-
-
-def test_a_stream_continues_after_a_key_that_needs_another_type(
-    bootstrap: str, topic: str, capsys: pytest.CaptureFixture[str]
-) -> None:
-    with headwater.Producer(bootstrap) as producer:
-        producer.send(topic, '{"n": 1}', key='{"id": 1}', partition=0).result(60)
-        query = Query(bootstrap, subscribe=topic, valueFormat="json", keyFormat="json", startingOffsets="earliest")
-        producer.produce(topic, '{"n": 2}', key="{", partition=0)
-    assert [(row["__key"], row["n"]) for row in query.run()] == [({"id": 1}, 1), (None, 2)]
-    assert "the key at offset 1 " in capsys.readouterr().err
 
 
 def test_variants_equal_those_of_pyspark() -> None:
@@ -277,13 +246,16 @@ def test_a_worker_that_spark_has_abandoned_prints_nothing(
         assert (kind.__name__ in capsys.readouterr().err) == is_printed
 
 
-@pytest.mark.parametrize("variable", ["PYSPARK_PYTHON", "PYSPARK_DRIVER_PYTHON"])
-@pytest.mark.parametrize(("master", "warns"), [("local[2]", True), ("yarn", False)])
+@pytest.mark.unix("a shell script")
+@pytest.mark.parametrize(
+    ("master", "flags", "warns"), [("local[2]", "-I -S", True), ("local[2]", "", False), ("yarn", "-I -S", False)]
+)
 def test_a_local_session_with_another_python(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], master: str, warns: bool, variable: str
+    *, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Any, master: str, flags: str, warns: bool
 ) -> None:
-    variables = {"PYSPARK_PYTHON": sys.executable, variable: "/no/python"}
-    jvm = SimpleNamespace(System=SimpleNamespace(getenv=variables.get))
-    monkeypatch.setattr(SparkContext, "_active_spark_context", SimpleNamespace(master=master, _jvm=jvm))
+    python = tmp_path / "python"
+    python.write_text(f'#!/bin/sh\nexec {sys.executable} {flags} "$@"\n')
+    python.chmod(0o755)
+    monkeypatch.setattr(SparkContext, "_active_spark_context", SimpleNamespace(master=master, pythonExec=str(python)))
     warn_of_local_workers()
-    assert (f"hint: set {variable}" in capsys.readouterr().err) == warns
+    assert (f"hint: set PYSPARK_PYTHON to {sys.executable}" in capsys.readouterr().err) == warns

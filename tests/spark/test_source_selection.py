@@ -161,11 +161,11 @@ def test_a_range_of_time_is_exact_unless_it_has_a_grace(bootstrap: str, topic: s
 def test_a_long_inference_says_how_to_shorten_it(
     bootstrap: str, topic: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def slow_inference(*plans: Any) -> Any:
+    def slow_inference(*arguments: Any) -> Any:
         for thread in threading.enumerate():
             if isinstance(thread, threading.Timer) and thread.function is inference.warn:
                 thread.join()
-        return common_schemas(*plans)
+        return common_schemas(*arguments)
 
     monkeypatch.setattr(inference, "SILENT_SECONDS", 0)
     monkeypatch.setattr(inference, "MANY_OFFSETS", 2)

@@ -239,7 +239,7 @@ def test_what_is_sent_after_start_is_read(spark: SparkSession, bootstrap: str, t
     found: list[Row] = []
     with headwater.Producer(bootstrap) as producer:
         producer.send(topic, '{"n": 0}', timestamp=FIRST_MS).result(60)
-        frame = spark.readStream.load(format="headwater", schema=schema, **options)
+        frame = spark.readStream.load(format="headwater", schema=schema, schemaInference=not schema, **options)
         query = frame.writeStream.foreachBatch(lambda rows, _: found.extend(rows.collect())).start()
         try:
             # A later timestamp keeps the test independent of how long Spark needs to start.

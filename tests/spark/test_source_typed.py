@@ -374,11 +374,11 @@ def test_a_stream_continues_after_a_new_field_and_reports_another_type(
             return frame
 
     options = {"kafka.bootstrap.servers": bootstrap, "subscribe": topic, "startingOffsets": "earliest"}
-    stream = Inferring(spark, tmp_path, options | {"valueFormat": "json"})
+    stream = Inferring(spark, tmp_path, options | {"valueFormat": "json", "schemaInference": "true"})
     stream.run()
     assert stream.rows().where("delay = 99").count() == 1
-    with pytest.raises(StreamingQueryException, match="offset 11 is bad: field `delay`: expected long"):
-        stream.run(badRows="fail", valueSample="9")
+    with pytest.raises(StreamingQueryException, match="would change the type of `delay` from bigint to string"):
+        stream.run(valueSample="9")
     stream.run(badRows="column", valueSample="9")
     kept = stream.rows().where("__value_error is not null").selectExpr("string(__value_raw)").collect()
     # Spark 4.0 only repeats the failed batch; later versions also read the record of the second run.

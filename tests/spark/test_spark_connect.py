@@ -17,8 +17,8 @@ import sys
 from pyspark.sql import SparkSession
 from support.snippets import ROOT, run_page
 
-# Only the server needs the packages.
-sys.modules.update(headwater=None, pyspark_headwater=None)
+# Only the server needs the wheel.
+sys.modules.update(headwater=None)
 spark = SparkSession.builder.getOrCreate()
 assert type(spark).__module__ == "pyspark.sql.connect.session"
 run_page(ROOT / "docs/start/spark.md", sys.argv[1])

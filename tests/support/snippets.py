@@ -32,6 +32,7 @@ from typing import Any, NamedTuple
 ROOT = Path(__file__).parents[2]
 EXAMPLES = ROOT / "examples"
 SPARK_3_PAGE = ROOT / "docs/guides/spark-3.md"
+SAIL_PAGE = ROOT / "docs/guides/sail.md"
 COMMAND_SECONDS_MAX = 60
 
 _BLOCK = re.compile(r"^(?P<indent> *)```(?P<language>\w+)[^\n]*\n(?P<code>.*?)^(?P=indent)```\n?", re.M | re.S)

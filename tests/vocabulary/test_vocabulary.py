@@ -235,9 +235,9 @@ def test_nothing_has_a_second_name(python: Calls, cli: Calls, rest: Calls) -> No
 
 
 def test_spark(python: Calls) -> None:
-    # Read as text, because importing the connector needs pyspark.
-    source = (ROOT / "spark-connector/pyspark_headwater/options.py").read_text()
-    options = set(re.findall(r'\bOption\(\s*"([\w.]+)', source))
+    # Importing the connector needs pyspark, and one of its tests compares it with this page.
+    page = (ROOT / "docs/reference/spark-options.md").read_text()
+    options = set(re.findall(r"^\| `([\w.]+)", page, re.MULTILINE))
     for row in ("Positions", "Missing offsets", "Bad records in a table"):
         assert words(row, "Spark") <= options
     in_snake_case = {re.sub("[A-Z]", r"_\g<0>", option.partition(".")[0]).lower() for option in options}

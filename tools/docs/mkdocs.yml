@@ -143,6 +143,7 @@ nav:
           - Query a backup: guides/read-backups.md
           - Move a Spark job: guides/move-spark-job.md
           - Spark 3.5: guides/spark-3.md
+          - Spark without Java: guides/sail.md
       - Build pipelines:
           - Stream processing: guides/streams.md
           - Connectors and CDC: guides/connect.md

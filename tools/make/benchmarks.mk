@@ -69,3 +69,4 @@ benchmark-load: .venv/tools.stamp kafka-jars ## compare one server with Apache K
 
 benchmark-spark: .venv/release.stamp .venv/spark.stamp kafka-jars spark-jars ## compare the Spark connector with spark-sql-kafka, Parquet and in-memory batches
 	@$(PY) tools/benches/spark.py $(BENCH_ARGS)
+	@$(PY) tools/benches/spark_traffic.py

@@ -8,7 +8,7 @@ QUICK_SUITES := quick-rust rust-docs quick-python stubs
 LONG_SUITES := long-rust long-python
 EXTERNAL_SUITES := kafka-messages s3-bucket external network spark notebooks
 SLOW_SUITES := fuzz-targets seeds year broken-links slow slow-network slow-spark spark-3.5 spark-4.0.5 spark-4.3.0
-SLOW_SUITES += rust-example containers
+SLOW_SUITES += sail rust-example containers
 PLATFORM_SUITES := windows-rust windows windows-spark windows-notebooks macos like-macos aarch64 install
 NOT_IN_TEST := `make test-all` adds the long tests, and those that need other software: Apache Kafka, the Java and Go \
 clients, kcat, Spark, Chromium, PostgreSQL, S3, MQTT, Prometheus, network namespaces, and the notebooks.
@@ -112,6 +112,8 @@ run-slow-spark:
 	@$(PYTEST) $(SPARK_TESTS) -m slow
 run-spark-3.5:
 	@tests/spark/spark.sh pytest 3.5.7 $(REPORT) tests/spark/test_spark_3.py --timeout 300
+run-sail:
+	@tests/spark/spark.sh pytest sail $(REPORT) tests/spark/test_sail.py --timeout 300
 run-spark-4.0.5 run-spark-4.3.0: run-spark-%:
 	@tests/spark/spark.sh pytest $* $(REPORT) tests/spark --timeout 300 -m every_spark
 

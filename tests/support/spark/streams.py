@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -51,6 +52,12 @@ class Stream:
 
     def _stored(self, batch: int) -> dict[str, Any]:
         return json.loads((self.checkpoint / "offsets" / str(batch)).read_text().splitlines()[-1])
+
+
+def options_in(error: str) -> dict[str, str]:
+    """Returns the options that an error tells the user to paste."""
+    calls = re.findall(r'\.option\("(\w+)", (True|"(?:[^"\\]|\\.)*")\)', error)
+    return {name: "true" if value == "True" else json.loads(value) for name, value in calls}
 
 
 def batches(log: Path) -> list[int]:

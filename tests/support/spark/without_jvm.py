@@ -42,11 +42,19 @@ class Query:
         self.planner: Any = None
         self.end: dict[str, Any] = {}
 
+    def after(self, checkpoint: dict[str, Any] | None) -> Query:
+        """Makes this a restart of the query that has ended at `checkpoint`."""
+        self.end = checkpoint or {}
+        return self
+
     def run(self) -> list[dict[str, Any]]:
         """Runs one trigger, and returns its rows."""
         if self.planner is None:
             self.planner, self._reader = (_sent(_sent(self._source).streamReader(self.schema)) for _ in range(2))
-            self.end = self.planner.initialOffset()
+            if self.end and isinstance(self.planner, UnlimitedStreamReader):
+                # Before 4.2, Spark plans the last batch again. Its start does not matter here.
+                self.planner.partitions({}, self.end)
+            self.end = self.end or self.planner.initialOffset()
         start = self.end
         limit = [] if isinstance(self.planner, UnlimitedStreamReader) else [start, self.planner.getDefaultReadLimit()]
         self.end = json.loads(json.dumps(self.planner.latestOffset(*limit)))
