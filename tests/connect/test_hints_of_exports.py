@@ -152,7 +152,7 @@ EXPORT = ANY_READER | {
         "the key at offset 1 is bad",
         'bad_rows="column"',
         KEEP,
-        CHOSEN_STATE | {"key_format": "json", "key_schema": "long"},
+        CHOSEN_STATE | {"key_format": "json", "bad_rows": "fail"},
         BAD_ROW,
     ),
     "an unknown operation": Stop(UNKNOWN_OPERATION, "unknown format", 'bad_rows="column"', KEEP, CHOSEN_STATE, BAD_ROW),

@@ -139,7 +139,7 @@ def test_replaced_files_are_deleted_later(
     new_lake: Callable[..., Lake], format: str, kept_seconds: int, count: int
 ) -> None:
     table = new_lake(format)
-    with patch(f"headwater.lake._{format}.KEPT_SECONDS", kept_seconds):
+    with patch(f"headwater.lake._formats.{format}.KEPT_SECONDS", kept_seconds):
         for step in range(5):
             send(table, (1, {"v": step}))
             table.export(current_state=True)
@@ -187,10 +187,6 @@ def send_key(table: Lake, key: str | bytes, value: object) -> None:
         producer.produce(table.topic, None if value is None else json.dumps({"n": 1, "v": value}), key=key)
 
 
-def avro_key(name: str, type: object = "long") -> dict[str, Any]:
-    return {"type": "record", "name": "Key", "fields": [{"name": name, "type": type}]}
-
-
 @pytest.mark.parametrize(
     "schema", ["struct<id long>", "struct<typo long>", pa.struct([("id", pa.int64())]), "float", "string"]
 )
@@ -198,9 +194,9 @@ def test_chosen_types_cannot_confuse_keys(directory: Lake, schema: Any) -> None:
     for region in "ab":
         send_key(directory, json.dumps({"id": 1, "region": region}), region)
     options: dict[str, Any] = {"current_state": True, "key_format": "json"}
-    message = "different keys could become one row"
-    with pytest.raises(MisuseError, match=message):
+    with pytest.raises(MisuseError, match="different keys could become one row"):
         headwater.scan(directory.topic, directory.target, key_schema=schema, **options).to_arrow()
+    message = "cannot have a `key_schema`"
     with pytest.raises(MisuseError, match=message):
         directory.export(key_schema=schema, **options)
     directory.export(**options)
@@ -214,7 +210,7 @@ def test_an_outdated_proto_file_cannot_merge_keys(directory: Lake) -> None:
     send_key(directory, b"\x08\x01\x10\x01", 1)
     send_key(directory, b"\x08\x01\x10\x02", 2)
     schema = 'syntax = "proto3"; message Key { int64 id = 1; }'
-    with pytest.raises(MisuseError, match=r"(?s)could become one row.*leave out `key_format`"):
+    with pytest.raises(MisuseError, match=r"(?s)cannot have a `key_schema`.*leave out `key_format`"):
         directory.export(current_state=True, key_format="protobuf", key_schema=schema)
     directory.export(current_state=True)
     assert sorted(directory.column("v")) == [1, 2]
@@ -225,20 +221,6 @@ def test_a_history_with_partial_keys_has_no_current_state(directory: Lake) -> No
     directory.export(key_format="json", key_schema="struct<id long>")
     with pytest.raises(MisuseError, match="different keys could become one row"):
         directory.scan(current_state=True)
-
-
-@pytest.mark.parametrize("retype", [False, True])
-def test_a_field_of_the_keys_is_only_renamed_in_an_empty_table(directory: Lake, retype: bool) -> None:
-    send_key(directory, b"\2", 1)
-    directory.export(current_state=True, key_format="avro", key_schema=avro_key("id"))
-    send_key(directory, b"\2", None)
-    with pytest.raises(MisuseError, match=r"(?s)`key_schema` adds `__key.code`.*new table"):
-        directory.export(key_schema=avro_key("code"), retype=retype)
-    directory.export()
-    for value in (2, 3):
-        send_key(directory, b"\2", value)
-        directory.export(key_schema=avro_key("code"), retype=retype)
-    assert directory.column("v") == [3]
 
 
 @pytest.mark.parametrize("form", ["{}", '{{"id": {}}}'])
@@ -257,17 +239,6 @@ def test_a_key_finds_its_row_after_a_retype(directory: Lake, form: str, id: str)
     assert 1 not in directory.column("v")
 
 
-def test_keys_become_wider_without_a_retype(directory: Lake) -> None:
-    send_key(directory, "1", 1)
-    directory.export(current_state=True, key_format="json", key_schema="int")
-    send_key(directory, "1", 2)
-    send_key(directory, "5000000000", 3)
-    with pytest.raises(MisuseError, match=r"(?s)cannot convert the keys.*a wider number needs no `retype`"):
-        directory.export(key_schema="long", retype=True)
-    directory.export(key_schema="long")
-    assert sorted(directory.column("v")) == [2, 3]
-
-
 def test_keys_that_differ_only_in_nanoseconds_are_reported(directory: Lake) -> None:
     for nanos in (1, 2):
         send_key(directory, f'{{"at": "2026-01-01T00:00:00.00000000{nanos}Z"}}', nanos)
@@ -283,16 +254,6 @@ def test_keys_that_the_files_cannot_tell_apart_are_reported(directory: Lake) -> 
     with pytest.warns(RuntimeWarning) as caught:
         directory.export(current_state=True, key_format="json")
     assert any("later changes can miss their rows" in str(each.message) for each in caught)
-
-
-def test_a_key_keeps_its_row_if_its_producer_changes_the_unit(directory: Lake, tmp_path: Path) -> None:
-    file = tmp_path / "key.avsc"
-    # Avro's encodings of 1,500 and 1,500,000.
-    for unit, key in [("millis", b"\xb8\x17"), ("micros", b"\xc0\x8d\xb7\x01")]:
-        file.write_text(json.dumps(avro_key("at", {"type": "long", "logicalType": f"timestamp-{unit}"})))
-        send_key(directory, key, unit)
-        directory.export(current_state=True, key_format="avro", key_schema=str(file))
-    assert directory.column("v") == ["micros"]
 
 
 @pytest.mark.long
@@ -345,6 +306,7 @@ def test_options_that_make_no_sense(directory: Lake, tmp_path: Path) -> None:
         ({"start": "2026-01-01"}, "late changes"),
         ({"end": "2026-01-01"}, "cannot have an `end`"),
         ({"end": 1}, "cannot have an `end`"),
+        ({"key_format": "json", "key_schema": "long"}, "cannot have a `key_schema`"),
     ]:
         with pytest.raises(MisuseError, match=message):
             directory.export(current_state=True, **options)

@@ -81,13 +81,12 @@ def test_a_database_turns_a_column_into_text(local: Lake) -> None:
     assert local.column("code") == [7, None]
 
 
-def test_a_chosen_schema_reports_what_it_leaves_out(directory: Lake) -> None:
+def test_a_column_that_a_chosen_schema_leaves_out_stays(directory: Lake) -> None:
     value = {"city": "Oslo", "user": {"id": 1, "name": "Ada"}}
     directory.send([value])
     directory.export()
     directory.send([value])
-    with pytest.warns(RuntimeWarning, match=r"new rows lack city; user\.name$"):
-        directory.export(value_schema="n long, user struct<id: long>")
+    directory.export(value_schema="n long, user struct<id: long>")
     assert directory.column("city") == ["Oslo", None]
 
 
@@ -163,3 +162,13 @@ def test_a_decimal_with_a_larger_scale_stays_a_decimal(local: Lake) -> None:
         local.export(value_format="avro")
     at_once.export(value_format="avro")
     assert local.column("price") == at_once.column("price") == prices
+
+
+@pytest.mark.filterwarnings("error::RuntimeWarning")
+@pytest.mark.parametrize("value_format", ["bytes", "auto"])
+def test_undecoded_records_are_never_dead_letters(directory: Lake, value_format: str) -> None:
+    with headwater.Producer(directory.target) as producer:
+        producer.produce(directory.topic, "hello")
+    done = directory.export(value_format=value_format, dead_letters=f"{directory.topic}-dead")
+    assert (done.records, done.dead_letters) == (1, 0)
+    assert not any("error" in name for name in headwater.lake.describe_table(directory.to).columns)

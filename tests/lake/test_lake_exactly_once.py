@@ -164,6 +164,16 @@ def test_an_exporter_can_be_used_again_after_it_has_stopped(directory: Lake) -> 
     directory.check_complete()
 
 
+def test_an_exporter_only_overwrites_in_its_first_run(directory: Lake) -> None:
+    directory.send(2)
+    directory.export()
+    exporter = directory.exporter(overwrite=True)
+    assert exporter.catch_up().records == 2
+    directory.send(1)
+    assert exporter.catch_up().records == 1
+    directory.check_complete()
+
+
 def test_the_end_offsets_know_their_topic(directory: Lake) -> None:
     directory.send(2)
     starts = [directory.export().end_offsets, lake.describe_table(directory.to).end_offsets]

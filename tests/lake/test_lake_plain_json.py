@@ -124,8 +124,7 @@ def test_only_the_columns_of_a_table_keep_their_types(directory: Lake) -> None:
         assert directory.export(columns=["n", "p.a"]).bad_rows == 0
     assert "__value_raw" not in directory.scan().column_names
     directory.send([{"other": "y"}])
-    with pytest.warns(RuntimeWarning, match="earlier rows were exported without `other`"):
-        directory.export(columns=["n", "p.a", "other"])
+    directory.export(columns=["n", "p.a", "other"])
     assert directory.column("other") == [None, None, "y"]
 
 
@@ -172,7 +171,7 @@ def test_fields_beyond_the_limit_do_not_stop_an_export(directory: Lake) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.filterwarnings("ignore:no type holds", "ignore:the earlier rows", "ignore:the chosen schema")
+@pytest.mark.filterwarnings("ignore:no type holds")
 def test_keys_that_are_data_at_the_top_level(directory: Lake) -> None:
     def keys(first: int, end: int) -> dict[str, int]:
         return {f"user{n}": n for n in range(first, end)}
@@ -228,7 +227,7 @@ def test_mixed_values_compare_as_text(local: Lake) -> None:
     assert headwater.sql(query, local.target, lake=local.to).fetchall() == [(1, 1, 1)]
     hint = next(str(each.message) for each in caught if "DuckDB" in str(each.message))
     assert "a JSON path that starts at `p` cannot enter" in hint
-    path = re.findall("`([^`]*)` in DuckDB", hint)[0].replace("$.a", "$.b")
+    path = re.findall("`([^`]*)` in DuckDB", hint)[0].replace("FIELD", "p.a").replace("$.a", "$.b")
     query = f"SELECT count({path}), count(*) FILTER (v = 'x') FROM "
     assert duckdb.from_arrow(local.read()).query("rows", f"{query} rows").fetchall() == [(1, 1)]
     if local.format == "parquet":
@@ -262,25 +261,6 @@ def test_such_a_string_is_reported_however_it_reaches_the_table(directory: Lake,
     directory.export(retype=True, merge=True)
     with pytest.warns(RuntimeWarning, match="this scan returns it as that"):
         directory.scan()
-
-
-@pytest.mark.filterwarnings("ignore:no type holds")
-@pytest.mark.parametrize(
-    "wrap",
-    [
-        lambda value: {"order": value},
-        lambda value: {"id.x": {'a"b': value}},
-        lambda value: {"list": [{"from": value}]},
-        lambda value: {"map": {"KEY": value} | {f"k{n}": value for n in range(5000)}},
-    ],
-    ids=["keyword", "dot", "array", "map"],
-)
-def test_the_printed_expression_finds_a_path(directory: Lake, wrap: Callable[[Any], dict[str, Any]]) -> None:
-    directory.send([wrap({"a": "found"}), wrap("x")])
-    with pytest.warns(RuntimeWarning, match="the table stores JSON as text") as caught:
-        directory.export()
-    (path,) = re.findall("`([^`]*)` in DuckDB", "".join(str(each.message) for each in caught))
-    assert duckdb.sql(f"SELECT {path} FROM '{directory.to}/*/*.parquet' ORDER BY n").fetchall() == [("found",), (None,)]
 
 
 @pytest.mark.filterwarnings("ignore:no type holds", "ignore:the table stores JSON")

@@ -202,6 +202,18 @@ def test_rows_that_stay_bad_keep_their_bytes(directory: Lake) -> None:
     assert rows == {("1", None), ("a", None), (None, b"not JSON"), (None, None)}
 
 
+def test_the_hint_promises_no_repair_of_a_record_that_cannot_be_decoded(directory: Lake) -> None:
+    export_in_runs(directory, [{"x": 1}])
+    with headwater.Producer(directory.target) as producer:
+        producer.produce(directory.topic, "[1, 2]")
+    export_in_runs(directory, [])
+    with pytest.warns(RuntimeWarning, match="(?s)cannot be decoded or do not fit.*JSON array .* stays bad"):
+        directory.scan()
+    with pytest.warns(RuntimeWarning, match="still has bad rows"):
+        directory.export(retype=True)
+    assert directory.column("__value_raw") == [None, b"[1, 2]"]
+
+
 def test_avro_and_keys(directory: Lake, broker: headwater.Broker) -> None:
     requests.put(f"{broker.console().url}/config/{directory.topic}-value", json={"compatibility": "NONE"})
     for n, value in enumerate([1, "a"]):

@@ -238,7 +238,6 @@ def test_types_that_not_every_format_has(local: Lake) -> None:
     assert local.polars().filter(pl.col("on") == date(2026, 3, 2)).collect().height == 1
 
 
-@pytest.mark.filterwarnings("ignore:the chosen schema")
 def test_chosen_types_keep_a_stray_value_from_changing_the_table(directory: Lake) -> None:
     directory.send([{"amount": 1, "zip": "007"}])
     directory.export()

@@ -104,10 +104,19 @@ def test_a_newer_backup_is_rejected(broker: headwater.Broker, tmp_path: Path) ->
 @pytest.mark.parametrize("table", frozen.TABLES)
 def test_a_newer_table_is_rejected(broker: headwater.Broker, tmp_path: Path, table: str) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("headwater.lake._tables.table.STATE_VERSION", 99)
+        patch.setattr("headwater.lake._state.state.FORMAT_VERSION", 99)
         headwater.export("orders", broker, tmp_path / "newer", format=table)
     with pytest.raises(headwater.errors.StorageError, match=r"(?s)format 99.*newer"):
         headwater.export("orders", broker, tmp_path / "newer")
+
+
+@pytest.mark.parametrize("table", frozen.TABLES)
+def test_a_table_of_an_unreleased_format_is_rejected(broker: headwater.Broker, tmp_path: Path, table: str) -> None:
+    frozen.extract(frozen.UNRELEASED_EXPORTS, tmp_path / "old")
+    before = contents(tmp_path / "old")
+    with pytest.raises(headwater.errors.StorageError, match=r"has format 3.*\nhint: export to a new table"):
+        headwater.export("orders", broker, tmp_path / "old" / table)
+    assert contents(tmp_path / "old") == before
 
 
 def test_a_newer_job_is_rejected_without_advice_to_reset_it(broker: headwater.Broker) -> None:

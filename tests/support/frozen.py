@@ -27,6 +27,8 @@ from support import REPOSITORY, TESTS
 FOLDER = TESTS / "stored_formats/data"
 ARCHIVES = sorted(FOLDER.glob("*.tar.gz"))
 CURRENT = FOLDER / "{}.{}.tar.gz".format(*headwater.__version__.split("."))
+# Exports in format 3, which no release reads.
+UNRELEASED_EXPORTS = TESTS / "stored_formats/unreleased_exports.tar.gz"
 TABLES = ["parquet", "delta"]
 # Records and offsets must not expire, however old the archive is.
 CONFIG = {
@@ -38,12 +40,16 @@ CONFIG = {
 }
 
 
-def unpack(archive: Path, folder: Path) -> headwater.Broker:
-    """Extracts an archive, and starts a broker on its data directory."""
+def extract(archive: Path, folder: Path) -> None:
     with tarfile.open(archive) as files:
         # Python 3.11.2, which Debian 12 has, lacks filters.
         files.extraction_filter = getattr(tarfile, "data_filter", None)
         files.extractall(folder)
+
+
+def unpack(archive: Path, folder: Path) -> headwater.Broker:
+    """Extracts an archive, and starts a broker on its data directory."""
+    extract(archive, folder)
     return headwater.Broker(folder / "data", config=CONFIG)
 
 

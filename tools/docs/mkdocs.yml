@@ -214,6 +214,7 @@ nav:
       - The consumer protocol: reference/consumer-protocol.md
       - Budgets: reference/budgets.md
       - Exported tables: reference/export.md
+      - The format of an export: reference/export-format.md
       - The format of a backup: reference/backup-format.md
       - Stores: reference/stores.md
       - Platforms: reference/platforms.md

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import Any, NamedTuple
+from collections.abc import Iterable
+from typing import NamedTuple
 
 from headwater._headwater import Plan, TableColumns
 
@@ -45,12 +45,6 @@ DECODED = RecordColumns(*(f"__{name}" for name in RAW))
 METADATA = (DECODED.topic, DECODED.partition, DECODED.offset, DECODED.timestamp, DECODED.timestamp_type)
 # A topic has these columns on request.
 OPTIONAL_COLUMNS = (*DECODED, "__key_bytes", TOMBSTONE, ACTION, "__schema_id", "__type")
-
-
-def record_columns(options: Mapping[str, Any]) -> RecordColumns:
-    """Returns the names in a table that has stored these options."""
-    formats = {options.get(name) for name in ("value_format", "key_format", "envelope")}
-    return RAW if formats <= {None, "bytes"} else DECODED
 
 
 def record_columns_of(plan: Plan) -> RecordColumns:

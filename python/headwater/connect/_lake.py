@@ -130,8 +130,7 @@ def _export(
         counted = progress
 
     settings = lake.Exporter(cluster=clients.cluster, config=clients.for_scans, **sink._exporter_arguments())._settings
-    settings.feed.warn = worker.warn
-    transfer = Transfer(settings, send_dead_letters, report)
+    transfer = Transfer(settings, send_dead_letters, report, worker.warn)
     while await_topic(worker, sink.topic):
         transfer.catch_up(is_following=True)
         report()

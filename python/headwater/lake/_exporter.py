@@ -12,6 +12,7 @@ from typing import Unpack
 from headwater._arguments.durations import Duration, seconds
 from headwater._clients.types import ClusterOrFiles
 from headwater._headwater import Producer, SchemaCache, is_backup
+from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.clients import Clients
 from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, dead_letter, sending_dead_letters
 from headwater._runtime.runnable import Runnable
@@ -20,9 +21,9 @@ from headwater._runtime.waits import waiting
 from headwater._runtime.worker import Worker
 from headwater._sources.options import ReadOptions, TableOptions, accepts
 from headwater.errors import HeadwaterError, MisuseError, OffsetError
-from headwater.lake._commits.feed import Feed
 from headwater.lake._commits.retention import DAY_SECONDS
-from headwater.lake._commits.transfer import Settings, Transfer
+from headwater.lake._commits.settings import Settings
+from headwater.lake._commits.transfer import Transfer
 from headwater.lake._formats.detection import Location
 from headwater.lake._progress import Progress
 from headwater.lake._stores.store import storage_errors
@@ -94,28 +95,25 @@ class Exporter(Runnable["_ExportWorker", Progress]):
                 raise MisuseError(
                     f"`{name}` {problem}", arguments={name: None, "dead_letters": None, "overwrite": None}
                 )
+        check_on_data_loss(read.on_data_loss)
         self._clients = Clients(cluster, read.config)  # type: ignore[arg-type]
         self._can_follow = read.end is None and not is_offline
         self._commit_seconds = seconds("commit_interval", commit_interval, 0.001)
         self._dead_letters = dead_letters
-        feed = Feed(topic, cluster, replace(read, config=self._clients.for_scans))
-        # Otherwise each commit would connect to the registry, and fetch the same schemas again.
-        feed.schemas = SchemaCache(read.schema_registry, keeps_own=False)
         self._settings = Settings(
-            feed=feed,
+            topic=topic,
+            cluster=cluster,
             to=to,
             format=format,
-            catalog=read.catalog,
-            storage_options=read.storage_options,
+            options=replace(read, config=self._clients.for_scans),
+            schemas=SchemaCache(read.schema_registry, keeps_own=False),
             partition_by=partition_by,
-            start=read.start,
-            end=read.end,
             overwrite=overwrite,
             retype=retype,
             commit_records=commit_records,
             merge=merge,
             encoding=Encoding(zstd_level, read.threads),
-            retention=None if retention is None else seconds("retention", retention, DAY_SECONDS),
+            retention_seconds=None if retention is None else seconds("retention", retention, DAY_SECONDS),
         )
 
     @property
@@ -124,7 +122,8 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         return self._workers[0].progress() if self._workers else Progress()
 
     def _create_workers(self) -> list[_ExportWorker]:
-        return [_ExportWorker(self)]
+        settings = self._workers[0].transfer.next_settings() if self._workers else self._settings
+        return [_ExportWorker(self, settings)]
 
 
 class _DeadLetters:
@@ -159,12 +158,12 @@ class _DeadLetters:
 
 
 class _ExportWorker(Worker):
-    def __init__(self, exporter: Exporter) -> None:
+    def __init__(self, exporter: Exporter, settings: Settings) -> None:
         super().__init__(exporter._label, log)
         self._exporter = exporter
         self._dead_letters = _DeadLetters(exporter._clients, exporter._dead_letters) if exporter._dead_letters else None
         send_dead_letters = self._dead_letters.send if self._dead_letters else None
-        self.transfer = Transfer(exporter._settings, send_dead_letters, on_commit=self.succeeded)
+        self.transfer = Transfer(settings, send_dead_letters, on_commit=self.succeeded)
 
     def close(self) -> None:
         if self._dead_letters:
@@ -257,7 +256,8 @@ def export(
         start, end: as in `scan`. Offsets say where a new table starts and where this export ends. Times are the period
             of the table, so later exports must repeat an end time.
         current_state: keep only the last row of each key, as in `scan`. A commit replaces the files with changed keys.
-            Excludes `retention`, times as `start` or `end`, and `partition_by` in a Parquet directory. Experimental.
+            Excludes `retention`, `key_schema`, `end`, a time as `start`, and `partition_by` in a Parquet directory.
+            Experimental.
         on_data_loss: the losses since the last export that only cause a warning, as in `scan`.
         on_unknown_order: what the current state does if times do not order two partitions, as in `scan`.
         catalog: a pyiceberg `Catalog`, or the name of one in `.pyiceberg.yaml`. An Iceberg table works without one.

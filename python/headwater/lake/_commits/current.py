@@ -20,10 +20,11 @@ from headwater._process.user_warnings import warn
 from headwater._runtime.waits import sleep
 from headwater._sources.changes import IS_DELETED, KEEP_BAD_ROWS, KEY, Changes, mark_bad_records, row_numbers
 from headwater._sources.names import ACTION, IS_TOMBSTONE, SOURCE_TIME
-from headwater._sources.order import ChangeTime, Order, Truncation
+from headwater._sources.order import ChangeTime, Order
 from headwater.lake._errors import TooManyChangesError
+from headwater.lake._state.state import Current, State
 from headwater.lake._tables.data_files import Commit, read_listed
-from headwater.lake._tables.table import DataFile, State, Table
+from headwater.lake._tables.table import DataFile, Table
 
 CHANGES_BYTES_MAX = 96 << 20
 # Stored rows are compared in groups of at least this many, because each comparison hashes all changed keys again.
@@ -68,22 +69,19 @@ class Upsert:
         self.has_values = False
         self._table = table
         self._fields = state.fields
-        self._applied_truncations = [Truncation(*values) for values in state.truncations]
+        assert state.current is not None
+        self._applied_truncations = list(state.current.truncations)
 
         partition_count = max(state.offsets, default=0) + 1
         order = Order(state.topic, partition_count, on_unknown_order, warn)
-        self._changes = Changes(plan, order, self._applied_truncations, state.has_key_schemas)
+        self._changes = Changes(plan, order, self._applied_truncations, state.current.has_key_schemas)
         self._add_records(batches, state)
         if is_last:
             self._changes.check_compaction("the next export adds them")
 
         truncations = sorted(self._changes.truncations.values())
         self._has_new_truncation = truncations != self._applied_truncations
-        self.state = replace(
-            state,
-            truncations=[list(truncation) for truncation in truncations],
-            has_key_schemas=self._changes.has_key_schemas,
-        )
+        self.state = replace(state, current=Current(tuple(truncations), self._changes.has_key_schemas))
         key_type = pa.schema(state.fields).field(state.record.key).type
         self._stores_canonical_keys = plan.key_format == "bytes" or pa.types.is_binary(key_type)
 
@@ -226,7 +224,7 @@ class Upsert:
         return self._changes.keys_of(stored)
 
     def _read(self, file: DataFile, fields: TableColumns) -> Iterator[pa.Table]:
-        for rows in read_listed(self._table, file, self.state.columns_of(fields), self.state):
+        for rows in read_listed(self._table, file, self.state.schema.columns_of(fields), self.state):
             sleep(0)
             yield pa.table(pa.record_batch(rows.renamed(fields)))
 

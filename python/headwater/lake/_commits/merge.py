@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
 from datetime import date
 from itertools import accumulate
 from typing import Any
@@ -13,7 +12,6 @@ from headwater._runtime.waits import interruptible, watched
 from headwater.lake._commits.retention import prune
 from headwater.lake._errors import ConflictError, MissingFileError
 from headwater.lake._formats.detection import Location, open_existing
-from headwater.lake._formats.directory import ParquetDirectory
 from headwater.lake._tables.data_files import FILE_BYTES_MAX, SMALL_BYTES_MAX, Encoding, committing
 from headwater.lake._tables.table import CONFLICTS_MAX, DataFile, Partition, Table, log, replaced_files
 
@@ -22,10 +20,6 @@ from headwater.lake._tables.table import CONFLICTS_MAX, DataFile, Partition, Tab
 SIMILAR_FILES_MIN = 10
 # Limits the scratch space of one commit, and the work that a conflict wastes.
 COMMIT_BYTES_MAX = 2 * FILE_BYTES_MAX
-_REPEATED_IN_STREAMS = (
-    "a stream that reads the files of `%s`, such as Spark's `readStream`, gets the rows of merged files again; "
-    "stream from an Iceberg or Delta table instead"
-)
 
 
 def merge(
@@ -62,10 +56,8 @@ def merge_files(table: Table, encoding: Encoding, *, only_similar: bool) -> int:
         if table.state is None or not groups:
             return replaced
         table.check_no_gap()
-        if isinstance(table, ParquetDirectory) and not (table.state.is_merged or table.state.is_current):
-            log.warning(_REPEATED_IN_STREAMS, table.name)
         try:
-            with committing(table, replace(table.state, is_merged=True), encoding) as commit:
+            with committing(table, table.state, encoding) as commit:
                 while groups and sum(file.size for file in commit.files) < COMMIT_BYTES_MAX:
                     commit.rewrite(groups.pop())
             replaced += len(replaced_files(commit.files))

@@ -10,7 +10,6 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Sequence
-from dataclasses import replace
 from datetime import date, timedelta
 from posixpath import dirname
 from time import time
@@ -19,6 +18,7 @@ from headwater._runtime.checkpoints import warn_of_loss
 from headwater._runtime.waits import sleep
 from headwater.lake._errors import ConflictError, warn
 from headwater.lake._formats.directory import ParquetDirectory
+from headwater.lake._state.state import Flaw
 from headwater.lake._stores.store import Store
 from headwater.lake._tables.table import CONFLICTS_MAX, EPOCH, DataFile, Table, listed, log
 
@@ -80,7 +80,7 @@ def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None
     if expired or missing:
         if table.gap != accepted_gap:
             table.check_no_gap()
-        table.remove(replace(table.state, has_deleted_rows=True), expired + missing)
+        table.remove(table.state.with_flaw(Flaw.DELETED_ROWS), expired + missing)
     if expired:
         log.info("the retention has removed %s from `%s`", _contents(expired), table.name)
     if missing:

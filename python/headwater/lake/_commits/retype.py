@@ -14,48 +14,43 @@ from headwater._runtime.waits import sleep
 from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS
 from headwater.errors import MisuseError
 from headwater.lake._commits.feed import Feed
+from headwater.lake._commits.kinds import kind_of
+from headwater.lake._state.state import Flaw, State
 from headwater.lake._tables.columns import (
     changed_types,
-    check_key_type,
     check_partitioning,
-    warn_about_added_columns,
     warn_about_bad_rows,
     warn_about_json,
     warn_about_new_names,
 )
 from headwater.lake._tables.data_files import Encoding, committing, read_listed
-from headwater.lake._tables.table import DataFile, State, Table, listed, log
+from headwater.lake._tables.table import DataFile, Table, listed, log
 
 
 def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encoding: Encoding) -> None:
     """Commits the types that hold the rows of a table, and the records from the offsets of `state` up to `ends`."""
-    if not state.is_decoded:
+    if not state.reading.is_decoded:
         raise MisuseError(
             f"`retype` changes the types of fields, but the table `{table.name}` has bytes",
             hint="export to a new table with `value_format`",
             arguments={"retype": None, "value_format": None},
         )
-    stored = table.state
-    assert stored is not None
     files = sorted(table.files(), key=lambda file: (file.day or date.min, file.path))
     bad_files = [file for file in files if _has_bad_rows(table, file, state)]
     record_columns = [*KEY_ERRORS, *VALUE_ERRORS, state.record.headers]
     records = (rows for file in bad_files for rows in _read(table, file, state, record_columns))
+    key_columns = kind_of(state).key_columns(state)
     # A column of another type might have no days, and a wider one would round the fixed numbers.
-    restricted_columns = [*filter(None, [state.partition_by]), *state.fixed_columns]
-    if state.is_current:
-        # A converted key, such as "1.5" from `1.50`, might differ from the key of its next change.
-        restricted_columns.append(state.record.key)
+    restricted_columns = [*filter(None, [state.partitioning.source]), *state.schema.fixed_columns, *key_columns]
     # Another exporter may have passed the ends.
     ends = {at: max(ends[at], offset) for at, offset in state.offsets.items()}
     after, retyping = feed.retyping(table, state, ends, restricted_columns, records)
-    check_key_type(stored, after)
 
     # The next records can bring a new version of their schema.
-    migration = Migration(state.inference, after.inference)
+    migration = Migration(state.schema.inference, after.schema.inference)
     changed = changed_types(state.fields, after.fields)
-    fixed = [name for name in state.fixed_columns if not any(path[0] == name for path, _, _ in changed)]
-    after = replace(after, fixed_columns=fixed)
+    fixed = tuple(name for name in state.schema.fixed_columns if not any(path[0] == name for path, _, _ in changed))
+    after = replace(after, schema=replace(after.schema, fixed_columns=fixed))
     check_partitioning(after, is_new=False)
 
     def converted(file: DataFile) -> Iterator[tuple[TableRows, TableRows]]:
@@ -63,24 +58,25 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
 
     if after.fields == state.fields and not migration.affects(after.fields):
         files = [file for file in bad_files if any(new.count_bad() < old.count_bad() for old, new in converted(file))]
-    after = replace(after, has_bad_rows=any(file not in files for file in bad_files))
-    if files or after != stored:
+    after = replace(after, flaws=after.flaws - {Flaw.BAD_ROWS})
+    if any(file not in files for file in bad_files):
+        after = after.with_flaw(Flaw.BAD_ROWS)
+    if files or after != table.state:
         with committing(table, after, encoding) as commit:
             commit.removed += files
             commit.append(new for file in files for _, new in converted(file))
-        after = replace(after, has_bad_rows=after.has_bad_rows or commit.bad_rows > 0)
+        after = commit.state_to_store()
 
     types = [f"`{'.'.join(path)}` from {old} to {new}" for path, old, new in changed]
     log.info("changed types: %s; files rewritten: %d", listed(types) or "none", len(files))
     warn_about_new_names(state, after)
     warn_about_json(state, after)
-    warn_about_added_columns(stored, after)
-    if after.has_bad_rows:
+    if Flaw.BAD_ROWS in after.flaws:
         problem = "the table still has bad rows, and `__value_error` or `__key_error` has their reasons"
         hint = "if a value does not fit its column, repeat this with another type in `value_schema`"
-        if after.is_current:
+        if key_columns:
             hint += "; a row with a bad key needs a new table"
-        warn_about_bad_rows(problem, after.inference, hint)
+        warn_about_bad_rows(problem, after.schema.inference, hint)
 
 
 def _has_bad_rows(table: Table, file: DataFile, state: State) -> bool:
@@ -93,6 +89,6 @@ def _read(table: Table, file: DataFile, state: State, names: list[str] | None = 
     fields = state.fields
     if names is not None:
         fields = fields.without([name for name in fields.names if name not in names])
-    for rows in read_listed(table, file, state.columns_of(fields), state):
+    for rows in read_listed(table, file, state.schema.columns_of(fields), state):
         sleep(0)
         yield rows.renamed(fields)

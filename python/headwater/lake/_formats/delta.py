@@ -41,6 +41,7 @@ from headwater._runtime.waits import waiting
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import warn
 from headwater.lake._formats.layout import HAS_DELETES, JsonType, PartitionField, SharedTable
+from headwater.lake._state.state import State
 from headwater.lake._stores.file_names import is_own_data_path, new_data_path
 from headwater.lake._stores.store import SLOW_SECONDS, LocalStore, Store, scratch_directory
 from headwater.lake._tables.arrow import bounds
@@ -51,7 +52,6 @@ from headwater.lake._tables.table import (
     DataFile,
     NewFile,
     Partition,
-    State,
     replaced_files,
 )
 
@@ -97,7 +97,7 @@ def _entry(version: int) -> str:
 
 
 def _application(state: State, partition: int) -> str:
-    return f"headwater:{state.topic}:{state.topic_id}:{partition}"
+    return f"headwater:{state.topic}:{state.position.topic_id}:{partition}"
 
 
 def _packed(record: str | None, offset: int) -> dict[str, int]:
@@ -263,7 +263,7 @@ class DeltaTable(SharedTable):
             version -= 1
         if stored is None:
             raise self.foreign_rows_error()
-        return State.from_json(stored)
+        return State.from_text(stored)
 
     def _read_state(self, table: Any, others: ExitStack) -> State | None:
         added = pa.table(table.get_add_actions())
@@ -295,7 +295,7 @@ class DeltaTable(SharedTable):
             for at, record in packed.items()
             if record
         }
-        return replace(state, offsets=offsets, last_records=records)
+        return replace(state, position=replace(state.position, offsets=offsets, last_records=records))
 
     def _row_counts(self, added: pa.Table) -> list[int]:
         """Returns the number of rows in each file. Other programs need not write it into the log."""
@@ -430,7 +430,7 @@ class DeltaTable(SharedTable):
                 f"cannot remove files from the append-only table `{self.name}`",
                 hint="unset its property `delta.appendOnly`",
             )
-        unused = self._unused_files() if state.is_current and self.state else []
+        unused = self._unused_files() if state.current and self.state else []
         self._commit(state, files, removed)
         # An exporter that had uploaded one of these before this commit can no longer commit it.
         for path in unused:
@@ -462,7 +462,7 @@ class DeltaTable(SharedTable):
         if metadata != self._metadata:
             actions.append({"metaData": metadata})
         for at, end in state.offsets.items():
-            versions = {"": end} | _packed(state.last_records.get(at), end)
+            versions = {"": end} | _packed(state.position.last_records.get(at), end)
             actions += [
                 {"txn": {"appId": _application(state, at) + name, "version": n}} for name, n in versions.items()
             ]
@@ -470,7 +470,7 @@ class DeltaTable(SharedTable):
         rows = self._rows + sum(file.rows for file in files) - sum(old.rows for old, _ in removals)
         actions.append({"txn": {"appId": ROWS_APPLICATION, "version": rows}})
         for file in files:
-            path = new_data_path(metadata["id"], state.folder(file.day) if self._day_column else "")
+            path = new_data_path(metadata["id"], state.partitioning.folder(file.day) if self._day_column else "")
             added = {"path": path, "size": file.size, "stats": _statistics(file, self._columns, metadata)}
             # Streams skip the files that change no data.
             added |= {"partitionValues": self._partition_values(file), "dataChange": not file.replaces}
@@ -502,11 +502,12 @@ class DeltaTable(SharedTable):
         # deltalake skips a file that lacks the bounds of a column for which it expects them.
         defaults = {STATISTICS_PROPERTY: columns} if columns else {"delta.dataSkippingNumIndexedCols": "0"}
         # The columns of a provisional table can still be dropped.
-        if state.is_provisional:
+        if state.reading.is_provisional:
             defaults = {}
-        if state.is_current:
+        if state.current:
             defaults["delta.deletedFileRetentionDuration"] = f"interval {KEPT_SECONDS} seconds"
-        stored = replace(state, offsets=dict.fromkeys(state.offsets, 0), last_records={}).to_json()
+        partitions = replace(state.position, offsets=dict.fromkeys(state.offsets, 0), last_records={})
+        stored = replace(state, position=partitions).to_text()
         metadata = metadata | {"configuration": defaults | metadata.get("configuration", {}) | {STATE_PROPERTY: stored}}
         layout = self._layout(state)
         old = json.loads(metadata.get("schemaString", "null"))

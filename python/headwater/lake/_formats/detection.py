@@ -12,8 +12,9 @@ from headwater._process.extras import require
 from headwater._process.platforms import is_litter
 from headwater.errors import MisuseError
 from headwater.lake._formats.directory import ParquetDirectory
+from headwater.lake._state.state import State
 from headwater.lake._stores.store import OWN_FOLDER, StorageOptions, Store, store_at
-from headwater.lake._tables.table import Format, State, Table
+from headwater.lake._tables.table import Format, Table
 
 Location = str | os.PathLike[str]
 
@@ -44,7 +45,7 @@ def describe_table(
         return None
     files = opened.files()
     totals = sum(file.rows for file in files), len(files), sum(file.size for file in files)
-    return TableDescription(state.topic, opened.format, state.checkpoint, *totals, opened.column_names())
+    return TableDescription(state.topic, opened.format, state.position.checkpoint, *totals, opened.column_names())
 
 
 def open_existing(location: Location, catalog: Any, storage_options: StorageOptions = None) -> tuple[Table, State]:

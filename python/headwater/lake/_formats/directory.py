@@ -33,12 +33,14 @@ from contextlib import contextmanager, suppress
 from datetime import date
 from posixpath import basename, dirname
 from stat import S_ISREG
-from typing import IO, Any, NamedTuple
+from typing import IO, NamedTuple, TypeGuard
 
 from headwater._headwater import TableColumns, exchange_paths, manifest_file, manifest_text
 from headwater._process.platforms import CAN_EXCHANGE_PATHS
 from headwater.errors import MisuseError, StorageError
-from headwater.lake._errors import ConflictError, warn
+from headwater.lake._errors import ConflictError
+from headwater.lake._formats.manifest import Manifest, manifest_from_text, manifest_to_text
+from headwater.lake._state.state import State
 from headwater.lake._stores.file_names import is_own_name, new_data_path, new_name
 from headwater.lake._stores.store import (
     OWN_FOLDER,
@@ -49,7 +51,7 @@ from headwater.lake._stores.store import (
     scratch_directory,
     sync,
 )
-from headwater.lake._tables.table import CONFLICTS_MAX, EPOCH, DataFile, NewFile, State, Table
+from headwater.lake._tables.table import CONFLICTS_MAX, EPOCH, DataFile, NewFile, Table, log
 
 MANIFEST = "table.parquet"
 # An empty file that shows which folder the manifest has or will have.
@@ -59,11 +61,11 @@ BARRIER = re.compile(r"[^/]+=[^/]+/unfinished-commit-([0-9]+)\.parquet")
 BARRIER_TEXT = b"An export is replacing the files of this folder. If it was killed, run it again.\n"
 
 
-class _Manifest(NamedTuple):
+class _Found(NamedTuple):
     state: State
     folder: str
     content: bytes
-    fields: dict[str, Any]
+    manifest: Manifest
 
 
 class ParquetDirectory(Table):
@@ -75,7 +77,7 @@ class ParquetDirectory(Table):
         self.scratch = store.scratch
         self.store = store
         self._stored: bytes | None = None
-        self._manifest: dict[str, Any] = {}
+        self._manifest = Manifest()
         # Where the loaded manifest is.
         self._folder: str | None = None
         # A killed writer may have left barrier files.
@@ -92,14 +94,14 @@ class ParquetDirectory(Table):
         self.state = None
         self._folder = None
         self._stored = None
-        self._manifest = {"commit": 0, "files": {}}
+        self._manifest = Manifest()
         # The first search can miss a manifest that is being moved.
         if found := self._manifests() or self._manifests():
             # A power failure during the move can leave it in both folders. `recover` then repeats the move.
-            newest = max(found, key=lambda each: (each.fields["commit"], each.folder != _manifest_folder(each.state)))
+            newest = max(found, key=lambda each: (each.manifest.commit, each.folder != _manifest_folder(each.state)))
             self.state, self._folder, self._stored, self._manifest = newest
 
-    def _manifests(self) -> list[_Manifest]:
+    def _manifests(self) -> list[_Found]:
         """Returns the manifests, except for copies in other folders."""
         found = []
         is_damaged = False
@@ -107,29 +109,27 @@ class ParquetDirectory(Table):
             if (text := manifest_text(stored)) is None:
                 is_damaged = True
                 continue
-            manifest = json.loads(text)
-            state = State.from_json(manifest["state"])
-            if folder in (_manifest_folder(state), manifest.get("first_folder")):
-                found.append(_Manifest(state, folder, stored, manifest))
+            manifest, state = manifest_from_text(text)
+            if folder in (_manifest_folder(state), manifest.first_folder):
+                found.append(_Found(state, folder, stored, manifest))
         if is_damaged and not found:
             raise StorageError(f"the manifest of `{self.name}` is damaged", hint="export to a new table")
         return found
 
     def files(self) -> list[DataFile]:
-        files = self._manifest["files"].items()
-        return [DataFile(path, day and date.fromisoformat(day), rows, size) for path, (day, rows, size) in files]
+        return list(self._manifest.files.values())
 
     def open(self, file: DataFile) -> IO[bytes]:
         with suppress(KeyError, FileNotFoundError):
-            return self.store.open(self._manifest["staged"][file.path])
+            return self.store.open(self._manifest.staged[file.path])
         return self.store.open(file.path)
 
     def begin(self, state: State) -> TableColumns:
-        if not state.columns.without([state.folder_column]).names:
+        if not state.columns.without([state.partitioning.folder_column]).names:
             raise self.unsupported("its files need a column besides `topic`")
         if not state.day_column:
             # pyarrow rejects a column that is both in a file and in the name of its folder.
-            return state.columns.without([state.folder_column])
+            return state.columns.without([state.partitioning.folder_column])
         # Without this type, pandas makes categories of the folder names, and fails if one of them is null.
         day = dict.fromkeys(("name", "field_name"), state.day_column)
         column = {**day, "pandas_type": "date", "numpy_type": "date32[day][pyarrow]", "metadata": None}
@@ -150,10 +150,10 @@ class ParquetDirectory(Table):
     ) -> None:
         self.store.claim(self.format)
         folder = self._folder or self._reserve(_manifest_folder(state))
-        number = self._manifest["commit"] + 1
+        number = self._manifest.commit + 1
         replaced = {old.path for file in files for old in file.replaces}
         dropped = replaced | {file.path for file in removed}
-        listed = {path: entry for path, entry in self._manifest["files"].items() if path not in dropped}
+        listed = {path: entry for path, entry in self._manifest.files.items() if path not in dropped}
         staged = {}
         with self.store.locked(folder):
             if isinstance(self.store, LocalStore) and self.store.read(folder + MANIFEST) != self._stored:
@@ -164,13 +164,18 @@ class ParquetDirectory(Table):
                 # A file that only gets other columns keeps its name, which replaces it atomically in a bucket too.
                 if len(file.replaces) == 1:
                     path = file.replaces[0].path
-                listed[path] = (file.day and file.day.isoformat(), file.rows, file.size)
+                listed[path] = DataFile(path, file.day, file.rows, file.size)
                 staged[path] = f"{STAGED}/{number}-{new_name(f'{STAGED}/{number}')}"
                 self.store.upload(file.local, staged[path])
-            manifest = {"commit": number, "state": state.to_json(), "files": listed, "first_folder": folder}
-            manifest |= {"staged": staged, "replaced": sorted(dropped if deletes_removed else replaced)}
-            manifest["moves_rows"] = deletes_removed and bool(removed)
-            content = manifest_file(self.begin(state), json.dumps(manifest))
+            manifest = Manifest(
+                commit=number,
+                files=listed,
+                staged=staged,
+                replaced=tuple(sorted(dropped if deletes_removed else replaced)),
+                moves_rows=deletes_removed and bool(removed),
+                first_folder=folder,
+            )
+            content = manifest_file(self.begin(state), manifest_to_text(manifest, state))
             self.store.write_if(folder + MANIFEST, content, self._stored)
         self.refresh()
         self.recover()
@@ -217,7 +222,7 @@ class ParquetDirectory(Table):
                 # Another writer has already completed the loaded commit.
                 return
             # Files with a higher number belong to a commit that another writer is preparing.
-            unpublished = {staged for staged, number in numbers.items() if number <= self._manifest["commit"]}
+            unpublished = {staged for staged, number in numbers.items() if number <= self._manifest.commit}
             self._publish_all(unpublished)
             self._remove_barriers()
             for staged in unpublished:
@@ -229,16 +234,16 @@ class ParquetDirectory(Table):
         """Gives these staged files their names, and deletes the files that the loaded commit has replaced."""
         folders: dict[str, dict[str, str]] = defaultdict(dict)
         added: dict[str, str] = {}
-        old = set(self._manifest["replaced"])
-        gone = old - self._manifest["files"].keys()
-        for path, staged in self._manifest["staged"].items():
+        old = set(self._manifest.replaced)
+        gone = old - self._manifest.files.keys()
+        for path, staged in self._manifest.staged.items():
             if staged in unpublished:
                 target = folders[dirname(path)] if gone or path in old else added
                 target[path] = staged
-        for folder in set(map(dirname, gone)) - set(map(dirname, self._manifest["staged"])):
+        for folder in set(map(dirname, gone)) - set(map(dirname, self._manifest.staged)):
             if any(f"{folder}/{name}" in gone for name in self.store.names(folder)):
                 folders[folder] = {}
-        if self._manifest.get("moves_rows") and len(folders) > 1:
+        if self._manifest.moves_rows and len(folders) > 1:
             for folder in folders:
                 self._add_barrier(folder)
         # Readers take the columns from the first file, so replace that file last. Add new records after it,
@@ -250,7 +255,7 @@ class ParquetDirectory(Table):
             self.store.move(staged, path)
 
     def _barrier(self, folder: str) -> str:
-        return f"{folder}/unfinished-commit-{self._manifest['commit']}.parquet"
+        return f"{folder}/unfinished-commit-{self._manifest.commit}.parquet"
 
     def _add_barrier(self, folder: str) -> None:
         self._may_have_barriers = True
@@ -261,11 +266,11 @@ class ParquetDirectory(Table):
         if not self._may_have_barriers:
             return
         # A listing does not enter a folder that is a link.
-        changed = [*self._manifest["replaced"], *self._manifest["staged"]] if self._manifest["replaced"] else []
+        changed = [*self._manifest.replaced, *self._manifest.staged] if self._manifest.replaced else []
         paths = {self._barrier(dirname(path)) for path in changed}
         for path in sorted(paths | self.store.paths()):
             found = BARRIER.fullmatch(path)
-            if found and int(found[1]) <= self._manifest["commit"] and self.store.read(path) == BARRIER_TEXT:
+            if found and int(found[1]) <= self._manifest.commit and self.store.read(path) == BARRIER_TEXT:
                 self.store.delete(path)
                 self.store.delete_if_empty(dirname(path))
         self._may_have_barriers = False
@@ -280,14 +285,14 @@ class ParquetDirectory(Table):
         self._folder = folder
 
     def _publish(self, folder: str, staged: dict[str, str]) -> None:
-        replaced = {path for path in self._manifest["replaced"] if dirname(path) == folder}
-        removed = {path for path in replaced if path not in self._manifest["files"]}
+        replaced = {path for path in self._manifest.replaced if dirname(path) == folder}
+        removed = {path for path in replaced if path not in self._manifest.files}
         if isinstance(self.store, LocalStore) and replaced and CAN_EXCHANGE_PATHS and self.store.has_links:
             try:
                 if _exchange_folder(self.store, folder, staged, removed):
                     return
             except OSError as error:
-                warn(f"cannot replace the files of `{self.name}` atomically ({error}); replacing them one by one")
+                log.info("replacing the files of `%s` one by one: %s", self.name, error)
         if removed:
             self._add_barrier(folder)
         for path in removed:
@@ -296,15 +301,21 @@ class ParquetDirectory(Table):
             self.store.move(staged[path], path)
 
 
+def can_replace(table: Table) -> TypeGuard[ParquetDirectory]:
+    """Returns whether `overwrite` works for a table."""
+    return isinstance(table, ParquetDirectory) and isinstance(table.store, LocalStore)
+
+
 @contextmanager
 def replacing(table: Table) -> Iterator[Table]:
     """Yields a new table in a hidden directory, which replaces `table` unless the block raises."""
-    if not isinstance(table, ParquetDirectory) or not isinstance(store := table.store, LocalStore):
+    if not can_replace(table):
         message = "`overwrite` only replaces a Parquet directory on a local disk"
         raise MisuseError(message, hint="delete the table, or export to a new one", arguments={"overwrite": None})
 
+    assert isinstance(table.store, LocalStore)
     # Inside the table, readers of `**/*.parquet` would find the new files.
-    with scratch_directory(store.root.parent) as scratch:
+    with scratch_directory(table.store.root.parent) as scratch:
         root = scratch.new_path() / "table"
         root.mkdir(parents=True)
         new = ParquetDirectory(LocalStore(root, is_private=True))
@@ -321,7 +332,9 @@ def replacing(table: Table) -> Iterator[Table]:
 
 def _folder(state: State, day: date | None) -> str:
     # Windows drops a dot at the end of a name. Readers decode the escape.
-    return state.folder(day) or f"{state.folder_column}={re.sub(r'[.]$', '%2E', state.topic)}/"
+    return (
+        state.partitioning.folder(day) or f"{state.partitioning.folder_column}={re.sub(r'[.]$', '%2E', state.topic)}/"
+    )
 
 
 def _manifest_folder(state: State) -> str:

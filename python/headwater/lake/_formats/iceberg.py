@@ -53,6 +53,8 @@ from headwater.lake._formats.layout import (
     SharedTable,
     with_distinct_paths,
 )
+from headwater.lake._state.document import Document, to_text
+from headwater.lake._state.state import Position, State
 from headwater.lake._stores.file_names import is_own_data_path, new_data_path
 from headwater.lake._stores.store import StorageOptions, Store
 from headwater.lake._tables.arrow import bounds, table_schema
@@ -63,7 +65,6 @@ from headwater.lake._tables.table import (
     DataFile,
     NewFile,
     Partition,
-    State,
     replaced_files,
 )
 
@@ -148,19 +149,19 @@ class IcebergTable(SharedTable):
         in_history = next(filter(None, positions), None)
         properties = table.properties
         if not (in_history or POSITION_PROPERTY in properties or _rows(table)):
-            planned = State.from_json(properties[STATE_PROPERTY]) if STATE_PROPERTY in properties else None
+            planned = State.from_text(properties[STATE_PROPERTY]) if STATE_PROPERTY in properties else None
             return planned, True
         properties = self._own_properties(table)
-        last = json.loads(properties[POSITION_PROPERTY])
-        position = json.loads(in_history) if in_history else last
-        self._retypings = last.get("retypings", 0)
+        state = State.from_text(properties[STATE_PROPERTY])
+        last = Document.parse(properties[POSITION_PROPERTY], "position")
+        current = Document.parse(in_history, "position") if in_history else last
+        self._retypings = last.value("retypings", int)
         # A rollback keeps the newest columns, and the old files have no values for one whose type has changed.
-        if position.get("retypings", 0) != self._retypings:
+        if current.value("retypings", int) != self._retypings:
             raise self.unsupported("it was rolled back to a snapshot in which a column had another type")
-        if not (in_history or _descends_from(table, history, last.get("snapshot_id"))):
-            self.check_rows(_rows(table), position["rows"])
-        checkpoint = {name: position[name] for name in ("topic_id", "offsets", "last_records") if name in position}
-        return State.from_json(properties[STATE_PROPERTY], **checkpoint), False
+        if not (in_history or _descends_from(table, history, last.value("snapshot_id", int))):
+            self.check_rows(_rows(table), current.value("rows", int))
+        return replace(state, position=Position.from_json(current)), False
 
     def _own_properties(self, table: PyIcebergTable) -> dict[str, str]:
         """Returns the newest properties that include ours. Tools that manage tables remove those they do not know."""
@@ -269,12 +270,12 @@ class IcebergTable(SharedTable):
                 schema.find_field(day).field_id, 1000, transforms.IdentityTransform(), day
             )
             spec = partitioning.PartitionSpec(by_day)
-        properties = {STATE_PROPERTY: state.to_json()}
+        properties = {STATE_PROPERTY: state.to_text()}
         if isinstance(self._catalog, DirectoryCatalog):
             self._use(self._catalog.stage(schema=schema, partition_spec=spec, properties=properties))
         else:
             properties["format-version"] = str(FORMAT_VERSION_MAX)
-            if state.is_current:
+            if state.current:
                 properties["write.metadata.delete-after-commit.enabled"] = "true"
             create_table(self._catalog, self.name, schema=schema, partition_spec=spec, properties=properties)
             self.refresh()
@@ -337,13 +338,13 @@ class IcebergTable(SharedTable):
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
         rewritten = [file for file in files if file.replaces]
         added = [file for file in files if not file.replaces]
+        has_moved = self.state is None or self.state.position != state.position
         with self._committing(state):
             if rewritten:
                 assert self.state is not None
                 operation = Operation.OVERWRITE if self._next.retyped else Operation.REPLACE
-                earlier = replace(self.state, columns=state.columns)
-                self._snapshot(operation, earlier, [file for file in rewritten if file.rows], replaced_files(files))
-            if added or not rewritten or state.checkpoint.text != earlier.checkpoint.text:
+                self._snapshot(operation, self.state, [file for file in rewritten if file.rows], replaced_files(files))
+            if added or not rewritten or has_moved:
                 self._snapshot(Operation.OVERWRITE if removed else Operation.APPEND, state, added, removed)
 
     def remove(self, state: State, files: Sequence[DataFile]) -> None:
@@ -361,10 +362,10 @@ class IcebergTable(SharedTable):
         with self._errors("write the files of", "ask for the right to write to its location"):
             self._rows = _rows(table)
             yield
-            transaction.set_properties({STATE_PROPERTY: state.to_json()})
+            transaction.set_properties({STATE_PROPERTY: state.to_text()})
         before = table.metadata
         self._apply(transaction._updates, transaction._requirements)
-        if state.is_current and table.properties.get("gc.enabled", "true").lower() != "false":
+        if state.current and table.properties.get("gc.enabled", "true").lower() != "false":
             self._clean_up(before)
 
     def _apply(self, updates: tuple[Any, ...], requirements: tuple[Any, ...] = ()) -> None:
@@ -416,10 +417,9 @@ class IcebergTable(SharedTable):
         metadata = self._transaction.table_metadata
         entries = [self._uploaded(file, state, metadata) for file in added]
         self._rows += sum(file.rows for file in added) - sum(file.rows for file in removed)
-        has_new_ids = bool(self._next.retyped and self.state and not self.state.is_provisional)
-        checkpoint = {"topic_id": state.topic_id, "offsets": state.offsets, "last_records": state.last_records}
-        position = {**checkpoint, "retypings": self._retypings + has_new_ids, "rows": self._rows}
-        properties = {POSITION_PROPERTY: json.dumps(position)}
+        has_new_ids = bool(self._next.retyped and self.state and not self.state.reading.is_provisional)
+        position = state.position.to_json() | {"retypings": self._retypings + has_new_ids, "rows": self._rows}
+        properties = {POSITION_PROPERTY: to_text(position)}
         self._io()
         writer: Any
         if removed:
@@ -431,11 +431,11 @@ class IcebergTable(SharedTable):
                 snapshot.delete_data_file(self._files[old.path])
             for entry in entries:
                 snapshot.append_data_file(entry)
-        transaction.set_properties({POSITION_PROPERTY: json.dumps(position | {"snapshot_id": snapshot.snapshot_id})})
+        transaction.set_properties({POSITION_PROPERTY: to_text(position | {"snapshot_id": snapshot.snapshot_id})})
 
     def _uploaded(self, file: NewFile, state: State, metadata: TableMetadata) -> manifest.DataFile:
         """Stores a file, and returns its entry."""
-        path = new_data_path(str(metadata.table_uuid), f"data/{state.folder(file.day)}")
+        path = new_data_path(str(metadata.table_uuid), f"data/{state.partitioning.folder(file.day)}")
         if isinstance(self._catalog, DirectoryCatalog):
             entry = _entry(file, f"{metadata.location}/{path}", self._next.columns, metadata)
             self._catalog.store.upload(file.local, path)
@@ -515,9 +515,9 @@ def _specs_without_source(table: PyIcebergTable) -> set[int]:
     return {id for id, spec in table.specs().items() if any(each.source_id not in known for each in spec.fields)}
 
 
-def _descends_from(table: PyIcebergTable, history: list[Snapshot], snapshot_id: int | None) -> bool:
+def _descends_from(table: PyIcebergTable, history: list[Snapshot], snapshot_id: int) -> bool:
     """Returns whether the current snapshot certainly descends from one that has expired."""
-    if not (history and snapshot_id):
+    if not history:
         return False
     writers = (each.added_snapshot_id for each in history[-1].manifests(table.io))
     return snapshot_id == history[-1].parent_snapshot_id or snapshot_id in writers

@@ -24,9 +24,10 @@ import pyarrow.parquet as pq
 from headwater._headwater import TableColumns, TableRows
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import warn
+from headwater.lake._state.state import Schema, State
 from headwater.lake._tables.arrow import table_schema
 from headwater.lake._tables.data_files import collected
-from headwater.lake._tables.table import EPOCH, DataFile, Partition, State, Table, listed, quoted
+from headwater.lake._tables.table import EPOCH, DataFile, Partition, Table, listed, quoted
 
 # The names from a column down to a nested field. Lists have an `element`, and maps a `key` and a `value`.
 FieldPath = tuple[str, ...]
@@ -127,7 +128,9 @@ class SharedTable(Table):
 
     def adapted(self, state: State) -> State:
         names = {name.lower() for name in state.columns.names}
-        if lost := [name for name in state.lost_columns if name.lower() in names and name not in self._stored.names]:
+        if lost := [
+            name for name in state.schema.lost_columns if name.lower() in names and name not in self._stored.names
+        ]:
             raise self._lost_column_error((lost[0],))
         own = _struct(pa.schema(state.columns.with_plain_types()))
         earlier = _struct(pa.schema(self.state.columns.with_plain_types())) if self.state else None
@@ -136,27 +139,28 @@ class SharedTable(Table):
 
     def _with_partitioning(self, state: State) -> State:
         """Returns the first state of a table that already has a partitioning."""
-        if self._last_state and self._last_state.partition_by not in (None, state.partition_by):
+        planned = self._last_state and self._last_state.partitioning.source
+        if planned not in (None, state.partitioning.source):
             raise MisuseError(
-                f"an unfinished export has partitioned the table `{self.name}` by `{self._last_state.partition_by}`",
+                f"an unfinished export has partitioned the table `{self.name}` by `{planned}`",
                 hint="pass the same `partition_by`, or drop the empty table",
                 arguments={"partition_by": None},
             )
-        if not state.partition_by or self.has_days(state):
+        if not state.partitioning.source or self.has_days(state):
             return state
         free = [each.source[0] for each in self._partition_fields if self._is_by_date(each)]
         free = [name for name in free if name not in state.columns.names and name.isascii() and name.isidentifier()]
         if len(free) != 1:
             raise MisuseError(
-                f"the table `{self.name}` is not partitioned by the days of `{state.partition_by}`",
+                f"the table `{self.name}` is not partitioned by the days of `{state.partitioning.source}`",
                 hint="leave out `partition_by` to use the partitioning that the table has",
                 arguments={"partition_by": None},
             )
-        return replace(state, folder_column=free[0])
+        return replace(state, partitioning=replace(state.partitioning, folder_column=free[0]))
 
     def declared_types(self, state: State) -> dict[str, str]:
         known = self._last_state.columns.names if self._last_state else []
-        return _types(state, self._stored, {*state.columns.names} - {*known})
+        return _types(state.schema, self._stored, {*state.columns.names} - {*known})
 
     def retyped(self, state: State) -> list[str]:
         return sorted(self._layout(state).retyped)
@@ -170,7 +174,7 @@ class SharedTable(Table):
 
     def _day_field(self, state: State, fields: Sequence[PartitionField]) -> int | None:
         """Returns the position of the field that gives each day of `partition_by` separate files."""
-        time = dict(zip(state.fields.names, state.columns.names, strict=True)).get(str(state.partition_by))
+        time = dict(zip(state.fields.names, state.columns.names, strict=True)).get(str(state.partitioning.source))
         for at, each in enumerate(fields):
             if each.source in ((state.day_column,), (time,)) and (
                 each.kind in ("hour", "day") or self._is_by_date(each)
@@ -317,32 +321,33 @@ class SharedTable(Table):
 
 def _reconciled(state: State, stored: pa.Schema) -> State:
     """Returns a state without the columns that the table has lost, and with its current types for declared ones."""
-    if lost := [name for name in state.columns.names if name not in stored.names]:
-        pairs = zip(state.fields.names, state.columns.names, strict=True)
+    schema = state.schema
+    if lost := [name for name in schema.columns.names if name not in stored.names]:
+        pairs = zip(schema.fields.names, schema.columns.names, strict=True)
         names = [name for name, column in pairs if column in lost]
-        state = replace(
-            state,
-            columns=state.columns.without(lost),
-            original_columns=state.original_columns and state.original_columns.without(names),
-            lost_columns=sorted({*state.lost_columns, *lost}),
-            declared_types={name: type for name, type in state.declared_types.items() if name not in names},
+        schema = replace(
+            schema,
+            columns=schema.columns.without(lost),
+            original_columns=schema.original_columns and schema.original_columns.without(names),
+            lost_columns=tuple(sorted({*schema.lost_columns, *lost})),
+            declared_types={name: type for name, type in schema.declared_types.items() if name not in names},
         )
-    if not state.declared_types:
-        return state
-    # The export may have added fields to a struct, and their types must stay open.
-    declared = state.declared_types
-    current = _types(state, stored, state.columns.names)
-    return replace(
-        state, declared_types={name: old if "..." in old else current.get(name, old) for name, old in declared.items()}
-    )
+    if schema.declared_types:
+        current = _types(schema, stored, schema.columns.names)
+        # The export may have added fields to a struct, and their types must stay open.
+        declared = {
+            name: old if "..." in old else current.get(name, old) for name, old in schema.declared_types.items()
+        }
+        schema = replace(schema, declared_types=declared)
+    return replace(state, schema=schema)
 
 
-def _types(state: State, stored: pa.Schema, columns: Iterable[str]) -> dict[str, str]:
+def _types(schema: Schema, stored: pa.Schema, columns: Iterable[str]) -> dict[str, str]:
     """Returns the types that the table has for some columns, by the names that they have in the records."""
     if not (wanted := {*columns} & {*stored.names}):
         return {}
-    kinds = state.fields.types()
-    pairs = zip(pa.schema(state.fields.with_plain_types()), state.columns.names, strict=True)
+    kinds = schema.fields.types()
+    pairs = zip(pa.schema(schema.fields.with_plain_types()), schema.columns.names, strict=True)
     found = {
         own.name: _declared_type((own.name,), own.type, stored.field(name).type, kinds)
         for own, name in pairs
@@ -451,7 +456,7 @@ def _with_names(state: State, own: pa.DataType, named: pa.DataType) -> State:
     if named == own:
         return state
     columns = state.fields.distinct(TableColumns(pa.schema(list(named))))
-    return replace(state, columns=columns, original_columns=state.fields)
+    return replace(state, schema=replace(state.schema, columns=columns, original_columns=state.fields))
 
 
 def _partitions(rows: pa.Table, fields: Sequence[PartitionField]) -> Iterator[tuple[Partition, TableRows]]:

@@ -29,9 +29,10 @@ from headwater.lake._commits.retention import report_missing
 from headwater.lake._errors import warn
 from headwater.lake._formats.detection import open_existing
 from headwater.lake._readers.selection import DAY_MS, Bound, Selection
+from headwater.lake._state.state import Flaw, State
 from headwater.lake._tables.columns import warn_about_bad_rows
 from headwater.lake._tables.data_files import read
-from headwater.lake._tables.table import EPOCH, DataFile, State, Table
+from headwater.lake._tables.table import EPOCH, DataFile, Table
 
 
 class _Snapshot(NamedTuple):
@@ -56,19 +57,18 @@ class TableSource(ProjectedSource):
         self._partitions = options.partitions
         self._batch_size = options.batch_size or BATCH_ROWS_MAX
         self._on_data_loss = options.on_data_loss
-        # The table may have what the topic has deleted, so this plan must not fail at a loss.
-        bounds = {"start": options.start, "end": options.end, "on_data_loss": "warn"}
-        self._bounds = Plan(topic, cluster, **bounds, batch_size=options.batch_size, config=options.config)
         if options.grace is not None:
             # The table is searched by its days, so the result is exact without it.
             seconds("grace", options.grace)
         shared = replace(options, columns=None, include_metadata=None, partitions=None, current_state=None, grace=None)
         self._feed = Feed(topic, cluster, shared)
+        # The table may have what the topic has deleted, so this plan must not fail at a loss.
+        self._bounds = self._feed.bounds()
 
     @cached_property
     def _table(self) -> tuple[Table, State]:
         table, state = open_existing(self._location, self._catalog, self._storage_options)
-        if state.is_current:
+        if state.current:
             raise MisuseError(
                 f"`lake` needs a table with the history of the topic, but `{table.name}` has its current state",
                 hint="read that table with DuckDB, Polars, pandas or Spark",
@@ -112,8 +112,8 @@ class TableSource(ProjectedSource):
         if missing := self._missing([file for file in files if _may_match(state, selection, file)]):
             report_missing(table, list(missing))
             files = [file for file in files if file not in missing]
-            state = replace(state, has_deleted_rows=True)
-        elif state.has_deleted_rows and not _begins_in_table(state, selection, files):
+            state = state.with_flaw(Flaw.DELETED_ROWS)
+        elif Flaw.DELETED_ROWS in state.flaws and not _begins_in_table(state, selection, files):
             note_once(f"rows of the table `{table.name}` have expired or were deleted, and this scan lacks them")
         self._report_left_out(table, state)
         state, ends = self._feed.resume(state, table.gap, selection.offsets, checks_compaction=True)
@@ -121,18 +121,19 @@ class TableSource(ProjectedSource):
         _fields(state.columns, selection.columns)
         firsts = {at: min(max(offset, selection.offsets(at).start), ends[at]) for at, offset in state.offsets.items()}
         # The tail has the records that are both in the period of the table and in that of the scan.
-        since, until = intersect(state.times, self._bounds.times)
+        since, until = intersect(state.reading.times, self._bounds.times)
         if since is not None and until is not None:
             since = min(since, until)
-        times = since, until
-        tail, whole = self._feed.read(table, replace(state, offsets=firsts, times=times), ends)
-        if state.has_bad_rows or (tail.inference and tail.inference.misfits):
+        position = replace(state.position, offsets=firsts)
+        reading = replace(state.reading, times=(since, until))
+        tail, whole = self._feed.read(table, replace(state, position=position, reading=reading), ends)
+        if Flaw.BAD_ROWS in state.flaws or (tail.inference and tail.inference.misfits):
             warn_about_bad_rows(
-                f"values that do not fit the columns of `{table.name}` are null; `__value_error` has the reason, and "
-                "`__value_raw` the record",
-                whole.inference,
+                f"values that cannot be decoded or do not fit the columns of `{table.name}` are null; `__value_error` "
+                "has the reason, and `__value_raw` the record",
+                whole.schema.inference,
             )
-        if state.has_lookalikes and "variant" in state.columns.types().values():
+        if Flaw.LOOKALIKES in state.flaws and "variant" in state.columns.types().values():
             warn(
                 f'among mixed values, the table `{table.name}` stores a string such as "80" or "true" like the number '
                 "or the boolean, and this scan returns it as that",
@@ -142,8 +143,8 @@ class TableSource(ProjectedSource):
 
     def _report_left_out(self, table: Table, state: State) -> None:
         """Reports if the scan asks for records that the exports have left out, because it leaves them out too."""
-        lacks_times = intersect(state.times, self._bounds.times) != self._bounds.times
-        lacks_partitions = self._partitions is None and state.options.get("partitions") is not None
+        lacks_times = intersect(state.reading.times, self._bounds.times) != self._bounds.times
+        lacks_partitions = self._partitions is None and state.reading.partitions is not None
         if lacks_times or lacks_partitions:
             warn(
                 f"the table `{table.name}` only has some times or partitions of its topic, and this scan lacks the "
@@ -151,7 +152,7 @@ class TableSource(ProjectedSource):
                 hint="pass the `start`, `end` and `partitions` of the export, or leave out `lake`",
                 arguments={"start": None, "end": None, "partitions": None, "lake": None},
             )
-        elif state.lacks_records and state.times[0] is None:
+        elif Flaw.SKIPPED_RECORDS in state.flaws and state.reading.times[0] is None:
             note_once(f"the table `{table.name}` began late or has skipped records, and a scan does not add them")
 
     def _missing(self, files: list[DataFile]) -> set[DataFile]:
@@ -179,7 +180,7 @@ class TableSource(ProjectedSource):
         """The columns of the table, and those of the record that it does not store because all rows have one value."""
         whole = self._rows.whole
         record = whole.record
-        if "columns" in whole.options:
+        if whole.reading.columns is not None:
             return whole.fields
         constant = [name for name in (record.key, record.topic, record.headers) if name not in whole.fields.names]
         return whole.fields.widen(self.plan.select(constant))
@@ -190,15 +191,15 @@ class TableSource(ProjectedSource):
         return whole
 
     def check_history(self) -> None:
-        if self._rows.whole.has_deleted_rows:
+        if Flaw.DELETED_ROWS in self._rows.whole.flaws:
             problem = (
                 f"rows of the table `{self._location}` have expired or were deleted, so keys may be missing or outdated"
             )
             accept([Loss("deleted", problem)], self._on_data_loss)
-        elif self._rows.whole.lacks_records:
+        elif Flaw.SKIPPED_RECORDS in self._rows.whole.flaws:
             warn_of_loss(f"the table `{self._location}` lacks records of its topic, so keys may be missing or outdated")
         markers = [name for name in MARKERS if name in self._rows.whole.fields.names]
-        if markers and self._rows.whole.options.get("envelope") == "connect":
+        if markers and self._rows.whole.reading.envelope == "connect":
             warn(
                 f"the table `{self._location}` has `{markers[0]}` as an ordinary field, so rows that it deletes stay",
                 hint='export to a new table with `envelope="debezium"`',
@@ -211,10 +212,10 @@ class TableSource(ProjectedSource):
     def _projection(self, chosen: Sequence[str] | None) -> Projection:
         whole = self._rows.whole
         schema = pa.schema(self._fields)
-        names = [name for name in whole.fields.names if name != ACTION or name in whole.options.get("columns", ())]
+        names = [name for name in whole.fields.names if name != ACTION or name in (whole.reading.columns or ())]
         if self._derived_columns:
             schema = schema.append(pa.field(TOMBSTONE, pa.bool_()))
-        if "columns" not in whole.options:
+        if whole.reading.columns is None:
             names = [name for name in names if name not in METADATA]
             # Most libraries need at least one column, also for an empty topic.
             if self._includes_metadata or not names:
@@ -236,7 +237,7 @@ class TableSource(ProjectedSource):
         files, _, whole, stored = self._rows
         # A batch without columns would lose its number of rows.
         fields = _fields(whole.fields, [*names, *selection.columns] or whole.fields.names[:1])
-        columns = whole.columns_of(fields)
+        columns = whole.schema.columns_of(fields)
         files = [file for file in files if _may_match(whole, selection, file)]
         done = 0
         total = sum(file.rows for file in files)
@@ -323,7 +324,7 @@ class TableSource(ProjectedSource):
                 for first in pa.table(rows).group_by(record.partition).aggregate([(record.offset, "min")]).to_pylist():
                     at = first[record.partition]
                     ends[at] = min(ends[at], first[f"{record.offset}_min"])
-        return Offsets(ends, self._rows.whole.topic_id, tail.last_records)
+        return Offsets(ends, self._rows.whole.position.topic_id, tail.last_records)
 
 
 def _with_header_lists(rows: pa.RecordBatch, column: str) -> pa.RecordBatch:
@@ -339,13 +340,13 @@ def _with_tombstones(rows: pa.RecordBatch) -> pa.RecordBatch:
 
 
 def _may_match(state: State, selection: Selection, file: DataFile) -> bool:
-    return state.partition_by != state.record.timestamp or not file.day or selection.has_day(file.day)
+    return state.partitioning.source != state.record.timestamp or not file.day or selection.has_day(file.day)
 
 
 def _begins_in_table(state: State, selection: Selection, files: list[DataFile]) -> bool:
     """Returns whether a scan starts no earlier than the first day that the table still has."""
     days = [file.day for file in files if file.day]
-    if state.partition_by != state.record.timestamp or not days:
+    if state.partitioning.source != state.record.timestamp or not days:
         return False
     return selection.microseconds.start >= (min(days) - EPOCH).days * DAY_MS * 1000
 

@@ -8,7 +8,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from headwater._headwater import TableColumns, TableRows
-from headwater.lake._tables.table import NewFile, State
+from headwater.lake._state.state import State
+from headwater.lake._tables.table import NewFile
 
 
 def table_schema(state: State) -> pa.Schema:

@@ -15,9 +15,10 @@ from typing import NamedTuple
 from headwater._headwater import Migration, TableColumns, TableFile, TableReader, TableRows
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import ConflictError, MissingFileError
+from headwater.lake._state.state import Flaw, State
 from headwater.lake._stores.store import Scratch, scratch_directory
 from headwater.lake._tables.columns import with_wider_numbers
-from headwater.lake._tables.table import EPOCH, DataFile, NewFile, Partition, State, Table, replaced_files
+from headwater.lake._tables.table import EPOCH, DataFile, NewFile, Partition, Table, replaced_files
 
 FILE_BYTES_MAX = 256 << 20
 # Smaller files are merged. The current state has files of this size, because one changed row replaces its file.
@@ -40,14 +41,14 @@ def read(table: Table, file: DataFile, columns: TableColumns, before: State, aft
 
     def migrated(rows: TableRows) -> TableRows:
         fields = rows
-        if before.original_columns or day_column:
+        if before.schema.original_columns or day_column:
             fields = fields.convert(before.columns)
-        if before.original_columns:
+        if before.schema.original_columns:
             fields = fields.renamed(before.fields)
         changed = _named_for_table(migration.rows(fields), after)
         return with_column_of(changed, rows, day_column) if day_column else changed
 
-    migration = Migration(before.inference, after.inference)
+    migration = Migration(before.schema.inference, after.schema.inference)
     is_outdated = migration.affects(after.fields)
     stored = before.columns if is_outdated else columns
     # A migration only knows the fields. If the table has lost its partitioning, only the file has the day.
@@ -99,7 +100,7 @@ def inexact_columns(table: Table, before: State, after: State) -> list[str]:
 
 
 def _named_for_table(rows: TableRows, state: State) -> TableRows:
-    return rows.convert(state.fields).renamed(state.columns) if state.original_columns else rows
+    return rows.convert(state.fields).renamed(state.columns) if state.schema.original_columns else rows
 
 
 class Encoding(NamedTuple):
@@ -123,7 +124,9 @@ class _OpenFile:
 class Commit:
     """The files of one commit."""
 
-    def __init__(self, table: Table, state: State, scratch: Scratch, encoding: Encoding, first_day: date) -> None:
+    def __init__(
+        self, table: Table, state: State, scratch: Scratch, encoding: Encoding, first_day: date, *, small_files: bool
+    ) -> None:
         self.files: list[NewFile] = []
         # The files with rows that were changed or deleted.
         self.removed: list[DataFile] = []
@@ -131,7 +134,8 @@ class Commit:
         self.expired_rows = 0
         # The number of new rows with a bad key or value.
         self.bad_rows = 0
-        self.has_lookalikes = state.has_lookalikes
+        self._has_lookalikes = Flaw.LOOKALIKES in state.flaws
+        self._file_bytes_max = SMALL_BYTES_MAX if small_files else FILE_BYTES_MAX
         self._first_day = first_day
         self._table = table
         self._state = state
@@ -153,29 +157,39 @@ class Commit:
 
     def append(self, batches: Iterable[TableRows]) -> None:
         """Writes new rows to the files of their days."""
-        bytes_max = SMALL_BYTES_MAX if self._state.is_current else FILE_BYTES_MAX
         for day, group in groupby(self._unexpired(batches), key=lambda pair: pair[0]):
-            self._write(day, (rows for _, rows in group), bytes_max)
+            self._write(day, (rows for _, rows in group), self._file_bytes_max)
         self._finish_all()
         if not (self.files or self._table.has_schema) and self._leaves_no_file():
             # Readers of a directory need at least one file, even if it has no rows. pyarrow also needs one day.
-            self._finish((EPOCH if self._state.partition_by else None, ()))
+            self._finish((EPOCH if self._state.partitioning.source else None, ()))
+
+    def state_to_store(self) -> State:
+        """Returns the state with the flaws of the new rows."""
+        state = self._state
+        if self.expired_rows:
+            state = state.with_flaw(Flaw.DELETED_ROWS)
+        if self.bad_rows:
+            state = state.with_flaw(Flaw.BAD_ROWS)
+        if self._has_lookalikes:
+            state = state.with_flaw(Flaw.LOOKALIKES)
+        return state
 
     def _unexpired(self, batches: Iterable[TableRows]) -> Iterator[tuple[date | None, TableRows]]:
         """Counts new rows, and yields those that have not expired, with their day."""
-        column = self._state.partition_by
+        column = self._state.partitioning.source
         for day, rows in _by_day(batches, column) if column else ((None, rows) for rows in batches):
             if day and day < self._first_day:
                 self.expired_rows += len(rows)
                 continue
             self.bad_rows += rows.count_bad()
-            self.has_lookalikes = self.has_lookalikes or rows.has_lookalikes()
+            self._has_lookalikes = self._has_lookalikes or rows.has_lookalikes()
             yield day, _named_for_table(rows, self._state)
 
     def _leaves_no_file(self) -> bool:
         if self.removed:
             return len(self.removed) == len(self._table.files())
-        return not (self._table.state or self._state.partition_by)
+        return not (self._table.state or self._state.partitioning.source)
 
     def _file(self, key: _FileKey) -> _OpenFile:
         if key not in self._open:
@@ -194,7 +208,7 @@ class Commit:
             size = file.writer.write(rows.convert(self._columns))
             if bytes_max and size >= bytes_max:
                 self._finish((day, partition))
-            elif len(self._open) > 1 or (bytes_max and self._state.partition_by):
+            elif len(self._open) > 1 or (bytes_max and self._state.partitioning.source):
                 file.writer.end_row_group()
 
     def _finish(self, key: _FileKey) -> None:
@@ -208,18 +222,16 @@ class Commit:
 
 
 @contextmanager
-def committing(table: Table, state: State, encoding: Encoding, first_day: date = date.min) -> Iterator[Commit]:
+def committing(
+    table: Table, state: State, encoding: Encoding, first_day: date = date.min, *, small_files: bool = False
+) -> Iterator[Commit]:
     """Commits `state` and the files that the block writes, unless it raises."""
     with scratch_directory(table.scratch) as scratch:
-        commit = Commit(table, state, scratch, encoding, first_day)
+        commit = Commit(table, state, scratch, encoding, first_day, small_files=small_files)
         try:
             yield commit
             _check_replaceable(table, [*replaced_files(commit.files), *commit.removed])
-            if commit.expired_rows:
-                state = replace(state, has_deleted_rows=True)
-            if commit.bad_rows:
-                state = replace(state, has_bad_rows=True)
-            table.commit(replace(state, has_lookalikes=commit.has_lookalikes), commit.files, commit.removed)
+            table.commit(commit.state_to_store(), commit.files, commit.removed)
         except (OSError, StorageError):
             if scratch.path.exists():
                 raise

@@ -1,0 +1,245 @@
+"""The two kinds of commit: appending records, and keeping the last row of each key.
+
+Everything in which they differ is here, so the rest of an export treats them alike.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from typing import ClassVar, Literal, NamedTuple
+
+from headwater._clients.types import Position
+from headwater._headwater import Plan, TableRows
+from headwater._process.extras import require
+from headwater._runtime.checkpoints import describe_expired_keys
+from headwater._sources.names import ACTION, ALL_FIELDS, DECODED, KEY_ERRORS, SOURCE_TIME, TOMBSTONE, VALUE_ERRORS
+from headwater._sources.options import for_changes
+from headwater.errors import MisuseError
+from headwater.lake._formats.directory import ParquetDirectory
+from headwater.lake._state.reading import Reading
+from headwater.lake._state.state import State
+from headwater.lake._tables.data_files import Commit
+from headwater.lake._tables.table import DataFile, Table
+
+
+class NewRecords(NamedTuple):
+    """The records of one commit, and the states of the table without and with them."""
+
+    plan: Plan
+    # What `CommitKind.batches` yields, without the dead letters.
+    rows: Iterator[TableRows]
+    before: State
+    after: State
+    on_unknown_order: str
+    # Whether no further commit of this run brings later records.
+    is_last: bool
+
+
+class Prepared(NamedTuple):
+    """The state that a commit stores, and the function that writes its rows and replaces the outdated files."""
+
+    state: State
+    write: Callable[[Commit, Sequence[DataFile]], None]
+
+
+class CommitKind(ABC):
+    """How records change a table. The defaults suit a kind that needs nothing special."""
+
+    # What the table needs of its topic, which decides whether compaction is a loss. See `Plan`.
+    needs: ClassVar[Literal["history", "state"]]
+    # Whether a commit must end at the same time in all partitions.
+    cuts_by_time: ClassVar[bool] = False
+    # Whether commits replace files. These are then kept small, and are merged even if the user does not ask for it.
+    replaces_files: ClassVar[bool] = False
+
+    @abstractmethod
+    def columns_to_read(self, state: State) -> list[str]:
+        """Returns the chosen columns, and those with which the records can be applied to a table."""
+
+    @abstractmethod
+    def batches(self, records: Plan, state: State, *, has_dead_letters: bool) -> Iterator[TableRows]:
+        """Yields the rows of the records. Those that cannot be applied are marked as bad."""
+
+    @abstractmethod
+    def prepare(self, table: Table, records: NewRecords) -> Prepared:
+        """Returns a commit that is ready to be written. Raises `TooManyChangesError` if it needs fewer records."""
+
+    def check_options(self, reading: Reading, end: Position | None) -> None:
+        """Raises a `MisuseError` for options with which this kind could give wrong rows."""
+        return
+
+    def check_table(self, table: Table, state: State, *, has_retention: bool) -> None:
+        """Raises a `MisuseError` if this kind cannot keep a table in this format, or with a retention."""
+        return
+
+    def for_recognition(self, reading: Reading) -> Reading:
+        return reading
+
+    def with_ordering_columns(self, records: Plan) -> Plan:
+        """Also selects the columns that order the records, which only their inferred fields show."""
+        return records
+
+    def key_columns(self, state: State) -> list[str]:
+        """Returns the columns that identify a row. A table always has them, and `retype` does not convert them."""
+        return []
+
+    def hidden_columns(self) -> list[str]:
+        """Returns the columns that are read, but not stored."""
+        return []
+
+    def after_rollback(self, state: State) -> State:
+        """Returns the state from which a table continues after its topic was truncated or recreated."""
+        return state
+
+    def describe_late_start(self, topic: str) -> str | None:
+        """Returns the warning for a new table whose topic has deleted its first records."""
+        return None
+
+
+class Append(CommitKind):
+    """Adds a row for each record."""
+
+    needs = "history"
+
+    def columns_to_read(self, state: State) -> list[str]:
+        record = state.record
+        columns = _chosen_columns(state)
+        has_identity = state.reading.columns is None or {record.key, record.partition, record.offset} <= {*columns}
+        # In decoded rows, only `ACTION` marks a deletion. It is only useful beside the columns that identify a change.
+        if state.reading.has_fields and has_identity:
+            return list(dict.fromkeys([*columns, ACTION]))
+        return columns
+
+    def batches(self, records: Plan, state: State, *, has_dead_letters: bool) -> Iterator[TableRows]:
+        yield from records.batches(with_records=has_dead_letters)
+
+    def prepare(self, table: Table, records: NewRecords) -> Prepared:
+        def write(commit: Commit, outdated: Sequence[DataFile]) -> None:
+            for file in outdated:
+                commit.rewrite([file])
+            commit.append(records.rows)
+
+        return Prepared(records.after, write)
+
+
+class KeepCurrent(CommitKind):
+    """Keeps the last row of each key. `current.py` applies the changes, and is imported late because of pyarrow."""
+
+    needs = "state"
+    # The table forgets deleted keys, so a deletion must not overtake an older row in another partition.
+    cuts_by_time = True
+    replaces_files = True
+
+    def columns_to_read(self, state: State) -> list[str]:
+        record = state.record
+        needed = [record.key, record.partition, record.offset, record.timestamp, ACTION]
+        return list(dict.fromkeys([*_chosen_columns(state), *needed]))
+
+    def batches(self, records: Plan, state: State, *, has_dead_letters: bool) -> Iterator[TableRows]:
+        from headwater.lake._commits.current import with_bad_records
+
+        keeps_bad = has_dead_letters or state.reading.bad_rows == "column"
+        needs_records = has_dead_letters or VALUE_ERRORS[1] in state.fields.names
+        for rows in records.batches(with_records=needs_records):
+            yield with_bad_records(rows, records, keeps_bad=keeps_bad)
+
+    def prepare(self, table: Table, records: NewRecords) -> Prepared:
+        from headwater.lake._commits.current import Upsert
+
+        upsert = Upsert(
+            table, records.after, records.plan, records.on_unknown_order, records.rows, is_last=records.is_last
+        )
+        # Tombstones do not show the format.
+        is_provisional = records.before.reading.is_provisional and not upsert.has_values
+        reading = replace(upsert.state.reading, is_provisional=is_provisional)
+        return Prepared(replace(upsert.state, reading=reading), upsert.write)
+
+    def check_options(self, reading: Reading, end: Position | None) -> None:
+        require("pyarrow", "lake")
+        if reading.key_schema is not None:
+            raise MisuseError(
+                "an export of the current state cannot have a `key_schema`, because after a change of that schema, "
+                "records would not find the rows of their keys",
+                hint="leave it out to infer the keys, or also leave out `key_format` to compare their bytes",
+                arguments={"key_schema": None, "key_format": None},
+            )
+        if reading.times[0] is not None:
+            raise MisuseError(
+                "a time as `start` would leave out late changes of the current state",
+                hint="give offsets, such as the `end_offsets` of a scan that ends at this time",
+                arguments={"start": None},
+            )
+        # A deletion could precede the end and its row follow it in another partition. The next run would add that row.
+        if end not in (None, "latest"):
+            raise MisuseError(
+                "an export of the current state cannot have an `end`",
+                hint="leave it out; for an earlier state, use a scan with `current_state=True` and this `end`",
+                arguments={"end": None, "current_state": None},
+            )
+
+    def check_table(self, table: Table, state: State, *, has_retention: bool) -> None:
+        if has_retention:
+            raise MisuseError("`retention` would delete rows that are still current", arguments={"retention": None})
+        if state.partitioning.source and isinstance(table, ParquetDirectory):
+            raise MisuseError(
+                "a row of the current state can move to another day, and a query of a Parquet directory could then "
+                "count it twice or not at all",
+                hint='export to a new table without `partition_by`, or with `format="delta"` or `format="iceberg"`',
+                arguments={"partition_by": None, "format": "delta"},
+            )
+
+    def for_recognition(self, reading: Reading) -> Reading:
+        formats = for_changes({"value_format": reading.value_format, "envelope": reading.envelope})
+        return replace(reading, envelope=formats["envelope"])
+
+    def with_ordering_columns(self, records: Plan) -> Plan:
+        # The database's time orders truncations.
+        selected = records.selection or []
+        lacks_time = not {ALL_FIELDS, SOURCE_TIME} & {*selected}
+        if lacks_time and records.value_schema and SOURCE_TIME in records.value_schema.names:
+            return records.select([*selected, SOURCE_TIME])
+        return records
+
+    def key_columns(self, state: State) -> list[str]:
+        # A converted key, such as "1.5" from `1.50`, might differ from the key of its next change.
+        return [state.record.key]
+
+    def hidden_columns(self) -> list[str]:
+        # Every stored row is an upsert.
+        return [ACTION, TOMBSTONE]
+
+    def after_rollback(self, state: State) -> State:
+        assert state.current is not None
+        return replace(state, current=replace(state.current, truncations=()))
+
+    def describe_late_start(self, topic: str) -> str:
+        return describe_expired_keys(topic)
+
+
+def kind_of(state: State) -> CommitKind:
+    return Append() if state.current is None else KeepCurrent()
+
+
+def _chosen_columns(state: State) -> list[str]:
+    if state.reading.columns is None:
+        return _default_columns(state)
+    columns = list(state.reading.columns)
+    # Only the raw bytes of a bad row preserve the values that do not fit.
+    for error, raw in (VALUE_ERRORS, KEY_ERRORS):
+        if error in columns and raw not in columns:
+            columns.append(raw)
+    return columns
+
+
+def _default_columns(state: State) -> list[str]:
+    """Returns the columns to read without `columns`. A table keeps those of the record that it has already."""
+    reading = state.reading
+    if not reading.is_decoded:
+        return list(state.record)
+    on_request = () if reading.include_metadata else (DECODED.topic, DECODED.timestamp_type)
+    names = [name for name in DECODED if name not in on_request or name in state.fields.names]
+    if not reading.has_fields:
+        return names
+    return [ALL_FIELDS, *(name for name in names if name != DECODED.value)]

@@ -1,0 +1,74 @@
+"""The content of the manifest of a Parquet directory. `directory.py` explains how it is used."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from datetime import date
+
+from headwater.lake._state.document import Document, JsonObject, to_text
+from headwater.lake._state.state import State
+from headwater.lake._tables.table import DataFile
+
+
+@dataclass(frozen=True)
+class Manifest:
+    """The files after a commit, and what remains to be done for it. The default is that of a missing table."""
+
+    # The number of the commit.
+    commit: int = 0
+    files: dict[str, DataFile] = field(default_factory=dict)
+    # Where each new file is until it gets its path.
+    staged: dict[str, str] = field(default_factory=dict)
+    # The paths of the files that the commit replaces or deletes.
+    replaced: tuple[str, ...] = ()
+    # Whether rows can move between folders, so that readers must not see only some folders changed.
+    moves_rows: bool = False
+    # Where the manifest was written. It moves afterwards if the commit has changed the partitioning.
+    first_folder: str = ""
+
+
+def manifest_to_text(manifest: Manifest, state: State) -> str:
+    return to_text(
+        {
+            "commit": manifest.commit,
+            "state": state.to_json(),
+            "files": [_file_to_json(file, state) for file in manifest.files.values()],
+            "staged": manifest.staged,
+            "replaced": manifest.replaced,
+            "moves_rows": manifest.moves_rows,
+            "first_folder": manifest.first_folder,
+        }
+    )
+
+
+def manifest_from_text(text: str) -> tuple[Manifest, State]:
+    stored = Document.parse(text, "manifest")
+    # The state comes first, because it has the version. In earlier formats it is text.
+    if isinstance(stored.fields.get("state"), str):
+        state = State.from_text(stored.value("state", str))
+    else:
+        state = State.from_json(stored.group("state"))
+    files = map(_file_from_json, stored.groups("files"))
+    manifest = Manifest(
+        commit=stored.value("commit", int),
+        files={file.path: file for file in files},
+        staged=stored.by_name("staged", str),
+        replaced=stored.array("replaced", str),
+        moves_rows=stored.value("moves_rows", bool),
+        first_folder=stored.value("first_folder", str),
+    )
+    return manifest, state
+
+
+def _file_to_json(file: DataFile, state: State) -> JsonObject:
+    partition = [file.day and file.day.isoformat()] if state.day_column else []
+    return {"path": file.path, "partition": partition, "rows": file.rows, "size": file.size}
+
+
+def _file_from_json(stored: Document) -> DataFile:
+    partition = stored.value("partition", list)
+    try:
+        day = date.fromisoformat(partition[0]) if any(partition) else None
+    except (TypeError, ValueError):
+        raise stored.invalid("partition") from None
+    return DataFile(stored.value("path", str), day, stored.value("rows", int), stored.value("size", int))

@@ -1,0 +1,280 @@
+"""How the records of a topic become the rows of a table, and which of these choices a later export may change."""
+
+from __future__ import annotations
+
+import json
+import operator
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
+from enum import Enum
+from typing import Any, TypeAlias, TypeVar
+
+from headwater._arguments.schemas import is_partial
+from headwater._sources.names import DECODED, RAW, RecordColumns
+from headwater._sources.options import CHANGES, ReadOptions
+from headwater.errors import MisuseError
+from headwater.lake._state.document import Document, JsonObject
+
+_T = TypeVar("_T")
+
+# The `envelope` of a table that has had no values yet.
+UNKNOWN_ENVELOPE = "auto"
+# The stored name of each envelope.
+_ENVELOPES = {
+    None: "absent",
+    UNKNOWN_ENVELOPE: "unknown",
+    "none": "ignored",
+    "connect": "connect",
+    "debezium": "debezium",
+    CHANGES: "per_record",
+}
+
+
+class External(Enum):
+    """Stands for a schema that has no JSON form, such as one of pyarrow. Every export must pass it again."""
+
+    SCHEMA = "external"
+
+
+# A pair has a schema file and the fields to read from it.
+ChosenSchema: TypeAlias = str | dict[str, Any] | tuple[Any, ...] | External
+
+
+@dataclass(frozen=True)
+class Reading:
+    """The options of `scan` that choose the records and the columns of a table. None means that one is not set.
+
+    A table stores the formats that were recognized in its first records, so that later records cannot change them.
+    Without a format, keys or values are text if the records allow that. With "bytes", they always stay bytes.
+    """
+
+    value_format: str | None = None
+    value_schema: ChosenSchema | None = None
+    key_format: str | None = None
+    key_schema: ChosenSchema | None = None
+    envelope: str | None = None
+    # Whether JSON values that are not objects become the field `value`.
+    wraps_values: bool = False
+    csv_delimiter: str | None = None
+    # The URL of a registry may contain a password, so a table only stores that it needs one.
+    needs_registry: bool = False
+    bad_rows: str | None = None
+    columns: tuple[str, ...] | None = None
+    include_metadata: bool | None = None
+    partitions: tuple[int, ...] | None = None
+    isolation_level: str | None = None
+    # The table only has records from the first time up to the second, in ms.
+    times: tuple[int | None, int | None] = (None, None)
+    # Whether the table has never had a record to recognize. The first ones then replace its formats and columns.
+    is_provisional: bool = False
+
+    @staticmethod
+    def of(options: ReadOptions, *, needs_registry: bool) -> Reading:
+        """Returns what the options of a run ask for, without their times."""
+        return Reading(
+            value_format=None if options.value_format == "auto" else options.value_format,
+            value_schema=_storable(options.value_schema),
+            key_format=options.key_format,
+            key_schema=_storable(options.key_schema),
+            envelope=None if options.envelope == "auto" else options.envelope,
+            csv_delimiter=options.csv_delimiter,
+            needs_registry=needs_registry,
+            bad_rows=options.bad_rows,
+            columns=_items("columns", options.columns, str.__str__, "names"),
+            include_metadata=options.include_metadata,
+            partitions=_items("partitions", options.partitions, operator.index, "numbers"),
+            isolation_level=options.isolation_level,
+        )
+
+    @property
+    def has_fields(self) -> bool:
+        """Whether the values are decoded."""
+        return self.value_format not in (None, "bytes")
+
+    @property
+    def is_decoded(self) -> bool:
+        """Whether the keys or the values are decoded."""
+        return self.has_fields or self.key_format not in (None, "bytes") or self.envelope is not None
+
+    @property
+    def infers_fields(self) -> bool:
+        return self.is_decoded and (self.value_schema is None or is_partial(str(self.value_schema)))
+
+    @property
+    def names_formats(self) -> bool:
+        return bool(self.value_format or self.key_format or self.envelope)
+
+    @property
+    def record(self) -> RecordColumns:
+        return DECODED if self.is_decoded else RAW
+
+    def column_name(self, partition_by: str | None) -> str | None:
+        """Returns the column that `partition_by` names. `__timestamp` is always the time of the record."""
+        return self.record.timestamp if partition_by == DECODED.timestamp else partition_by
+
+    def with_formats_of(self, given: Reading) -> Reading:
+        return replace(
+            self,
+            value_format=given.value_format or self.value_format,
+            key_format=given.key_format or self.key_format,
+            envelope=given.envelope or self.envelope,
+        )
+
+    def with_changes_of(self, given: Reading) -> Reading:
+        """Takes the options that an export may change. Any other change would mix two meanings in one table."""
+        return replace(
+            self,
+            value_schema=self.value_schema if given.value_schema is None else given.value_schema,
+            key_schema=self.key_schema if given.key_schema is None else given.key_schema,
+            needs_registry=given.needs_registry or self.needs_registry,
+            bad_rows=self.bad_rows if given.bad_rows is None else given.bad_rows,
+            columns=self.columns if given.columns is None else given.columns,
+            include_metadata=self.include_metadata if given.include_metadata is None else given.include_metadata,
+        )
+
+    def continued(self, given: Reading) -> Reading:
+        """Returns how a run with the `given` options reads the next records. Raises a `MisuseError` at a conflict."""
+        if not self.is_provisional:
+            self._check_formats(given)
+        self._check_passed_again(given)
+        check_unchanged("csv_delimiter", self.csv_delimiter, given.csv_delimiter)
+        check_unchanged("partitions", self.partitions, given.partitions)
+        check_unchanged("isolation_level", self.isolation_level, given.isolation_level)
+
+        reading = self.with_changes_of(given)
+        if given.value_format == "bytes":
+            reading = replace(reading, value_format="bytes")
+        if given.key_format == "bytes":
+            reading = replace(reading, key_format="bytes")
+        # A table that recognizes the envelope of each record also accepts a named one.
+        if self.envelope == CHANGES and given.envelope:
+            reading = replace(reading, envelope=given.envelope)
+        return reading
+
+    def _check_formats(self, given: Reading) -> None:
+        key_format = self.key_format or "bytes"
+        check_unchanged("value_format", self.value_format or "bytes", given.value_format)
+        check_unchanged("key_format", key_format, given.key_format)
+        if self.envelope not in (UNKNOWN_ENVELOPE, CHANGES):
+            check_unchanged("envelope", self.envelope or ("auto" if self.has_fields else "none"), given.envelope)
+        if not self.has_fields:
+            check_unchanged("value_schema", None, given.value_schema)
+        if key_format == "bytes":
+            check_unchanged("key_schema", None, given.key_schema)
+
+    def _check_passed_again(self, given: Reading) -> None:
+        for name, is_missing in [
+            ("value_schema", self.value_schema is External.SCHEMA and given.value_schema is None),
+            ("key_schema", self.key_schema is External.SCHEMA and given.key_schema is None),
+            ("schema_registry", self.needs_registry and not given.needs_registry),
+        ]:
+            if is_missing:
+                raise MisuseError(
+                    f"the table was exported with a `{name}` that it cannot store",
+                    hint="pass it again",
+                    arguments={name: None},
+                )
+
+    def to_json(self) -> JsonObject:
+        return {
+            "values": {"format": self.value_format, "schema": _schema_to_json(self.value_schema)},
+            "keys": {"format": self.key_format, "schema": _schema_to_json(self.key_schema)},
+            "envelope": _ENVELOPES[self.envelope],
+            "wrapped": self.wraps_values,
+            "delimiter": self.csv_delimiter,
+            "registry": self.needs_registry,
+            "on_bad_row": self.bad_rows,
+            "selection": self.columns,
+            "metadata": self.include_metadata,
+            "partitions": self.partitions,
+            "isolation": self.isolation_level,
+            "start_ms": self.times[0],
+            "end_ms": self.times[1],
+            "provisional": self.is_provisional,
+        }
+
+    @staticmethod
+    def from_json(stored: Document) -> Reading:
+        values = stored.group("values")
+        keys = stored.group("keys")
+        envelopes = {name: envelope for envelope, name in _ENVELOPES.items()}
+        envelope_name = stored.value("envelope", str)
+        if envelope_name not in envelopes:
+            raise stored.invalid("envelope")
+        return Reading(
+            value_format=values.optional("format", str),
+            value_schema=_schema_from_json(values),
+            key_format=keys.optional("format", str),
+            key_schema=_schema_from_json(keys),
+            envelope=envelopes[envelope_name],
+            wraps_values=stored.value("wrapped", bool),
+            csv_delimiter=stored.optional("delimiter", str),
+            needs_registry=stored.value("registry", bool),
+            bad_rows=stored.optional("on_bad_row", str),
+            columns=stored.optional_array("selection", str),
+            include_metadata=stored.optional("metadata", bool),
+            partitions=stored.optional_array("partitions", int),
+            isolation_level=stored.optional("isolation", str),
+            times=(stored.optional("start_ms", int), stored.optional("end_ms", int)),
+            is_provisional=stored.value("provisional", bool),
+        )
+
+
+def check_unchanged(name: str, stored: object, given: object) -> None:
+    if given is not None and given != stored:
+        change = "another time as" if name in ("start", "end") else f"{stored!r} instead of {given!r} as"
+        raise MisuseError(
+            f"the table was created {'without' if stored is None else f'with {change}'} `{name}`",
+            hint="leave the option out, or export to a new table; `overwrite` replaces a local Parquet directory",
+            arguments={name: None, "overwrite": None},
+        )
+
+
+def _items(name: str, given: Iterable[Any] | None, convert: Callable[[Any], _T], kind: str) -> tuple[_T, ...] | None:
+    try:
+        return None if given is None else tuple(map(convert, given))
+    except TypeError:
+        raise MisuseError(f"`{name}` expects a list of {kind}, got {given!r}", arguments={name: None}) from None
+
+
+def _storable(schema: object) -> ChosenSchema | None:
+    """Returns a schema in the form that it has after it was stored."""
+    if schema is None:
+        return None
+    try:
+        plain = json.loads(json.dumps(schema))
+    except TypeError:
+        return External.SCHEMA
+    if isinstance(plain, list):
+        return tuple(plain)
+    return plain if isinstance(plain, str | dict) else External.SCHEMA
+
+
+def _schema_to_json(schema: ChosenSchema | None) -> JsonObject | None:
+    match schema:
+        case None:
+            return None
+        case str():
+            return {"kind": "text", "content": schema}
+        case dict():
+            return {"kind": "object", "content": schema}
+        case tuple():
+            return {"kind": "pair", "content": schema}
+        case External.SCHEMA:
+            return {"kind": "external", "content": None}
+
+
+def _schema_from_json(part: Document) -> ChosenSchema | None:
+    if part.is_null("schema"):
+        return None
+    schema = part.group("schema")
+    match schema.value("kind", str):
+        case "text":
+            return schema.value("content", str)
+        case "object":
+            return schema.value("content", dict)
+        case "pair":
+            return tuple(schema.value("content", list))
+        case "external":
+            return External.SCHEMA
+    raise schema.invalid("kind")

@@ -1,0 +1,324 @@
+"""Everything that a later export needs to continue a table, as immutable values.
+
+Each group writes and reads its JSON by hand, so that renaming something in Python never changes the format.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from datetime import date
+from enum import Enum
+from typing import Any, TypeVar
+
+from headwater._clients.types import Offsets
+from headwater._headwater import Inference, TableColumns
+from headwater._sources.names import RecordColumns
+from headwater._sources.order import Truncation
+from headwater.errors import HeadwaterError, StorageError
+from headwater.lake._state.document import Document, JsonObject, to_text
+from headwater.lake._state.reading import Reading
+
+_T = TypeVar("_T")
+
+# Increased by every change that an earlier version would misread, or drop when it stores the state again.
+FORMAT_VERSION = 4
+# Readers turn this name of a folder into null.
+NO_DAY = "__HIVE_DEFAULT_PARTITION__"
+
+
+@dataclass(frozen=True)
+class Position:
+    """Where a table ends in its topic. `Offsets` describes the fields."""
+
+    offsets: dict[int, int] = field(default_factory=dict)
+    topic_id: str | None = None
+    last_records: dict[int, str] = field(default_factory=dict)
+
+    @staticmethod
+    def of(checkpoint: Offsets) -> Position:
+        return Position(dict(checkpoint), checkpoint.topic_id, checkpoint.last_records)
+
+    @property
+    def checkpoint(self) -> Offsets:
+        return Offsets(self.offsets, self.topic_id, self.last_records)
+
+    def to_json(self) -> JsonObject:
+        return {
+            "topic_id": self.topic_id,
+            "offsets": dict(sorted(self.offsets.items())),
+            "last_records": dict(sorted(self.last_records.items())),
+        }
+
+    @staticmethod
+    def from_json(stored: Document) -> Position:
+        return Position(
+            offsets=stored.by_partition("offsets", int),
+            topic_id=stored.optional("topic_id", str),
+            last_records=stored.by_partition("last_records", str),
+        )
+
+
+@dataclass(frozen=True)
+class Schema:
+    """The columns of a table, and what decides how they may change."""
+
+    # Without the column of the day.
+    columns: TableColumns = field(default_factory=TableColumns)
+    # `fields`, if they differ from `columns`.
+    original_columns: TableColumns | None = None
+    # What inference has seen so far.
+    inference: Inference | None = None
+    # The type of the first records, if the fields are chosen and the table has no column `__type`.
+    record_type: str | None = None
+    # The columns with numbers that a wider type would round.
+    fixed_columns: tuple[str, ...] = ()
+    # The types of the JSON fields whose columns someone else has added, in the syntax of a value schema.
+    declared_types: dict[str, str] = field(default_factory=dict)
+    # The columns that someone else has dropped or renamed. The export never adds them again.
+    lost_columns: tuple[str, ...] = ()
+    # The type in which each timestamp and duration was last read. `columns` have neither its unit nor its zone.
+    time_types: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def fields(self) -> TableColumns:
+        """The columns under the names that they have in a scan, which may differ only in case."""
+        return self.original_columns or self.columns
+
+    @property
+    def record_types(self) -> list[str]:
+        """The record types that the rows are known to have."""
+        if self.record_type:
+            return [self.record_type]
+        return self.inference.record_types if self.inference else []
+
+    @property
+    def is_from_records(self) -> bool:
+        """Whether the columns follow schemas that the records name, such as those of Avro."""
+        return bool(self.inference and self.inference.has_schemas)
+
+    def columns_of(self, fields: TableColumns) -> TableColumns:
+        """Returns the columns that hold some of `fields`."""
+        pairs = zip(self.fields.names, self.columns.names, strict=True)
+        wanted = set(fields.names)
+        return self.columns.without([column for name, column in pairs if name not in wanted])
+
+    def to_json(self) -> JsonObject:
+        return {
+            "columns": self.columns.to_text(),
+            "fields": self.original_columns and self.original_columns.to_text(),
+            "inferred": self.inference and json.loads(self.inference.to_text()),
+            "record_type": self.record_type,
+            "fixed": self.fixed_columns,
+            "declared": self.declared_types,
+            "lost": self.lost_columns,
+            "time_types": self.time_types,
+        }
+
+    @staticmethod
+    def from_json(stored: Document) -> Schema:
+        def parsed(name: str, parse: Callable[[str], _T], text: str) -> _T:
+            try:
+                return parse(text)
+            except (HeadwaterError, ValueError):
+                raise stored.invalid(name) from None
+
+        original_columns = None
+        if not stored.is_null("fields"):
+            original_columns = parsed("fields", TableColumns, stored.value("fields", str))
+        inference = None
+        if not stored.is_null("inferred"):
+            inference = parsed("inferred", Inference, to_text(stored.group("inferred").fields))
+        return Schema(
+            columns=parsed("columns", TableColumns, stored.value("columns", str)),
+            original_columns=original_columns,
+            inference=inference,
+            record_type=stored.optional("record_type", str),
+            fixed_columns=stored.array("fixed", str),
+            declared_types=stored.by_name("declared", str),
+            lost_columns=stored.array("lost", str),
+            time_types=stored.by_name("time_types", str),
+        )
+
+
+@dataclass(frozen=True)
+class Partitioning:
+    """How an export divides its rows into folders."""
+
+    # The field whose day decides; None if the table has one folder.
+    source: str | None = None
+    # The column that readers make of the names of folders. It has the day, or else the topic.
+    folder_column: str = ""
+
+    @property
+    def day_column(self) -> str | None:
+        return self.folder_column if self.source else None
+
+    def folder(self, day: date | None) -> str:
+        """Returns the folder of a day with a final slash; nothing if the table is not partitioned."""
+        return f"{self.day_column}={day or NO_DAY}/" if self.day_column else ""
+
+    def to_json(self) -> JsonObject:
+        if self.source is None:
+            return {"levels": [], "topic_column": self.folder_column}
+        return {"levels": [{"source": self.source, "unit": "day", "column": self.folder_column}], "topic_column": None}
+
+    @staticmethod
+    def from_json(stored: Document) -> Partitioning:
+        match stored.groups("levels"):
+            case []:
+                return Partitioning(None, stored.value("topic_column", str))
+            case [level] if level.value("unit", str) == "day":
+                return Partitioning(level.value("source", str), level.value("column", str))
+        raise stored.invalid("levels")
+
+
+class Flaw(Enum):
+    """A way in which the rows of a table differ from its topic. A scan with `lake=` reports it."""
+
+    # Rows have expired, or their files were deleted.
+    DELETED_ROWS = "deleted_rows"
+    # The table began after the first record of its topic, or has continued after a loss.
+    SKIPPED_RECORDS = "skipped_records"
+    # A row has null for a value that cannot be decoded, or does not fit its column.
+    BAD_ROWS = "bad_rows"
+    # A `variant` has a string such as "80", which the files cannot tell from another value.
+    LOOKALIKES = "ambiguous_strings"
+
+
+@dataclass(frozen=True)
+class Current:
+    """What a table with the current state needs to apply the next changes."""
+
+    # The last one of each partition. Older rows may still follow in other partitions.
+    truncations: tuple[Truncation, ...] = ()
+    # See `Changes.has_key_schemas`.
+    has_key_schemas: bool | None = None
+
+    def to_json(self) -> JsonObject:
+        truncations = [
+            {"partition": each.partition, "offset": each.offset, "time_ms": each.time, "timestamp_ms": each.timestamp}
+            for each in self.truncations
+        ]
+        return {"truncations": truncations, "framed_keys": self.has_key_schemas}
+
+    @staticmethod
+    def from_json(stored: Document) -> Current:
+        truncations = tuple(
+            Truncation(
+                partition=each.value("partition", int),
+                offset=each.value("offset", int),
+                time=each.value("time_ms", int),
+                timestamp=each.value("timestamp_ms", int),
+            )
+            for each in stored.groups("truncations")
+        )
+        return Current(truncations, stored.optional("framed_keys", bool))
+
+
+@dataclass(frozen=True)
+class State:
+    """What a commit stores together with its files."""
+
+    topic: str
+    position: Position
+    reading: Reading
+    partitioning: Partitioning
+    schema: Schema = field(default_factory=Schema)
+    flaws: frozenset[Flaw] = frozenset()
+    # None if the table has all records, and not only the last row of each key.
+    current: Current | None = None
+
+    @property
+    def offsets(self) -> dict[int, int]:
+        return self.position.offsets
+
+    @property
+    def columns(self) -> TableColumns:
+        return self.schema.columns
+
+    @property
+    def fields(self) -> TableColumns:
+        return self.schema.fields
+
+    @property
+    def record(self) -> RecordColumns:
+        return self.reading.record
+
+    @property
+    def day_column(self) -> str | None:
+        return self.partitioning.day_column
+
+    def with_flaw(self, flaw: Flaw) -> State:
+        return replace(self, flaws=self.flaws | {flaw})
+
+    def with_fields(self, fields: TableColumns) -> State:
+        """Returns the state with wider `fields`. Existing columns keep their names."""
+        folder = self.partitioning.folder_column or self._free_folder_column(fields)
+        columns = fields.distinct(self.columns, folder if self.reading.is_decoded else None)
+        schema = replace(self.schema, columns=columns, original_columns=None if fields == columns else fields)
+        return replace(self, schema=schema, partitioning=replace(self.partitioning, folder_column=folder))
+
+    def _free_folder_column(self, fields: TableColumns) -> str:
+        source = self.partitioning.source
+        name = f"{source}_day" if source else self.record.topic
+        # Readers skip a folder that begins with an underscore.
+        name = re.sub(r"[^A-Za-z0-9]", "_", re.sub("^__", "record_", name)).lstrip("_")
+        while self.reading.is_decoded and name.lower() in map(str.lower, fields.names):
+            name += "_"
+        return name
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return State.from_text, (self.to_text(),)
+
+    def to_text(self) -> str:
+        return to_text(self.to_json())
+
+    @staticmethod
+    def from_text(text: str) -> State:
+        return State.from_json(Document.parse(text, "state"))
+
+    def to_json(self) -> JsonObject:
+        return {
+            "version": FORMAT_VERSION,
+            "topic": self.topic,
+            "position": self.position.to_json(),
+            "reading": self.reading.to_json(),
+            "schema": self.schema.to_json(),
+            "partitioning": self.partitioning.to_json(),
+            "flaws": sorted(flaw.value for flaw in self.flaws),
+            "current_state": self.current and self.current.to_json(),
+        }
+
+    @staticmethod
+    def from_json(stored: Document) -> State:
+        _check_version(stored.value("version", int))
+        try:
+            flaws = frozenset(map(Flaw, stored.array("flaws", str)))
+        except ValueError:
+            raise stored.invalid("flaws") from None
+        return State(
+            topic=stored.value("topic", str),
+            position=Position.from_json(stored.group("position")),
+            reading=Reading.from_json(stored.group("reading")),
+            schema=Schema.from_json(stored.group("schema")),
+            partitioning=Partitioning.from_json(stored.group("partitioning")),
+            flaws=flaws,
+            current=None if stored.is_null("current_state") else Current.from_json(stored.group("current_state")),
+        )
+
+
+def _check_version(version: int) -> None:
+    if version == FORMAT_VERSION:
+        return
+    hint = "use the version that wrote it, or a newer one"
+    if version < FORMAT_VERSION:
+        hint = (
+            "export to a new table; other tools can still read this one, so keep it if the topic has deleted some of "
+            "its records"
+        )
+    raise StorageError(
+        f"the table has format {version}, but this version of Headwater reads format {FORMAT_VERSION}", hint=hint
+    )
