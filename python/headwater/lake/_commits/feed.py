@@ -402,7 +402,7 @@ class Feed:
         with waiting("the inference of the columns, which reads all bad rows", after=6 * SLOW_SECONDS):
             records = kind.with_ordering_columns(records.with_bad_rows(bad_rows))
             schema = replace(state.schema, inference=_inference_after(state, records))
-        retyping = records.retyping(state.fields, _not_stored(state, records), is_current=kind.needs == "state")
+        retyping = records.retyping(state.fields, _not_stored(state, records), state.current is not None)
         after = replace(state, schema=schema).with_fields(retyping.columns)
         return table.adapted(with_time_types(after, records)), retyping
 

@@ -1,6 +1,6 @@
 """The two kinds of commit: appending records, and keeping the last row of each key.
 
-Everything in which they differ is here, so the rest of an export treats them alike.
+They differ in what they read, write and refuse. The rest of an export asks `kind_of` for that, and treats them alike.
 """
 
 from __future__ import annotations

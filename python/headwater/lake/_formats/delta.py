@@ -14,9 +14,7 @@ table property. It rarely changes, which matters because such a change aborts th
 from __future__ import annotations
 
 import json
-import math
 import re
-import sys
 import time
 import uuid
 from collections import Counter
@@ -24,7 +22,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from dataclasses import replace
-from datetime import date, datetime, timedelta
+from datetime import date, timedelta
 from itertools import count
 from pathlib import Path
 from posixpath import dirname
@@ -32,7 +30,6 @@ from typing import IO, Any
 from urllib.parse import unquote
 
 import pyarrow as pa
-import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from headwater._headwater import TableColumns, TableRows, __version__
@@ -40,11 +37,19 @@ from headwater._process.extras import require
 from headwater._runtime.waits import waiting
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import warn
-from headwater.lake._formats.layout import HAS_DELETES, JsonType, PartitionField, SharedTable
+from headwater.lake._formats.delta_actions import (
+    STATISTICS_PROPERTY,
+    Action,
+    check_features,
+    file_statistics,
+    needed_protocol,
+    packed_record,
+    unpacked_record,
+)
+from headwater.lake._formats.layout import HAS_DELETES, PartitionField, SharedTable
 from headwater.lake._state.state import State
 from headwater.lake._stores.file_names import is_own_data_path, new_data_path
 from headwater.lake._stores.store import SLOW_SECONDS, LocalStore, Store, scratch_directory
-from headwater.lake._tables.arrow import bounds
 from headwater.lake._tables.table import (
     EPOCH,
     KEPT_SECONDS,
@@ -62,34 +67,10 @@ LOG = "_delta_log"
 LOG_FILE = re.compile(r"[0-9]{20}\.(json|checkpoint(\.[0-9]+\.[0-9]+)?\.parquet)")
 CHECKPOINT_COMMITS = 100
 DOWNLOADS_MAX = 8
-BOUND_LENGTH_MAX = 64
 ENGINE = "headwater/"
-STATISTICS_PROPERTY = "delta.dataSkippingStatsColumns"
 PARQUET = {"provider": "parquet", "options": {}}
 # A `txn` whose version is the number of rows after the last export.
 ROWS_APPLICATION = "headwater:rows"
-# The features of the protocol that the versions 2 to 6 of writers add.
-FEATURES_BY_VERSION = [
-    ["appendOnly", "invariants"],
-    ["checkConstraints"],
-    ["changeDataFeed", "generatedColumns"],
-    ["columnMapping"],
-    ["identityColumns"],
-]
-# The features that this writer supports, unless `RULES` finds that the table uses them.
-WRITER_FEATURES = {
-    *(name for names in FEATURES_BY_VERSION for name in names),
-    *("allowColumnDefaults", "deletionVectors", "domainMetadata", "inCommitTimestamp", "timestampNtz"),
-    *("typeWidening", "vacuumProtocolCheck", "variantType"),
-}
-# The properties of a table or of a column, as `NAME=VALUE`, that a writer would have to enforce or compute.
-RULES = re.compile(
-    r"delta\.(constraints\.|invariants=|generationExpression=|identity\.|columnMapping\.mode=(name|id)"
-    r"|enableInCommitTimestamps=true)|CURRENT_DEFAULT=",
-    re.I,
-)
-
-Action = dict[str, Any]
 
 
 def _entry(version: int) -> str:
@@ -98,26 +79,6 @@ def _entry(version: int) -> str:
 
 def _application(state: State, partition: int) -> str:
     return f"headwater:{state.topic}:{state.position.topic_id}:{partition}"
-
-
-def _packed(record: str | None, offset: int) -> dict[str, int]:
-    """Packs a last record into the versions of two `txn` actions, where 0 means none.
-
-    The first has the distance of the record from `offset`, and its checksum. The second has its trace.
-    """
-    if not record:
-        return {":record": 0, ":trace": 0}
-    last_offset, checksum, *traces = record.split("-")
-    distance = offset - int(last_offset)
-    is_packable = 0 < distance < 1 << 31
-    return {
-        ":record": distance << 32 | int(checksum, 16) if is_packable else 0,
-        ":trace": int(traces[0], 16) if traces else 0,
-    }
-
-
-def _unpacked(offset: int, record: int, trace: int | None) -> str:
-    return f"{offset - (record >> 32)}-{record & 0xFFFF_FFFF:08x}" + (f"-{trace:x}" if trace else "")
 
 
 class DeltaTable(SharedTable):
@@ -291,7 +252,7 @@ class DeltaTable(SharedTable):
             raise self.unsupported("its offsets have been removed")
         packed = {at: table.transaction_version(f"{_application(state, at)}:record") for at in offsets}
         records = {
-            at: _unpacked(offsets[at], record, table.transaction_version(f"{_application(state, at)}:trace"))
+            at: unpacked_record(offsets[at], record, table.transaction_version(f"{_application(state, at)}:trace"))
             for at, record in packed.items()
             if record
         }
@@ -389,18 +350,7 @@ class DeltaTable(SharedTable):
         return TableColumns(self._columns)
 
     def _check_writable(self) -> None:
-        if unknown := {*self._protocol.get("writerFeatures", ())} - WRITER_FEATURES:
-            raise MisuseError(
-                f"the table `{self.name}` has the feature `{min(unknown)}`, which the exporter lacks",
-                hint="remove it with `ALTER TABLE … DROP FEATURE`, or export to another table",
-            )
-        schema = json.loads(self._metadata.get("schemaString", "{}"))
-        properties = [*self._metadata.get("configuration", {}).items(), *_column_properties(schema)]
-        if rule := next((name for name, value in properties if RULES.match(f"{name}={value}")), None):
-            raise MisuseError(
-                f"the table `{self.name}` has `{rule}`, which the exporter cannot apply to its rows",
-                hint="remove it, or export to another table",
-            )
+        check_features(self.name, self._protocol, self._metadata)
         for name in self._metadata.get("partitionColumns", ()):
             type = self._stored.field(name).type
             if not (pa.types.is_integer(type) or type in (pa.string(), pa.date32(), pa.bool_())):
@@ -456,13 +406,13 @@ class DeltaTable(SharedTable):
         commit_info = {"timestamp": now_ms, "operation": operation, "engineInfo": ENGINE + __version__}
         actions: list[Action] = [{"commitInfo": commit_info | {"operationParameters": {}}}]
         metadata = self._next_metadata(state, now_ms)
-        protocol = _protocol(self._protocol, metadata)
+        protocol = needed_protocol(self._protocol, metadata)
         if protocol != self._protocol:
             actions.append({"protocol": protocol})
         if metadata != self._metadata:
             actions.append({"metaData": metadata})
         for at, end in state.offsets.items():
-            versions = {"": end} | _packed(state.position.last_records.get(at), end)
+            versions = {"": end} | packed_record(state.position.last_records.get(at), end)
             actions += [
                 {"txn": {"appId": _application(state, at) + name, "version": n}} for name, n in versions.items()
             ]
@@ -471,7 +421,7 @@ class DeltaTable(SharedTable):
         actions.append({"txn": {"appId": ROWS_APPLICATION, "version": rows}})
         for file in files:
             path = new_data_path(metadata["id"], state.partitioning.folder(file.day) if self._day_column else "")
-            added = {"path": path, "size": file.size, "stats": _statistics(file, self._columns, metadata)}
+            added = {"path": path, "size": file.size, "stats": file_statistics(file, self._columns, metadata)}
             # Streams skip the files that change no data.
             added |= {"partitionValues": self._partition_values(file), "dataChange": not file.replaces}
             actions.append({"add": {**added, "modificationTime": now_ms}})
@@ -560,64 +510,3 @@ def _fields(partition_columns: Iterable[str]) -> list[PartitionField]:
 def _number(value: object) -> Any:
     """Returns a date as its number, and any other value unchanged."""
     return (value - EPOCH).days if type(value) is date else value
-
-
-def _column_properties(type: JsonType) -> Iterator[tuple[str, Any]]:
-    if isinstance(type, dict):
-        yield from type.get("metadata", {}).items()
-        for child in [*type.get("fields", ()), *(type.get(key) for key in ("type", "elementType", "valueType"))]:
-            yield from _column_properties(child)
-
-
-def _protocol(old: Action, metadata: Action) -> Action:
-    """Returns the protocol that the columns need. A table keeps its other features."""
-    old = old or {"minReaderVersion": 1, "minWriterVersion": 2}
-    if '"timestamp_ntz"' not in metadata["schemaString"] or "timestampNtz" in old.get("writerFeatures", ()):
-        return old
-    implied = [name for names in FEATURES_BY_VERSION[: old["minWriterVersion"] - 1] for name in names]
-    reader = old.get("readerFeatures", ["columnMapping"] if old["minReaderVersion"] == 2 else [])
-    return {
-        "minReaderVersion": 3,
-        "minWriterVersion": 7,
-        "readerFeatures": [*reader, "timestampNtz"],
-        "writerFeatures": [*old.get("writerFeatures", implied), "timestampNtz"],
-    }
-
-
-def _statistics(file: NewFile, schema: pa.Schema, metadata: Action) -> str:
-    """Returns the bounds of the columns that the table names, which its owner can change."""
-    names = {name.strip(" `") for name in metadata["configuration"].get(STATISTICS_PROPERTY, "").split(",")}
-    found = {field.name: rest for field, *rest in bounds(file, schema) if field.name in names}
-    for field in schema:
-        if field.name in names - found.keys() and not (pa.types.is_nested(field.type) or field.type == pa.binary()):
-            with pq.ParquetFile(file.local) as local:
-                values = local.read([field.name])[0]
-            if pa.types.is_temporal(field.type):
-                values = values.cast(pa.int32() if field.type == pa.date32() else pa.int64())
-            found[field.name] = [*pc.min_max(values).as_py().values(), values.null_count]
-    lows = {}
-    highs = {}
-    nulls = {}
-    for name, (low, high, null_count) in found.items():
-        nulls[name] = null_count
-        type = schema.field(name).type
-        # JSON has no infinite numbers.
-        if all(each is not None and (not isinstance(each, float) or math.isfinite(each)) for each in (low, high)):
-            lows[name] = _bound(low, type, is_upper=False)
-            highs[name] = _bound(high, type, is_upper=True)
-    return json.dumps({"numRecords": file.rows, "minValues": lows, "maxValues": highs, "nullCount": nulls})
-
-
-def _bound(raw: Any, type: pa.DataType, *, is_upper: bool) -> Any:
-    """Returns a bound in its JSON form. Dates and times come as integers."""
-    if isinstance(raw, str):
-        return raw[:BOUND_LENGTH_MAX] + chr(sys.maxunicode) * (is_upper and len(raw) > BOUND_LENGTH_MAX)
-    if not pa.types.is_temporal(type):
-        return f"{raw:f}" if pa.types.is_decimal(type) else raw
-    # The text form only has milliseconds, and the years 1 to 9999.
-    epoch = datetime(1970, 1, 1)
-    since = timedelta(raw) if type == pa.date32() else timedelta(microseconds=raw + 999 * is_upper)
-    moment = epoch + min(max(since, datetime.min - epoch), datetime.max - epoch)
-    if type == pa.date32():
-        return moment.date().isoformat()
-    return moment.isoformat(timespec="milliseconds") + ("Z" if type.tz else "")

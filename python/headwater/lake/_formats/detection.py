@@ -61,9 +61,8 @@ def open_table(
     """Returns the loaded table, which may not exist yet."""
     name = os.fspath(location)
     if format not in (None, *get_args(Format)):
-        raise MisuseError(
-            f"`format` expects `parquet`, `iceberg` or `delta`, got {format!r}", arguments={"format": None}
-        )
+        *first, last = (f"`{each}`" for each in get_args(Format))
+        raise MisuseError(f"`format` expects {', '.join(first)} or {last}, got {format!r}", arguments={"format": None})
     if catalog is not None and (format not in (None, "iceberg") or "." not in name or "/" in name):
         # A URL may contain credentials.
         shown = "a URL" if "://" in name else f"`{name}`"
@@ -87,14 +86,16 @@ def _in_store(store: Store, format: Format | None, storage_options: StorageOptio
         )
     if found and format and found != format:
         raise MisuseError(f"the table `{store.location}` has the format {found}, not {format}")
-    if (found or format) == "delta":
-        require("pyarrow", "delta")
-        from headwater.lake._formats.delta import DeltaTable
+    match found or format:
+        case "delta":
+            require("pyarrow", "delta")
+            from headwater.lake._formats.delta import DeltaTable
 
-        return DeltaTable(store)
-    if (found or format) == "iceberg":
-        return _iceberg(store.location, store, storage_options)
-    return ParquetDirectory(store)
+            return DeltaTable(store)
+        case "iceberg":
+            return _iceberg(store.location, store, storage_options)
+        case _:
+            return ParquetDirectory(store)
 
 
 def _iceberg(name: str, catalog: Any, storage_options: StorageOptions) -> Table:

@@ -16,28 +16,25 @@ from __future__ import annotations
 import json
 import shutil
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
 from datetime import date
-from itertools import count, pairwise
+from itertools import count
 from typing import IO, Any, cast
 
 import pyarrow as pa
 from pyiceberg import exceptions, manifest, partitioning, transforms
 from pyiceberg.catalog import Catalog
 from pyiceberg.catalog.rest import RestCatalog
-from pyiceberg.conversions import to_bytes
 from pyiceberg.io import FileIO
 from pyiceberg.schema import Schema, assign_fresh_schema_ids
 from pyiceberg.serializers import FromInputFile
 from pyiceberg.table import Table as PyIcebergTable
 from pyiceberg.table import Transaction, update
 from pyiceberg.table.metadata import TableMetadata
-from pyiceberg.table.snapshots import Operation, Snapshot, Summary, ancestors_of
+from pyiceberg.table.snapshots import Operation, ancestors_of
 from pyiceberg.table.sorting import SortOrder
-from pyiceberg.table.update.snapshot import _OverwriteFiles
-from pyiceberg.typedef import EMPTY_DICT, Record
 from pyiceberg.utils.concurrent import ExecutorFactory
 
 from headwater._headwater import TableColumns, TableRows
@@ -45,6 +42,15 @@ from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import ConflictError, warn
 from headwater.lake._formats.iceberg_catalogs import catalog_errors, create_table, open_catalog
 from headwater.lake._formats.iceberg_directory import DirectoryCatalog
+from headwater.lake._formats.iceberg_snapshots import (
+    POSITION_PROPERTY,
+    Removal,
+    count_rows,
+    delete_unused_files,
+    descends_from,
+    expired_snapshots,
+    manifest_entry,
+)
 from headwater.lake._formats.layout import (
     HAS_DELETES,
     JsonType,
@@ -57,7 +63,7 @@ from headwater.lake._state.document import Document, to_text
 from headwater.lake._state.state import Position, State
 from headwater.lake._stores.file_names import is_own_data_path, new_data_path
 from headwater.lake._stores.store import StorageOptions, Store
-from headwater.lake._tables.arrow import bounds, table_schema
+from headwater.lake._tables.arrow import table_schema
 from headwater.lake._tables.table import (
     EPOCH,
     KEPT_SECONDS,
@@ -68,7 +74,6 @@ from headwater.lake._tables.table import (
     replaced_files,
 )
 
-POSITION_PROPERTY = "headwater.position"
 # The newest format that pyiceberg writes.
 FORMAT_VERSION_MAX = 2
 # Credentials from a REST catalog expire, often without a stated time. Older ones are renewed before each file.
@@ -148,7 +153,7 @@ class IcebergTable(SharedTable):
         positions = (snapshot.summary[POSITION_PROPERTY] for snapshot in history if snapshot.summary)
         in_history = next(filter(None, positions), None)
         properties = table.properties
-        if not (in_history or POSITION_PROPERTY in properties or _rows(table)):
+        if not (in_history or POSITION_PROPERTY in properties or count_rows(table)):
             planned = State.from_text(properties[STATE_PROPERTY]) if STATE_PROPERTY in properties else None
             return planned, True
         properties = self._own_properties(table)
@@ -159,8 +164,8 @@ class IcebergTable(SharedTable):
         # A rollback keeps the newest columns, and the old files have no values for one whose type has changed.
         if current.value("retypings", int) != self._retypings:
             raise self.unsupported("it was rolled back to a snapshot in which a column had another type")
-        if not (in_history or _descends_from(table, history, last.value("snapshot_id", int))):
-            self.check_rows(_rows(table), current.value("rows", int))
+        if not (in_history or descends_from(table, history, last.value("snapshot_id", int))):
+            self.check_rows(count_rows(table), current.value("rows", int))
         return replace(state, position=Position.from_json(current)), False
 
     def _own_properties(self, table: PyIcebergTable) -> dict[str, str]:
@@ -360,7 +365,7 @@ class IcebergTable(SharedTable):
             self._catalog.store.claim(self.format)
         self._io()
         with self._errors("write the files of", "ask for the right to write to its location"):
-            self._rows = _rows(table)
+            self._rows = count_rows(table)
             yield
             transaction.set_properties({STATE_PROPERTY: state.to_text()})
         before = table.metadata
@@ -395,13 +400,13 @@ class IcebergTable(SharedTable):
         """Removes old snapshots and their files, if the export may. The commit is complete without this."""
         table = self._transaction._table
         try:
-            if expired := _expired_snapshots(table.metadata):
+            if expired := expired_snapshots(table.metadata, KEPT_SECONDS):
                 # Someone could be rolling the table back to one of them.
                 head = {"ref": "main", "snapshot-id": table.metadata.current_snapshot_id}
                 removal = update.RemoveSnapshotsUpdate.model_validate({"snapshot-ids": expired})
                 self._apply((removal,), (update.AssertRefSnapshotId.model_validate(head),))
             with self._errors("delete files of"):
-                _delete_unused_files(table, before)
+                delete_unused_files(table, before)
         except StorageError as error:
             if not error.retriable:
                 hint = (
@@ -423,7 +428,7 @@ class IcebergTable(SharedTable):
         self._io()
         writer: Any
         if removed:
-            writer = _Removal(operation, transaction, properties)
+            writer = Removal(operation, transaction, properties)
         else:
             writer = transaction.update_snapshot(properties).merge_append()
         with writer as snapshot:
@@ -437,33 +442,14 @@ class IcebergTable(SharedTable):
         """Stores a file, and returns its entry."""
         path = new_data_path(str(metadata.table_uuid), f"data/{state.partitioning.folder(file.day)}")
         if isinstance(self._catalog, DirectoryCatalog):
-            entry = _entry(file, f"{metadata.location}/{path}", self._next.columns, metadata)
+            entry = manifest_entry(file, f"{metadata.location}/{path}", self._next.columns, metadata)
             self._catalog.store.upload(file.local, path)
             return entry
         location = self._transaction._table.location_provider().new_data_location(path.removeprefix("data/"))
         # The name is unique, and looking for it first would need the right to list files.
         with file.local.open("rb") as source, self._io().new_output(location).create(overwrite=True) as target:
             shutil.copyfileobj(source, target)
-        return _entry(file, location, self._next.columns, metadata)
-
-
-class _Removal(_OverwriteFiles):
-    """Writes a snapshot that removes files. pyiceberg would call each one an `overwrite`, which stops streams."""
-
-    def __init__(self, operation: Operation, transaction: Transaction, properties: dict[str, str]) -> None:
-        super().__init__(Operation.OVERWRITE, transaction, transaction._table.io, snapshot_properties=properties)
-        self._stored_operation = operation
-
-    def _build_manifest_evaluator(self, spec_id: int) -> Callable[[manifest.ManifestFile], bool]:
-        # The threads of pyiceberg share its evaluator, and so can overlook the manifest of a file.
-        return lambda _: True
-
-    def _existing_manifests(self) -> list[manifest.ManifestFile]:
-        # pyiceberg would keep those that only record removals forever.
-        return [each for each in super()._existing_manifests() if each.has_added_files() or each.has_existing_files()]
-
-    def _summary(self, snapshot_properties: dict[str, str] = EMPTY_DICT) -> Summary:
-        return Summary(self._stored_operation, **super()._summary(snapshot_properties).additional_properties)
+        return manifest_entry(file, location, self._next.columns, metadata)
 
 
 @contextmanager
@@ -515,65 +501,6 @@ def _specs_without_source(table: PyIcebergTable) -> set[int]:
     return {id for id, spec in table.specs().items() if any(each.source_id not in known for each in spec.fields)}
 
 
-def _descends_from(table: PyIcebergTable, history: list[Snapshot], snapshot_id: int) -> bool:
-    """Returns whether the current snapshot certainly descends from one that has expired."""
-    if not history:
-        return False
-    writers = (each.added_snapshot_id for each in history[-1].manifests(table.io))
-    return snapshot_id == history[-1].parent_snapshot_id or snapshot_id in writers
-
-
-def _expired_snapshots(metadata: TableMetadata) -> list[int]:
-    """Returns the snapshots that were replaced longer ago than the table keeps them. Skips those of other branches."""
-    kept_ms = int(metadata.properties.get("history.expire.max-snapshot-age-ms", 1000 * KEPT_SECONDS))
-    kept_min = max(int(metadata.properties.get("history.expire.min-snapshots-to-keep", 1)), 1)
-    main = {each.snapshot_id for each in ancestors_of(metadata.current_snapshot(), metadata)}
-    named = {reference.snapshot_id for reference in metadata.refs.values()}
-    for name, reference in metadata.refs.items():
-        if name != "main" and reference.snapshot_ref_type == "branch":
-            named |= {each.snapshot_id for each in ancestors_of(metadata.snapshot_by_name(name), metadata)}
-    own = [
-        each
-        for each in metadata.snapshots
-        if each.snapshot_id in main or (each.summary and each.summary[POSITION_PROPERTY])
-    ]
-    own.sort(key=lambda each: (each.sequence_number, each.timestamp_ms))
-    pairs = list(pairwise(own))[: max(len(own) - kept_min, 0)]
-    limit = time.time() * 1000 - kept_ms
-    return [one.snapshot_id for one, later in pairs if later.timestamp_ms < limit and one.snapshot_id not in named]
-
-
-def _delete_unused_files(table: PyIcebergTable, before: TableMetadata) -> None:
-    """Deletes the files that only those snapshots list which the last commit has removed."""
-
-    def paths(snapshots: list[Snapshot]) -> set[str]:
-        manifests = {each.manifest_path: each for snapshot in snapshots for each in snapshot.manifests(table.io)}
-        data = (
-            entry.data_file.file_path for each in manifests.values() for entry in each.fetch_manifest_entry(table.io)
-        )
-        return {*data, *manifests, *(snapshot.manifest_list for snapshot in snapshots)}
-
-    kept = {snapshot.snapshot_id: snapshot for snapshot in table.metadata.snapshots}
-    removed = [snapshot for snapshot in before.snapshots if snapshot.snapshot_id not in kept]
-    if removed:
-        # A snapshot inside the history of the newest one has only the files of its parent, and newer ones.
-        newest, *between = ancestors_of(table.current_snapshot(), table.metadata)
-        skipped = {each.snapshot_id for each in between[:-1]}
-        roots = [newest, *(each for id, each in kept.items() if id not in skipped)]
-        # Another exporter may be deleting the same files.
-        with suppress(FileNotFoundError):
-            for path in paths(removed) - paths(roots):
-                with suppress(FileNotFoundError):
-                    table.io.delete(path)
-
-
-def _rows(table: PyIcebergTable) -> int:
-    """Returns the number of rows in the data files. Not every program writes it into the summary of a snapshot."""
-    manifests = snapshot.manifests(table.io) if (snapshot := table.current_snapshot()) else []
-    data = [each for each in manifests if each.content == manifest.ManifestContent.DATA]
-    return sum((each.added_rows_count or 0) + (each.existing_rows_count or 0) for each in data)
-
-
 def _with_ids(type: pa.DataType, iceberg: Any) -> pa.DataType:
     """Adds the ids by which Iceberg's readers find the fields in a file."""
 
@@ -587,28 +514,3 @@ def _with_ids(type: pa.DataType, iceberg: Any) -> pa.DataType:
     if pa.types.is_map(type):
         return pa.map_(marked(type.key_field, iceberg.key_field), marked(type.item_field, iceberg.value_field))
     return pa.list_(marked(type.value_field, iceberg.element_field)) if pa.types.is_list(type) else type
-
-
-def _entry(file: NewFile, path: str, columns: pa.Schema, metadata: Any) -> manifest.DataFile:
-    """Returns the entry of a file in a manifest."""
-    lows = {}
-    highs = {}
-    nulls = {}
-    for field, low, high, null_count in bounds(file, columns):
-        column = metadata.schema().find_field(field.name)
-        lows[column.field_id] = to_bytes(column.field_type, low)
-        highs[column.field_id] = to_bytes(column.field_type, high)
-        nulls[column.field_id] = null_count
-    return manifest.DataFile.from_args(
-        content=manifest.DataFileContent.DATA,
-        file_path=path,
-        file_format=manifest.FileFormat.PARQUET,
-        partition=Record(*file.partition),
-        record_count=file.rows,
-        file_size_in_bytes=file.size,
-        value_counts=dict.fromkeys(nulls, file.rows),
-        null_value_counts=nulls,
-        lower_bounds=lows,
-        upper_bounds=highs,
-        spec_id=metadata.default_spec_id,
-    )

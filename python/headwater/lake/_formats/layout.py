@@ -24,28 +24,32 @@ import pyarrow.parquet as pq
 from headwater._headwater import TableColumns, TableRows
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import warn
+from headwater.lake._formats.nested_types import (
+    FieldPath,
+    as_struct,
+    child_values,
+    children_of,
+    declared_type,
+    has_required,
+    leaves,
+    may_hold,
+    nested_kind,
+    normalized,
+    type_name,
+    with_children,
+    with_stored_spelling,
+)
 from headwater.lake._state.state import Schema, State
 from headwater.lake._tables.arrow import table_schema
 from headwater.lake._tables.data_files import collected
-from headwater.lake._tables.table import EPOCH, DataFile, Partition, Table, listed, quoted
+from headwater.lake._tables.table import EPOCH, DataFile, Partition, Table, listed
 
-# The names from a column down to a nested field. Lists have an `element`, and maps a `key` and a `value`.
-FieldPath = tuple[str, ...]
 # A type as both formats write it in JSON.
 JsonType = Any
 
 HAS_DELETES = "another program has marked some of its rows as deleted"
 # The keys of lists and maps in the JSON of Iceberg and of Delta.
 _JSON_CHILDREN = {f"{name}{suffix}": name for name in ("element", "key", "value") for suffix in ("", "Type")}
-_NUMBERS = {
-    pa.int8(): "byte",
-    pa.int16(): "short",
-    pa.int32(): "int",
-    pa.int64(): "long",
-    pa.float32(): "float",
-    pa.float64(): "double",
-}
-_OTHERS = {pa.string(): "string", pa.binary(): "binary", pa.bool_(): "boolean", pa.date32(): "date"}
 
 
 class PartitionField(NamedTuple):
@@ -132,9 +136,9 @@ class SharedTable(Table):
             name for name in state.schema.lost_columns if name.lower() in names and name not in self._stored.names
         ]:
             raise self._lost_column_error((lost[0],))
-        own = _struct(pa.schema(state.columns.with_plain_types()))
-        earlier = _struct(pa.schema(self.state.columns.with_plain_types())) if self.state else None
-        state = _with_names(state, own, _with_stored_spelling(own, earlier, _struct(self._stored)))
+        own = as_struct(pa.schema(state.columns.with_plain_types()))
+        earlier = as_struct(pa.schema(self.state.columns.with_plain_types())) if self.state else None
+        state = _with_names(state, own, with_stored_spelling(own, earlier, as_struct(self._stored)))
         return state if self.state or not self._partition_fields else self._with_partitioning(state)
 
     def _with_partitioning(self, state: State) -> State:
@@ -199,7 +203,7 @@ class SharedTable(Table):
         earlier = table_schema(self._last_state) if self._last_state else pa.schema([])
         layout.has_own_order = earlier.names == self._stored.names
         layout.columns = pa.schema(
-            list(self._type_to_write((), _struct(own), _struct(earlier), _struct(self._stored), layout))
+            list(self._type_to_write((), as_struct(own), as_struct(earlier), as_struct(self._stored), layout))
         )
         sources = {each.source for each in self._partition_fields}
         layout.dropped -= sources
@@ -218,10 +222,10 @@ class SharedTable(Table):
         self, path: FieldPath, own: pa.DataType, earlier: pa.DataType | None, stored: pa.DataType, layout: Layout
     ) -> pa.DataType:
         """Returns the type in which values of the type `own` are written. The last commit had the type `earlier`."""
-        if _kind(own) and _kind(own) == _kind(stored):
-            before = _children(earlier) if earlier is not None and _kind(earlier) == _kind(own) else {}
-            known = _children(stored)
-            fields = _children(own)
+        if nested_kind(own) and nested_kind(own) == nested_kind(stored):
+            before = children_of(earlier) if earlier is not None and nested_kind(earlier) == nested_kind(own) else {}
+            known = children_of(stored)
+            fields = children_of(own)
             layout.dropped |= {(*path, name) for name in before.keys() - fields.keys()}
             for name, each in fields.items():
                 if name in known:
@@ -231,25 +235,25 @@ class SharedTable(Table):
                     )
                 elif name in before and path and self.state:
                     raise self._lost_column_error((*path, name))
-            return _with_children(own, fields)
-        if _normalized(own) == _normalized(stored):
+            return with_children(own, fields)
+        if normalized(own) == normalized(stored):
             return own
         # No other program has changed the type, so the export may.
         if (
             earlier is not None
-            and _kind(earlier) == _kind(stored)
-            and (_kind(stored) or _normalized(earlier) == _normalized(stored))
+            and nested_kind(earlier) == nested_kind(stored)
+            and (nested_kind(stored) or normalized(earlier) == normalized(stored))
         ):
             layout.retyped.add(path[0])
             return own
-        if not _may_hold(_normalized(stored), _normalized(own)):
+        if not may_hold(normalized(stored), normalized(own)):
             raise MisuseError(
-                f"column `{'.'.join(path)}` of the table `{self.name}` has the type {_type_name(stored) or stored}, "
-                f"which cannot hold values of the type {_type_name(own)}",
+                f"column `{'.'.join(path)}` of the table `{self.name}` has the type {type_name(stored) or stored}, "
+                f"which cannot hold values of the type {type_name(own)}",
                 hint="change its type in the table, choose that type with `value_schema`, or leave it out of `columns`",
                 arguments={"value_schema": None, "columns": None},
             )
-        return _normalized(stored)
+        return normalized(stored)
 
     def _lost_column_error(self, path: FieldPath) -> MisuseError:
         return MisuseError(
@@ -262,7 +266,7 @@ class SharedTable(Table):
         self, batches: Iterable[TableRows], fields: Sequence[PartitionField], filled: str | None = None
     ) -> Iterator[tuple[Partition, TableRows]]:
         """Divides rows by these fields. The column `filled` has a value, although the rows lack it."""
-        required = [each for each in self._stored if each.name != filled and _has_required(each)]
+        required = [each for each in self._stored if each.name != filled and has_required(each)]
         for group in collected(batches) if fields else ([rows] for rows in batches):
             for rows in group if required else ():
                 self._check_required((), pa.record_batch(rows).to_struct_array(), pa.struct(required))
@@ -280,14 +284,14 @@ class SharedTable(Table):
 
     def _check_required(self, path: FieldPath, values: pa.Array, stored: pa.DataType) -> None:
         values = values.drop_null()
-        for name, each in _children(stored).items() if len(values) else ():
-            child = _child(values, name)
+        for name, each in children_of(stored).items() if len(values) else ():
+            child = child_values(values, name)
             if child.null_count and not each.nullable:
                 raise MisuseError(
                     f"the table `{self.name}` requires a value in `{'.'.join((*path, name))}`, but a record has none",
                     hint="allow nulls in this column, with `ALTER TABLE … ALTER COLUMN … DROP NOT NULL`",
                 )
-            if _has_required(each):
+            if has_required(each):
                 self._check_required((*path, name), child, each.type)
 
     def why_not_replaceable(self, file: DataFile) -> str | None:
@@ -303,11 +307,11 @@ class SharedTable(Table):
     def _foreign_column(self, footer: pq.FileMetaData) -> str | None:
         """Returns the fields whose values a copy would lose or misplace, because the export reads files by name."""
         assert self.state is not None
-        own = {path for path, _ in _leaves(_struct(table_schema(self.state)))}
-        stored = dict(_leaves(_struct(self._stored)))
+        own = {path for path, _ in leaves(as_struct(table_schema(self.state)))}
+        stored = dict(leaves(as_struct(self._stored)))
         by_id = {id: path for path, id in stored.items() if id}
         found = []
-        for at, (path, id) in enumerate(_leaves(_struct(footer.schema.to_arrow_schema()))):
+        for at, (path, id) in enumerate(leaves(as_struct(footer.schema.to_arrow_schema()))):
             # Iceberg finds a field by its id, and Delta by its path.
             by_path = path if path in stored else None
             in_table = by_id.get(id) if id and by_id else by_path
@@ -349,104 +353,38 @@ def _types(schema: Schema, stored: pa.Schema, columns: Iterable[str]) -> dict[st
     kinds = schema.fields.types()
     pairs = zip(pa.schema(schema.fields.with_plain_types()), schema.columns.names, strict=True)
     found = {
-        own.name: _declared_type((own.name,), own.type, stored.field(name).type, kinds)
+        own.name: declared_type((own.name,), own.type, stored.field(name).type, kinds)
         for own, name in pairs
         if name in wanted
     }
     return {name: type for name, type in found.items() if type}
 
 
-def _declared_type(path: FieldPath, own: pa.DataType, stored: pa.DataType, kinds: dict[FieldPath, str]) -> str | None:
-    """Returns a stored type in the syntax of a value schema, for values whose inferred type is `own`."""
-    if _normalized(stored) == pa.string() and (_kind(own) or kinds.get(path) == "variant"):
-        return "variant"
-    if pa.types.is_timestamp(own) and own.tz and pa.types.is_timestamp(stored):
-        # A column without a zone gets the time in UTC.
-        return "timestamp"
-    if not _kind(own) or _kind(own) != _kind(stored):
-        return _type_name(stored)
-    known = {name.lower(): each.type for name, each in _children(stored).items()}
-    types = {
-        name: _declared_type((*path, name), each.type, known[name.lower()], kinds)
-        for name, each in _children(own).items()
-        if name.lower() in known
-    }
-    return _nested_type_name(stored, types)
-
-
-def _type_name(type: pa.DataType) -> str | None:
-    """Returns a type in the syntax of a value schema; None if exports cannot write it."""
-    if _kind(type):
-        return _nested_type_name(type, {name: _type_name(each.type) for name, each in _children(type).items()})
-    if pa.types.is_decimal(type):
-        return f"decimal({type.precision}, {type.scale})"
-    if pa.types.is_timestamp(type) and type.unit == "us":
-        return "timestamp" if type.tz else "timestamp_ntz"
-    # Extension types have no hash.
-    return None if isinstance(type, pa.BaseExtensionType) else (_NUMBERS | _OTHERS).get(_normalized(type))
-
-
-def _nested_type_name(type: pa.DataType, children: dict[str, str | None]) -> str | None:
-    if not all(children.values()):
-        return None
-    if _kind(type) == "struct":
-        return f"struct<{', '.join([*(f'{quoted(name)}: {each}' for name, each in children.items()), '...'])}>"
-    return f"{_kind(type)}<{', '.join(map(str, children.values()))}>"
-
-
-def _may_hold(stored: pa.DataType, own: pa.DataType) -> bool:
-    """Returns whether values can be converted in both directions. The conversion rejects each one that would change."""
-    if _type_name(stored) is None:
-        return False
-    if pa.types.is_timestamp(own):
-        return bool(own.tz and pa.types.is_timestamp(stored))
-    if own in _NUMBERS or pa.types.is_decimal(own):
-        return (stored in _NUMBERS or pa.types.is_decimal(stored)) and (own, stored) != (pa.float64(), pa.float32())
-    # A string is also the type of a field that was always null.
-    return bool(own == pa.string() or (own, stored) == (pa.binary(), pa.string()))
-
-
-def _with_stored_spelling(own: pa.DataType, earlier: pa.DataType | None, stored: pa.DataType) -> pa.DataType:
-    """Gives each new field the name of a stored one that differs only in case, which most readers ignore."""
-    if not _kind(own) or _kind(own) != _kind(stored):
-        return own
-    fields = _children(own)
-    known = _children(stored)
-    before = {} if earlier is None else _children(earlier)
-    free = {name.lower(): name for name in known if name not in fields}
-    for name, each in fields.items():
-        spelling = name if name in known or name in before else free.get(name.lower(), name)
-        if spelling in known:
-            type = _with_stored_spelling(each.type, before[name].type if name in before else None, known[spelling].type)
-            fields[name] = (each if spelling == name else each.with_name(spelling)).with_type(type)
-    return _with_children(own, fields)
-
-
 def with_distinct_paths(state: State, stored: pa.Schema) -> State:
     """Numbers each new field whose path with dots is that of another, as for `a.b` beside a struct `a` with `b`."""
 
     def paths(type: pa.DataType, parent: FieldPath) -> Iterator[FieldPath]:
-        for name, each in _children(type).items():
+        for name, each in children_of(type).items():
             yield (*parent, name)
             yield from paths(each.type, (*parent, name))
 
     def numbered(type: pa.DataType, parent: FieldPath) -> pa.DataType:
-        fields = _children(type)
+        fields = children_of(type)
         names = {name.lower() for name in fields}
         for name, each in fields.items():
             path = (*parent, name)
             number = 1
-            while path not in known and _kind(type) == "struct" and ".".join(path) in taken:
+            while path not in known and nested_kind(type) == "struct" and ".".join(path) in taken:
                 number += 1
                 if f"{name}_{number}".lower() not in names:
                     path = (*parent, f"{name}_{number}")
             taken.add(".".join(path))
             named = each if path[-1] == name else each.with_name(path[-1])
             fields[name] = named.with_type(numbered(each.type, path))
-        return _with_children(type, fields) if fields else type
+        return with_children(type, fields) if fields else type
 
-    known = set(paths(_struct(stored), ()))
-    own = _struct(pa.schema(state.columns.with_plain_types()))
+    known = set(paths(as_struct(stored), ()))
+    own = as_struct(pa.schema(state.columns.with_plain_types()))
     taken = set(map(".".join, known))
     return _with_names(state, own, numbered(own, ()))
 
@@ -465,7 +403,7 @@ def _partitions(rows: pa.Table, fields: Sequence[PartitionField]) -> Iterator[tu
     for at, by in enumerate(fields):
         column = rows[by.source[0]].combine_chunks() if by.source[0] in rows.column_names else pa.nulls(len(rows))
         for name in by.source[1:]:
-            column = _child(column, name)
+            column = child_values(column, name)
         if pa.types.is_timestamp(column.type):
             column = column.view(pa.timestamp("us"))
             # Python transforms each distinct value, and the minutes do not matter for these.
@@ -484,72 +422,3 @@ def _partitions(rows: pa.Table, fields: Sequence[PartitionField]) -> Iterator[tu
     for at, members in enumerate(groups["row_list"]):
         partition = tuple(each[groups[key][at].as_py()] for key, each in zip(codes, distinct, strict=True))
         yield partition, TableRows(whole if len(groups) == 1 else whole.take(members.values))
-
-
-def _struct(schema: pa.Schema) -> pa.DataType:
-    return pa.struct(list(schema))
-
-
-def _kind(type: pa.DataType) -> str | None:
-    """Returns the name of a nested type, and None for any other."""
-    if pa.types.is_struct(type):
-        return "struct"
-    if pa.types.is_map(type):
-        return "map"
-    return "array" if pa.types.is_nested(type) else None
-
-
-def _children(type: pa.DataType) -> dict[str, pa.Field]:
-    if pa.types.is_struct(type):
-        return {each.name: each for each in type}
-    if pa.types.is_map(type):
-        return {"key": type.key_field, "value": type.item_field}
-    return {"element": type.value_field} if _kind(type) else {}
-
-
-def _with_children(type: pa.DataType, fields: dict[str, pa.Field]) -> pa.DataType:
-    if pa.types.is_struct(type):
-        return pa.struct(list(fields.values()))
-    return pa.map_(fields["key"], fields["value"]) if pa.types.is_map(type) else pa.list_(fields["element"])
-
-
-def _child(values: pa.Array, name: str) -> pa.Array:
-    """Returns the values of a nested field, which are null if the array lacks it."""
-    if name not in _children(values.type):
-        return pa.nulls(len(values))
-    if pa.types.is_struct(values.type):
-        return pc.struct_field(values, [values.type.get_field_index(name)])
-    if pa.types.is_map(values.type):
-        return values.keys if name == "key" else values.items
-    return values.flatten()
-
-
-def _normalized(type: pa.DataType) -> pa.DataType:
-    """Returns a type of the table in the form that exports write."""
-    if _kind(type):
-        children = _children(type).items()
-        is_map = pa.types.is_map(type)
-        return _with_children(
-            type,
-            {name: pa.field(name, _normalized(each.type), not (is_map and name == "key")) for name, each in children},
-        )
-    if pa.types.is_timestamp(type) and type.tz:
-        return pa.timestamp(type.unit, "UTC")
-    if type == pa.large_string():
-        return pa.string()
-    return pa.binary() if type == pa.large_binary() else type
-
-
-def _has_required(stored: pa.Field) -> bool:
-    children = _children(stored.type)
-    nested = [children["value"]] if pa.types.is_map(stored.type) else children.values()
-    return not stored.nullable or any(map(_has_required, nested))
-
-
-def _leaves(type: pa.DataType, path: FieldPath = ()) -> Iterator[tuple[FieldPath, bytes | None]]:
-    """Yields the path and Iceberg's id of each field that is a column in Parquet, in their order there."""
-    for name, each in _children(type).items():
-        if _kind(each.type):
-            yield from _leaves(each.type, (*path, name))
-        else:
-            yield (*path, name), (each.metadata or {}).get(b"PARQUET:field_id")

@@ -12,7 +12,7 @@ from headwater.lake._state.state import State
 from headwater.lake._tables.table import listed
 
 _RETYPE_HINT = (
-    "if a value only needs another type, an export with `retype=True` repairs its row; a record that cannot be "
+    "if a value only needs another type, an export with `retype=True` can repair its row; a record that cannot be "
     "decoded, such as a JSON array in a table of objects, stays bad"
 )
 _NEW_TABLE_HINT = "the current state keeps the type of its keys, so export to a new table"

@@ -1,0 +1,141 @@
+"""Computes the parts of an entry in the log of a Delta table: the protocol, statistics, and packed last records."""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+import sys
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from headwater.errors import MisuseError
+from headwater.lake._formats.layout import JsonType
+from headwater.lake._tables.arrow import bounds
+from headwater.lake._tables.table import NewFile
+
+BOUND_LENGTH_MAX = 64
+STATISTICS_PROPERTY = "delta.dataSkippingStatsColumns"
+# The features of the protocol that the versions 2 to 6 of writers add.
+FEATURES_BY_VERSION = [
+    ["appendOnly", "invariants"],
+    ["checkConstraints"],
+    ["changeDataFeed", "generatedColumns"],
+    ["columnMapping"],
+    ["identityColumns"],
+]
+# The features that this writer supports, unless `RULES` finds that the table uses them.
+WRITER_FEATURES = {
+    *(name for names in FEATURES_BY_VERSION for name in names),
+    *("allowColumnDefaults", "deletionVectors", "domainMetadata", "inCommitTimestamp", "timestampNtz"),
+    *("typeWidening", "vacuumProtocolCheck", "variantType"),
+}
+# The properties of a table or of a column, as `NAME=VALUE`, that a writer would have to enforce or compute.
+RULES = re.compile(
+    r"delta\.(constraints\.|invariants=|generationExpression=|identity\.|columnMapping\.mode=(name|id)"
+    r"|enableInCommitTimestamps=true)|CURRENT_DEFAULT=",
+    re.I,
+)
+Action = dict[str, Any]
+
+
+def packed_record(record: str | None, offset: int) -> dict[str, int]:
+    """Packs a last record into the versions of two `txn` actions, where 0 means none.
+
+    The first has the distance of the record from `offset`, and its checksum. The second has its trace.
+    """
+    if not record:
+        return {":record": 0, ":trace": 0}
+    last_offset, checksum, *traces = record.split("-")
+    distance = offset - int(last_offset)
+    is_packable = 0 < distance < 1 << 31
+    return {
+        ":record": distance << 32 | int(checksum, 16) if is_packable else 0,
+        ":trace": int(traces[0], 16) if traces else 0,
+    }
+
+
+def unpacked_record(offset: int, record: int, trace: int | None) -> str:
+    return f"{offset - (record >> 32)}-{record & 0xFFFF_FFFF:08x}" + (f"-{trace:x}" if trace else "")
+
+
+def check_features(table_name: str, protocol: Action, metadata: Action) -> None:
+    """Raises a `MisuseError` if a table asks its writers for something that the exporter cannot do."""
+    if unknown := {*protocol.get("writerFeatures", ())} - WRITER_FEATURES:
+        raise MisuseError(
+            f"the table `{table_name}` has the feature `{min(unknown)}`, which the exporter lacks",
+            hint="remove it with `ALTER TABLE … DROP FEATURE`, or export to another table",
+        )
+    schema = json.loads(metadata.get("schemaString", "{}"))
+    properties = [*metadata.get("configuration", {}).items(), *_column_properties(schema)]
+    if rule := next((name for name, value in properties if RULES.match(f"{name}={value}")), None):
+        raise MisuseError(
+            f"the table `{table_name}` has `{rule}`, which the exporter cannot apply to its rows",
+            hint="remove it, or export to another table",
+        )
+
+
+def _column_properties(type: JsonType) -> Iterator[tuple[str, Any]]:
+    if isinstance(type, dict):
+        yield from type.get("metadata", {}).items()
+        for child in [*type.get("fields", ()), *(type.get(key) for key in ("type", "elementType", "valueType"))]:
+            yield from _column_properties(child)
+
+
+def needed_protocol(old: Action, metadata: Action) -> Action:
+    """Returns the protocol that the columns need. A table keeps its other features."""
+    old = old or {"minReaderVersion": 1, "minWriterVersion": 2}
+    if '"timestamp_ntz"' not in metadata["schemaString"] or "timestampNtz" in old.get("writerFeatures", ()):
+        return old
+    implied = [name for names in FEATURES_BY_VERSION[: old["minWriterVersion"] - 1] for name in names]
+    reader = old.get("readerFeatures", ["columnMapping"] if old["minReaderVersion"] == 2 else [])
+    return {
+        "minReaderVersion": 3,
+        "minWriterVersion": 7,
+        "readerFeatures": [*reader, "timestampNtz"],
+        "writerFeatures": [*old.get("writerFeatures", implied), "timestampNtz"],
+    }
+
+
+def file_statistics(file: NewFile, schema: pa.Schema, metadata: Action) -> str:
+    """Returns the bounds of the columns that the table names, which its owner can change."""
+    names = {name.strip(" `") for name in metadata["configuration"].get(STATISTICS_PROPERTY, "").split(",")}
+    found = {field.name: rest for field, *rest in bounds(file, schema) if field.name in names}
+    for field in schema:
+        if field.name in names - found.keys() and not (pa.types.is_nested(field.type) or field.type == pa.binary()):
+            with pq.ParquetFile(file.local) as local:
+                values = local.read([field.name])[0]
+            if pa.types.is_temporal(field.type):
+                values = values.cast(pa.int32() if field.type == pa.date32() else pa.int64())
+            found[field.name] = [*pc.min_max(values).as_py().values(), values.null_count]
+    lows = {}
+    highs = {}
+    nulls = {}
+    for name, (low, high, null_count) in found.items():
+        nulls[name] = null_count
+        type = schema.field(name).type
+        # JSON has no infinite numbers.
+        if all(each is not None and (not isinstance(each, float) or math.isfinite(each)) for each in (low, high)):
+            lows[name] = _bound(low, type, is_upper=False)
+            highs[name] = _bound(high, type, is_upper=True)
+    return json.dumps({"numRecords": file.rows, "minValues": lows, "maxValues": highs, "nullCount": nulls})
+
+
+def _bound(raw: Any, type: pa.DataType, *, is_upper: bool) -> Any:
+    """Returns a bound in its JSON form. Dates and times come as integers."""
+    if isinstance(raw, str):
+        return raw[:BOUND_LENGTH_MAX] + chr(sys.maxunicode) * (is_upper and len(raw) > BOUND_LENGTH_MAX)
+    if not pa.types.is_temporal(type):
+        return f"{raw:f}" if pa.types.is_decimal(type) else raw
+    # The text form only has milliseconds, and the years 1 to 9999.
+    epoch = datetime(1970, 1, 1)
+    since = timedelta(raw) if type == pa.date32() else timedelta(microseconds=raw + 999 * is_upper)
+    moment = epoch + min(max(since, datetime.min - epoch), datetime.max - epoch)
+    if type == pa.date32():
+        return moment.date().isoformat()
+    return moment.isoformat(timespec="milliseconds") + ("Z" if type.tz else "")

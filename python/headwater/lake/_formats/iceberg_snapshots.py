@@ -1,0 +1,127 @@
+"""Counts, writes and expires the snapshots of an Iceberg table, where pyiceberg does not do what an export needs."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from itertools import pairwise
+from typing import Any
+
+import pyarrow as pa
+from pyiceberg import manifest
+from pyiceberg.conversions import to_bytes
+from pyiceberg.table import Table as PyIcebergTable
+from pyiceberg.table import Transaction
+from pyiceberg.table.metadata import TableMetadata
+from pyiceberg.table.snapshots import Operation, Snapshot, Summary, ancestors_of
+from pyiceberg.table.update.snapshot import _OverwriteFiles
+from pyiceberg.typedef import EMPTY_DICT, Record
+
+from headwater.lake._tables.arrow import bounds
+from headwater.lake._tables.table import NewFile
+
+POSITION_PROPERTY = "headwater.position"
+
+
+class Removal(_OverwriteFiles):
+    """Writes a snapshot that removes files. pyiceberg would call each one an `overwrite`, which stops streams."""
+
+    def __init__(self, operation: Operation, transaction: Transaction, properties: dict[str, str]) -> None:
+        super().__init__(Operation.OVERWRITE, transaction, transaction._table.io, snapshot_properties=properties)
+        self._stored_operation = operation
+
+    def _build_manifest_evaluator(self, spec_id: int) -> Callable[[manifest.ManifestFile], bool]:
+        # The threads of pyiceberg share its evaluator, and so can overlook the manifest of a file.
+        return lambda _: True
+
+    def _existing_manifests(self) -> list[manifest.ManifestFile]:
+        # pyiceberg would keep those that only record removals forever.
+        return [each for each in super()._existing_manifests() if each.has_added_files() or each.has_existing_files()]
+
+    def _summary(self, snapshot_properties: dict[str, str] = EMPTY_DICT) -> Summary:
+        return Summary(self._stored_operation, **super()._summary(snapshot_properties).additional_properties)
+
+
+def descends_from(table: PyIcebergTable, history: list[Snapshot], snapshot_id: int) -> bool:
+    """Returns whether the current snapshot certainly descends from one that has expired."""
+    if not history:
+        return False
+    writers = (each.added_snapshot_id for each in history[-1].manifests(table.io))
+    return snapshot_id == history[-1].parent_snapshot_id or snapshot_id in writers
+
+
+def expired_snapshots(metadata: TableMetadata, default_seconds: int) -> list[int]:
+    """Returns the snapshots that were replaced longer ago than the table keeps them. Skips those of other branches."""
+    kept_ms = int(metadata.properties.get("history.expire.max-snapshot-age-ms", 1000 * default_seconds))
+    kept_min = max(int(metadata.properties.get("history.expire.min-snapshots-to-keep", 1)), 1)
+    main = {each.snapshot_id for each in ancestors_of(metadata.current_snapshot(), metadata)}
+    named = {reference.snapshot_id for reference in metadata.refs.values()}
+    for name, reference in metadata.refs.items():
+        if name != "main" and reference.snapshot_ref_type == "branch":
+            named |= {each.snapshot_id for each in ancestors_of(metadata.snapshot_by_name(name), metadata)}
+    own = [
+        each
+        for each in metadata.snapshots
+        if each.snapshot_id in main or (each.summary and each.summary[POSITION_PROPERTY])
+    ]
+    own.sort(key=lambda each: (each.sequence_number, each.timestamp_ms))
+    pairs = list(pairwise(own))[: max(len(own) - kept_min, 0)]
+    limit = time.time() * 1000 - kept_ms
+    return [one.snapshot_id for one, later in pairs if later.timestamp_ms < limit and one.snapshot_id not in named]
+
+
+def delete_unused_files(table: PyIcebergTable, before: TableMetadata) -> None:
+    """Deletes the files that only those snapshots list which the last commit has removed."""
+
+    def paths(snapshots: list[Snapshot]) -> set[str]:
+        manifests = {each.manifest_path: each for snapshot in snapshots for each in snapshot.manifests(table.io)}
+        data = (
+            entry.data_file.file_path for each in manifests.values() for entry in each.fetch_manifest_entry(table.io)
+        )
+        return {*data, *manifests, *(snapshot.manifest_list for snapshot in snapshots)}
+
+    kept = {snapshot.snapshot_id: snapshot for snapshot in table.metadata.snapshots}
+    removed = [snapshot for snapshot in before.snapshots if snapshot.snapshot_id not in kept]
+    if removed:
+        # A snapshot inside the history of the newest one has only the files of its parent, and newer ones.
+        newest, *between = ancestors_of(table.current_snapshot(), table.metadata)
+        skipped = {each.snapshot_id for each in between[:-1]}
+        roots = [newest, *(each for id, each in kept.items() if id not in skipped)]
+        # Another exporter may be deleting the same files.
+        with suppress(FileNotFoundError):
+            for path in paths(removed) - paths(roots):
+                with suppress(FileNotFoundError):
+                    table.io.delete(path)
+
+
+def count_rows(table: PyIcebergTable) -> int:
+    """Returns the number of rows in the data files. Not every program writes it into the summary of a snapshot."""
+    manifests = snapshot.manifests(table.io) if (snapshot := table.current_snapshot()) else []
+    data = [each for each in manifests if each.content == manifest.ManifestContent.DATA]
+    return sum((each.added_rows_count or 0) + (each.existing_rows_count or 0) for each in data)
+
+
+def manifest_entry(file: NewFile, path: str, columns: pa.Schema, metadata: Any) -> manifest.DataFile:
+    """Returns the entry of a file in a manifest."""
+    lows = {}
+    highs = {}
+    nulls = {}
+    for field, low, high, null_count in bounds(file, columns):
+        column = metadata.schema().find_field(field.name)
+        lows[column.field_id] = to_bytes(column.field_type, low)
+        highs[column.field_id] = to_bytes(column.field_type, high)
+        nulls[column.field_id] = null_count
+    return manifest.DataFile.from_args(
+        content=manifest.DataFileContent.DATA,
+        file_path=path,
+        file_format=manifest.FileFormat.PARQUET,
+        partition=Record(*file.partition),
+        record_count=file.rows,
+        file_size_in_bytes=file.size,
+        value_counts=dict.fromkeys(nulls, file.rows),
+        null_value_counts=nulls,
+        lower_bounds=lows,
+        upper_bounds=highs,
+        spec_id=metadata.default_spec_id,
+    )
