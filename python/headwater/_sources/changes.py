@@ -1,8 +1,8 @@
 """Reduces records to the last change of each key, for the current state and for its export. Needs pyarrow.
 
 Rust determines which row a record identifies and what it does to it (`formats/changes.rs` in `headwater-arrow`), and
-`order.py` which of two partitions has the later change. The records may arrive in any order. So a deletion stays until
-the end, and so does the last value of each field that a later event leaves out.
+which of two partitions has the later change (see `order.py`). The records may arrive in any order. So a deletion stays
+until the end, and so does the last value of each field that a later event leaves out.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from headwater._sources.names import (
     VALUE_ERRORS,
     record_columns_of,
 )
-from headwater._sources.order import MOVES_CHECKED_MAX, ChangeTime, Move, Order, Truncation
+from headwater._sources.order import Order, Truncation
 from headwater.errors import CorruptRecordError
 
 # New rows are collected until they are as large as the state, but at least this large.
@@ -147,10 +147,8 @@ class Changes:
         record = self._record
         rows = rows.append_column(IS_DELETED, pc.not_equal(actions, UPSERT))
         if (is_truncation := pc.equal(actions, TRUNCATE)).true_count:
-            events = rows.filter(is_truncation)
-            offsets = events[record.offset].to_pylist()
-            for offset, change_time in zip(offsets, self.change_times(events).to_pylist(), strict=True):
-                found = Truncation(offset=offset, **change_time)
+            for event in self.order_columns(rows.filter(is_truncation)).select(Truncation._fields).to_pylist():
+                found = Truncation(**event)
                 known = self.truncations.get(found.partition, found)
                 self.truncations[found.partition] = max(found, known, key=lambda each: each.offset)
             rows = rows.filter(pc.invert(is_truncation))
@@ -193,11 +191,20 @@ class Changes:
             self.has_key_schemas = self._plan.has_key_schemas()
         return pa.record_batch(canonical_keys(keys, has_schemas=bool(self.has_key_schemas)))[0]
 
-    def change_times(self, rows: pa.Table) -> pa.Table:
-        """Returns the fields of the `ChangeTime` of each row."""
-        timestamp = _milliseconds(rows, self._record.timestamp).fill_null(-1)
-        time = pc.coalesce(_milliseconds(rows, SOURCE_TIME), timestamp)
-        return pa.table([time, timestamp, rows[self._record.partition]], names=list(ChangeTime._fields))
+    def order_columns(self, rows: pa.Table, *, are_stored: bool = False) -> pa.Table:
+        """Returns the columns that `Order` needs. `are_stored` says that the rows come from an exported table."""
+        record = self._record
+        timestamp = _milliseconds(rows, record.timestamp).fill_null(-1)
+        return pa.table(
+            {
+                # Another program may have added rows without a partition.
+                "partition": rows[record.partition].fill_null(-1),
+                "offset": pa.nulls(len(rows), pa.int64()) if are_stored else rows[record.offset].cast(pa.int64()),
+                "time": pc.coalesce(_milliseconds(rows, SOURCE_TIME), timestamp),
+                "timestamp": timestamp,
+                "is_deletion": pa.repeat(False, len(rows)) if are_stored else rows[IS_DELETED],
+            }
+        )
 
     def finish(self) -> pa.Table:
         """Returns the changes after the truncations. They have `KEY` and `IS_DELETED`. Needs an `add` before it.
@@ -259,37 +266,17 @@ class Changes:
         Args:
             stored_before: the rows are those of a table that has already applied these truncations.
         """
-        survives = pa.repeat(True, len(rows))
-        truncations = set(self.truncations.values()).difference(stored_before or ())
-        if not (truncations and len(rows)):
-            return survives
-        time, timestamp, partition = (column.combine_chunks() for column in self.change_times(rows).columns)
-        offset = rows[self._record.offset].combine_chunks()
-        ties_by_truncation = {}
-        for each in truncations:
-            is_same_partition = pc.equal(partition, each.partition)
-            has_same_time = pc.equal(time, each.time)
-            is_later = pc.if_else(
-                has_same_time, pc.greater_equal(timestamp, each.timestamp), pc.greater(time, each.time)
-            )
-            # A stored row is older than every change of its partition, also if its topic was replaced.
-            follows = pc.greater(offset, each.offset) if stored_before is None else False
-            survives = pc.and_(survives, pc.if_else(is_same_partition, follows, is_later))
-            is_simultaneous = pc.and_(has_same_time, pc.equal(timestamp, each.timestamp))
-            ties_by_truncation[each] = pc.and_not(is_simultaneous, is_same_partition)
-        is_live = pc.and_not(survives, rows[IS_DELETED]) if IS_DELETED in rows.column_names else survives
-        for each, is_tie in ties_by_truncation.items():
-            if pc.any(pc.and_(is_tie, is_live)).as_py():
-                self._order.report_tie(each)
-        return survives
+        truncations = sorted(set(self.truncations.values()).difference(stored_before or ()))
+        if not truncations:
+            return pa.repeat(True, len(rows))
+        changes = self.order_columns(rows, are_stored=stored_before is not None)
+        return pa.array(self._order.survivors(changes.combine_chunks(), truncations))
 
-    def check_moves(self, keys: pa.ChunkedArray, earlier: pa.Table, later: pa.Table) -> None:
-        """Checks keys that have moved. `earlier` and `later` are the times of their last changes in two partitions."""
-        is_tie = pc.and_(*(pc.equal(earlier[name], later[name]) for name in ("time", "timestamp")))
-        checked = pc.array_sort_indices(is_tie.combine_chunks(), order="descending")[:MOVES_CHECKED_MAX]
-        columns = (each.take(checked).to_pylist() for each in (_as_compared(keys, self._plan), earlier, later))
-        moves = (Move(key, ChangeTime(**old), ChangeTime(**new)) for key, old, new in zip(*columns, strict=True))
-        self._order.check_moves(moves)
+    def sequence(self, changes: pa.Table, key_numbers: Any, record_keys: pa.ChunkedArray) -> pa.Array:
+        """Returns the result of `Order.sequence` for a table from `order_columns`."""
+        sent_keys = _as_compared(record_keys, self._plan)
+        keyed = changes.append_column("key", key_numbers).append_column("sent_key", sent_keys)
+        return pa.array(self._order.sequence(keyed.combine_chunks(), lambda index: sent_keys[index].as_py()))
 
     def check_spellings(self, keys: pa.ChunkedArray) -> None:
         """Warns if canonical keys such as `7`, `"7"` and `{"id":7}` are likely meant to be one key."""
@@ -325,24 +312,11 @@ class Changes:
         moved_keys = counts.field("values").filter(pc.greater(counts.field("counts"), 1))
         if not len(moved_keys):
             return changes
-        is_moved = pc.is_in(changes[KEY], moved_keys)
+        key_numbers = pc.index_in(changes[KEY], moved_keys)
+        is_moved = key_numbers.is_valid()
         moved = changes.filter(is_moved)
-        change_times = self.change_times(moved)
-        by_time = change_times.append_column(KEY, moved[KEY])
-        numbers = pc.sort_indices(by_time, [(name, "ascending") for name in (KEY, *ChangeTime._fields)])
-
-        # The last two changes of each key decide.
-        keys = moved[KEY].take(numbers).combine_chunks()
-        is_last = pa.concat_arrays([pc.not_equal(keys[1:-1], keys[2:]), pa.array([True])])
-        earlier = numbers[:-1].filter(is_last)
-        later = numbers[1:].filter(is_last)
-        are_both_deleted = pc.and_(moved[IS_DELETED].take(earlier), moved[IS_DELETED].take(later))
-        has_live_row = pc.invert(are_both_deleted).combine_chunks()
-        earlier = earlier.filter(has_live_row)
-        later = later.filter(has_live_row)
-        self.check_moves(moved[self._record.key].take(later), change_times.take(earlier), change_times.take(later))
-
-        latest = self.fill_placeholders(moved, rank=pc.sort_indices(numbers))
+        indexes = self.sequence(self.order_columns(moved), key_numbers.drop_null(), moved[self._record.key])
+        latest = self.fill_placeholders(moved, rank=pc.sort_indices(indexes))
         return pa.concat_tables([changes.filter(pc.invert(is_moved)), latest])
 
     def _reduce(self) -> None:

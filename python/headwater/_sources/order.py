@@ -1,43 +1,22 @@
-"""The order of changes in several partitions, for the current state, its export, jobs and sinks.
+"""Orders the changes of several partitions for the current state, its export, jobs and sinks, and reports any doubt.
 
-Offsets order the changes of one partition. Between partitions, the database's time decides, and then the timestamp of
-the record. That matters for a key that has moved, as after adding partitions, and for a truncation.
+Rust has the rule (`ordering/` in `headwater-arrow`). A reader passes it an Arrow table, or a dict of lists, with these
+columns:
+
+- `partition`, `offset` and `timestamp`: those of the record. The offset is null if the reader has already stored the
+  change.
+- `time`: the database's time in ms if the change has it, or else `timestamp`.
+- `is_deletion`: whether the change deletes its row.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
-from zlib import crc32
 
-from headwater._headwater import murmur2
+from headwater._headwater import PlainColumn, order_changes, survive_truncations
 from headwater.errors import MisuseError
-
-# How many moved keys of a batch are examined one by one, the ties first. Adding partitions moves many keys at once.
-MOVES_CHECKED_MAX = 1000
-
-
-class ChangeTime(NamedTuple):
-    """The time that orders a change among those of other partitions. The later of two compares as greater."""
-
-    # The database's time in ms if the change has it, or else `timestamp`.
-    time: int
-    # The timestamp of the record, in ms.
-    timestamp: int
-    partition: int
-
-    @property
-    def times(self) -> tuple[int, int]:
-        return self.time, self.timestamp
-
-
-class Move(NamedTuple):
-    """The last changes of a key in two partitions. `key` is bytes if it is the record's key as it was sent."""
-
-    key: object
-    earlier: ChangeTime
-    later: ChangeTime
 
 
 class Truncation(NamedTuple):
@@ -59,40 +38,52 @@ def check_on_unknown_order(given: object) -> None:
 
 @dataclass(frozen=True)
 class Order:
-    """Reports where times have decided the order of changes, and where they cannot."""
+    """The order of the changes in one topic."""
 
     topic: str
     partition_count: int
     on_unknown_order: str
     warn: Callable[[str], object]
 
-    def check_moves(self, moves: Iterable[Move]) -> None:
-        """Reports keys that are in two partitions, and not deleted in both."""
-        has_moves = False
-        for key, earlier, later in moves:
-            has_moves = True
-            if earlier.times == later.times:
-                reason = "their last records have the same time"
-            elif isinstance(key, bytes) and self._moves_only(key, later.partition, earlier.partition):
-                reason = f"its record in partition {later.partition} has the later time, but seems to be the older one"
-            else:
-                continue
-            first, second = sorted((earlier.partition, later.partition))
+    def survivors(self, changes: object, truncations: Sequence[Truncation]) -> PlainColumn:
+        """Marks the changes that come after all truncations."""
+        survives, tie = survive_truncations(changes, truncations)
+        if tie is not None:
+            truncation = truncations[tie]
             self._report_unknown_order(
-                f"the key {key!r:.100} of `{self.topic}` is in the partitions {first} and {second}, and {reason}",
-                "takes the record with the later time, or else that in the higher partition",
+                f"{self.topic}-{truncation.partition}: the table was truncated at offset {truncation.offset}, and a "
+                "row in another partition has the same time",
+                "keeps such rows",
             )
-            return
-        if has_moves:
-            self.warn(f"some keys of `{self.topic}` are in several partitions, so the times of their records decide")
+        return survives
 
-    def report_tie(self, truncation: Truncation) -> None:
-        """Reports a truncation that has the same times as a row of another partition."""
+    def sequence(self, changes: object, key_at: Callable[[int], object]) -> PlainColumn:
+        """Returns the indexes of the changes to apply, so that the latest of each key is its last.
+
+        Leaves out the stored changes, and those that are older than a stored one.
+
+        Args:
+            changes: also has the columns `key`, a number below the number of changes that is equal for those of one
+                row, and `sent_key`, which is ignored unless it has the bytes that the producer has sent.
+            key_at: returns the key of the change with an index, for an error.
+        """
+        indexes, move = order_changes(changes, self.partition_count)
+        if move is None:
+            return indexes
+        index, earlier, later, verdict = move
+        if verdict == "ordered":
+            self.warn(f"some keys of `{self.topic}` are in several partitions, so the times of their records decide")
+            return indexes
+        if verdict == "tie":
+            reason = "their last records have the same time"
+        else:
+            reason = f"its record in partition {later} has the later time, but seems to be the older one"
+        first, second = sorted((earlier, later))
         self._report_unknown_order(
-            f"{self.topic}-{truncation.partition}: the table was truncated at offset {truncation.offset}, and a row "
-            "in another partition has the same time",
-            "keeps such rows",
+            f"the key {key_at(index)!r:.100} of `{self.topic}` is in the partitions {first} and {second}, and {reason}",
+            "takes the record with the later time, or else that in the higher partition",
         )
+        return indexes
 
     def _report_unknown_order(self, problem: str, effect: str) -> None:
         if self.on_unknown_order == "fail":
@@ -102,13 +93,3 @@ class Order:
                 arguments={"on_unknown_order": "warn"},
             )
         self.warn(f"the order of some changes in the partitions of `{self.topic}` is unknown, so rows may be outdated")
-
-    def _moves_only(self, key: bytes, source: int, target: int) -> bool:
-        """Returns whether adding partitions moves a key this way and never back, with Java's or librdkafka's hash."""
-        hashes = (murmur2(key) & 0x7FFFFFFF, crc32(key))
-        paths = [[value % count for count in range(1, self.partition_count + 1)] for value in hashes]
-
-        def leads(start: int, end: int) -> bool:
-            return any(start in path and end in path[path.index(start) :] for path in paths)
-
-        return leads(source, target) and not leads(target, source)

@@ -7,11 +7,12 @@ come from different clocks. The rows of the user's table do not tell their parti
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from decimal import Decimal
 from hashlib import blake2b
+from typing import Any, NamedTuple
 
-from headwater._sources.order import ChangeTime, Move, Order, Truncation
+from headwater._sources.order import Order, Truncation
 from headwater.connect._json import dumps, loads
 from headwater.connect._rows import Row
 from headwater.connect._sql.database import MARK, Database, quote_table
@@ -25,26 +26,45 @@ _COLUMNS = "pipeline text, key text, place text, primary key (pipeline, key)"
 _KEY_LENGTH_MAX = 200
 
 
-def change_time_of(row: Row) -> ChangeTime:
+class Place(NamedTuple):
+    """What orders a change among those of other partitions. `headwater_keys` stores it as a JSON array."""
+
+    # The database's time in ms if the change has it, or else `timestamp`.
+    time: int
+    timestamp: int
+    partition: int
+    is_deletion: bool
+
+    @property
+    def times(self) -> list[int]:
+        return [self.time, self.timestamp]
+
+
+def place_of(row: Row) -> Place:
     timestamp = row.record.timestamp
-    return ChangeTime(timestamp if row.source_ms is None else row.source_ms, timestamp, row.record.partition)
+    return Place(timestamp if row.source_ms is None else row.source_ms, timestamp, row.record.partition, row.op == "d")
 
 
-def after_truncations(rows: Iterable[Row], truncations: Sequence[Truncation], order: Order) -> list[Row]:
+def _order_columns(places: Sequence[Place], offsets: Sequence[int | None]) -> dict[str, Sequence[Any]]:
+    """Returns the columns that `Order` needs."""
+    columns = {name: [place[at] for place in places] for at, name in enumerate(Place._fields)}
+    return {**columns, "offset": offsets}
+
+
+def after_truncations(rows: list[Row], truncations: Sequence[Truncation], order: Order) -> list[Row]:
     """Leaves out the changes that these truncations have undone, and the truncations themselves."""
+    if not truncations:
+        return rows
+    changes = [row for row in rows if row.op != "t"]
+    columns = _order_columns([place_of(row) for row in changes], [row.record.offset for row in changes])
+    survives = iter(order.survivors(columns, truncations).to_list())
+    applied = {each.partition: each.offset for each in truncations}
 
-    def follows(row: Row, truncation: Truncation) -> bool:
-        if row.record.partition == truncation.partition:
-            return row.record.offset > truncation.offset
-        # A new truncation is always applied, because it also deletes by offset.
-        return row.op == "t" or change_time_of(row).times >= (truncation.time, truncation.timestamp)
+    def is_new(truncation: Row) -> bool:
+        """A new truncation is applied whatever its times are, because it also deletes by offset."""
+        return truncation.record.offset > applied.get(truncation.record.partition, -1)
 
-    later = [row for row in rows if all(follows(row, each) for each in truncations)] if truncations else list(rows)
-    for each in truncations:
-        others = (row for row in later if row.record.partition != each.partition and row.op not in ("d", "t"))
-        if any(change_time_of(row).times == (each.time, each.timestamp) for row in others):
-            order.report_tie(each)
-    return later
+    return [row for row in rows if (is_new(row) if row.op == "t" else next(survives))]
 
 
 def _text_of(value: object) -> str:
@@ -61,7 +81,7 @@ def _name_of(row: Row, columns: Sequence[str]) -> str:
 
 
 class KeyOrder:
-    """Stores the `ChangeTime` of the last change of each key, and whether it has deleted the row.
+    """Stores the `Place` of the last change of each key.
 
     For each batch, call `in_order`, and then `store` inside its transaction.
     """
@@ -70,44 +90,50 @@ class KeyOrder:
         self._database, self._table, self._pipeline = database, table, pipeline
         self._ours = f"from {quote_table(table)} where pipeline = {MARK}"
         self._has_table = False
-        self._batch: dict[str, tuple[ChangeTime, bool]] = {}
+        self._batch: dict[str, Place] = {}
         self._latest_times: list[int] = []
 
     def in_order(
         self, batch: list[tuple[Key, Row]], columns: Sequence[str], state: State, order: Order
     ) -> list[tuple[Key, Row]]:
-        """Leaves out the changes that are older than one of their key in another partition."""
-        self._batch, self._latest_times = {}, state.single_partition_times
+        """Returns the changes so that the latest of each key is its last, without those that are already outdated."""
+        self._batch = {}
+        self._latest_times = state.single_partition_times
+        places = [place_of(row) for _, row in batch]
         if order.partition_count == 1:
-            self._latest_times = max([self._latest_times, *(list(change_time_of(row).times) for _, row in batch)])
+            self._latest_times = max([self._latest_times, *(place.times for place in places)])
             return batch
         names = [_name_of(row, columns) for _, row in batch]
-        stored, kept, moves = self._stored(names), [], []
-        for name, (key, row) in zip(names, batch, strict=True):
-            place, is_deletion = change_time_of(row), row.op == "d"
-            other, was_deleted = self._batch.get(name) or stored.get(name) or (None, False)
-            if other and other.partition != place.partition:
-                if not (is_deletion and was_deleted):
-                    moves.append(Move(row.record.key or key, min(other, place), max(other, place)))
-                if other > place:
-                    continue
-            elif not other and place.partition and list(place.times) <= self._latest_times:
-                order.warn(
-                    f"records in the added partitions of `{order.topic}` are not later than all earlier ones; they "
-                    "replace the rows from before partitions were added, which other readers of the topic may keep"
-                )
-            self._batch[name] = place, is_deletion
-            kept.append((key, row))
-        order.check_moves(moves)
-        return kept
+        stored = self._stored(names)
 
-    def _stored(self, names: list[str]) -> dict[str, tuple[ChangeTime, bool]]:
+        records = [row.record for _, row in batch]
+        nulls = [None] * len(stored)
+        keyed = _order_columns([*places, *stored.values()], [*(record.offset for record in records), *nulls])
+        # The index of its first change is the number of a key.
+        key_numbers: dict[str, int] = {}
+        keyed["key"] = [key_numbers.setdefault(name, index) for index, name in enumerate([*names, *stored])]
+        keyed["sent_key"] = [*(record.key or None for record in records), *nulls]
+        if self._latest_times:
+            self._check_new_keys([places[index] for name, index in key_numbers.items() if name not in stored], order)
+
+        indexes = order.sequence(keyed, lambda index: keyed["sent_key"][index] or batch[index][0]).to_list()
+        self._batch = {names[index]: places[index] for index in indexes}
+        return [batch[index] for index in indexes]
+
+    def _check_new_keys(self, first_changes: list[Place], order: Order) -> None:
+        """Warns if a change may be older than a row from the time of one partition, which has no stored `Place`."""
+        if any(place.partition and place.times <= self._latest_times for place in first_changes):
+            order.warn(
+                f"records in the added partitions of `{order.topic}` are not later than all earlier ones; they "
+                "replace the rows from before partitions were added, which other readers of the topic may keep"
+            )
+
+    def _stored(self, names: list[str]) -> dict[str, Place]:
         if not (names and self._exists()):
             return {}
         sql = f"select key, place {self._ours} and key in (select key from {self._database.pairs})"
         found = self._database.execute(sql, self._pipeline, dumps(dict.fromkeys(names)))
-        places = ((name, loads(place)) for name, place in found)
-        return {name: (ChangeTime(*place), is_deleted) for name, (*place, is_deleted) in places}
+        return {name: Place(*loads(place)) for name, place in found}
 
     def store(self, state: State) -> None:
         state.single_partition_times = max(state.single_partition_times, self._latest_times)
@@ -116,14 +142,14 @@ class KeyOrder:
         if not self._has_table:
             self._database.create(self._table, _COLUMNS)
         places = {
-            name: f"[{place.time},{place.timestamp},{place.partition},{is_deleted:d}]"
-            for name, (place, is_deleted) in self._batch.items()
+            name: f"[{place.time},{place.timestamp},{place.partition},{place.is_deletion:d}]"
+            for name, place in self._batch.items()
         }
         # `where` keeps the parser of SQLite from reading `on conflict` as part of a join.
         sql = f"""insert into {quote_table(self._table)} select {MARK}, key, value from {self._database.pairs}
             where true on conflict (pipeline, key) do update set place = excluded.place"""
         self._database.execute(sql, self._pipeline, dumps(places))
-        state.deleted_keys += sum(is_deleted for _, is_deleted in self._batch.values())
+        state.deleted_keys += sum(place.is_deletion for place in self._batch.values())
 
     def forget(self, state: State, *, only_deleted: bool = False) -> None:
         if self._exists():

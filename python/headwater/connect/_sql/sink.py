@@ -20,7 +20,7 @@ from headwater.connect._rows import Row, RowSink
 from headwater.connect._sql.binary import restore_binary
 from headwater.connect._sql.constraints import act_as_replica, check_foreign_keys, check_unique, unique_hint
 from headwater.connect._sql.database import MARK, POSITIONS, Database, DatabaseConnector, quote, quote_table
-from headwater.connect._sql.key_order import DELETED_KEYS_MAX, KeyOrder, after_truncations, change_time_of
+from headwater.connect._sql.key_order import DELETED_KEYS_MAX, KeyOrder, after_truncations, place_of
 from headwater.connect._sql.record_keys import RecordKeys, field_of
 from headwater.connect._sql.state import State, StateStore, beside
 from headwater.connect._sql.table import Changes, Key, Table, latest, with_nulls
@@ -249,7 +249,8 @@ class SqlSink(DatabaseConnector, RowSink):
         The table does not tell which of its rows are later than the truncation. Some can be, because partitions do not
         arrive in step.
         """
-        place, admin = change_time_of(event), self._context.admin
+        place = place_of(event)
+        admin = self._context.admin
         assert admin is not None
         offsets = dict(self._store.state.position["offsets"])
         with waiting(f"the offsets of `{self.topic}`"):

@@ -35,7 +35,7 @@ class State:
         has_plain_rows: whether a record had no schema.
         defaults: the paths of the fields whose defaults the stored rows have.
         time_forms: in SQLite, the form of the first timestamp in each column of text.
-        single_partition_times: the latest `ChangeTime.times` of an upsert while the topic had one partition.
+        single_partition_times: the latest `Place.times` of an upsert while the topic had one partition.
         deleted_keys: how many deletions `headwater_keys` has got since they were last dropped.
     """
 

@@ -20,7 +20,7 @@ from headwater._process.user_warnings import warn
 from headwater._runtime.waits import sleep
 from headwater._sources.changes import IS_DELETED, KEEP_BAD_ROWS, KEY, Changes, mark_bad_records, row_numbers
 from headwater._sources.names import ACTION, IS_TOMBSTONE, SOURCE_TIME
-from headwater._sources.order import ChangeTime, Order
+from headwater._sources.order import Order
 from headwater.lake._errors import TooManyChangesError
 from headwater.lake._state.state import Current, State
 from headwater.lake._tables.data_files import Commit, read_listed
@@ -92,7 +92,7 @@ class Upsert:
         self._changed_keys = keyed[KEY].combine_chunks()
         self._record_keys = keyed[state.record.key]
         self._partitions = keyed[state.record.partition].combine_chunks()
-        self._change_times = self._changes.change_times(keyed)
+        self._order_columns = self._changes.order_columns(keyed)
         # The keys whose change is dropped, because their stored row comes from a later record in another partition.
         self._stale_keys: list[pa.Array] = []
 
@@ -174,8 +174,6 @@ class Upsert:
         """Returns the columns that `_rows_to_keep` reads."""
         record = self.state.record
         needed = [record.key, record.partition]
-        if self._has_new_truncation:
-            needed.append(record.offset)
         # Times only order the changes of different partitions.
         if len(self.state.offsets) > 1:
             needed += [record.timestamp, SOURCE_TIME]
@@ -193,15 +191,19 @@ class Upsert:
             return is_moved
 
         moved_indexes = change_indexes.filter(is_moved)
-        stored_times = self._changes.change_times(stored.filter(is_moved))
-        change_times = self._change_times.take(moved_indexes)
-        is_stored_later = _is_later(stored_times, change_times)
-        earlier = _select_times(is_stored_later, change_times, stored_times)
-        later = _select_times(is_stored_later, stored_times, change_times)
-        self._changes.check_moves(self._record_keys.take(moved_indexes), earlier, later)
+        changes = self._order_columns.take(moved_indexes)
+        rivals = self._changes.order_columns(stored.filter(is_moved), are_stored=True)
+        # Each change and its stored row get the index of that change as their key.
+        indexes = row_numbers(len(changes))
+        record_keys = self._record_keys.take(moved_indexes)
+        applied = self._changes.sequence(
+            pa.concat_tables([changes, rivals]),
+            pa.chunked_array([indexes, indexes]),
+            pa.chunked_array([*record_keys.chunks, *record_keys.chunks]),
+        )
 
         # Expands the result for the moved rows to all rows.
-        is_newer = pc.replace_with_mask(is_moved, is_moved, is_stored_later.combine_chunks())
+        is_newer = pc.replace_with_mask(is_moved, is_moved, pc.invert(pc.is_in(indexes, applied)))
         self._stale_keys.append(keys.filter(is_newer))
         return is_newer
 
@@ -245,19 +247,6 @@ def _without_keys(changes: pa.Table, keys: list[pa.Array]) -> pa.Table:
     if not keys:
         return changes
     return changes.filter(pc.invert(pc.is_in(changes[KEY], pa.concat_arrays(keys))))
-
-
-def _is_later(left: pa.Table, right: pa.Table) -> pa.ChunkedArray:
-    """Compares two tables of `ChangeTime` row by row, as Python compares tuples."""
-    is_later = pa.repeat(False, len(left))
-    # The first field that differs decides, so it is applied last.
-    for name in reversed(ChangeTime._fields):
-        is_later = pc.if_else(pc.equal(left[name], right[name]), is_later, pc.greater(left[name], right[name]))
-    return is_later
-
-
-def _select_times(condition: pa.ChunkedArray, if_true: pa.Table, if_false: pa.Table) -> pa.Table:
-    return pa.table({name: pc.if_else(condition, if_true[name], if_false[name]) for name in ChangeTime._fields})
 
 
 def _in_large_groups(batches: Iterable[pa.Table]) -> Iterator[pa.Table]:
