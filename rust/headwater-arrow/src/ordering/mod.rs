@@ -140,9 +140,9 @@ pub struct Sequence {
 /// Orders changes so that the latest of each key is its last. Those of one partition must be in the order of their
 /// offsets.
 ///
-/// The partitions of a key are ordered by the times of their last changes, and then by their numbers. Changes that
-/// precede a stored one are outdated, and left out. The other changes of the earlier partitions come first, because they
-/// may have a value that the latest change leaves out. All remaining changes keep their order.
+/// The last change of a key in each partition competes with its times, and the higher partition wins a tie. Changes
+/// that precede a stored one are outdated, and left out. Other earlier changes stay, because they may have a value that
+/// the latest one leaves out. They move to the front, so the latest changes keep their order.
 ///
 /// # Panics
 /// A key is not less than the number of changes.
@@ -151,28 +151,20 @@ pub fn sequence(changes: &[KeyedChange<'_>], partition_count: u32) -> Sequence {
     let mut is_overtaken = vec![false; changes.len()];
     let mut most_doubtful: Option<Move> = None;
 
-    let last = |run: &[usize]| run[run.len() - 1];
-    // A run has the changes of one key in one partition.
-    let mut runs: Vec<&[usize]> = Vec::new();
     let moved = changes_of_moved_keys(changes);
     for of_key in moved.chunk_by(|&one, &next| changes[one].key == changes[next].key) {
-        runs.clear();
-        runs.extend(
-            of_key.chunk_by(|&one, &next| changes[one].change.partition == changes[next].change.partition),
-        );
-        // The sort is stable, so the higher partition wins a tie.
-        runs.sort_by_key(|run| changes[last(run)].change.times);
-
-        let latest = runs.len() - 1;
-        let first_current = runs.iter().rposition(|run| changes[run[0]].change.is_stored()).unwrap_or(0);
-        for (position, run) in runs[..latest].iter().enumerate() {
-            run.iter().for_each(|&index| is_overtaken[index] = true);
-            if position >= first_current {
-                indexes.extend_from_slice(run);
-            }
+        let timeline = merge_partitions(changes, of_key);
+        let Some((&latest, earlier)) = timeline.split_last() else { continue };
+        for &index in earlier {
+            is_overtaken[index] = true;
         }
+        let last_stored = timeline.iter().rposition(|&index| changes[index].change.is_stored());
+        indexes.extend_from_slice(&earlier[last_stored.unwrap_or(0)..]);
 
-        if let Some(found) = judge(changes, last(runs[latest - 1]), last(runs[latest]), partition_count)
+        let is_elsewhere =
+            |index: &&usize| changes[**index].change.partition != changes[latest].change.partition;
+        if let Some(&rival) = earlier.iter().rfind(is_elsewhere)
+            && let Some(found) = judge(changes, rival, latest, partition_count)
             && most_doubtful.is_none_or(|known| found.verdict > known.verdict)
         {
             most_doubtful = Some(found);
@@ -197,6 +189,24 @@ fn changes_of_moved_keys(changes: &[KeyedChange<'_>]) -> Vec<usize> {
         (*key, change.partition, !change.is_stored())
     });
     moved
+}
+
+/// Takes the changes of one key, sorted by partition, and returns them in the order of their times.
+///
+/// The times of a partition can go back, but its offsets still decide. So a change never counts as later than those
+/// that follow it in its partition.
+fn merge_partitions(changes: &[KeyedChange<'_>], of_key: &[usize]) -> Vec<usize> {
+    let change_at = |position: usize| &changes[of_key[position]].change;
+    let mut timeline =
+        Vec::from_iter((0..of_key.len()).map(|position| (change_at(position).times, position)));
+    for position in (1..of_key.len()).rev() {
+        if change_at(position - 1).partition == change_at(position).partition {
+            timeline[position - 1].0 = timeline[position - 1].0.min(timeline[position].0);
+        }
+    }
+    // Among equal times, the position sorts by partition and then by offset.
+    timeline.sort_unstable();
+    timeline.into_iter().map(|(_, position)| of_key[position]).collect()
 }
 
 /// Examines the last changes of a key in two partitions. Returns `None` if their order does not matter.

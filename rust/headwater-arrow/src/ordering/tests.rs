@@ -47,6 +47,12 @@ fn the_last_change_of_each_partition_decides() {
 }
 
 #[test]
+fn a_key_that_returns_to_its_partition_keeps_the_changes_in_between() {
+    assert_eq!(order(&[upsert(0, 0, 1), upsert(0, 1, 3), upsert(1, 0, 2)]), [0, 2, 1]);
+    assert_eq!(order(&[stored(0, 1), upsert(0, 1, 3), upsert(1, 0, 2)]), [2, 1]);
+}
+
+#[test]
 fn the_time_of_the_database_comes_before_the_timestamp() {
     let with =
         |partition, time, timestamp| Change { times: Times { time, timestamp }, ..upsert(partition, 0, 0) };
