@@ -1,4 +1,5 @@
-//! Finds import cycles between the top-level modules of each crate in `rust/`, and compares them with [`ACCEPTED`].
+//! Finds import cycles between the top-level modules of each crate in `rust/` and between the modules of [`FOLDERS`],
+//! and compares them with [`ACCEPTED`].
 //!
 //! Cycles that share a module form one *group*: each of its modules imports all others, directly or indirectly.
 
@@ -46,13 +47,21 @@ const ACCEPTED: [Accepted; 6] = [
     ),
 ];
 
+/// The crates and top-level modules whose children are checked too.
+const FOLDERS: [(&str, &str); 1] = [("headwater-arrow", "formats")];
+
 const THIS_FILE: &str = "tools/xtask/src/module_cycles.rs";
 
 /// Returns the findings for the crates that `cargo metadata` reports.
 pub(crate) fn check(metadata: &Value) -> Result<Vec<String>, String> {
+    let read_file = |path: &Path| std::fs::read_to_string(path).ok();
     let mut crates = Vec::new();
     for (name, root) in crate_roots(metadata) {
-        crates.push((name, module_imports::read(root, &|path| std::fs::read_to_string(path).ok())?));
+        crates.push((name.to_owned(), module_imports::read(root, &[], &read_file)?));
+        for (_, folder) in FOLDERS.iter().filter(|(owner, _)| *owner == name) {
+            let file = root.with_file_name(folder).join("mod.rs");
+            crates.push((format!("{name}/{folder}"), module_imports::read(&file, &[folder], &read_file)?));
+        }
     }
     Ok(findings(&crates, &ACCEPTED))
 }
@@ -74,7 +83,7 @@ fn crate_roots(metadata: &Value) -> Vec<(&str, &Path)> {
     roots
 }
 
-fn findings(crates: &[(&str, Imports)], accepted: &[Accepted]) -> Vec<String> {
+fn findings(crates: &[(String, Imports)], accepted: &[Accepted]) -> Vec<String> {
     let (mut findings, mut unused) = (Vec::new(), accepted.to_vec());
     for (name, imports) in crates {
         for group in groups(imports) {
@@ -151,7 +160,7 @@ mod tests {
             imports.entry(from.to_owned()).or_default().insert(to.to_owned());
             imports.entry(to.to_owned()).or_default();
         }
-        let findings = findings(&[("one", imports)], accepted);
+        let findings = findings(&[("one".to_owned(), imports)], accepted);
         findings.iter().map(|finding| finding.split_once(';').unwrap().0.to_owned()).collect()
     }
 

@@ -1,4 +1,4 @@
-//! Reads which top-level modules of a crate import each other.
+//! Reads which top-level modules of a crate import each other. A module with children can take the place of the crate.
 //!
 //! An import is a path that reaches the crate root, with `crate::` or with `super::`. A name that the root imports
 //! counts as the module that it comes from. Comments, strings and test modules are exempt. All other code counts,
@@ -15,13 +15,14 @@ pub(crate) type Imports = BTreeMap<String, BTreeSet<String>>;
 /// Returns the text of a file, or `None` if it does not exist.
 type ReadFile<'a> = &'a dyn Fn(&Path) -> Option<String>;
 
-/// Returns the imports of the crate whose root is the file `root`.
+/// Returns the imports among the modules that the file `root` declares. `root_path` is the path of that file's own
+/// module after `crate::`, which is empty for a whole crate.
 ///
 /// # Errors
 /// If the file of a module is missing.
-pub(crate) fn read(root: &Path, read_file: ReadFile) -> Result<Imports, String> {
+pub(crate) fn read(root: &Path, root_path: &[&str], read_file: ReadFile) -> Result<Imports, String> {
     let text = read_file(root).ok_or_else(|| format!("cannot read {}", root.display()))?;
-    let mut reader = Reader { read_file, used: Imports::new(), origins: BTreeMap::new() };
+    let mut reader = Reader { read_file, root_path, used: Imports::new(), origins: BTreeMap::new() };
     reader.add_module(&[], root.parent().unwrap_or(root), &tokens(&text))?;
     let imports = reader.used.iter().map(|(module, names)| {
         let imported = names.iter().flat_map(|name| reader.modules_of(name));
@@ -32,6 +33,7 @@ pub(crate) fn read(root: &Path, read_file: ReadFile) -> Result<Imports, String> 
 
 struct Reader<'a> {
     read_file: ReadFile<'a>,
+    root_path: &'a [&'a str],
     /// The names in the crate root that each top-level module uses.
     used: Imports,
     /// For each name that the root imports, the first segments of its paths. Glob imports have the name `*`.
@@ -68,7 +70,9 @@ impl Reader<'_> {
                 }
                 ["crate" | "super" | "self", "::", ..] if !path.is_empty() => {
                     let paths = take_paths(&mut code);
-                    let names = paths.iter().filter_map(|(segments, _)| name_in_root(segments, path.len()));
+                    let names = paths
+                        .iter()
+                        .filter_map(|(segments, _)| name_in_root(segments, self.root_path, path.len()));
                     self.used.entry(path[0].to_owned()).or_default().extend(names.map(str::to_owned));
                 }
                 _ => {
@@ -126,11 +130,11 @@ fn requires_test(attribute: &[&str]) -> bool {
 }
 
 /// Returns the name in the crate root that a path goes through, if it is written in a module `depth` levels below.
-fn name_in_root<'a>(segments: &[&'a str], depth: usize) -> Option<&'a str> {
+fn name_in_root<'a>(segments: &[&'a str], root_path: &[&str], depth: usize) -> Option<&'a str> {
     match segments {
-        ["crate", rest @ ..] => name_in_root(rest, 0),
-        ["self", rest @ ..] => name_in_root(rest, depth),
-        ["super", rest @ ..] => name_in_root(rest, depth.checked_sub(1)?),
+        ["crate", rest @ ..] => rest.get(root_path.len()).copied().filter(|_| rest.starts_with(root_path)),
+        ["self", rest @ ..] => name_in_root(rest, root_path, depth),
+        ["super", rest @ ..] => name_in_root(rest, root_path, depth.checked_sub(1)?),
         _ => segments.first().copied().filter(|_| depth == 0),
     }
 }
@@ -243,7 +247,7 @@ mod tests {
         let read_file = |path: &Path| {
             files.iter().find(|(name, _)| path == Path::new(name)).map(|(_, text)| (*text).to_owned())
         };
-        read(Path::new("lib.rs"), &read_file)
+        read(Path::new("lib.rs"), &[], &read_file)
     }
 
     /// Returns the modules that `a` imports, if it has this code, and this file for a child `inner`.
@@ -280,6 +284,13 @@ mod tests {
         assert_eq!(imports("use super::{B, c::C};"), "b c");
         assert_eq!(imports("mod inline { use super::b; use super::super::c; }"), "c");
         assert_eq!(imports_with("mod inner;", "use super::b; use super::super::d;"), "d");
+    }
+
+    #[test]
+    fn reads_the_children_of_a_module() {
+        let root = "mod a { use super::b; use crate::{c, outer::d}; } mod b {} mod c {} mod d {}";
+        let imports = read(Path::new("outer/mod.rs"), &["outer"], &|_| Some(root.to_owned())).unwrap();
+        assert_eq!(Vec::from_iter(&imports["a"]), ["b", "d"]);
     }
 
     #[test]

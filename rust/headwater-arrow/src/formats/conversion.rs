@@ -1,8 +1,7 @@
 //! Converts the records of one schema version to the columns that all versions share. See [`super::lineage`].
 
 use super::cell::Cell;
-use super::model::Read;
-use super::reader::FIELD_BYTES;
+use super::model::{FIELD_BYTES, Read};
 use crate::values::datum::{Datum, Names};
 use crate::values::limit::{DecodeLimit, TOO_LARGE};
 

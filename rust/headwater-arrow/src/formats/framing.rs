@@ -263,6 +263,11 @@ pub(super) fn inflate(bytes: &[u8], is_zlib: bool, limit: DecodeLimit) -> Result
     inflated.map_err(|error| format!("cannot be decompressed: {error}"))?.ok_or_else(|| TOO_LARGE.to_owned())
 }
 
+/// Explains why a key or a value that looks like a frame is not decoded.
+pub(super) fn may_be_number() -> Explanation {
+    "its 8 bytes can be a number or have a schema".with_hint("choose a format such as `long` or `avro`")
+}
+
 /// How a frame names a Protobuf message.
 pub(super) enum Message<'a> {
     /// Its index in the file, and in each message that contains it.

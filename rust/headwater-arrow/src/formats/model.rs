@@ -11,6 +11,9 @@ use crate::values::limit::{DecodeLimit, TOO_LARGE};
 use crate::values::numbers::Numbers;
 use crate::values::scalar::Scalar;
 
+/// What each field of a writer adds to the size of a cache: a short text can describe thousands.
+pub(super) const FIELD_BYTES: usize = 128;
+
 /// The deepest nesting of a value, which bounds the stack.
 const NESTING_MAX: usize = 100;
 /// A decoded value counts as one cell, and so does this much of a name that is copied from the schema.

@@ -10,65 +10,8 @@ use headwater_error::{Explain, Explanation};
 use headwater_schema::prost_reflect::MessageDescriptor;
 use headwater_schema::{Format as Language, Import, Schema};
 
-use super::csv::Csv;
-use super::schemas::{RegistryFailure, Schemas};
-use crate::types::warnings::Warnings;
-use crate::values::limit::DecodeLimit;
-
 /// The largest schema file.
 const FILE_BYTES_MAX: usize = 16 << 20;
-
-/// How the records of a table are decoded. The default reads values as plain JSON, and leaves keys as bytes.
-#[derive(Clone, Debug, Default)]
-pub struct Decoding {
-    /// The encoding of the values.
-    pub value: Encoding,
-    /// The encoding of the keys, if they are decoded.
-    pub key: Option<Encoding>,
-    /// What surrounds the rows. Without a choice, [`Format::Auto`] opens that of Kafka Connect, and sinks open any.
-    pub envelope: Option<Envelope>,
-    /// Whether a JSON value that is not an object becomes the one field `value`. Otherwise it is bad.
-    pub wraps_values: bool,
-    /// The columns and the delimiter of [`Format::Csv`].
-    pub csv: Option<Arc<Csv>>,
-    /// Where schema ids are looked up.
-    pub registry: Option<Schemas>,
-    /// Receives the warnings that arise while records are decoded.
-    pub warnings: Warnings,
-    /// The memory for decoding a record.
-    pub limit: DecodeLimit,
-}
-
-impl Decoding {
-    pub(super) fn encoding(&self, part: Part) -> Encoding {
-        if part == Part::Key { self.key.clone().unwrap_or_default() } else { self.value.clone() }
-    }
-
-    /// Returns whether each value may name its own record type. A given schema describes all of them.
-    pub fn values_name_types(&self) -> bool {
-        let has_envelope = self.envelope.is_some_and(Envelope::is_opened);
-        self.value.definition.is_none() && (self.value.format.has_schemas() || has_envelope)
-    }
-
-    /// Returns whether the registry has schemas for the keys of a topic. Blocking.
-    ///
-    /// # Errors
-    /// The registry has failed.
-    pub fn has_key_schemas(&self, topic: &str) -> Result<bool, RegistryFailure> {
-        let Some(registry) = &self.registry else { return Ok(false) };
-        let subject = format!("{topic}-key");
-        match registry.wait(registry.ids(&subject))? {
-            Ok(ids) => Ok(!ids.is_empty()),
-            Err(error) if matches!(error.status(), 403 | 404) => Ok(false),
-            Err(error) => Err(RegistryFailure::of(&error, &format!("subject `{subject}`"))),
-        }
-    }
-
-    /// Returns whether records may name schemas of a registry.
-    pub fn uses_registry(&self) -> bool {
-        self.key.iter().chain([&self.value]).any(|encoding| encoding.format.has_schemas())
-    }
-}
 
 /// The key or the value of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

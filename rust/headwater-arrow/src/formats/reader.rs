@@ -10,10 +10,11 @@ use headwater_schema::{Format as Language, Schema};
 use super::container::Container;
 use super::csv::Csv;
 use super::debezium::Evidence;
+use super::decoding::Decoding;
 use super::fingerprint::fingerprint;
 use super::framing::{self, Frame, Message, Name, SchemaHeader};
-use super::model::Input;
-use super::options::{Decoding, Encoding, Envelope, Format, Part};
+use super::model::{FIELD_BYTES, Input};
+use super::options::{Encoding, Envelope, Format, Part};
 use super::schemas::{CACHED_MAX, RegistryFailure, Schemas, is_full};
 use super::writer::{Content, Output, Writer};
 use super::{connect, primitive};
@@ -23,8 +24,6 @@ use crate::values::limit::{DecodeLimit, TOO_LARGE};
 
 /// The most unknown ids that a reader asks a registry for. Bytes of another format can name billions.
 const UNKNOWN_MAX: usize = 1000;
-/// What each field of a writer adds to the size of the cache: a short text can describe thousands.
-pub(super) const FIELD_BYTES: usize = 128;
 
 /// Up to this many writers are compared with a record, which is faster than hashing its frame.
 const FEW_WRITERS: usize = 8;
@@ -141,7 +140,7 @@ impl Writers {
 impl Reader {
     /// Creates a reader. With `is_row`, every content has fields.
     pub(crate) fn new(decoding: &Decoding, part: Part, is_row: bool) -> Reader {
-        Reader::with_output(decoding, Output::new(decoding, part, is_row))
+        Reader::with_output(decoding, decoding.output(part, is_row))
     }
 
     pub(super) fn with_output(decoding: &Decoding, output: Output) -> Reader {

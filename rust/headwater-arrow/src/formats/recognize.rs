@@ -10,8 +10,9 @@ use headwater_registry::SchemaId;
 
 use super::connect;
 use super::debezium::Evidence;
+use super::decoding::Decoding;
 use super::framing::{Frame, Framing, Name, SchemaHeader};
-use super::options::{Decoding, Encoding, Envelope, Format, Part};
+use super::options::{Encoding, Envelope, Format, Part};
 use super::reader::{Reader, encoded_twice};
 use super::schemas::RegistryFailure;
 use super::writer::Content;

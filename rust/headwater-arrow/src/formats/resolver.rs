@@ -14,16 +14,15 @@ use headwater_schema::Schema;
 use headwater_schema::prost_reflect::MessageDescriptor;
 
 use super::conversion::Conversion;
-use super::framing::SchemaHeader;
+use super::decoding::Decoding;
+use super::framing::{SchemaHeader, may_be_number};
 use super::lineage::{ExistingColumns, Lineage, Lineages, Origin};
-use super::model::Read;
-use super::options::{Decoding, Encoding, Envelope, Format, Part};
-use super::reader::{FIELD_BYTES, FORK_NEEDS_REGISTRY, Reader};
+use super::model::{FIELD_BYTES, Read};
+use super::options::{Encoding, Envelope, Format, Part};
+use super::reader::{FORK_NEEDS_REGISTRY, Reader};
 use super::route::RecordRoute;
-use super::rows::declared_fields;
 use super::schemas::{RegistryFailure, Version};
-use super::sql_types::SqlField;
-use super::text::may_be_number;
+use super::sql_types::{SqlField, declared_fields};
 use super::writer::{Output, Writer};
 use crate::types::guard::Guard;
 use crate::types::shape::FieldShapes;
@@ -91,7 +90,7 @@ impl Resolver {
         guard: Option<Guard>,
     ) -> Resolver {
         let subject = format!("{topic}-{}", part.name());
-        let output = Output::new(decoding, part, true);
+        let output = decoding.output(part, true);
         let known = known.get(&subject);
         let cached = || fields.and(decoding.registry.as_ref())?.lineage(&subject, output.flattens);
         Resolver {

@@ -6,9 +6,8 @@ use arrow_schema::{DataType, Field, Fields};
 
 use super::conversion::{Constant, Conversion, added_bytes};
 use super::debezium::Evidence;
-use super::model::{Kind, Model, Record, Type};
+use super::model::{FIELD_BYTES, Kind, Model, Record, Type};
 use super::options::Part;
-use super::reader::FIELD_BYTES;
 use super::writer::Writer;
 use crate::values::datum::Datum;
 

@@ -9,14 +9,15 @@ use std::sync::Arc;
 use super::cell::{Cell, apply_database_types, quote_strings};
 use super::conversion::Conversion;
 use super::debezium::ADDED_FIELDS;
+use super::decoding::Decoding;
 use super::framing::SchemaHeader;
 use super::lineage::{ExistingColumns, Lineage};
 use super::model::DecodeBudget;
-use super::options::{Decoding, Format, Part};
+use super::options::{Format, Part};
 use super::reader::Reader;
 use super::resolver::Resolver;
 use super::schemas::RegistryFailure;
-use super::sql_types::{SqlField, sql_fields, sql_type};
+use super::sql_types::declared_fields;
 use super::writer::{Content, Output, Writer};
 use super::{changes, debezium};
 use crate::values::datum::Datum;
@@ -73,7 +74,7 @@ pub struct RowDecoder {
 impl RowDecoder {
     /// Creates a decoder. Without an envelope, it opens the one that each value has.
     pub fn new(decoding: &Decoding, topic: &str, part: Part) -> RowDecoder {
-        let output = Output::for_sink(decoding, part);
+        let output = decoding.sink_output(part);
         RowDecoder {
             reader: Reader::with_output(decoding, output),
             resolver: Resolver::for_sink(decoding, &topic.into(), output),
@@ -223,20 +224,6 @@ fn fields(mut cell: Cell, part: Part) -> Result<Vec<(String, Cell)>, &'static st
         (Part::Key, single) => Ok(vec![(String::new(), single)]),
         (Part::Value, _) => Err("expected an object"),
     }
-}
-
-/// Describes the [`DecodedRow::fields`] of a writer's records.
-pub(super) fn declared_fields<'a>(writer: &'a Writer, conversion: &'a Conversion) -> Vec<SqlField<'a>> {
-    let model = &writer.model;
-    if writer.output.part == Part::Key {
-        let inner = if let Conversion::Record { fields, .. } = conversion { &fields[0] } else { conversion };
-        let single =
-            || vec![SqlField { column: "", written_as: None, sql_type: sql_type(model, &model.root, inner) }];
-        return sql_fields(model, &model.root, inner).unwrap_or_else(single);
-    }
-    let mut fields = sql_fields(model, &writer.row, conversion).unwrap_or_default();
-    fields.retain(|field| !(writer.output.flattens && ADDED_FIELDS.contains(&field.column)));
-    fields
 }
 
 fn types(writer: &Writer, conversion: &Conversion) -> SqlTypes {

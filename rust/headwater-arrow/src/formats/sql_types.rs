@@ -4,8 +4,11 @@ use std::collections::BTreeSet;
 use std::iter::repeat;
 
 use super::conversion::Conversion;
+use super::debezium::ADDED_FIELDS;
 use super::logical::Logical;
 use super::model::{Kind, Model, Type};
+use super::options::Part;
+use super::writer::Writer;
 use crate::values::scalar::Scalar;
 
 /// A field of a converted record.
@@ -17,12 +20,22 @@ pub(super) struct SqlField<'a> {
     pub(super) sql_type: Option<String>,
 }
 
+/// Describes the fields that a sink gets for a writer's records.
+pub(super) fn declared_fields<'a>(writer: &'a Writer, conversion: &'a Conversion) -> Vec<SqlField<'a>> {
+    let model = &writer.model;
+    if writer.output.part == Part::Key {
+        let inner = if let Conversion::Record { fields, .. } = conversion { &fields[0] } else { conversion };
+        let single =
+            || vec![SqlField { column: "", written_as: None, sql_type: sql_type(model, &model.root, inner) }];
+        return sql_fields(model, &model.root, inner).unwrap_or_else(single);
+    }
+    let mut fields = sql_fields(model, &writer.row, conversion).unwrap_or_default();
+    fields.retain(|field| !(writer.output.flattens && ADDED_FIELDS.contains(&field.column)));
+    fields
+}
+
 /// Returns the fields that values of this type have after their conversion; `None` if they are not records.
-pub(super) fn sql_fields<'a>(
-    model: &'a Model,
-    ty: &'a Type,
-    conversion: &'a Conversion,
-) -> Option<Vec<SqlField<'a>>> {
+fn sql_fields<'a>(model: &'a Model, ty: &'a Type, conversion: &'a Conversion) -> Option<Vec<SqlField<'a>>> {
     let record = model.fields(ty);
     let (columns, conversions, defaults) = match conversion {
         Conversion::Wrap(names, inner) => {

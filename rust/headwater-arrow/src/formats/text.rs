@@ -10,15 +10,12 @@ use headwater_macros::boxed;
 use headwater_record::RecordView;
 
 use super::connect;
-use super::framing::{SchemaHeader, has_schema_id};
-use super::options::{Decoding, Encoding, Envelope, Format, Part};
+use super::decoding::Decoding;
+use super::framing::{SchemaHeader, has_schema_id, may_be_number};
+use super::options::{Encoding, Envelope, Format, Part};
 use super::reader::Reader;
 use super::schemas::Schemas;
 use super::writer::Content;
-
-pub(super) fn may_be_number() -> Explanation {
-    "its 8 bytes can be a number or have a schema".with_hint("choose a format such as `long` or `avro`")
-}
 
 /// Decodes the keys or the values of records to JSON.
 pub struct TextDecoder {

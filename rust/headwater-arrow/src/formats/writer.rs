@@ -7,7 +7,7 @@ use headwater_schema::{Schema, json_memory};
 
 use super::debezium::Evidence;
 use super::model::{DecodeBudget, Identity, Kind, Model, Read, Record, Type};
-use super::options::{Decoding, Envelope, Part};
+use super::options::Part;
 use super::protobuf::Scratch;
 use super::record_type::RecordTypes;
 use super::slot::{Slot, Unused};
@@ -44,7 +44,7 @@ pub(super) struct Output {
     pub(super) flattens: bool,
     /// Whether they are also flattened if a value or its schema declares them, because the user has chosen no envelope.
     pub(super) detects_events: bool,
-    /// Whether the reader maintains the current state of a table: see [`Envelope::Changes`].
+    /// Whether the reader maintains the current state of a table: see [`Changes`](super::options::Envelope::Changes).
     pub(super) keeps_table: bool,
     /// Whether the rows become cells.
     pub(super) is_for_sink: bool,
@@ -54,25 +54,6 @@ pub(super) struct Output {
 }
 
 impl Output {
-    pub(super) fn new(decoding: &Decoding, part: Part, is_row: bool) -> Output {
-        let keeps_table = part == Part::Value && decoding.envelope == Some(Envelope::Changes);
-        Output {
-            part,
-            flattens: part == Part::Value && decoding.envelope == Some(Envelope::Debezium),
-            detects_events: keeps_table,
-            keeps_table,
-            is_for_sink: false,
-            is_row,
-            limit: decoding.limit,
-        }
-    }
-
-    pub(super) fn for_sink(decoding: &Decoding, part: Part) -> Output {
-        let detects_events =
-            part == Part::Value && matches!(decoding.envelope, None | Some(Envelope::Changes));
-        Output { detects_events, is_for_sink: true, ..Output::new(decoding, part, true) }
-    }
-
     /// Returns whether values with this evidence are flattened, although the user has not asked for it.
     fn detects(self, evidence: Evidence) -> bool {
         self.detects_events && evidence.is_event()
@@ -374,5 +355,33 @@ impl Writer {
             Some(names) => Datum::Record(names, [datum].into()),
         };
         Ok(Content::Datum { has_invalid: may_have_invalid && datum.invalid().is_some(), datum })
+    }
+
+    /// Returns the name of the record type. The branches of a union need no `__type`: each has its own column.
+    pub(crate) fn only_type(&self) -> Option<String> {
+        if let [Some(name)] = &self.record_types[..] { Some(format!("{name:.1000}")) } else { None }
+    }
+
+    /// Returns whether its records have no type name, like plain JSON.
+    pub(crate) fn is_untyped(&self) -> bool {
+        self.record_types.iter().all(Option::is_none)
+    }
+
+    /// Returns the full name of the type of a value that this writer has decoded.
+    pub(crate) fn record_type(&self, content: &Content<'_>) -> Option<&str> {
+        let is_wrapped = self.output.part == Part::Key && self.output.is_row;
+        let datum = match content {
+            Content::Datum { datum: Datum::Record(_, key), .. } if is_wrapped => key.first(),
+            Content::Datum { datum, .. } => Some(datum),
+            Content::Json(_) | Content::Consumed { .. } => None,
+        };
+        let branch = match datum {
+            Some(Datum::Null) => return None,
+            Some(Datum::Record(_, branches)) if self.record_types.len() > 1 => {
+                branches.iter().position(|branch| !branch.is_null())?
+            }
+            _ => 0,
+        };
+        self.record_types.get(branch)?.as_deref()
     }
 }

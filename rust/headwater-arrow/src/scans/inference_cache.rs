@@ -19,7 +19,8 @@ use headwater_record::{RecordId, Uuid};
 
 use super::error::ScanError;
 use super::extent::Extent;
-use crate::formats::options::{Decoding, Envelope, Format, Part};
+use crate::formats::decoding::Decoding;
+use crate::formats::options::{Envelope, Format, Part};
 use crate::interrupt::Interrupt;
 use crate::sources::error::SourceError;
 use crate::sources::{Reading, TopicSource};

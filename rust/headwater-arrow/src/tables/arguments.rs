@@ -9,7 +9,8 @@ use super::options::{FieldSource, TableOptions};
 use super::survey::RecordOptions;
 use super::value_schema::ValueSchema;
 use crate::formats::csv::Csv;
-use crate::formats::options::{Decoding, Definition, Encoding, Envelope, Format, Part, ReadAs};
+use crate::formats::decoding::Decoding;
+use crate::formats::options::{Definition, Encoding, Envelope, Format, Part, ReadAs};
 
 /// The user's arguments for the columns of a table. The default leaves keys and values as bytes.
 #[derive(Default)]

@@ -39,8 +39,8 @@ use std::sync::Arc;
 use arrow_schema::Fields;
 use value_schema::ValueSchema;
 
+use crate::formats::decoding::Decoding;
 use crate::formats::lineage::Lineages;
-use crate::formats::options::Decoding;
 use crate::types::guard::Guard;
 
 /// How to handle a value that is not a JSON object, or has fields that do not match their types.

@@ -11,7 +11,8 @@ use super::requested_types::as_requested;
 use super::value_schema::ValueSchema;
 use super::{BadRows, TypedValues};
 use crate::formats::csv::Csv;
-use crate::formats::options::{Decoding, Part};
+use crate::formats::decoding::Decoding;
+use crate::formats::options::Part;
 
 /// One column of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
