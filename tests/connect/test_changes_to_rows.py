@@ -8,11 +8,13 @@ import random
 import warnings
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import duckdb
 import headwater
 import polars as pl
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 from headwater import streams
 from headwater.connect import PostgresSource, SqlSink
@@ -268,6 +270,18 @@ def test_only_the_deletions_of_an_unnamed_format_are_bad(pipeline: Pipeline, tmp
     for read in (Readers.chosen, Readers.job, Readers.sink):
         with pytest.raises(headwater.HeadwaterError, match="of an unknown format that cannot be applied"):
             read(readers)
+
+
+@pytest.mark.parametrize("value_format", ["json", "avro"])
+def test_the_history_keeps_the_events_of_a_webhook_as_rows(
+    pipeline: Pipeline, tmp_path: Path, value_format: Literal["json", "avro"]
+) -> None:
+    events = pa.Table.from_pylist([{"action": action, "data": {"id": 1}} for action in ("created", "deleted")])
+    with headwater.Producer(pipeline.target) as producer:
+        producer.send_arrow(pipeline.name, events, value_format=value_format)
+    headwater.export(pipeline.name, pipeline.target, tmp_path / "history")
+    rows = pq.read_table(list((tmp_path / "history").rglob("*.parquet")), columns=["action", "__action"])
+    assert rows.sort_by("action").to_pydict() == {"action": ["created", "deleted"], "__action": ["upsert", "upsert"]}
 
 
 @pytest.mark.long

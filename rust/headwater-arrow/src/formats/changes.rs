@@ -236,7 +236,8 @@ impl Action {
     #[inline(always)]
     pub(crate) fn of(content: &Content<'_>, writer: Option<&Writer>, envelope: Option<Envelope>) -> Action {
         // Without an envelope, the reader has left change events as they are. Only a flat one is still its row.
-        let is_unopened = |evidence| !matches!(evidence, Some(Evidence::None | Evidence::Flat));
+        let is_unopened =
+            |evidence| !matches!(evidence, Some(Evidence::None | Evidence::Suspected | Evidence::Flat));
         let operation = match content {
             Content::Datum { datum: Datum::Null, .. } => return Action::Tombstone,
             _ if !Action::depends_on_fields(envelope) => return Action::Upsert,

@@ -111,6 +111,9 @@ type AllFields<'a> = (usize, &'a dyn Fn(&str) -> bool);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Evidence {
     None,
+    /// It looks like a deletion in an unknown format, but so do many events of applications. Only a reader that keeps a
+    /// table rejects it, because the deletion would become a row there.
+    Suspected,
     /// It is a change event of the format with this name, which is not understood.
     Other(&'static str),
     /// It is a row with one of the [`MARKERS`].
@@ -188,6 +191,7 @@ impl Evidence {
             Evidence::Other(name) => {
                 (format!("a change event of {name} that cannot be applied"), "convert it to Debezium's")
             }
+            Evidence::Suspected => return Evidence::Other("an unknown format").check(),
             Evidence::Partial => ("perhaps a change event".to_owned(), "choose the envelope `debezium`"),
             _ => return Ok(()),
         };
@@ -229,11 +233,7 @@ impl Evidence {
 
     /// If there is no other evidence, checks whether this is a deletion in an unknown format.
     fn or_other<'a>(self, field: impl Fn(&str) -> Field<'a>) -> Evidence {
-        if self == Evidence::None && is_other_deletion(field) {
-            Evidence::Other("an unknown format")
-        } else {
-            self
-        }
+        if self == Evidence::None && is_other_deletion(field) { Evidence::Suspected } else { self }
     }
 
     fn of(fields: [Field<'_>; 7], record_type: Option<&str>, (count, has): AllFields<'_>) -> Evidence {
