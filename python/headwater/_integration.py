@@ -50,6 +50,7 @@ __all__ = [
     "is_partial",
     "local_time_zone",
     "milliseconds",
+    "sorted_by_name",
     "topic_names",
     "variants_from_json",
     "variants_to_json",
@@ -147,6 +148,11 @@ def distinct_columns(schema: pa.Schema) -> tuple[pa.Schema, list[str]]:
     fields = TableColumns(schema)
     columns = fields.distinct()
     return pa.schema(columns), renamings(fields, columns)
+
+
+def sorted_by_name(schema: InferredSchema) -> InferredSchema:
+    """Returns a schema whose inferred fields are sorted by name, also inside structs."""
+    return schema._sorted()
 
 
 def in_zone(schema: InferredSchema, zone: str) -> InferredSchema:

@@ -17,7 +17,7 @@ from pyspark_headwater.clients import schema_cache
 from pyspark_headwater.cluster import Origin, open_origin
 from pyspark_headwater.cores import task_threads
 from pyspark_headwater.errors import SourceError, import_headwater, warn, with_options, without_traceback
-from pyspark_headwater.inference import Fields, fields_of, scan_options
+from pyspark_headwater.inference import fields_of, scan_options
 from pyspark_headwater.kafka_settings import RETRY_FIRST_TOKEN
 from pyspark_headwater.loss import report_loss, report_losses
 from pyspark_headwater.options import ReadOptions
@@ -117,6 +117,7 @@ def _read_topic(task: Task, layout: Layout, read: ReadOptions, origin: Origin) -
     """Reads ranges of one topic."""
     zone = read.time_zone or session_zone(layout.default_zone)
     parts = {part.partition: part for part in task.ranges}
+    has_checked_types = False
     try:
         for batch in _scan(task, layout, read, origin, zone or "UTC"):
             if zone is None and layout.uses_zone:
@@ -124,10 +125,13 @@ def _read_topic(task: Task, layout: Layout, read: ReadOptions, origin: Origin) -
                 part, offsets = parts[batch.column("__partition")[0].as_py()], batch.column("__offset")
                 part = replace(part, start=offsets[0].as_py(), end=offsets[-1].as_py() + 1)
                 _reject_local_times(batch, replace(task, ranges=(part,)), layout, read, origin)
+            # A bad record at `load()` adds the columns for errors. That must not make later valid values null.
+            if read.bad_rows is None and not has_checked_types and _has_bad_rows(batch):
+                _check_types_hold(task, layout, read, origin)
+                has_checked_types = True
             yield batch
     except import_headwater().errors.CorruptRecordError:
-        if layout.stream_fields is not None:
-            _check_types_hold(task, layout.stream_fields, read, origin)
+        _check_types_hold(task, layout, read, origin)
         raise
     except import_headwater().errors.BrokerError as error:
         if error.code != "UNKNOWN_TOPIC_OR_PARTITION":
@@ -135,8 +139,16 @@ def _read_topic(task: Task, layout: Layout, read: ReadOptions, origin: Origin) -
         report_loss(f"topic {task.ranges[0].topic} was deleted before the query read it", read)
 
 
-def _check_types_hold(task: Task, fields: Fields, read: ReadOptions, origin: Origin) -> None:
-    """Raises a `SourceError` with a wider schema if the records of a task need one."""
+def _has_bad_rows(batch: pa.RecordBatch) -> bool:
+    names = {"__value_error", "__key_error"}.intersection(batch.schema.names)
+    return any(batch.column(name).null_count < len(batch) for name in names)
+
+
+def _check_types_hold(task: Task, layout: Layout, read: ReadOptions, origin: Origin) -> None:
+    """Raises a `SourceError` with a wider schema if the records of a stream's task need one."""
+    fields = layout.stream_fields
+    if fields is None:
+        return
     plan = origin.plan(task.ranges[0].topic, **_selection(task), **scan_options(read))
     with warnings.catch_warnings(action="ignore"):
         wider = fields_of([plan], earlier=fields)

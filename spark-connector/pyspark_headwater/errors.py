@@ -54,6 +54,10 @@ class DataLossError(SourceError):
     """Records were deleted before the query read them, and `failOnDataLoss` is true."""
 
 
+class BadRecordError(SourceError):
+    """A record cannot be decoded, or does not fit its columns."""
+
+
 class MissingWheelError(SourceError):
     """The Python interpreter of a Spark worker cannot import `headwater`."""
 
@@ -94,7 +98,8 @@ def without_traceback(operation: str) -> Iterator[None]:
         if not _is_headwater_error(error):
             raise
         _hide_traceback()
-        raise SourceError(f"{operation}: {_in_spark_terms(error)}") from None
+        kind = BadRecordError if isinstance(error, import_headwater().errors.CorruptRecordError) else SourceError
+        raise kind(f"{operation}: {_in_spark_terms(error)}") from None
 
 
 def warn(message: str, *, hint: str | None = None) -> None:

@@ -42,6 +42,15 @@ class Fields:
         """Whether inference found a key or a value that cannot be decoded."""
         return bool(self.inference and self.inference.bad_records)
 
+    def plain_parts(self, read: ReadOptions) -> list[str]:
+        """Returns those of `"value"` and `"key"` whose types are inferred from plain JSON."""
+        return [part for part in read.inferred_parts if part not in self.inference.declared_parts]
+
+    def needed_columns(self, read: ReadOptions) -> list[str]:
+        """Returns the optional columns that the records need, so that a DataFrame has them by default."""
+        is_needed = {"__type": len(self.values.record_types) > 1, "__tombstone": self.values.has_tombstones}
+        return [name for name in is_needed if is_needed[name] and "value" in read.inferred_parts]
+
 
 def find_fields(read: ReadOptions) -> Fields:
     """Returns the types in `valueSchema` and `keySchema`, and infers the missing ones."""
@@ -49,7 +58,8 @@ def find_fields(read: ReadOptions) -> Fields:
     if read.inferred_parts:
         plans = _plans(read, options | {"sample": read.value_sample})
         with _notice_if_slow(0 if read.value_sample else sum(map(_offset_count, plans))):
-            return fields_of(plans)
+            fields = fields_of(plans)
+        return in_stable_order(fields, read) if read.schema_inference else fields
     if read.infers_values or (read.decoding.key_format and read.key_schema is None):
         # A simple format or an `.avsc` file fixes the types, but a scan only tells them after it has seen a record.
         origin = open_origin(read)
@@ -75,6 +85,18 @@ def fields_of(plans: list[Any], earlier: Fields | None = None) -> Fields:
     assert found.values is not None, "a query with fields has a `valueFormat`"
     columns = pa.schema(list(found.columns)[: 1 + len(found.values.names)])
     return Fields(found.values, found.keys, columns, found.inference, found.is_keyless)
+
+
+def in_stable_order(fields: Fields, read: ReadOptions) -> Fields:
+    """Sorts the fields of plain JSON. Their order depends on the records, but Spark's state goes by position."""
+    from headwater._integration import sorted_by_name
+
+    plain_parts = fields.plain_parts(read)
+    values = sorted_by_name(fields.values) if "value" in plain_parts else fields.values
+    keys = sorted_by_name(fields.keys) if "key" in plain_parts else fields.keys
+    options = scan_options(read) | read.decoding.arguments(read.value_format, values, keys)
+    columns = fields_of([plan_of("-", read, **options)]).columns
+    return replace(fields, values=values, keys=keys, columns=columns)
 
 
 def _plans(read: ReadOptions, options: dict[str, Any]) -> list[Any]:

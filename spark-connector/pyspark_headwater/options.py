@@ -171,7 +171,6 @@ class ReadOptions:
         default_start: Bound = Latest() if Use.STREAM in use else Earliest()
         definition = options["valueSchema"] if is_definition(options.get("valueSchema", "")) else None
         keys = options.get("keySchema", "")
-        schema_inference = _flag(options, "schemaInference", default=False)
         read = cls(
             bootstrap="" if "backup" in options else _bootstrap(options),
             snapshot=snapshot_of(options),
@@ -198,9 +197,8 @@ class ReadOptions:
             include_columns=_included_columns(options),
             time_zone=checked_zone(options["timeZone"]) if "timeZone" in options else None,
             value_sample=_count(options, "valueSample"),
-            schema_inference=schema_inference,
-            # Otherwise one bad record at `load()` would let every later value that does not fit become null.
-            bad_rows=_one_of(options, "badRows", ("fail", "column")) or ("fail" if schema_inference else None),
+            schema_inference=_flag(options, "schemaInference", default=False),
+            bad_rows=_one_of(options, "badRows", ("fail", "column")),
             decoding=Decoding(
                 value_definition=definition,
                 key_format=_one_of(options, "keyFormat", FORMATS),

@@ -92,9 +92,7 @@ def typed_schema(fields: Fields, read: ReadOptions) -> StructType:
             f"the mixed values of {', '.join(f'`{name}`' for name in mixed)} are text, as in `spark.read.json`, and a "
             f'write would make strings of them; to keep them, set valueSchema to "`{mixed[0]}` variant, ..."'
         )
-    by_default = ["__type"] if len(fields.values.record_types) > 1 else []
-    by_default += ["__tombstone"] if "value" in read.inferred_parts and fields.values.has_tombstones else []
-    optional = dict.fromkeys([*by_default, *read.include_columns])
+    optional = dict.fromkeys([*fields.needed_columns(read), *read.include_columns])
     found += [StructField(name, _OPTIONAL[name]) for name in optional if name in _OPTIONAL]
     if fields.keys is not None:
         found.append(_with_json_names(key, spark_schema(pa.schema(fields.keys))[0], "key"))

@@ -22,6 +22,7 @@ from pyspark_headwater.batches import read_task
 from pyspark_headwater.checkpoints import Checkpoint, in_topic
 from pyspark_headwater.cluster import Cluster
 from pyspark_headwater.errors import (
+    BadRecordError,
     OptionError,
     SourceError,
     import_headwater,
@@ -37,7 +38,7 @@ from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.pickling import SentToWorkers
 from pyspark_headwater.planning import Task, prorate, ranges, tasks
 from pyspark_headwater.schema import Layout
-from pyspark_headwater.stream_types import check_same_types, types_of
+from pyspark_headwater.stream_types import OLD_TYPE_STAYS, check_same_types, types_of
 from pyspark_headwater.subscription import TopicPartition
 
 if TYPE_CHECKING:
@@ -100,8 +101,16 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
 
     def read(self, partition: InputPartition) -> Iterator[pa.RecordBatch]:
         """Reads the records of one task."""
-        if isinstance(partition, Task):
+        if not isinstance(partition, Task):
+            return
+        try:
             yield from read_task(partition, self.layout, self.read_options)
+        except BadRecordError as error:
+            if self.read_options.value_format is None:
+                raise
+            raise BadRecordError(
+                f"{error}. If it only needs a wider type, change the schema. {OLD_TYPE_STAYS}"
+            ) from None
 
     def commit(self, end: dict[str, Any]) -> None:
         """Forgets the warnings of a finished batch. Spark itself stores the offsets."""
@@ -245,7 +254,13 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
 
     def _last_records(self, first: Checkpoint, last: Offsets, cluster: Cluster) -> dict[TopicPartition, str]:
         """Returns the last records before `last`, for the partitions that have moved and are due for a newer one."""
+        if last == first.offsets:
+            # There will be no batch whose checkpoint could store them.
+            return {}
         now = time.monotonic()
+        if self._target is not None and self._target.items() <= last.items():
+            # The next run may compare these records days later.
+            self._refreshed_at = {}
         self._refreshed_at = {
             at: then for at, then in self._refreshed_at.items() if now < then + RECORD_REFRESH_SECONDS
         }

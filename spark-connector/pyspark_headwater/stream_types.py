@@ -14,9 +14,12 @@ from pyspark.sql.types import ArrayType, DataType, MapType, StructType
 
 from pyspark_headwater.conversion import spark_schema
 from pyspark_headwater.errors import OptionError, SourceError
-from pyspark_headwater.inference import Fields
+from pyspark_headwater.inference import Fields, in_stable_order
 from pyspark_headwater.options import ReadOptions
 
+OLD_TYPE_STAYS = (
+    "The sink and the state keep the old type, so first widen the table, or start with a new table and a new checkpoint"
+)
 _KEY = "__key"
 
 
@@ -26,11 +29,14 @@ def check_inference_is_allowed(fields: Fields, read: ReadOptions) -> None:
         raise OptionError(
             "the topic has no schema and no records to infer the fields from", hint="set the option valueSchema"
         )
-    plain_parts = [part for part in read.inferred_parts if part not in fields.inference.declared_parts]
+    plain_parts = fields.plain_parts(read)
     if plain_parts and not read.schema_inference:
+        options = _options(fields, read, plain_parts)
+        if "timestamp_ntz" in options:
+            options += " (for a watermark, write `timestamp` in place of `timestamp_ntz`)"
         raise OptionError(
             "a stream of plain JSON needs its types, because each start could infer other ones",
-            hint=f'add {_options(fields, plain_parts)}; in a notebook, .option("schemaInference", True) also works',
+            hint=f'add {options}; in a notebook, .option("schemaInference", True) also works',
         )
 
 
@@ -50,11 +56,10 @@ def check_same_types(earlier: Mapping[str, str], fields: Fields, read: ReadOptio
         if earlier.get(path, name) != name and _is_inferred(path, fields, read)
     }
     if changed:
-        options = _options(fields, sorted({_part_of(path) for path in changed}))
+        options = _options(fields, read, sorted({_part_of(path) for path in changed}))
         raise SourceError(
             f"{cause} would change the type of {', '.join(changed.values())}",
-            hint=f"add {options}. The sink and the state keep the old type, so first widen the table, or start with a "
-            "new table and a new checkpoint. If the old type holds all values, write that into the option instead",
+            hint=f"add {options}. {OLD_TYPE_STAYS}. If the old type holds all values, write that into the option",
         )
 
 
@@ -81,7 +86,13 @@ def _is_inferred(path: str, fields: Fields, read: ReadOptions) -> bool:
     return not any(names.startswith(f"{chosen}.") for chosen in fields.inference.chosen_fields)
 
 
-def _options(fields: Fields, parts: list[str]) -> str:
-    """Returns the code that gives the values or the keys their inferred types."""
+def _options(fields: Fields, read: ReadOptions, parts: list[str]) -> str:
+    """Returns the code that gives the values or the keys their inferred types, and keeps the other columns."""
+    fields = in_stable_order(fields, read)
     schemas = {"value": str(fields.values), "key": str(fields.keys).removeprefix("key ")}
-    return "".join(f'.option("{part}Schema", {json.dumps(schemas[part], ensure_ascii=False)})' for part in parts)
+    options = {f"{part}Schema": schemas[part] for part in parts}
+    if needed := fields.needed_columns(read):
+        options["includeColumns"] = ",".join(dict.fromkeys([*needed, *read.include_columns]))
+    if fields.has_bad_records and read.bad_rows is None:
+        options["badRows"] = "column"
+    return "".join(f'.option("{name}", {json.dumps(value, ensure_ascii=False)})' for name, value in options.items())

@@ -100,9 +100,22 @@ def test_a_running_planner_fetches_almost_no_records(
     assert Checkpoint.parse(query.end).last_records == first_records
 
     clock.monotonic = lambda: stream.RECORD_REFRESH_SECONDS
+    assert query.run() == []
     assert bytes_of_a_batch(busy, new_bytes) < 2 * busy * new_bytes + 10_000
     assert len(Checkpoint.parse(query.end).last_records.items() - first_records.items()) == busy
     assert bytes_of_a_batch(busy, new_bytes) < busy * new_bytes + 10_000
+
+
+def test_a_run_of_several_batches_ends_with_its_last_record(bootstrap: str, topic: str) -> None:
+    with headwater.Producer(bootstrap) as producer:
+        producer.produce_many(topic, list("abcdef"), partition=0)
+    query = Query(bootstrap, subscribe=topic, startingOffsets="earliest", maxOffsetsPerTrigger="2")
+    query.run()
+    query.planner.prepareForTriggerAvailableNow()
+    noted = []
+    while query.run():
+        noted.append(Checkpoint.parse(query.end).last_records[topic, 0].partition("-")[0])
+    assert noted == ["1", "5"]
 
 
 def test_a_running_planner_notices_a_rollback(tmp_path: Path) -> None:

@@ -10,6 +10,7 @@ from typing import Any
 import headwater
 import pyarrow as pa
 import pytest
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from pyspark.errors import StreamingQueryException
 from pyspark.sql import SparkSession
 from pyspark_headwater.checkpoints import Checkpoint
@@ -82,13 +83,46 @@ def test_a_value_that_does_not_fit_stops_the_stream_and_its_restart(bootstrap: s
 
 
 def test_a_bad_record_at_load_hides_no_later_value(bootstrap: str, topic: str) -> None:
-    send(bootstrap, topic, {"price": 20}, {"price": 21}, "no object")
-    assert "`badRows=column`" in error_of(Query(bootstrap, subscribe=topic, **INFERRED))
-    query = Query(bootstrap, subscribe=topic, **INFERRED | {"startingOffsets": "latest"})
+    send(bootstrap, topic, {"price": 20}, {"price": 21}, "no object", None)
+    query = Query(bootstrap, subscribe=topic, **INFERRED)
     keeping = Query(bootstrap, subscribe=topic, badRows="column", **INFERRED)
+    assert [row["price"] for row in query.run()] == [20, 21, None, None]
     send(bootstrap, topic, {"price": 19.5})
-    assert options_in(error_of(query)) == {"valueSchema": "price double"}
+    pasted = options_in(error_of(query))
+    assert pasted == {"valueSchema": "price double", "includeColumns": "__tombstone", "badRows": "column"}
+    assert Query(bootstrap, subscribe=topic, **JSON, **pasted).schema.names == query.schema.names
     assert keeping.run()[-1]["__value_raw"] == b'{"price":19.5}'
+
+
+def test_a_later_record_that_no_type_holds_is_a_bad_record(bootstrap: str, topic: str) -> None:
+    send(bootstrap, topic, {"price": 20})
+    query = Query(bootstrap, subscribe=topic, **INFERRED)
+    send(bootstrap, topic, "no object")
+    assert "`badRows=column`" in error_of(query)
+
+
+def test_a_value_that_does_not_fit_a_given_type_gets_the_same_advice(bootstrap: str, topic: str) -> None:
+    send(bootstrap, topic, {"price": 20}, {"price": 19.5})
+    error = error_of(Query(bootstrap, subscribe=topic, valueSchema="price long", **JSON))
+    assert "expected long, got 19.5" in error
+    assert "change the schema. The sink and the state keep the old type" in error
+
+
+def test_the_order_of_inferred_fields_does_not_depend_on_the_records(bootstrap: str, topic: str) -> None:
+    route = {"to": "JFK", "from": "LAX"}
+    send(bootstrap, topic, {"route": route, "legs": [route]}, key=route)
+    query = Query(bootstrap, subscribe=topic, keyFormat="json", **INFERRED)
+    struct = "struct<from:string,to:string>"
+    assert query.schema.simpleString() == f"struct<legs:array<{struct}>,route:{struct},__key:{struct}>"
+    assert query.run() == [{"legs": [route], "route": route, "__key": route}]
+
+
+def test_a_registered_json_schema_needs_no_option() -> None:
+    schema = Schema(json.dumps({"type": "object", "properties": {"n": {"type": "integer"}}}), "JSON")
+    with headwater.Broker() as broker, SchemaRegistryClient({"url": broker.schema_registry_url}) as registry:
+        send(broker, "t", registry.register_schema("t-value", schema).to_bytes(5, "big") + b'{"n": 1}')
+        query = Query(str(broker.bootstrap_servers), subscribe="t", **JSON | {"valueFormat": "json-schema"})
+        assert query.run() == [{"n": 1, "__key": None}]
 
 
 @pytest.mark.parametrize(

@@ -117,9 +117,9 @@ impl Inferred {
         !self.lineages.is_empty()
     }
 
-    /// Returns whether schemas have declared all types of the keys or values. Otherwise some come from plain JSON.
+    /// Returns whether the keys or values have a schema. Otherwise their types come from plain JSON.
     pub fn is_declared(&self, part: Part) -> bool {
-        self.lineage(part).is_some() && (part == Part::Key || !self.has_untyped)
+        self.lineage(part).is_some()
     }
 
     /// Returns the paths of the fields whose types the user has fixed, such as `address.zip`.
@@ -180,6 +180,23 @@ impl Inferred {
     pub fn in_zone(&self, zone: &str) -> Inferred {
         let mut copy = self.clone();
         copy.fields.move_to_zone(zone);
+        copy
+    }
+
+    /// Returns a copy whose fields are sorted by name at every level, so that their order does not depend on the records.
+    #[must_use]
+    pub fn sorted(&self) -> Inferred {
+        let mut copy = self.clone();
+        for fields in [&mut copy.fields, &mut copy.key] {
+            fields.0.sort_unstable_keys();
+            fields.visit(&|shape| {
+                if let Shape::Undeclared(objects) = shape {
+                    objects.fields.0.sort_unstable_keys();
+                } else if let Shape::Object(fields) = shape {
+                    fields.0.sort_unstable_keys();
+                }
+            });
+        }
         copy
     }
 

@@ -249,6 +249,13 @@ impl InferredSchema {
         self.schema.fields().iter().map(|field| field.name().as_str()).collect()
     }
 
+    fn _sorted(&self) -> Self {
+        match &self.inferred {
+            Some(inferred) => Arc::new(inferred.sorted()).into(),
+            None => self.schema.clone().into(),
+        }
+    }
+
     fn _in_zone(&self, zone: &str) -> Self {
         match &self.inferred {
             Some(inferred) => Arc::new(inferred.in_zone(zone)).into(),
