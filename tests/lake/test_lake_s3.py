@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import random
 import re
@@ -10,7 +9,6 @@ import select
 import socket
 import socketserver
 import ssl
-import sys
 import threading
 import uuid
 from base64 import b64encode
@@ -27,8 +25,6 @@ from headwater.lake._errors import ConflictError
 from headwater.lake._stores.store import Store, store_at
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import FORMATS, Lake
-
-KEYS = {"Version": 1, "AccessKeyId": "tester", "SecretAccessKey": "tester-secret"}
 
 
 def used_store() -> Store:
@@ -55,12 +51,6 @@ def configure(s3: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Calla
     return write
 
 
-def script(path: Path, text: str) -> Path:
-    path.write_text(f"#!/bin/sh\n{text}\n")
-    path.chmod(0o755)
-    return path
-
-
 def test_exports_and_backups_use_a_profile(
     new_lake: Callable[..., Lake], configure: Callable[[str], None], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -70,7 +60,6 @@ def test_exports_and_backups_use_a_profile(
     (tmp_path / ".aws/credentials").write_text(
         "[my work]\r\naws_access_key_id=tester\r\naws_secret_access_key=tester-secret"
     )
-    monkeypatch.setitem(sys.modules, "boto3", None)
     for format in FORMATS:
         (table := new_lake(format, "s3")).send(3)
         assert table.export().records == len(table.scan()) == 3
@@ -82,32 +71,6 @@ def test_exports_and_backups_use_a_profile(
         table.exporter().run()
     monkeypatch.delenv("AWS_PROFILE")
     assert table.export(storage_options={"profile": "my work"}).records == 0
-
-
-@pytest.mark.parametrize(("expiry", "runs"), [(None, 1), ("2999-01-01T00:00:00+00:00", 1), ("2001-01-01T00:00:00Z", 2)])
-def test_a_credential_process_runs_again_after_the_expiry(
-    configure: Callable[[str], None], tmp_path: Path, expiry: str | None, runs: int
-) -> None:
-    program = script(tmp_path / "my login", f"echo $1 >> ~/runs; echo '{json.dumps(KEYS | {'Expiration': expiry})}'")
-    configure(f'credential_process = "{program}" a=b')
-    used_store()
-    assert (tmp_path / "runs").read_text().split() == ["a=b"] * runs
-    script(program, "echo tester-secret")
-    with pytest.raises(StorageError, match="`credential_process`: its output has no valid") as caught:
-        used_store()
-    assert "tester-secret" not in str(caught.value)
-
-
-@pytest.mark.parametrize("login", ["sso_session = work", "role_arn = arn:role\naws_access_key_id = base"])
-def test_other_logins_use_the_aws_cli(configure: Callable[[str], None], tmp_path: Path, login: str) -> None:
-    configure(login)
-    with pytest.raises(StorageError, match=r"`my work` gets no credentials from the AWS CLI.*not found\nhint: install"):
-        used_store()
-    script(tmp_path / "aws", "echo Token has expired >&2; exit 1")
-    with pytest.raises(StorageError, match=r"Token has expired\nhint: .*aws sso login"):
-        used_store()
-    script(tmp_path / "aws", f"test $2 = export-credentials && echo '{json.dumps(KEYS)}'")
-    used_store()
 
 
 @pytest.fixture

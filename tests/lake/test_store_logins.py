@@ -1,15 +1,19 @@
-"""The logins of Azure and Google Cloud, `storage_options`, and that no message or table shows a secret."""
+"""The logins of the clouds, `storage_options`, and that no message or table shows a secret."""
 
 from __future__ import annotations
 
 import base64
 import json
-import os
 import pickle
+import re
+import sys
 import time
 from collections.abc import Callable, Iterator
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 from urllib.parse import parse_qs, urlencode
 
 import headwater
@@ -23,10 +27,11 @@ from headwater.errors import HeadwaterError, MisuseError, StorageError
 from headwater.lake._stores.store import store_at
 from pyiceberg.catalog.sql import SqlCatalog
 from support import server
+from support.cluster import until
 from support.lakes import FORMATS, Lake
 from support.stores import Answer, Azurite, Call, GoogleStorage, HttpServer, certificates, isolate, rejection
 
-pytestmark = pytest.mark.unix("shell scripts as the tools of the clouds")
+pytestmark = pytest.mark.unix("a shell script as `credential_process`")
 
 SECRET = "a-secret-of-this-test"
 KEY = Azurite.KEY
@@ -36,15 +41,23 @@ Set = Callable[..., None]
 @pytest.fixture(autouse=True)
 def variables(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Set:
     isolate(monkeypatch, tmp_path)
-    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    for name in ("az", "gcloud"):
-        tool(tmp_path / name, "echo 'ERROR: please log in' >&2; exit 1")
+    for library in ("azure.identity", "google.auth"):
+        monkeypatch.setitem(sys.modules, library, None)
     return lambda **values: [monkeypatch.setenv(name, str(value)) for name, value in values.items()]
 
 
 def tool(path: Path, script: str) -> None:
     path.write_text(f"#!/bin/sh\n{script}\n")
     path.chmod(0o755)
+
+
+def stand_in(monkeypatch: pytest.MonkeyPatch, module: str, **members: object) -> None:
+    """Replaces a module of a cloud's library. `tests/security/test_cloud_logins.py` uses the real ones."""
+    library = SimpleNamespace(**members)
+    monkeypatch.setitem(sys.modules, module, library)
+    if "." in module:
+        parent, _, name = module.rpartition(".")
+        stand_in(monkeypatch, parent, **{name: library})
 
 
 def as_json(status: int, **fields: object) -> Answer:
@@ -93,10 +106,16 @@ def login(service: HttpServer, location: str, options: Any = None) -> str:
     return service.calls[-1].query.get("sig") or service.calls[-1].headers.get("Authorization", "")
 
 
-def test_the_order_of_azures_logins(azure: HttpServer, variables: Set, tmp_path: Path) -> None:
+def test_the_order_of_azures_logins(
+    azure: HttpServer, variables: Set, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     assert "found no credentials" in (text := failure("az://lake"))
-    assert "please log in\nhint: run `az login`" in text
-    tool(tmp_path / "az", """echo '{"accessToken": "of-cli"}'""")
+    assert "needs the package `azure-identity`, which is part of the extra `azure`" in text
+    cli = Mock()
+    stand_in(monkeypatch, "azure.identity", AzureCliCredential=lambda: cli)
+    cli.get_token.side_effect = RuntimeError("please log in")
+    assert "please log in\nhint: run `az login`" in failure("az://lake")
+    cli.get_token = lambda scope: SimpleNamespace(token="of-cli", expires_on=2**32)
     assert login(azure, "az://lake") == "Bearer of-cli"
     variables(IDENTITY_ENDPOINT=f"{azure.url}/identity", AZURE_CLIENT_ID="app")
     assert login(azure, "az://lake") == "Bearer of-app"
@@ -136,16 +155,20 @@ def google(variables: Set, tmp_path: Path) -> Iterator[GoogleStorage]:
         yield service
 
 
-def test_the_order_of_googles_logins(google: GoogleStorage, variables: Set, tmp_path: Path) -> None:
+def test_the_order_of_googles_logins(
+    google: GoogleStorage, variables: Set, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     assert "found no credentials\nhint: run `gcloud auth" in failure("gs://lake")
     with HttpServer(lambda _: as_json(200, access_token="of-machine", expires_in=3600)) as metadata:
         variables(GCE_METADATA_HOST=metadata.url.removeprefix("http://"))
         assert login(google, "gs://lake") == "Bearer of-machine"
     (default := tmp_path / ".config/gcloud/application_default_credentials.json").parent.mkdir(parents=True)
     default.write_text('{"type": "external_account"}')
-    assert "need `gcloud`, which gives no token: ERROR: please log in" in failure("gs://lake")
-    tool(tmp_path / "gcloud", "echo of-gcloud")
-    assert login(google, "gs://lake") == "Bearer of-gcloud"
+    assert "needs the package `google-auth`, which is part of the extra `google`" in failure("gs://lake")
+    stand_in(monkeypatch, "google.auth.transport.requests", Request=Mock)
+    federated = Mock(token="of-library", expiry=datetime.max)
+    sys.modules["google.auth"].default = lambda scopes: (federated, "project")
+    assert login(google, "gs://lake") == "Bearer of-library"
 
     key = rsa.generate_private_key(65537, 2048)
     pem = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
@@ -161,6 +184,85 @@ def test_the_order_of_googles_logins(google: GoogleStorage, variables: Set, tmp_
     assert "create the bucket" in failure("gs://absent")
     variables(REQUESTS_CA_BUNDLE="")
     assert "hint: check GOOGLE_BASE_URL and REQUESTS_CA_BUNDLE" in failure("gs://lake")
+
+
+@pytest.fixture
+def aws(variables: Set) -> Iterator[HttpServer]:
+    """STS, the credentials of a container, and a bucket that is empty for everyone."""
+    keys = {"AccessKeyId": "of-role", "SecretAccessKey": SECRET, "Expiration": "2999-01-01T00:00:00Z"}
+
+    def answer(call: Call) -> Answer:
+        if call.path == "/container":
+            return as_json(200, **keys | {"AccessKeyId": "of-container", "Token": "t"})
+        if b"Action=AssumeRole" not in call.body:
+            return rejection(404, "NoSuchKey")
+        fields = "".join(f"<{name}>{value}</{name}>" for name, value in (keys | {"SessionToken": "t"}).items())
+        return 200, {}, f"<_><AssumeRoleResult><Credentials>{fields}</Credentials></AssumeRoleResult></_>".encode()
+
+    with HttpServer(answer) as service:
+        variables(AWS_ENDPOINT_URL=service.url)
+        yield service
+
+
+def configure(home: Path, profiles: str) -> None:
+    (home / ".aws").mkdir(exist_ok=True)
+    (home / ".aws/config").write_text(profiles)
+
+
+def test_the_order_of_amazons_logins(aws: HttpServer, variables: Set, tmp_path: Path) -> None:
+    # No command can run.
+    variables(PATH=tmp_path, AWS_CONTAINER_CREDENTIALS_FULL_URI=f"{aws.url}/container")
+    assert "Credential=of-container/" in login(aws, "s3://lake")
+    configure(
+        tmp_path,
+        f"[default]\naws_access_key_id = of-default\naws_secret_access_key = {SECRET}\n"
+        "[profile work]\nrole_arn = arn:aws:iam::123456789012:role/app\nsource_profile = default\nregion = here\n"
+        "[profile sso]\nsso_session = absent\nsso_account_id = 1\nsso_role_name = app\n",
+    )
+    assert "Credential=of-default/" in login(aws, "s3://lake")
+    variables(AWS_PROFILE="work")
+    assert re.search(r"Credential=of-role/\d+/here/s3/", login(aws, "s3://lake"))
+    assert "Credential=of-default/" in aws.calls[-2].headers["Authorization"]
+    variables(AWS_ACCESS_KEY_ID="of-variable", AWS_SECRET_ACCESS_KEY=SECRET)
+    assert "Credential=of-variable/" in login(aws, "s3://lake")
+    assert "Credential=of-role/" in login(aws, "s3://lake", {"profile": "work"})
+    assert "the AWS profile `sso` gets no credentials" in failure("s3://lake", {"profile": "sso"})
+    assert "there is no AWS profile `other`" in failure("s3://lake", {"profile": "other"})
+    configure(tmp_path, f"secret {SECRET}")
+    assert "Unable to parse" in failure("s3://lake")
+
+
+def test_only_a_profile_needs_amazons_library(
+    aws: HttpServer, variables: Set, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(sys.modules, "botocore", None)
+    store_at("s3://lake")
+    configure(tmp_path, "[default]\nregion = here\n")
+    assert re.search("cannot read the AWS profile `default`: .*`botocore`.* the extra `aws`", failure("s3://lake"))
+    variables(AWS_ACCESS_KEY_ID="of-variable", AWS_SECRET_ACCESS_KEY=SECRET)
+    assert "Credential=of-variable/" in login(aws, "s3://lake")
+
+
+def test_a_credential_process_runs_again_before_the_expiry(aws: HttpServer, tmp_path: Path) -> None:
+    def print_keys(key_id: str, lifetime: timedelta) -> None:
+        expiry = (datetime.now(UTC) + lifetime).isoformat()
+        keys = {"Version": 1, "AccessKeyId": key_id, "SecretAccessKey": SECRET, "Expiration": expiry}
+        tool(program, f"echo '{json.dumps(keys)}'")
+
+    def key_id() -> str:
+        assert store.read("file") is None
+        return aws.calls[-1].headers["Authorization"].partition("Credential=")[2].partition("/")[0]
+
+    program = tmp_path / "my login"
+    configure(tmp_path, f'[default]\ncredential_process = "{program}"\n')
+    store = store_at("s3://lake")
+    print_keys("first", timedelta(seconds=4))
+    assert key_id() == "first"
+    print_keys("second", timedelta(days=1))
+    until(lambda: key_id() == "second")
+    tool(program, f"echo {SECRET}")
+    assert key_id() == "second"
+    assert "the AWS profile `default` gets no credentials" in failure("s3://lake")
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""The tokens of `headwater.login`, which come from the libraries of Amazon, Microsoft and Google.
+"""The tokens of `headwater.login` and of buckets, from the libraries of Amazon, Microsoft and Google.
 
 Rust decides when a token is renewed, and which failures are retried. It calls a source on a background thread, and
 never twice at the same time. Settings only choose among the classes here: none of them names a module or a program.
@@ -14,7 +14,7 @@ import os
 import re
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from datetime import UTC
 from typing import Any, ClassVar
 
@@ -34,7 +34,7 @@ class _Source(ABC):
 
     #: The modules that it needs, each with its package.
     LIBRARIES: ClassVar[Mapping[str, str]]
-    OPTIONS: ClassVar[tuple[str, ...]]
+    OPTIONS: ClassVar[tuple[str, ...]] = ()
     #: What to do if it fails.
     HINT: ClassVar[str]
 
@@ -65,7 +65,44 @@ class _Source(ABC):
         return f"{type(error).__name__}: {' '.join(text.split())}"
 
 
-class _Aws(_Source):
+class _AwsKeys(_Source):
+    """S3. The token is a JSON array of the three keys."""
+
+    LIBRARIES: ClassVar = {"botocore.session": "botocore"}
+    HINT = "check the credentials with `aws sts get-caller-identity`; `AWS_PROFILE` selects a profile"
+
+    def token(self) -> tuple[str, float]:
+        keys = self._keys(self._session())
+        return json.dumps([keys.access_key, keys.secret_key, keys.token]), self._keys_expiry()
+
+    def _session(self) -> Any:
+        import botocore.session
+
+        return botocore.session.Session(profile=self.options.get("awsProfileName"))
+
+    def _keys(self, session: Any) -> Any:
+        # Credentials that renew themselves are kept, because a new session of a role has another name, and a broker
+        # then closes the connection. Fixed keys are read again, because another program may have replaced them.
+        # So are expired ones: after an outage, botocore waits for minutes before it renews them.
+        if not time.time() < self._keys_expiry() < math.inf:
+            self.credentials = self._find_credentials(session)
+        return self.credentials.get_frozen_credentials()
+
+    def _keys_expiry(self) -> float:
+        # botocore has no public attribute for this.
+        expiry = getattr(self.credentials, "_expiry_time", None)
+        return float(expiry.timestamp()) if expiry else math.inf
+
+    def _find_credentials(self, session: Any) -> Any:
+        from botocore.exceptions import NoCredentialsError
+
+        credentials = session.get_credentials()
+        if credentials is None:
+            raise NoCredentialsError
+        return credentials
+
+
+class _Aws(_AwsKeys):
     """Amazon MSK. The token is a signed URL."""
 
     LIBRARIES: ClassVar = {"aws_msk_iam_sasl_signer": "aws-msk-iam-sasl-signer-python"}
@@ -75,7 +112,6 @@ class _Aws(_Source):
         # These only tune Amazon's library for Java.
         *("awsAddDefaultProviders", "awsDebugCreds", "awsMaxBackOffTimeMs", "awsMaxRetries"),
     )
-    HINT = "check the credentials with `aws sts get-caller-identity`; `AWS_PROFILE` selects a profile"
     _REGION_IN_HOST = re.compile(r"\.kafka[\w-]*\.([a-z]+(?:-[a-z]+)+-\d+)\.")
 
     def __init__(self, host: str, is_for_registry: bool, options: Mapping[str, str]) -> None:
@@ -87,27 +123,16 @@ class _Aws(_Source):
 
     def token(self) -> tuple[str, float]:
         import botocore.credentials
-        import botocore.session
         from aws_msk_iam_sasl_signer import MSKAuthTokenProvider
 
-        session = botocore.session.Session(profile=self.options.get("awsProfileName"))
+        session = self._session()
         region = self._region(session)
-        # Credentials that renew themselves are kept, because a new session of a role has another name, and a broker
-        # then closes the connection. Fixed keys are read again, because another program may have replaced them.
-        # So are expired ones: after an outage, botocore waits for minutes before it renews them.
-        if not time.time() < self._keys_expiry() < math.inf:
-            self.credentials = self._find_credentials(session, region)
-        keys = self.credentials.get_frozen_credentials()
+        keys = self._keys(session)
         provider = botocore.credentials.CredentialProvider()
         provider.load = lambda: keys
         token, expiry_ms = MSKAuthTokenProvider.generate_auth_token_from_credentials_provider(region, provider)
         # A signature ends with its keys.
         return token, min(expiry_ms / 1000, self._keys_expiry())
-
-    def _keys_expiry(self) -> float:
-        # botocore has no public attribute for this.
-        expiry = getattr(self.credentials, "_expiry_time", None)
-        return float(expiry.timestamp()) if expiry else math.inf
 
     def _region(self, session: Any) -> str:
         in_host = self._REGION_IN_HOST.search(self.host.lower())
@@ -125,22 +150,17 @@ class _Aws(_Source):
             )
         return str(region)
 
-    def _find_credentials(self, session: Any, region: str) -> Any:
+    def _find_credentials(self, session: Any) -> Any:
         from botocore.credentials import DeferredRefreshableCredentials
-        from botocore.exceptions import NoCredentialsError
 
-        if "awsRoleArn" in self.options:
-            return DeferredRefreshableCredentials(lambda: self._assume_role(region), "assume-role")
-        credentials = session.get_credentials()
-        if credentials is None:
-            raise NoCredentialsError
-        return credentials
+        if "awsRoleArn" not in self.options:
+            return super()._find_credentials(session)
+        region = self._region(session)
+        return DeferredRefreshableCredentials(lambda: self._assume_role(region), "assume-role")
 
     def _assume_role(self, region: str) -> dict[str, str]:
-        import botocore.session
-
         option = self.options.get
-        sts = botocore.session.Session(profile=option("awsProfileName")).create_client(
+        sts = self._session().create_client(
             "sts",
             region_name=option("awsStsRegion", region),
             aws_access_key_id=option("awsRoleAccessKeyId"),
@@ -196,13 +216,28 @@ class _Azure(_Source):
         )
 
 
-class _Google(_Source):
-    """Managed Service for Apache Kafka. Its registry takes an access token, and its brokers a JWT that contains one."""
+class _AzureCli(_Source):
+    """Blob Storage with the login of the Azure CLI. `object_store` has the other logins."""
+
+    LIBRARIES: ClassVar = _Azure.LIBRARIES
+    HINT = (
+        "run `az login`, or set `AZURE_STORAGE_ACCOUNT_KEY`, `AZURE_STORAGE_SAS_TOKEN`, or `AZURE_TENANT_ID`, "
+        "`AZURE_CLIENT_ID` and `AZURE_CLIENT_SECRET`"
+    )
+
+    def token(self) -> tuple[str, float]:
+        from azure import identity
+
+        logging.getLogger("azure.identity").addHandler(_NO_OUTPUT)
+        found = identity.AzureCliCredential().get_token("https://storage.azure.com/.default")
+        return found.token, found.expires_on
+
+
+class _GoogleAccessToken(_Source):
+    """Cloud Storage. The token is an access token of the default credentials."""
 
     LIBRARIES: ClassVar = {"google.auth": "google-auth", "requests": "requests"}
-    OPTIONS = ("principal",)
     HINT = "run `gcloud auth application-default login`, or set `GOOGLE_APPLICATION_CREDENTIALS`"
-    _PRINCIPAL_VARIABLE = "GOOGLE_MANAGED_KAFKA_AUTH_PRINCIPAL"
 
     def token(self) -> tuple[str, float]:
         import google.auth
@@ -212,9 +247,19 @@ class _Google(_Source):
         self.credentials, _ = google.auth.default(scopes=["https://www.googleapis.com/auth/cloud-platform"])
         self.credentials.refresh(Request())
         # The library's times are in UTC, without a zone.
-        expiry = self.credentials.expiry.replace(tzinfo=UTC).timestamp()
+        return self.credentials.token, self.credentials.expiry.replace(tzinfo=UTC).timestamp()
+
+
+class _Google(_GoogleAccessToken):
+    """Managed Service for Apache Kafka. Its registry takes an access token, and its brokers a JWT that contains one."""
+
+    OPTIONS = ("principal",)
+    _PRINCIPAL_VARIABLE = "GOOGLE_MANAGED_KAFKA_AUTH_PRINCIPAL"
+
+    def token(self) -> tuple[str, float]:
+        access_token, expiry = super().token()
         if self.is_for_registry:
-            return self.credentials.token, expiry
+            return access_token, expiry
         header = {"typ": "JWT", "alg": "GOOG_OAUTH2_TOKEN"}
         claims = {
             "iss": "Google",
@@ -223,7 +268,7 @@ class _Google(_Source):
             "iat": int(time.time()),
             "exp": int(expiry),
         }
-        parts = (json.dumps(header), json.dumps(claims), self.credentials.token)
+        parts = (json.dumps(header), json.dumps(claims), access_token)
         return ".".join(base64.urlsafe_b64encode(part.encode()).decode().rstrip("=") for part in parts), expiry
 
     def _principal(self) -> str:
@@ -248,6 +293,8 @@ class _Google(_Source):
 
 
 _SOURCES: dict[str, type[_Source]] = {"aws": _Aws, "azure": _Azure, "google": _Google}
+_BUCKET_SOURCES: dict[str, type[_Source]] = {"aws": _AwsKeys, "azure": _AzureCli, "google": _GoogleAccessToken}
+_AWS_FILES = {"AWS_CONFIG_FILE": "~/.aws/config", "AWS_SHARED_CREDENTIALS_FILE": "~/.aws/credentials"}
 
 
 def require_libraries(cloud: str) -> None:
@@ -256,7 +303,11 @@ def require_libraries(cloud: str) -> None:
     Raises:
         MissingLibraryError: one is missing.
     """
-    for module, package in _SOURCES[cloud].LIBRARIES.items():
+    _require(_SOURCES[cloud], cloud)
+
+
+def _require(kind: type[_Source], cloud: str) -> None:
+    for module, package in kind.LIBRARIES.items():
         try:
             require(module, cloud)
         except MissingLibraryError as error:
@@ -281,3 +332,47 @@ def source(cloud: str, host: str, is_for_registry: bool, options: Mapping[str, s
         )
     require_libraries(cloud)
     return kind(host, is_for_registry, {name: value for name, value in options.items() if value})
+
+
+def bucket_source(cloud: str, aws_profile: str | None) -> Callable[[], tuple[str, float]]:
+    """Returns the source of tokens for a bucket. It only needs its libraries when it is called."""
+    kind = _BUCKET_SOURCES[cloud]
+    tokens = kind(host="", is_for_registry=False, options={"awsProfileName": aws_profile} if aws_profile else {})
+
+    def token() -> tuple[str, float]:
+        _require(kind, cloud)
+        return tokens()
+
+    return token
+
+
+def aws_profile(name: str, is_needed: bool) -> dict[str, str]:
+    """Returns the settings of a profile for S3. They are empty if the default profile does not exist.
+
+    Raises:
+        ConfigError: the profile does not exist, or its file is invalid.
+        MissingLibraryError: botocore is missing, and the profile `is_needed`.
+    """
+    files = (os.environ.get(variable) or usual for variable, usual in _AWS_FILES.items())
+    # Unlike `Path`, these functions do not fail for a user without a home, as in many containers.
+    if name == "default" and not any(map(os.path.isfile, map(os.path.expanduser, files))):
+        return {}
+    try:
+        _require(_AwsKeys, "aws")
+    except MissingLibraryError as error:
+        if is_needed:
+            raise error.reworded(f"cannot read the AWS profile `{name}`: {error.message}") from None
+        return {}
+    import botocore.session
+    from botocore.exceptions import ConfigParseError
+
+    try:
+        config = botocore.session.Session(profile=name).full_config
+    except ConfigParseError as error:
+        raise ConfigError(str(error), hint="check the files in `~/.aws`") from None
+    if name != "default" and name not in config["profiles"]:
+        raise ConfigError(f"there is no AWS profile `{name}`", hint="check AWS_PROFILE and the files in `~/.aws`")
+    profile = config["profiles"].get(name, {})
+    # A section `services` can give S3 an endpoint of its own.
+    of_s3 = config.get("services", {}).get(profile.get("services"), {}).get("s3") or {}
+    return {setting: value for setting, value in (profile | of_s3).items() if isinstance(value, str) and value}

@@ -30,6 +30,7 @@ pub use backup::{At, Backup, IDENTITY_KEY, RETRY_FOR};
 pub use bucket::files::{Download, Part};
 pub use bucket::remote::{RemoteBucket, is_remote};
 pub use bucket::simulated::{Faults, SimulatedBucket};
+pub use bucket::vendor::{TokenSource, VendorLibraries, provide_libraries};
 pub use bucket::{Answer, Bucket, Entry, bucket_at};
 pub use catalog::{Acl, Cluster, Quotas};
 pub use error::{Error, Result};

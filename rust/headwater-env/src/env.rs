@@ -10,7 +10,7 @@ use std::any::Any;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{io, panic, process, thread};
+use std::{io, panic, thread};
 
 use awake::SharedPauses;
 use clock::SharedEstimate;
@@ -21,7 +21,7 @@ use tokio::runtime::Handle;
 use crate::disk::Disk;
 use crate::real::RealEnv;
 use crate::task::TaskHandle;
-use crate::{dispatch, net, os};
+use crate::{dispatch, net};
 
 /// Blocking work whose result type is erased, so that tokio's task machinery is compiled once instead of once per
 /// caller. The allocations cost far less than waking the thread that runs the work.
@@ -132,19 +132,6 @@ impl Env {
     /// adds the time to the counters of its disk.
     pub fn pause(&self, duration: Duration) {
         dispatch!(EnvKind, self.pause(duration))
-    }
-
-    /// Runs a command line in the shell, without input, and returns its output.
-    ///
-    /// # Errors
-    /// If the shell cannot be started, as in a simulation.
-    pub fn run_command(&self, line: &str) -> BoxFuture<'static, io::Result<process::Output>> {
-        let (mut shell, is_real) = (os::shell(line), matches!(self.0, EnvKind::Real(_)));
-        Box::pin(
-            self.blocking(
-                move || if is_real { shell.output() } else { Err(io::ErrorKind::Unsupported.into()) },
-            ),
-        )
     }
 
     /// Listens on `host:port`, at every address of the host. With port 0 the system chooses the port.

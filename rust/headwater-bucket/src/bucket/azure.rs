@@ -6,7 +6,6 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use headwater_env::Env;
-use headwater_error::Explain;
 use hyper::{Request, StatusCode};
 use object_store::azure::{
     AzureAuthorizer, AzureCredential, AzureCredentialProvider, MicrosoftAzure, MicrosoftAzureBuilder,
@@ -15,15 +14,13 @@ use object_store::client::{HttpClient, HttpRequestBody};
 use object_store::path::Path;
 use object_store::{CredentialProvider, Error as StoreError};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::Value;
 
 use super::cloud::Cloud;
-use super::command::Command;
 use super::http::{Connector, check_endpoint, no_retries};
 use super::settings::{Settings, fits_header, invalid, variable};
+use super::vendor::VendorLogin;
 use crate::Result;
 
-const AZURE_CLI: &str = "az account get-access-token --resource https://storage.azure.com --output json";
 const LOGINS: [&str; 10] = [
     "account_key",
     "sas_token",
@@ -54,16 +51,16 @@ pub(super) fn open(
     let builder =
         builder.with_container_name(container).with_endpoint(endpoint.clone()).with_retry(no_retries());
     let builder = builder.with_http_connector(connector.clone());
-    let failure = "found no credentials: there is no managed identity, and the Azure CLI gives no token";
-    let cli =
-        |failure: &str| Command::new(env, AZURE_CLI, parse, failure.with_hint(Cloud::Azure.login_hint()));
+    let cli = |failure| VendorLogin::new(env, Cloud::Azure, None, parse, failure).map(Arc::new);
     let store = if settings.has("use_azure_cli") {
-        builder.with_credentials(Arc::new(cli("the Azure CLI gives no token"))).build()
+        builder.with_credentials(cli("the Azure CLI gives no token")?).build()
     } else if settings.has_any(&LOGINS) {
         builder.build()
     } else {
+        let cli =
+            cli("found no credentials: there is no managed identity, and the Azure CLI gives no token")?;
         builder.clone().build().and_then(|managed| {
-            let logins = [Arc::clone(managed.credentials()), Arc::new(cli(failure))];
+            let logins = [Arc::clone(managed.credentials()), cli];
             builder.with_credentials(Arc::new(FirstLogin { logins, chosen: OnceLock::new() })).build()
         })
     };
@@ -167,11 +164,8 @@ fn read_connection_string(settings: &mut Settings) -> Result<()> {
     Ok(())
 }
 
-fn parse(output: &[u8]) -> Option<(AzureCredential, Option<i64>)> {
-    let json: Value = serde_json::from_slice(output).ok()?;
-    let token = json["accessToken"].as_str().filter(|token| fits_header(token))?;
-    let expiry_ms = json["expires_on"].as_i64().map(|seconds| seconds.saturating_mul(1000));
-    Some((AzureCredential::BearerToken(token.to_owned()), expiry_ms))
+fn parse(token: &str) -> Option<AzureCredential> {
+    fits_header(token).then(|| AzureCredential::BearerToken(token.to_owned()))
 }
 
 /// Keeps to the first of two logins that works, so that an outage never changes the identity.

@@ -21,6 +21,11 @@ impl Cloud {
         }
     }
 
+    /// Returns the name of its login, and of the extra with its library.
+    pub(super) fn name(self) -> &'static str {
+        self.prefix().trim_end_matches('_')
+    }
+
     /// Returns the start of its variables and options.
     pub(super) fn prefix(self) -> &'static str {
         match self {

@@ -1,23 +1,21 @@
 //! The settings of Google Cloud Storage, with Google's application default credentials.
 //!
-//! Deliberately absent: the protocols of identity federation and of impersonation. `gcloud` runs them for us.
+//! Deliberately absent: the protocols of identity federation and of impersonation. Google's library runs them for us.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use headwater_env::{Env, crashsafe};
-use headwater_error::Explain;
 use object_store::gcp::{GcpCredential, GoogleCloudStorage, GoogleCloudStorageBuilder};
 use serde_json::Value;
 
 use super::cloud::Cloud;
-use super::command::Command;
 use super::http::{Connector, check_endpoint, no_retries};
 use super::settings::{Settings, fits_header, invalid, variable};
+use super::vendor::VendorLogin;
 use crate::Result;
 
 const FILE_BYTES_MAX: usize = 1 << 20;
-const GCLOUD: &str = "gcloud auth application-default print-access-token";
 const LOGINS: [&str; 5] =
     ["service_account", "service_account_key", "application_credentials", "bearer_token", "skip_signature"];
 
@@ -48,20 +46,20 @@ pub(super) fn open(
     check_endpoint(Cloud::Google, settings.get("base_url"))?;
     settings.check_headers(&["google_bearer_token"])?;
 
-    let command = log_in(env, settings, is_given)?;
+    let login = log_in(env, settings, is_given)?;
     let mut builder = GoogleCloudStorageBuilder::new();
     for (key, value) in settings.of_library() {
         builder = builder.with_config(key, value);
     }
-    if let Some(command) = command {
-        builder = builder.with_credentials(Arc::new(command));
+    if let Some(login) = login {
+        builder = builder.with_credentials(Arc::new(login));
     }
     let builder = builder.with_bucket_name(bucket).with_disable_bulk_delete(true).with_retry(no_retries());
     Ok(builder.with_http_connector(Connector::new(env, settings)).build())
 }
 
-/// Leaves one login in the settings, or returns the command that replaces it. `is_given` says that it is an option.
-fn log_in(env: &Env, settings: &mut Settings, is_given: bool) -> Result<Option<Command<GcpCredential>>> {
+/// Leaves one login in the settings, or returns that of Google's library. `is_given` says that it is an option.
+fn log_in(env: &Env, settings: &mut Settings, is_given: bool) -> Result<Option<VendorLogin<GcpCredential>>> {
     let named =
         ["service_account_key", "service_account", "application_credentials"].map(|name| settings.take(name));
     if settings.has_any(&["bearer_token", "skip_signature"]) {
@@ -90,9 +88,8 @@ fn log_in(env: &Env, settings: &mut Settings, is_given: bool) -> Result<Option<C
             return Err(invalid("this kind of credentials cannot be passed directly", hint));
         }
         Some(_) => {
-            let failure = "these credentials need `gcloud`, which gives no token"
-                .with_hint(&format!("install it, and check that `{GCLOUD}` works"));
-            return Ok(Some(Command::new(env, GCLOUD, parse, failure)));
+            let failure = "Google's default credentials give no token";
+            return VendorLogin::new(env, Cloud::Google, None, parse, failure).map(Some);
         }
     }
     Ok(None)
@@ -108,7 +105,6 @@ fn default_file(env: &Env) -> Option<String> {
     env.disk().exists(&file).ok()?.then(|| file.to_string_lossy().into_owned())
 }
 
-fn parse(output: &[u8]) -> Option<(GcpCredential, Option<i64>)> {
-    let token = str::from_utf8(output).ok()?.trim();
-    (!token.is_empty() && fits_header(token)).then(|| (GcpCredential { bearer: token.to_owned() }, None))
+fn parse(token: &str) -> Option<GcpCredential> {
+    fits_header(token).then(|| GcpCredential { bearer: token.to_owned() })
 }

@@ -3,7 +3,6 @@
 mod aws;
 mod azure;
 mod cloud;
-mod command;
 mod directory;
 pub(crate) mod files;
 mod google;
@@ -11,6 +10,7 @@ mod http;
 pub(crate) mod remote;
 mod settings;
 pub(crate) mod simulated;
+pub(crate) mod vendor;
 
 use std::ops::Range;
 use std::path::Path;

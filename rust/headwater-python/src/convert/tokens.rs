@@ -1,7 +1,9 @@
 //! Python code that provides OAuth tokens: the callbacks of the application, and the logins of clouds.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
+use headwater_bucket::{TokenSource, VendorLibraries};
 use headwater_client::{CloudLogin, SecuritySettings, Token, TokenCallback};
 use headwater_env::sync::Mutex;
 use headwater_error::Explanation;
@@ -90,6 +92,25 @@ pub(crate) fn of_cloud(login: &CloudLogin) -> Result<TokenCallback, Explanation>
     let arguments = (login.cloud, &login.host, login.is_for_registry, &login.options);
     let source = in_python(|py| Ok(py.import(LOGINS)?.call_method1("source", arguments)?.unbind()))?;
     Ok(attached(login.cloud, move |py| token_of_result(&source.bind(py).call0()?)))
+}
+
+/// Gives buckets the same libraries.
+pub(crate) struct BucketLogins;
+
+impl VendorLibraries for BucketLogins {
+    fn aws_profile(&self, name: &str, is_needed: bool) -> Result<BTreeMap<String, String>, Explanation> {
+        in_python(|py| py.import(LOGINS)?.call_method1("aws_profile", (name, is_needed))?.extract())
+    }
+
+    fn tokens(&self, cloud: &str, aws_profile: Option<&str>) -> Result<TokenSource, Explanation> {
+        let arguments = (cloud, aws_profile);
+        let source =
+            in_python(|py| Ok(py.import(LOGINS)?.call_method1("bucket_source", arguments)?.unbind()))?;
+        Ok(Arc::new(move || {
+            let token = in_python(|py| token_of_result(&source.bind(py).call0()?))?;
+            Ok((token.value, token.expires_at_ms.unwrap_or(i64::MAX)))
+        }))
+    }
 }
 
 /// Wraps Python code. It runs on a thread for blocking work, so waiting for the GIL delays no connection.

@@ -4,7 +4,7 @@ use std::ffi::{CStr, c_int, c_void};
 use std::io::{self, Read};
 use std::os::fd::IntoRawFd;
 use std::os::unix::net::UnixStream;
-use std::process::{self, Command};
+use std::process;
 use std::sync::atomic::{AtomicI32, AtomicU32, Ordering};
 use std::{ptr, thread};
 
@@ -139,11 +139,4 @@ impl Drop for HiddenInput {
     fn drop(&mut self) {
         termios::tcsetattr(io::stdin(), OptionalActions::Now, &self.0).ok();
     }
-}
-
-/// Returns a command that runs `line` in the shell.
-pub(crate) fn shell(line: &str) -> Command {
-    let mut shell = Command::new("/bin/sh");
-    shell.args(["-c", line]);
-    shell
 }

@@ -2,8 +2,7 @@
 
 use std::ffi::{CStr, c_void};
 use std::os::windows::io::AsRawHandle;
-use std::os::windows::process::CommandExt;
-use std::process::{self, Command};
+use std::process;
 use std::{future, io, ptr};
 
 use tokio::net::windows::named_pipe::{NamedPipeServer, ServerOptions};
@@ -113,11 +112,4 @@ fn change_mode(
         check(SetConsoleMode(console, change(mode)))?;
     }
     Ok(mode)
-}
-
-pub(crate) fn shell(line: &str) -> Command {
-    let mut shell = Command::new("cmd.exe");
-    // With `/s`, it removes the outer quotes and leaves the others as they are.
-    shell.args(["/d", "/s", "/c"]).raw_arg(format!("\"{line}\""));
-    shell
 }
