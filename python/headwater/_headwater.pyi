@@ -6,6 +6,8 @@ from socket import socket
 from types import TracebackType
 from typing import Any, Literal, Protocol, Self, TypeAlias, TypeVar, final
 
+from typing_extensions import disjoint_base
+
 from headwater._arguments.durations import Duration
 from headwater._clients.types import (
     Acl,
@@ -30,7 +32,7 @@ from headwater._clients.types import (
     TopicPartition,
 )
 from headwater._display.console_link import ConsoleLink
-from headwater._sources.options import DataFormat, Envelope, Schema
+from headwater._sources.options import DataFormat, Envelope, ReadOptions, Schema
 from headwater._topic import Topics
 from headwater.errors import HeadwaterError
 
@@ -46,8 +48,10 @@ __all__ = [
     "Consumer",
     "CopyJob",
     "Delivery",
+    "ExportPlan",
     "FileLock",
     "FolderLock",
+    "Formats",
     "Inference",
     "InferredSchema",
     "Loss",
@@ -56,7 +60,6 @@ __all__ = [
     "PlainColumn",
     "Plan",
     "Producer",
-    "Recognition",
     "Record",
     "RecordMetadata",
     "Retyping",
@@ -1323,46 +1326,32 @@ class Inference:
         """Returns a copy that only tells whether there were bad records, so it changes only when the columns do."""
     def to_text(self) -> str: ...
 
-@final
-class Recognition:
-    """The format and the envelope of a topic. Internal."""
-    @property
-    def value_format(self) -> str: ...
-    @property
-    def envelope(self) -> str:
-        """Is "auto" if the values have none to open."""
-    @property
-    def wraps_values(self) -> bool:
-        """Whether values that are not objects become the field `value`. It is also an option of a `Plan`."""
-    @property
-    def description(self) -> str | None:
-        """The format, for the user; None if the options say so already."""
-    @property
-    def has_values(self) -> bool:
-        """Whether a value or a registered schema was found."""
-
-@final
+@disjoint_base
 class Plan:
     """The records and the columns that a scan reads from a topic. Immutable and picklable. Internal.
 
-    It looks up its offsets and infers its columns when they are first needed. Derived plans keep both.
+    It looks up its offsets, recognizes its formats and infers its columns when they are first needed. Derived plans
+    keep all three.
 
     Args:
-        options: those of `scan` for a topic alone, but a plan recognizes nothing by itself, and decodes nothing by
-            default. `recognized` describes the format for the note about the inferred fields.
-            `needs` is "state" or "history" if `losses` should say whether compaction has removed tombstones, or also
-            earlier versions, after the checkpoint in `start`. With `is_schema_exact`, a `value_schema` of change events
-            does not get `__op` and `__source_ts_ms`, and the record's own columns do not depend on the records.
-            `keys` selects records by their stored keys, as in `narrow`.
+        needs: "state" or "history" if `losses` should say whether compaction has removed tombstones, or also earlier
+            versions, after the checkpoint in `start`.
+        is_exact: for a reader whose columns are fixed in advance. Nothing is recognized, a `value_schema` of change
+            events does not get `__op` and `__source_ts_ms`, and the record's own columns do not depend on the records.
     """
-    def __new__(cls, topic: str, cluster: ClusterOrFiles, **options: Any) -> Self: ...
+    def __new__(
+        cls,
+        topic: str,
+        cluster: ClusterOrFiles,
+        options: ReadOptions,
+        *,
+        needs: str | None = None,
+        is_exact: bool = False,
+    ) -> Self: ...
     @property
     def topic(self) -> str: ...
-    @property
-    def cluster(self) -> ClusterOrFiles: ...
-    @property
-    def options(self) -> dict[str, Any]:
-        """The options as they were given, for `with_options`. Those that select records are left out."""
+    def given_schema(self, part: Literal["key", "value"]) -> Any:
+        """Returns the option `key_schema` or `value_schema`."""
     @property
     def selection(self) -> list[str] | None:
         """The names in `columns`, or in the last `select`."""
@@ -1389,8 +1378,6 @@ class Plan:
     @property
     def end_offsets(self) -> Offsets:
         """Where a next scan starts. The first use looks up the last records."""
-    def time_of_source(self) -> tuple[int, int] | None:
-        """Returns the bounds of the true time in ms, according to the cluster or else to the last records."""
     @property
     def losses(self) -> list[Loss]:
         """What `on_data_loss` has accepted. The caller must report it."""
@@ -1399,7 +1386,7 @@ class Plan:
         """Why the ranges end early, for example at an open transaction. The caller must report it."""
     @property
     def has_columns(self) -> bool:
-        """Whether the columns are known without reading records."""
+        """Resolves the formats, and returns whether the columns are known without reading more records."""
     @property
     def columns(self) -> list[str]: ...
     @property
@@ -1415,43 +1402,17 @@ class Plan:
         The names may be unknown, and their case is ignored. Without `keeps_all`, the rows take at most 256 MiB.
         """
     @property
-    def infers_values(self) -> bool:
-        """Whether the types of the fields come from the records."""
-    @property
     def unused_columns(self) -> list[str]:
         """Those of `key` and `headers` that no record has."""
-    @property
-    def needs_recognition(self) -> bool:
-        """Whether the options decode the values, but leave their format or their envelope open."""
-    def recognize(self) -> Recognition | None:
-        """Recognizes what the options leave open, from a sample of the records; None if they leave nothing open.
-
-        If the plan has no values, the whole topic and its subject decide. Raises a `MisuseError` if they are ambiguous.
-        """
-    def with_options(self, **options: Any) -> Plan:
-        """Pins the records, and returns them with these options instead of all earlier ones."""
     def has_key_schemas(self) -> bool:
         """Asks the registry whether it has the subject of the topic's keys."""
     def overtaken_partitions(self) -> list[int]:
         """Finds the compacted partitions whose later records may have replaced some of those of the plan."""
-    def first_record_type(self) -> str | None:
-        """Reads the type of the first values if the fields are given. Otherwise `inference` has all types."""
-    def after(self, inference: Inference | None, *, nanoseconds: bool = False) -> Plan:
+    def after(self, inference: Inference | None) -> Plan:
         """Returns a plan whose columns also fit the records of an earlier inference. It does not print them.
 
-        Without `nanoseconds`, which exported tables and Spark lack, timestamps of plain JSON have microseconds.
+        Timestamps of plain JSON have microseconds, because exported tables and Spark lack nanoseconds.
         """
-    def for_table(
-        self, inference: Inference | None, stored: TableColumns, columns: Sequence[str], fixed: Sequence[str]
-    ) -> Plan:
-        """Like `after`, but the `columns` of a table only get types that keep their values. Other values are bad.
-
-        The numbers in the `fixed` columns do not widen. The keys and headers in `stored` count like those of records.
-        """
-    def with_bad_rows(self, batches: Iterator[TableRows]) -> Plan:
-        """Continues the inference of `for_table` with the records in `__value_raw` and `__key_raw` of these rows."""
-    def retyping(self, stored: TableColumns, hidden: Sequence[str], is_current: bool) -> Retyping:
-        """Returns the conversion of a table to the types of this plan, without its `hidden` columns."""
     def select(self, columns: Sequence[str] | None) -> Plan:
         """Returns a plan with these columns, and the same types."""
     def narrow(
@@ -1479,11 +1440,73 @@ class Plan:
 
         Returns None if this plan is no more work: it is small, has no more rows, or has its types already.
         """
-    def batches(self, *, with_records: bool = False) -> TableReader:
-        """Reads the rows, optionally with the columns that `split_bad` needs."""
+    def sample(self) -> Plan | None:
+        """Like `look(0)`, but this plan still gives the warnings of the sample."""
+    def without_values(self, columns: Sequence[str]) -> Plan | None:
+        """Returns these columns of the record without inferring the values; None if that saves no work."""
+    def changes(self) -> Plan:
+        """Returns the same records with all their columns, decoded so that they can be applied to a table."""
+    def wrapping_if_needed(self) -> Plan:
+        """Reads JSON values as the field `value` if most are not objects. Inference passes this on to later reads."""
+    def batches(self) -> TableReader: ...
     def stream(self, requested_schema: object | None, failures: list[Exception]) -> object:
         """Returns the rows as an Arrow C stream. If that fails, it appends the exception to `failures`."""
     def __arrow_c_schema__(self) -> object: ...
+
+@final
+class ExportPlan(Plan):
+    """A plan with the formats that a table has stored. It recognizes nothing by itself. Internal."""
+    def __new__(
+        cls,
+        topic: str,
+        cluster: ClusterOrFiles,
+        options: ReadOptions,
+        *,
+        needs: str | None = None,
+        wraps_values: bool = False,
+    ) -> Self: ...
+    def recognize(self) -> Formats:
+        """Recognizes what the options leave open, from a sample of the records.
+
+        If the plan has no values, the whole topic and its subject decide. Raises a `MisuseError` if they are ambiguous.
+        """
+    def time_of_source(self) -> tuple[int, int] | None:
+        """Returns the bounds of the true time in ms, according to the cluster or else to the last records."""
+    def first_record_type(self) -> str | None:
+        """Reads the type of the first values if the fields are given. Otherwise `inference` has all types."""
+    def select(self, columns: Sequence[str] | None) -> ExportPlan: ...
+    def changes(self) -> ExportPlan: ...
+    def for_table(
+        self, inference: Inference | None, stored: TableColumns, columns: Sequence[str], fixed: Sequence[str]
+    ) -> ExportPlan:
+        """Like `after`, but the `columns` of a table only get types that keep their values. Other values are bad.
+
+        The numbers in the `fixed` columns do not widen. The keys and headers in `stored` count like those of records.
+        """
+    def with_bad_rows(self, batches: Iterator[TableRows]) -> ExportPlan:
+        """Continues the inference of `for_table` with the records in `__value_raw` and `__key_raw` of these rows."""
+    def retyping(self, stored: TableColumns, hidden: Sequence[str], is_current: bool) -> Retyping:
+        """Returns the conversion of a table to the types of this plan, without its `hidden` columns."""
+    def batches(self, *, with_records: bool = False) -> TableReader:
+        """Reads the rows, optionally with the columns that `split_bad` needs."""
+
+@final
+class Formats:
+    """How the values of a topic are read. Internal."""
+    @property
+    def value_format(self) -> str: ...
+    @property
+    def envelope(self) -> str:
+        """Is "auto" if the values have none to open."""
+    @property
+    def wraps_values(self) -> bool:
+        """Whether values that are not objects become the field `value`."""
+    @property
+    def description(self) -> str | None:
+        """The format, for the user; None if the options say so already."""
+    @property
+    def is_final(self) -> bool:
+        """False if the topic has no values or schema yet, so that the formats are only a default."""
 
 @final
 class InferredSchema:
@@ -1662,15 +1685,7 @@ _DecodedRow: TypeAlias = tuple[dict[str, Any], dict[str, str], str | None, tuple
 class RowDecoder:
     """Decodes records for `headwater.connect.RowSink`. The consumer only provides the registry of its cluster."""
 
-    def __new__(
-        cls,
-        consumer: Consumer,
-        topic: str,
-        value_format: str,
-        key_format: str,
-        envelope: str | None,
-        schema_registry: Any,
-    ) -> Self: ...
+    def __new__(cls, consumer: Consumer, topic: str, options: ReadOptions) -> Self: ...
     @property
     def lineages(self) -> dict[str, str]:
         """Which fields of the keys and the values fill which columns, for `resume`."""

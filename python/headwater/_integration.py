@@ -6,7 +6,7 @@ An engine plans its reads in one process, runs them in others, and reports probl
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from headwater._arguments.durations import milliseconds
@@ -29,7 +29,7 @@ from headwater._headwater import (
     variants_to_json,
 )
 from headwater._sources.names import renamings
-from headwater.errors import MisuseError
+from headwater._sources.options import ReadOptions
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -69,8 +69,9 @@ class ReadPlan:
 
     def __init__(self, topic: str, cluster: ClusterOrFiles, *, check_compaction: bool = False, **options: Any) -> None:
         needs = "history" if check_compaction else None
+        read = replace(ReadOptions.of(options), value_format=options.get("value_format"))
         with notebook.quiet(only_progress=True):
-            self._plan = Plan(topic, cluster, needs=needs, is_schema_exact=True, **options)
+            self._plan = Plan(topic, cluster, read, needs=needs, is_exact=True)
 
     @property
     def ranges(self) -> dict[int, tuple[int, int]]:
@@ -123,7 +124,7 @@ def common_schemas(plans: Sequence[ReadPlan], earlier: Inference | None = None) 
     import pyarrow as pa
 
     first, *others = (each._plan for each in plans)
-    plan = first.after(earlier) if earlier else _wrapping_if_needed(first).after(None)
+    plan = first.after(earlier) if earlier else first.wrapping_if_needed().after(None)
     for other in others:
         plan = other.after(plan.inference)
     columns = pa.schema(plan)
@@ -131,14 +132,6 @@ def common_schemas(plans: Sequence[ReadPlan], earlier: Inference | None = None) 
     is_plain = bool(inference and inference.records and not inference.has_schemas)
     is_keyless = is_plain and "key" in plan.unused_columns
     return CommonSchemas(plan.value_schema, plan.key_schema, columns, inference, is_keyless)
-
-
-def _wrapping_if_needed(plan: Plan) -> Plan:
-    """Reads JSON values as the field `value` if most are not objects. Inference passes this on to later reads."""
-    with suppress(MisuseError):
-        if not plan.has_columns and (found := plan.recognize()) and found.wraps_values:
-            return plan.with_options(**plan.options, wraps_values=True)
-    return plan
 
 
 def distinct_columns(schema: pa.Schema) -> tuple[pa.Schema, list[str]]:

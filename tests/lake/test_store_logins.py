@@ -243,6 +243,7 @@ def test_only_a_profile_needs_amazons_library(
     assert "Credential=of-variable/" in login(aws, "s3://lake")
 
 
+@pytest.mark.external
 def test_a_credential_process_runs_again_before_the_expiry(aws: HttpServer, tmp_path: Path) -> None:
     def print_keys(key_id: str, lifetime: timedelta) -> None:
         expiry = (datetime.now(UTC) + lifetime).isoformat()

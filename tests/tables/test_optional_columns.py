@@ -82,3 +82,11 @@ def test_a_field_with_the_name_of_an_optional_column_is_renamed(broker):
     assert scan(broker, "names", value_format="bytes", columns=list(flags)) == flags
     with pytest.raises(ValueError, match="`__type` needs decoded values"):
         scan(broker, "names", value_format="bytes", columns=["__type"])
+
+
+def test_a_poll_rejects_the_options_that_only_scans_have(broker: headwater.Broker) -> None:
+    with headwater.Consumer(broker) as consumer:
+        with pytest.raises(headwater.errors.MisuseError, match="unknown option `start`\nhint: it only applies to"):
+            consumer.poll_arrow(0, start=5)
+        with pytest.raises(headwater.errors.MisuseError, match="did you mean `max_records`"):
+            consumer.poll_arrow(0, max_record=5)

@@ -16,6 +16,7 @@ import requests
 from headwater._arguments.durations import seconds
 from headwater._headwater import Plan
 from headwater._process.commands import as_flag
+from headwater._sources.options import ReadOptions
 from support.server import HEADWATER
 
 pytestmark = pytest.mark.strict_warnings
@@ -55,9 +56,8 @@ def test_positions(broker: headwater.Broker, topic: str, start: int | str, end: 
     headwater.Admin(broker).delete_records({(topic, 0): 1})
     scanned = pa.table(headwater.scan(topic, broker, start=start, end=end))
     assert "".join(scanned["value"].to_pylist()) == expected
-    assert headwater.scan(topic, broker, start=Plan(topic, broker, start=start).start_offsets, end=end).count() == len(
-        expected
-    )
+    offsets = Plan(topic, broker, ReadOptions(start=start)).start_offsets
+    assert headwater.scan(topic, broker, start=offsets, end=end).count() == len(expected)
     consumed = command(broker, "consume", topic, "--start", str(start), "--end", str(end))
     assert (sorted(consumed.stdout.split()), consumed.stderr) == (list(expected), "")
     page = get(broker, topic, start=start, end=end).json()

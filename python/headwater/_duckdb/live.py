@@ -17,7 +17,7 @@ from headwater._headwater import Plan, SchemaCache, has_registry_url, is_backup,
 from headwater._live.charts import draw_chart
 from headwater._live.view import TIMEOUT_MS, LiveView, Picture
 from headwater._runtime.clients import Clients
-from headwater._sources.options import TableOptions, accepts
+from headwater._sources.options import ReadOptions, TableOptions, accepts
 from headwater.errors import MisuseError, QueryError
 
 SHOWN_ROWS = 20
@@ -128,7 +128,8 @@ class _Query:
     def _look_up(self) -> dict[str, Any]:
         mentioned = {part for word in words(self._text.lower()) for part in [word, *word.split(".")]}
         names = [name for name in topic_names(self._cluster, self._config) if name.lower() in mentioned]
-        plans = {name: Plan(name, self._cluster, config=self._config) for name in names}
+        options = ReadOptions(value_format="bytes", config=self._config)
+        plans = {name: Plan(name, self._cluster, options) for name in names}
         return {name: (plan.start_offsets.topic_id, plan.ranges) for name, plan in plans.items()}
 
     def _drawn(self, result: Any, took: float) -> Picture:

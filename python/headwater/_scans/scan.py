@@ -16,10 +16,9 @@ from headwater._display import html, notebook, record_tables
 from headwater._headwater import InferredSchema, TableColumns, pinned
 from headwater._process.extras import require
 from headwater._process.user_warnings import warn
-from headwater._sources.formats import open_topic
 from headwater._sources.names import DECODED, TOMBSTONE, renamings
 from headwater._sources.options import ReadOptions, ScanOptions, accepts
-from headwater._sources.source import Source, TopicSource, converted, describe_sample
+from headwater._sources.source import Source, TopicSource, converted, describe_sample, open_topic
 from headwater.errors import HeadwaterError, MisuseError
 
 if TYPE_CHECKING:

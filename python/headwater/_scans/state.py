@@ -58,7 +58,7 @@ class CurrentState(ProjectedSource):
     @cached_property
     def _history(self) -> Source:
         history = self._records.changes()
-        check_key_schema(history.plan.options.get("key_schema"))
+        check_key_schema(history.plan.given_schema("key"))
         history.check_history()
         return history
 

@@ -1,6 +1,6 @@
 """The sources of rows, which scans, SQL and exports share. Rust reads and decodes the records, through `Plan`.
 
-A source does each of these steps once, when it is first needed:
+A plan does each of these steps once, when it is first needed:
 
 1. *Pin:* look up the offsets, so that all later reads see the same records.
 2. *Recognize:* read a sample, to resolve the formats that the user has left open.
@@ -16,6 +16,6 @@ limits inference to the records that a query selects and a sample, and `look` to
 - `pushdown.py`: turns the condition of a query into partitions, offsets and times.
 - `preview.py`: decodes a few records for a notebook.
 - `options.py`: the options that all readers share.
-- `formats.py`: resolves the formats that those options leave open, and opens a topic.
+- `resuming.py`: where a job or a sink continues.
 - `changes.py`: reduces records to the last change of each key.
 """

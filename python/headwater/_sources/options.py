@@ -1,7 +1,8 @@
 """The options of all readers of tables. `headwater.scan` documents them.
 
-`ReadOptions` has their names and defaults, and carries them through the package. A public function declares the ones
-that it takes with one of the typed dicts, for type checkers, and with `accepts`, for help texts and Tab completion.
+`ReadOptions` has their names and defaults, and carries them down to Rust (`read_options.rs` in `headwater-python`). A
+public function declares the ones that it takes with one of the typed dicts, for type checkers, and with `accepts`, for
+help texts and Tab completion.
 """
 
 from __future__ import annotations
@@ -53,14 +54,19 @@ class FormatOptions(TypedDict, total=False):
     schema_registry: str | Mapping[str, Any] | None
 
 
-class TableOptions(FormatOptions, total=False):
-    """Also which records and columns to read. Exports and SQL take these."""
+class PollOptions(FormatOptions, total=False):
+    """Also which columns to read. `poll_arrow` takes these."""
 
     value_schema: Schema | None
     key_schema: Schema | None
     bad_rows: Literal["fail", "column"] | None
     columns: Sequence[str] | None
     include_metadata: bool | None
+
+
+class TableOptions(PollOptions, total=False):
+    """Also which records to read. Exports and SQL take these."""
+
     start: Position | None
     end: Position | None
     partitions: Sequence[int] | None
@@ -94,7 +100,8 @@ class ReadOptions:
     grace: Duration | None = None
     partitions: Sequence[int] | None = None
     current_state: bool | None = None
-    value_format: str = "auto"
+    # Users cannot pass None. It stands for values in which no format was recognized, which are text if they can be.
+    value_format: str | None = "auto"
     value_schema: Any = None
     key_format: str | None = None
     key_schema: Any = None
@@ -129,23 +136,17 @@ class ReadOptions:
         missing = [name for name in METADATA if name not in options.columns]
         return replace(options, columns=[*options.columns, *missing])
 
-    def named_formats(self) -> dict[str, str]:
-        """Returns the formats and the envelope that differ from their defaults."""
-        formats = {"value_format": self.value_format, "key_format": self.key_format, "envelope": self.envelope}
-        return {name: value for name, value in formats.items() if value and value != getattr(ReadOptions, name)}
+    @classmethod
+    def of_poll(cls, **keywords: Any) -> ReadOptions:
+        """Like `of`, for `Consumer.poll_arrow`, which cannot have the decorator `accepts`."""
+        known = {"timeout", "max_records", *PollOptions.__annotations__}
+        if unknown := keywords.keys() - known:
+            raise _unknown_option(min(unknown), known, "Consumer.poll_arrow")
+        return cls.of(keywords)
 
-    def for_plan(self) -> dict[str, Any]:
-        """Returns the options that a `Plan` takes: those that are set, without the ones that need more than a topic."""
-        beyond_topic = ("current_state", "on_unknown_order", "lake", "catalog", "storage_options")
-        return {name: value for name, value in vars(self).items() if value is not None and name not in beyond_topic}
-
-
-def for_changes(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns the options of a `Plan` with which its records can be applied to a table."""
-    if options.get("envelope") not in (None, "auto", CHANGES):
-        return dict(options)
-    has_fields = options.get("value_format") in ("auto", "json", "avro", "protobuf", "json-schema")
-    return {**options, "envelope": CHANGES if has_fields else "auto"}
+    def for_pinned_records(self) -> ReadOptions:
+        """Returns the options that the pickle of a `Plan` needs. Its records are fixed, and it reads no table."""
+        return replace(self, start=None, end=None, partitions=None, lake=None, catalog=None, storage_options=None)
 
 
 def check_key_schema(schema: object) -> None:

@@ -9,6 +9,7 @@ from headwater._display import notebook
 from headwater._display.record_tables import Fields, columns_of
 from headwater._headwater import Plan, Record
 from headwater._sources.names import ALL_FIELDS, DECODED, VALUE_ERRORS
+from headwater._sources.options import ReadOptions
 from headwater._sources.source import TopicSource
 from headwater.errors import HeadwaterError
 
@@ -23,11 +24,18 @@ def decoded_fields(cluster: Any, config: Mapping[str, Any], records: Sequence[Re
         return {}
     starts = {at: min(each) for at, each in offsets.items()}
     ends = {at: max(each) + 1 for at, each in offsets.items()}
-    options = {"value_format": "auto", "bad_rows": "column", "config": config, "on_data_loss": "warn"}
-    selected = {"partitions": list(offsets), "columns": [DECODED.partition, DECODED.offset, ALL_FIELDS]}
+    options = ReadOptions(
+        start=starts,
+        end=ends,
+        partitions=list(offsets),
+        columns=[DECODED.partition, DECODED.offset, ALL_FIELDS],
+        bad_rows="column",
+        on_data_loss="warn",
+        config=config,
+    )
     try:
         with notebook.quiet():
-            source = TopicSource(Plan(records[0].topic, cluster, start=starts, end=ends, **options, **selected))
+            source = TopicSource(Plan(records[0].topic, cluster, options, is_exact=True))
             (_, partitions), (_, numbers), *fields = columns_of(source, len(records))
     except (HeadwaterError, ValueError):
         return {}

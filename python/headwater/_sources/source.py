@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Sequence
-from typing import Any, Self, TypeVar
+from typing import Any, TypeVar
 
 from headwater._clients.types import Offsets
 from headwater._display import notebook, status_line
@@ -22,7 +22,7 @@ from headwater._sources.names import (
     RecordColumns,
     record_columns_of,
 )
-from headwater._sources.options import for_changes
+from headwater._sources.options import ReadOptions
 from headwater._sources.pushdown import ALL, Where
 
 # Also the default of `batch_size`.
@@ -142,45 +142,34 @@ class TopicSource(Source):
     """The records of a plan."""
 
     def __init__(self, plan: Plan) -> None:
-        # A subclass may read the same records with other formats. Counting and pinning them does not need those.
-        self._records = plan
+        self._plan = plan
         self._has_warned = False
 
     @property
     def plan(self) -> Plan:
-        return self._records
+        return self._plan
 
     @property
     def selection(self) -> Sequence[str] | None:
-        return self._records.selection
+        return self._plan.selection
 
     def changes(self) -> TopicSource:
-        records = self._pinned_records()
-        return TopicSource(records.with_options(**for_changes(records.options | {"columns": None})))._after(self)
-
-    def _after(self, pinned: TopicSource) -> Self:
-        """Keeps the source from repeating the warnings of another one with the same records."""
-        self._has_warned = pinned._has_warned
-        return self
+        return _without_warnings(self._pinned().changes())
 
     def check_history(self) -> None:
-        records = self._pinned_records()
-        has_start = records.offset_limits[0] not in (None, "earliest") or records.times[0] is not None
-        if not has_start and any(first for first, _ in records.ranges.values()) and not notebook.is_quiet():
-            warn_of_loss(describe_expired_keys(records.topic))
-
-    def _pinned_records(self) -> Plan:
-        if not self._has_warned:
-            warn_of_missing_records(self._records)
-            self._has_warned = True
-        return self._records
+        plan = self._pinned()
+        has_start = plan.offset_limits[0] not in (None, "earliest") or plan.times[0] is not None
+        if not has_start and any(first for first, _ in plan.ranges.values()) and not notebook.is_quiet():
+            warn_of_loss(describe_expired_keys(plan.topic))
 
     def _pinned(self) -> Plan:
-        self._pinned_records()
-        return self.plan
+        if not self._has_warned:
+            warn_of_missing_records(self._plan)
+            self._has_warned = True
+        return self._plan
 
     def pin(self) -> list[int]:
-        return list(self._pinned_records().ranges)
+        return list(self._pinned().ranges)
 
     @property
     def columns(self) -> list[str]:
@@ -223,11 +212,11 @@ class TopicSource(Source):
 
     def sample(self) -> TopicSource | None:
         plan = self._pinned()
+        # The note about the format is not part of the sample, so the formats are resolved first.
         if plan.has_columns:
             return None
         with notebook.quiet():
-            # A plan gives each warning once, so the sample needs a plan of its own.
-            sample = plan.with_options(**plan.options).look(0)
+            sample = plan.sample()
         return None if sample is None else TopicSource(sample)
 
     def largest_offsets(self, rows: int) -> TopicSource:
@@ -244,16 +233,9 @@ class TopicSource(Source):
 
     def without_values(self, columns: Collection[str]) -> TopicSource | None:
         plan = self._pinned()
-        if plan.value_format == "csv" or plan.has_columns or plan.selection is not None or plan.options.get("sample"):
-            return None
-        names = list(dict.fromkeys([self.record.offset, *(name for name in DECODED if name in columns)]))
-        if plan.key_format == "bytes" or DECODED.key not in names:
-            return TopicSource(plan.select([]).select(names))._after(self)
-        # Given fields need no inference. The envelope stays, because it also applies to the keys.
-        options = {"value_format": "auto", "value_schema": "unread string", "columns": names}
-        # `after` keeps the type of the keys from being printed.
-        keys = plan.with_options(**plan.options | options).after(None, nanoseconds=True)
-        return TopicSource(keys)._after(self)
+        names = [self.record.offset, *(name for name in DECODED if name in columns)]
+        part = plan.without_values(list(dict.fromkeys(names)))
+        return None if part is None else _without_warnings(part)
 
     def prepare(self, columns: Sequence[str] | None = None, *, keeps_all: bool = False) -> None:
         self._pinned().prepare(columns, keeps_all=keeps_all)
@@ -287,13 +269,26 @@ class TopicSource(Source):
         return self._pinned().stream(requested_schema, failures)
 
     def count(self) -> int:
-        return sum(map(len, self._pinned_records().select([]).batches()))
+        return sum(map(len, self._pinned().select([]).batches()))
 
     def end_offsets(self) -> Offsets:
-        return self._pinned_records().end_offsets
+        return self._pinned().end_offsets
 
     def __reduce__(self) -> tuple[Any, ...]:
         return TopicSource, (self._pinned(),)
+
+
+def open_topic(topic: str, cluster: Any, options: ReadOptions) -> TopicSource:
+    """Checks the options, and returns the source of a topic. Reads nothing yet."""
+    # `needs` makes the plan report it if compaction has removed records after a checkpoint in `start`.
+    return TopicSource(Plan(topic, cluster, options, needs="history"))
+
+
+def _without_warnings(plan: Plan) -> TopicSource:
+    """Returns a source for records whose losses another source has reported."""
+    source = TopicSource(plan)
+    source._has_warned = True
+    return source
 
 
 def describe_sample(topic: str, hint: str | None = None) -> str:

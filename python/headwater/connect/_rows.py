@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from headwater._headwater import Consumer, Record, RowDecoder
-from headwater._sources.options import CHANGES, Envelope
+from headwater._sources.options import CHANGES, Envelope, ReadOptions
 from headwater.connect._connector import BadRecordError, Sink
 
 Format = Literal["auto", "json", "avro", "protobuf", "json-schema"]
@@ -76,11 +76,14 @@ class RowSink(Sink, ABC):
     def _create_decoder(self, consumer: Consumer, warn: Callable[[str], None]) -> None:
         """The runner calls this before `open`."""
         self._warn = warn
-        envelope: str | None = self.envelope
-        if self._keeps_table and envelope in (None, "auto"):
-            envelope = CHANGES
-        formats = self.value_format or "auto", self.key_format or "auto"
-        self._decoder = RowDecoder(consumer, self.topic, *formats, envelope, self.schema_registry)
+        envelope: str = self.envelope or "auto"
+        options = ReadOptions(
+            value_format=self.value_format or "auto",
+            key_format=self.key_format or "auto",
+            envelope=CHANGES if self._keeps_table and envelope == "auto" else envelope,
+            schema_registry=self.schema_registry,
+        )
+        self._decoder = RowDecoder(consumer, self.topic, options)
 
     def parse(self, record: Record) -> Any:
         """Returns the `Row` of a record, or raises `BadRecordError`."""

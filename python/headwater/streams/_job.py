@@ -281,18 +281,15 @@ class Job(Runnable[Instance, Progress]):
             # The decoder adds these fields only to a schema of the user's own.
             schema = str(schema)
         decodes_keys = read.key_format not in (None, "bytes")
-        options = {
-            "value_format": read.value_format,
-            "value_schema": schema,
-            "key_format": read.key_format if decodes_keys else None,
-            "key_schema": "string" if decodes_keys else None,
-            "envelope": read.envelope,
-            "csv_delimiter": read.csv_delimiter,
-            "schema_registry": read.schema_registry,
-            "bad_rows": "column",
-        }
+        read = replace(
+            read,
+            value_schema=schema,
+            key_format=read.key_format if decodes_keys else None,
+            key_schema="string" if decodes_keys else None,
+            bad_rows="column",
+        )
         # A plan with a schema does not connect.
-        plan = Plan(topic, self._settings.cluster or "localhost:9092", is_schema_exact=True, **options)
+        plan = Plan(topic, self._settings.cluster or "localhost:9092", read, is_exact=True)
         if not plan.has_columns:
             raise MisuseError("a job needs a fixed schema", hint="pass the `value_schema` of a scan with this one")
         _check_types(topic, plan.value_schema)
@@ -303,7 +300,8 @@ class Job(Runnable[Instance, Progress]):
                     f"the key `{name}` must be a string, an integer, a boolean, a date or a timestamp",
                     hint="`key_by` accepts more types",
                 )
-        return fields, options
+        names = (*FormatOptions.__annotations__, "value_schema", "key_schema", "bad_rows")
+        return fields, {name: getattr(read, name) for name in names}
 
 
 def _check_types(topic: str, schema: Any) -> None:

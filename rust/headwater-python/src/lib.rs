@@ -95,7 +95,9 @@ mod _headwater {
         Migration, Retyping, TableColumns, TableFile, TableReader, TableRows, manifest_file, manifest_text,
     };
     #[pymodule_export]
-    use super::tables::inference::{Inference, Recognition, sql_type_of_text, wider_sql_type};
+    use super::tables::export_plan::{ExportPlan, Formats};
+    #[pymodule_export]
+    use super::tables::inference::{Inference, sql_type_of_text, wider_sql_type};
     #[pymodule_export]
     use super::tables::inspect::{
         has_registry_url, partition_bounds, read_records, replica_end_offset, topic_names,

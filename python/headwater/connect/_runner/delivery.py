@@ -13,9 +13,10 @@ from typing import Any
 
 from headwater._clients.types import Offsets
 from headwater._headwater import Consumer, Record
-from headwater._runtime.checkpoints import History, accept, describe_expired_keys, resume
+from headwater._runtime.checkpoints import accept, describe_expired_keys
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import sleep, waiting
+from headwater._sources.resuming import History, resume
 from headwater.connect._connector import (
     BATCH_BYTES_MAX,
     POSITION_FORMAT,

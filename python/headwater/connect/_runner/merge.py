@@ -11,8 +11,8 @@ from collections import defaultdict, deque
 from collections.abc import Collection, Iterator
 
 from headwater._headwater import Admin, Consumer, Record
-from headwater._runtime.checkpoints import History
 from headwater._runtime.waits import sleep, waiting
+from headwater._sources.resuming import History
 from headwater.connect._connector import BATCH_BYTES_MAX, BATCH_RECORDS_MAX
 from headwater.connect._runner.topics import CLUSTER
 

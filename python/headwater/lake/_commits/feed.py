@@ -9,10 +9,10 @@ from typing import Any
 
 from headwater._clients.types import ClusterOrFiles, Offsets
 from headwater._headwater import (
+    ExportPlan,
     Inference,
     Loss,
     Migration,
-    Plan,
     Retyping,
     SchemaCache,
     TableColumns,
@@ -24,9 +24,8 @@ from headwater._headwater import (
 from headwater._process import user_warnings
 from headwater._runtime.checkpoints import accept, check_on_data_loss, warn_of_loss
 from headwater._runtime.waits import waiting
-from headwater._sources.formats import resolve
 from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS
-from headwater._sources.options import ReadOptions
+from headwater._sources.options import CHANGES, ReadOptions
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._commits.kinds import CommitKind, kind_of
 from headwater.lake._errors import warn
@@ -88,23 +87,19 @@ class Feed:
         *,
         on_data_loss: str = "warn",
         needs: str | None = None,
-    ) -> Plan:
+    ) -> ExportPlan:
         """Creates every plan. The options of the run add what a table does not store."""
         run = self._options
         uses_registry = reading.is_decoded or reading.needs_registry
-        return Plan(
-            self._topic,
-            self._cluster,
+        options = ReadOptions(
             start=start,
             end=end,
             on_data_loss=on_data_loss,
-            needs=needs,
             value_format=reading.value_format,
             value_schema=run.value_schema if reading.value_schema is External.SCHEMA else reading.value_schema,
             key_format=reading.key_format,
             key_schema=run.key_schema if reading.key_schema is External.SCHEMA else reading.key_schema,
-            envelope=reading.envelope,
-            wraps_values=reading.wraps_values,
+            envelope=reading.envelope or "auto",
             csv_delimiter=reading.csv_delimiter,
             schema_registry=(self._schemas or run.schema_registry) if uses_registry else None,
             bad_rows=reading.bad_rows,
@@ -116,12 +111,13 @@ class Feed:
             threads=run.threads,
             config=run.config,
         )
+        return ExportPlan(self._topic, self._cluster, options, needs=needs, wraps_values=reading.wraps_values)
 
-    def bounds(self) -> Plan:
+    def bounds(self) -> ExportPlan:
         """Returns the undecoded records between the `start` and the `end` of the options. No loss is an error."""
         return self._plan(Reading(), self._options.start, self._options.end)
 
-    def _pin(self, plan: Plan) -> Offsets:
+    def _pin(self, plan: ExportPlan) -> Offsets:
         """Pins the offsets of a plan, and returns its start."""
         with waiting(f"the cluster to list the offsets of `{self._topic}`", after=SLOW_SECONDS):
             return plan.start_offsets
@@ -179,9 +175,12 @@ class Feed:
         asked = replace(named, value_format=named.value_format or "auto", columns=None)
         if self._has_dead_letters and asked.has_fields:
             asked = replace(asked, bad_rows="column")
-        plan = self._plan(kind.for_recognition(asked), start, end)
+        if asked.envelope == CHANGES:
+            # Whether it applies depends on the format, which the user may have named since.
+            asked = replace(asked, envelope=None)
+        plan = self._plan(asked, start, end)
         with waiting(f"the cluster to return the first records of `{self._topic}`", after=SLOW_SECONDS):
-            found = resolve(plan)
+            found = kind.for_recognition(plan).recognize()
         if found.description:
             log.info("reading %s as %s", self._topic, found.description)
 
@@ -192,9 +191,9 @@ class Feed:
         return replace(
             reading,
             value_format=_format_to_store(found.value_format, named.value_format),
-            key_format=_format_to_store(found.key_format, named.key_format),
+            key_format=_format_to_store(plan.key_format, named.key_format),
             envelope=envelope,
-            wraps_values=found.wraps_values or reading.wraps_values,
+            wraps_values=found.wraps_values,
             is_provisional=not found.is_final,
         )
 
@@ -247,7 +246,7 @@ class Feed:
         return replace(state.position, offsets=offsets).checkpoint
 
     def time_of_source(self, state: State) -> tuple[int, int] | None:
-        """See `Plan.time_of_source`."""
+        """See `ExportPlan.time_of_source`."""
         with waiting("the cluster to tell its time", after=SLOW_SECONDS):
             return self._plan(state.reading).time_of_source()
 
@@ -309,7 +308,7 @@ class Feed:
         # Stored rows keep their columns, so values that turn out to be bytes are bad.
         return replace(found, value_format=found.value_format or reading.value_format, is_provisional=False)
 
-    def read(self, table: Table, state: State, ends: dict[int, int]) -> tuple[Plan, State]:
+    def read(self, table: Table, state: State, ends: dict[int, int]) -> tuple[ExportPlan, State]:
         """Returns the records from the offsets of `state` up to `ends`, and the state of a table that has them."""
         records, after = self._read(table, state, ends)
         if declared := _declared_types(table, after, records):
@@ -324,7 +323,7 @@ class Feed:
             records, after = self._read(table, state, ends)
         return records, with_time_types(after, records)
 
-    def _read(self, table: Table, state: State, ends: dict[int, int]) -> tuple[Plan, State]:
+    def _read(self, table: Table, state: State, ends: dict[int, int]) -> tuple[ExportPlan, State]:
         """One attempt of `read`, which repeats it if the table turns out to restrict the types."""
         if state.reading.is_provisional:
             state = replace(state, schema=replace(state.schema, inference=None))
@@ -354,7 +353,7 @@ class Feed:
         after = replace(state, position=position, schema=schema).with_fields(columns)
         return records, table.adapted(after)
 
-    def _next_records(self, state: State, ends: dict[int, int], bad_rows: str | None, on_data_loss: str) -> Plan:
+    def _next_records(self, state: State, ends: dict[int, int], bad_rows: str | None, on_data_loss: str) -> ExportPlan:
         """Returns the records and the columns of a table, from its offsets up to `ends`."""
         reading = replace(state.reading, columns=tuple(kind_of(state).columns_to_read(state)), bad_rows=bad_rows)
         if state.schema.declared_types and reading.value_schema is None:
@@ -365,7 +364,7 @@ class Feed:
         end = (Offsets(ends, state.position.topic_id), until)
         return self._plan(reading, start, end, on_data_loss=on_data_loss)
 
-    def _pin_next_records(self, state: State, ends: dict[int, int]) -> Plan:
+    def _pin_next_records(self, state: State, ends: dict[int, int]) -> ExportPlan:
         """Returns the records from the offsets of `state` up to `ends`, and reports their losses."""
         bad_rows = state.reading.bad_rows
         if self._has_dead_letters:
@@ -380,7 +379,7 @@ class Feed:
         self.accept(records.losses, state)
         return records
 
-    def _widened_columns(self, state: State, inference: Inference | None, records: Plan) -> TableColumns:
+    def _widened_columns(self, state: State, inference: Inference | None, records: ExportPlan) -> TableColumns:
         """Returns the columns that hold both the rows of a table and `records`."""
         not_stored = _not_stored(state, records)
         if self._has_dead_letters:
@@ -415,7 +414,7 @@ class Feed:
         # Records whose format is ambiguous are no reason to leave bytes.
         with suppress(MisuseError), waiting(f"records of `{self._topic}`", after=SLOW_SECONDS):
             found = plan.recognize()
-            self._has_reported_bytes = bool(found and found.has_values and found.value_format != "bytes")
+            self._has_reported_bytes = found.is_final and found.value_format != "bytes"
         if self._has_reported_bytes:
             warn(
                 "the table does not decode its values, because its first records had no known format, but the new "
@@ -439,7 +438,7 @@ class Feed:
             )
             self.accept([Loss("deleted", problem)])
 
-    def _compare_record_types(self, known: list[str], records: Plan) -> str | None:
+    def _compare_record_types(self, known: list[str], records: ExportPlan) -> str | None:
         """Returns the table's first record type, and warns of a second. The decoder compares those within `records`."""
         with waiting(f"records of `{self._topic}`", after=SLOW_SECONDS):
             new = records.first_record_type()
@@ -463,12 +462,12 @@ def _check_no_error_columns(reading: Reading) -> None:
         raise MisuseError(f"`dead_letters` replaces the column `{min(selected)}`", arguments={"dead_letters": None})
 
 
-def _inference_after(state: State, records: Plan) -> Inference | None:
+def _inference_after(state: State, records: ExportPlan) -> Inference | None:
     """Returns the inference that a table stores once it has these records."""
     return records.inference.without_counts() if records.inference else state.schema.inference
 
 
-def _not_stored(state: State, records: Plan) -> list[str]:
+def _not_stored(state: State, records: ExportPlan) -> list[str]:
     """Returns the columns of `records` that a table does not get. The first key or header adds its column."""
     kind = kind_of(state)
     names = kind.hidden_columns()
@@ -478,7 +477,7 @@ def _not_stored(state: State, records: Plan) -> list[str]:
     return names
 
 
-def _declared_types(table: Table, state: State, records: Plan) -> dict[str, str]:
+def _declared_types(table: Table, state: State, records: ExportPlan) -> dict[str, str]:
     """Returns the types that the table already has for new fields, if these would otherwise be inferred from JSON."""
     has_types = state.schema.is_from_records or state.reading.value_schema is not None
     if has_types or not (records.inference and records.value_schema):
@@ -487,7 +486,7 @@ def _declared_types(table: Table, state: State, records: Plan) -> dict[str, str]
     return {name: type for name, type in table.declared_types(state).items() if name in fields}
 
 
-def _ends(plan: Plan) -> dict[int, int]:
+def _ends(plan: ExportPlan) -> dict[int, int]:
     return {partition: end for partition, (_, end) in plan.ranges.items()}
 
 

@@ -11,11 +11,10 @@ from dataclasses import replace
 from typing import ClassVar, Literal, NamedTuple
 
 from headwater._clients.types import Position
-from headwater._headwater import Plan, TableRows
+from headwater._headwater import ExportPlan, TableRows
 from headwater._process.extras import require
 from headwater._runtime.checkpoints import describe_expired_keys
 from headwater._sources.names import ACTION, ALL_FIELDS, DECODED, KEY_ERRORS, SOURCE_TIME, TOMBSTONE, VALUE_ERRORS
-from headwater._sources.options import for_changes
 from headwater.errors import MisuseError
 from headwater.lake._formats.directory import ParquetDirectory
 from headwater.lake._state.reading import Reading
@@ -27,7 +26,7 @@ from headwater.lake._tables.table import DataFile, Table
 class NewRecords(NamedTuple):
     """The records of one commit, and the states of the table without and with them."""
 
-    plan: Plan
+    plan: ExportPlan
     # What `CommitKind.batches` yields, without the dead letters.
     rows: Iterator[TableRows]
     before: State
@@ -59,7 +58,7 @@ class CommitKind(ABC):
         """Returns the chosen columns, and those with which the records can be applied to a table."""
 
     @abstractmethod
-    def batches(self, records: Plan, state: State, *, has_dead_letters: bool) -> Iterator[TableRows]:
+    def batches(self, records: ExportPlan, state: State, *, has_dead_letters: bool) -> Iterator[TableRows]:
         """Yields the rows of the records. Those that cannot be applied are marked as bad."""
 
     @abstractmethod
@@ -74,10 +73,10 @@ class CommitKind(ABC):
         """Raises a `MisuseError` if this kind cannot keep a table in this format, or with a retention."""
         return
 
-    def for_recognition(self, reading: Reading) -> Reading:
-        return reading
+    def for_recognition(self, records: ExportPlan) -> ExportPlan:
+        return records
 
-    def with_ordering_columns(self, records: Plan) -> Plan:
+    def with_ordering_columns(self, records: ExportPlan) -> ExportPlan:
         """Also selects the columns that order the records, which only their inferred fields show."""
         return records
 
@@ -112,7 +111,7 @@ class Append(CommitKind):
             return list(dict.fromkeys([*columns, ACTION]))
         return columns
 
-    def batches(self, records: Plan, state: State, *, has_dead_letters: bool) -> Iterator[TableRows]:
+    def batches(self, records: ExportPlan, state: State, *, has_dead_letters: bool) -> Iterator[TableRows]:
         yield from records.batches(with_records=has_dead_letters)
 
     def prepare(self, table: Table, records: NewRecords) -> Prepared:
@@ -137,7 +136,7 @@ class KeepCurrent(CommitKind):
         needed = [record.key, record.partition, record.offset, record.timestamp, ACTION]
         return list(dict.fromkeys([*_chosen_columns(state), *needed]))
 
-    def batches(self, records: Plan, state: State, *, has_dead_letters: bool) -> Iterator[TableRows]:
+    def batches(self, records: ExportPlan, state: State, *, has_dead_letters: bool) -> Iterator[TableRows]:
         from headwater.lake._commits.current import with_bad_records
 
         keeps_bad = has_dead_letters or state.reading.bad_rows == "column"
@@ -190,11 +189,10 @@ class KeepCurrent(CommitKind):
                 arguments={"partition_by": None, "format": "delta"},
             )
 
-    def for_recognition(self, reading: Reading) -> Reading:
-        formats = for_changes({"value_format": reading.value_format, "envelope": reading.envelope})
-        return replace(reading, envelope=formats["envelope"])
+    def for_recognition(self, records: ExportPlan) -> ExportPlan:
+        return records.changes()
 
-    def with_ordering_columns(self, records: Plan) -> Plan:
+    def with_ordering_columns(self, records: ExportPlan) -> ExportPlan:
         # The database's time orders truncations.
         selected = records.selection or []
         lacks_time = not {ALL_FIELDS, SOURCE_TIME} & {*selected}

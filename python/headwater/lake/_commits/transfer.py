@@ -12,7 +12,7 @@ from dataclasses import replace
 from datetime import date
 from typing import Any, NamedTuple, assert_never
 
-from headwater._headwater import Migration, Plan, TableRows
+from headwater._headwater import ExportPlan, Migration, TableRows
 from headwater._runtime.checkpoints import warn_of_loss
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
@@ -291,7 +291,7 @@ class Transfer:
             uncommitted=0,
         )
 
-    def _good_rows(self, records: Plan, state: State) -> Iterator[TableRows]:
+    def _good_rows(self, records: ExportPlan, state: State) -> Iterator[TableRows]:
         """Yields and counts the rows for the table, and sends the dead letters."""
         batches = kind_of(state).batches(records, state, has_dead_letters=self._send_dead_letters is not None)
         while True:

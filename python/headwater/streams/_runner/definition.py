@@ -22,8 +22,9 @@ from typing import TypedDict
 import polars as pl
 
 from headwater._headwater import Admin, Loss
-from headwater._runtime.checkpoints import describe_expired_keys, resume
+from headwater._runtime.checkpoints import describe_expired_keys
 from headwater._runtime.topics import read_to_end
+from headwater._sources.resuming import resume
 from headwater.streams._errors import StateError, log
 from headwater.streams._operators.inputs import Source
 from headwater.streams._operators.tables import ChangeSource

@@ -14,9 +14,10 @@ import polars as pl
 
 from headwater._clients.types import Offsets
 from headwater._headwater import Admin, Loss
-from headwater._runtime.checkpoints import History, describe_expired_keys, origins_of, resume
+from headwater._runtime.checkpoints import describe_expired_keys, origins_of
 from headwater._runtime.topics import read_to_end
 from headwater._runtime.waits import Obstacle
+from headwater._sources.resuming import History, resume
 from headwater.errors import HeadwaterError
 from headwater.streams._errors import log
 from headwater.streams._mistakes import Sample

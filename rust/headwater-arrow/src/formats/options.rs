@@ -181,7 +181,7 @@ impl serde::Serialize for ReadAs {
 }
 
 /// What surrounds the rows of a topic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Envelope {
     /// Nothing: each value is a row, even if it looks like an envelope. Options call this `none`.
     Absent,

@@ -375,7 +375,7 @@ impl Recognizer {
     }
 
     /// Returns whether most values are JSON but no objects. A few of them among objects are bad instead.
-    fn wraps_values(&self) -> bool {
+    pub(crate) fn wraps_values(&self) -> bool {
         let Recognizer { choices, counts, .. } = *self;
         let is_json = !choices.allow_bytes()
             || choices.expects_bad

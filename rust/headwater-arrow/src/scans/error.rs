@@ -6,6 +6,7 @@ use arrow_schema::ArrowError;
 use headwater_client::checkpoint::{Loss, NotReached, OnDataLoss};
 use headwater_error::{Explain, Explanation};
 
+use crate::formats::recognize::Ambiguity;
 use crate::interrupt::Interruption;
 use crate::sources::error::{PartitionError, SourceError};
 use crate::tables::error::DecodeError;
@@ -59,6 +60,17 @@ pub enum ScanError {
         /// Their numbers.
         partitions: Vec<i32>,
     },
+    /// The values do not show their format or their envelope, so the options must name it.
+    #[error("{}", self.explain())]
+    Ambiguous {
+        /// The topic.
+        topic: Arc<str>,
+        /// Why.
+        ambiguity: Ambiguity,
+    },
+    /// The text of a pinned table is damaged, or comes from another version.
+    #[error("the pickled scan is damaged")]
+    DamagedPin,
     /// A call to the [`crate::Host`] has failed.
     #[error(transparent)]
     Host(Box<dyn std::error::Error + Send + Sync>),
@@ -77,6 +89,7 @@ impl Explain for ScanError {
             Self::Source { topic, partition, source } => source.context(&format!("{topic}-{partition}")),
             Self::Backup(error) => error.explain(),
             Self::Columns(error) => error.explain(),
+            Self::Ambiguous { topic, ambiguity } => ambiguity.explain(topic),
             _ => self.to_string().into(),
         }
     }

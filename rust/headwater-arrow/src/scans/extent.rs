@@ -38,7 +38,7 @@ pub struct Extent {
 }
 
 /// The offsets of a scan in one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct PartitionExtent {
     /// The partition.
     pub partition: i32,

@@ -37,8 +37,13 @@ pub trait Host: Send + Sync {
     /// Tells the user what was guessed.
     fn note(&self, text: &str) -> Result<(), ScanError>;
 
-    /// Shows the user the inferred fields of a topic, and its format if that was recognized.
-    fn note_fields(&self, topic: &str, format: Option<&str>, fields: &ValueSchema) -> Result<(), ScanError>;
+    /// Shows the user the format of a topic if it was recognized, and its fields if they were inferred.
+    fn note_topic(
+        &self,
+        topic: &str,
+        format: Option<&str>,
+        fields: Option<&ValueSchema>,
+    ) -> Result<(), ScanError>;
 
     /// Issues a warning for each sentence.
     fn warn(&self, warnings: &[String]) -> Result<(), ScanError>;

@@ -19,6 +19,7 @@ pub(crate) mod inference;
 pub(crate) mod inference_cache;
 pub(crate) mod peek;
 pub(crate) mod pieces;
+mod pinned;
 pub(crate) mod pipeline;
 pub(crate) mod plan;
 pub(crate) mod planner;

@@ -118,7 +118,7 @@ impl Records {
 
     /// Returns the records at these offsets and times, instead of those within the bounds.
     #[must_use]
-    pub fn with_extent(&self, extent: Extent, (start, end): (Option<i64>, Option<i64>)) -> Records {
+    pub(super) fn with_extent(&self, extent: Extent, (start, end): (Option<i64>, Option<i64>)) -> Records {
         let [start, end] = [start, end].map(|time_ms| ScanBound { time_ms, ..ScanBound::default() });
         let partitions = Some(extent.partitions.iter().map(|part| part.partition).collect());
         Records {
@@ -127,6 +127,12 @@ impl Records {
             last_records: OnceLock::new(),
             ..self.clone()
         }
+    }
+
+    /// Returns the records that have these keys, instead of those of the plan.
+    pub(super) fn with_keys(mut self, keys: Option<KeySet>) -> Records {
+        self.plan.keys = keys;
+        self
     }
 
     /// Returns a subset, whose offsets are as narrow as the time index allows. It has no losses or shortfalls.
@@ -156,8 +162,7 @@ impl Records {
                 extent.stop_after_grace(&ScanPlan { end, ..self.plan.clone() }, &mut *source)?;
             }
         }
-        let mut records = self.with_extent(extent, (start, end));
-        records.plan.keys = keys;
+        let records = self.with_extent(extent, (start, end)).with_keys(keys);
         match subset.newest {
             Some(count) => records.newest(count),
             None => Ok(records),

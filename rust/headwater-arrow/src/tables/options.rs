@@ -18,6 +18,7 @@ use crate::formats::recognize::{Choices, Recognized};
 use crate::types::ddl::schema as parse_fields;
 use crate::types::fields::ValueSchemaError;
 use crate::types::partial::PartialSchema;
+use crate::types::warnings::Warnings;
 
 /// The columns of a table. The default has all record columns, with the values as bytes.
 #[derive(Clone, Debug, Default)]
@@ -120,14 +121,36 @@ impl TableOptions {
     /// Returns the options that read the values as they were recognized.
     #[must_use]
     pub fn recognized(mut self, recognized: &Recognized) -> TableOptions {
-        self.decoding.envelope = recognized.envelope;
+        if self.decoding.envelope != recognized.envelope {
+            self.decoding.envelope = recognized.envelope;
+            self = self.with_event_fields();
+        }
         self.decoding.wraps_values |= recognized.wraps_values;
         self.recognized.clone_from(&recognized.description);
         if recognized.format.is_none() {
             self.fields = None;
             self.decoding.value = Encoding::default();
+            // As for values without a format, a survey finds out whether they are text.
+            self.record.text_values = self.record.omits_unused;
+            self.decoding.registry = self.decoding.registry.clone().filter(|_| self.decoding.uses_registry());
+        }
+        self
+    }
+
+    /// Returns the options with all columns. Unless they name an envelope, each value shows whether it is an event.
+    pub(crate) fn for_changes(mut self) -> TableOptions {
+        self.columns = None;
+        if self.fields.is_some() && self.decoding.value.format.has_fields() {
+            self.decoding.envelope.get_or_insert(Envelope::Changes);
         }
         self.with_event_fields()
+    }
+
+    /// Returns a copy that does not share its warnings. Shared ones are only given once.
+    pub(crate) fn with_own_warnings(&self) -> TableOptions {
+        let mut options = self.clone();
+        options.decoding.warnings = Warnings::default();
+        options
     }
 
     /// Adds `__op` and `__source_ts_ms` to a chosen schema of change events. Without them, a deleted row would look

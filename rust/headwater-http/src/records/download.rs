@@ -228,7 +228,10 @@ impl From<ScanError> for Error {
             ScanError::UnknownPartitions { .. } => {
                 Self::new(StatusCode::NOT_FOUND, "UNKNOWN_PARTITION", error)
             }
-            ScanError::Reversed | ScanError::Columns(_) => Self::invalid(error),
+            ScanError::Reversed
+            | ScanError::Columns(_)
+            | ScanError::Ambiguous { .. }
+            | ScanError::DamagedPin => Self::invalid(error),
             ScanError::Backup(_) | ScanError::Host(_) | ScanError::Interrupted(_) => Self::not_ready(error),
         }
     }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use headwater_arrow::{Column, DecodeLimit, Format, Inferred};
+use headwater_arrow::{DecodeLimit, Inferred};
 use headwater_client::{
     ClientError, ConsumerConfig, GroupMetadata, ReadAhead, RebalanceEvent, RebalanceKind,
 };
@@ -51,8 +51,8 @@ use crate::dropped;
 use crate::errors::{IntoPyErr, misuse};
 use crate::mistakes;
 use crate::runtime::{OwnerProcess, env};
+use crate::tables::read_options::ReadOptions;
 use crate::tables::schema_registry::LastRegistry;
-use crate::tables::values::TableKeywords;
 
 /// Default number of records per poll, as in Kafka's `max.poll.records`.
 const RECORDS_MAX: usize = 500;
@@ -253,62 +253,21 @@ impl Consumer {
         })
     }
 
-    #[pyo3(signature = (
-        timeout=None, *, max_records=None, columns=None, include_metadata=None,
-        value_format="auto", value_schema=None, bad_rows=None,
-        key_format=None, key_schema=None, envelope="auto", csv_delimiter=None, schema_registry=None
-    ))]
-    #[expect(clippy::too_many_arguments, reason = "the options of a poll")]
+    #[pyo3(signature = (timeout=None, *, max_records=None, **options))]
     fn poll_arrow(
         slf: &Bound<'_, Self>,
         py: Python<'_>,
         timeout: Option<Timeout>,
         max_records: Option<usize>,
-        mut columns: Option<Vec<String>>,
-        include_metadata: Option<bool>,
-        value_format: Option<&str>,
-        value_schema: Option<&Bound<'_, PyAny>>,
-        bad_rows: Option<&str>,
-        key_format: Option<&str>,
-        key_schema: Option<&Bound<'_, PyAny>>,
-        envelope: Option<&str>,
-        csv_delimiter: Option<String>,
-        schema_registry: Option<&Bound<'_, PyAny>>,
+        options: Option<&Bound<'_, PyDict>>,
     ) -> Outcome {
         let this = slf.get();
         this.check_open(py)?;
-        let key = (key_format, key_schema);
-        let value = (value_format.or(Some(Format::Auto.name())), value_schema);
-        let include_metadata = include_metadata.unwrap_or(false);
-        if let Some(columns) = columns.as_mut().filter(|_| include_metadata) {
-            let metadata = Column::METADATA.map(|column| column.prefixed_name().to_owned());
-            columns.extend(Vec::from_iter(metadata.into_iter().filter(|name| !columns.contains(name))));
-        }
-        let arguments = (
-            max_records,
-            &columns,
-            include_metadata,
-            key,
-            value,
-            envelope,
-            &csv_delimiter,
-            schema_registry,
-            bad_rows,
-        )
-            .into_py_any(py)?;
-        let table = TableKeywords {
-            columns,
-            include_metadata,
-            value,
-            key,
-            envelope,
-            csv_delimiter,
-            schema_registry,
-            bad_rows,
-            ..TableKeywords::default()
-        };
-        let table = table.read(py, |given| this.registry.get(given, this.inner.client()).map(Some))?;
-        let mut table = table.with_event_fields();
+        let options = ReadOptions::of_poll(py, options)?;
+        let arguments = (max_records, &options).into_py_any(py)?;
+        let registry =
+            |given: Option<&Bound<'_, PyAny>>| this.registry.get(given, this.inner.client()).map(Some);
+        let mut table = options.table(false, registry)?.with_event_fields();
         table.decoding.warnings = this.decoding_warnings.clone();
         table.decoding.limit = this.limit();
         call(slf, async move |py, this| poll_arrow(this, py, max_records, timeout, table, arguments).await)

@@ -13,7 +13,7 @@ use pyo3::types::{IntoPyDict, PyBytes, PyDict, PyTuple, PyType};
 use crate::consumer::Consumer;
 use crate::consumer::record::Record;
 use crate::errors::{IntoPyErr, misuse};
-use crate::tables::values::TableKeywords;
+use crate::tables::read_options::ReadOptions;
 use crate::wait::without_gil;
 
 /// Decodes keys and values to Python objects; see the stub.
@@ -34,19 +34,11 @@ struct PartDecoder {
 #[pymethods]
 impl RowDecoder {
     #[new]
-    fn new(
-        consumer: &Bound<'_, Consumer>,
-        topic: &str,
-        value_format: &str,
-        key_format: &str,
-        envelope: Option<&str>,
-        schema_registry: Option<&Bound<'_, PyAny>>,
-    ) -> PyResult<Self> {
-        let (py, consumer) = (consumer.py(), consumer.get());
-        let (key, value) = ((Some(key_format), None), (Some(value_format), None));
-        let table = TableKeywords { value, key, envelope, schema_registry, ..TableKeywords::default() };
-        let mut table =
-            table.read(py, |given| consumer.registry.get(given, consumer.inner.client()).map(Some))?;
+    fn new(consumer: &Consumer, topic: &str, options: ReadOptions<'_>) -> PyResult<Self> {
+        let registry = |given: Option<&Bound<'_, PyAny>>| {
+            consumer.registry.get(given, consumer.inner.client()).map(Some)
+        };
+        let mut table = options.table(false, registry)?;
         table.decoding.limit = consumer.limit();
         let decoder = |part| PartDecoder {
             part,

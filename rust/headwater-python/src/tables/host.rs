@@ -76,8 +76,13 @@ impl Host for PythonHost {
         with_gil(|py| values::print_note(py, text))
     }
 
-    fn note_fields(&self, topic: &str, format: Option<&str>, fields: &ValueSchema) -> Result<(), ScanError> {
-        with_gil(|py| values::note_topic(py, topic, format, Some(fields)))
+    fn note_topic(
+        &self,
+        topic: &str,
+        format: Option<&str>,
+        fields: Option<&ValueSchema>,
+    ) -> Result<(), ScanError> {
+        with_gil(|py| values::note_topic(py, topic, format, fields))
     }
 
     fn warn(&self, warnings: &[String]) -> Result<(), ScanError> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use headwater_arrow::{Envelope, Format, Inferred, Part, ReadAs, Recognizer};
+use headwater_arrow::{Inferred, Part};
 use pyo3::prelude::*;
 use pyo3::types::PyType;
 
@@ -72,29 +72,6 @@ impl Inference {
 
     fn __reduce__<'py>(&self, py: Python<'py>) -> (Bound<'py, PyType>, (String,)) {
         (py.get_type::<Inference>(), (self.to_text(),))
-    }
-}
-
-/// The format and the envelope of a topic.
-#[pyclass(frozen, get_all, module = "headwater._headwater")]
-pub(crate) struct Recognition {
-    value_format: &'static str,
-    envelope: &'static str,
-    wraps_values: bool,
-    description: Option<String>,
-    has_values: bool,
-}
-
-impl Recognition {
-    pub(super) fn new(py: Python<'_>, topic: &str, recognizer: &Recognizer) -> PyResult<Recognition> {
-        let found = recognizer.finish().map_err(|ambiguity| misuse(py, &ambiguity.explain(topic)))?;
-        Ok(Recognition {
-            value_format: found.format.map_or(ReadAs::Bytes.name(), Format::name),
-            envelope: found.envelope.map_or("auto", Envelope::name),
-            wraps_values: found.wraps_values,
-            description: found.description,
-            has_values: !recognizer.is_empty(),
-        })
     }
 }
 

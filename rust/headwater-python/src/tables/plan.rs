@@ -4,98 +4,98 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use headwater_arrow::{
-    BadRows, Column, DecodeError, Envelope, Extent, FieldSource, Inferred, Part, PartitionExtent, Projection,
-    ReadAs, Records, ScanError, Subset, Survey, Table, exports,
+    BadRows, Column, DecodeError, Envelope, Extent, FieldSource, Inferred, KeySet, Needs, Part, Projection,
+    ReadAs, Records, ScanError, Subset, Table, TableOptions,
 };
-use headwater_client::checkpoint::LastRecords;
 use headwater_error::Explain;
+use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyCapsule, PyDict, PyIterator, PyList, PyTuple};
+use pyo3::pybacked::PyBackedBytes;
+use pyo3::types::{PyCapsule, PyDict, PyList, PyTuple};
 
 use crate::broker::Broker;
 use crate::errors::{IntoPyErr, misuse};
 use crate::runtime::OwnerProcess;
-use crate::tables::export::{self, Retyping, TableColumns, TableReader};
-use crate::tables::inference::{Inference, Recognition};
+use crate::tables::export::TableReader;
+use crate::tables::host::PythonHost;
+use crate::tables::inference::Inference;
 use crate::tables::loss::Loss;
+use crate::tables::read_options::ReadOptions;
 use crate::tables::scan::Stream;
 use crate::tables::values::InferredSchema;
-use crate::tables::{capsule, plan_options, selection};
+use crate::tables::{capsule, selection};
 use crate::wait::without_gil;
 
 /// The start and the end of a period, in ms.
 type Times = (Option<i64>, Option<i64>);
 /// The first offset and the end of each partition.
 type Ranges = BTreeMap<i32, (i64, i64)>;
-/// The topic id, `skips_deleted`, and the number, first offset, end and `end_offset` of each partition.
-type PickledExtent = (String, bool, Vec<(i32, i64, i64, i64)>);
 
 /// The records and the columns that a scan reads from a topic.
-#[pyclass(frozen, module = "headwater._headwater")]
+#[pyclass(frozen, subclass, module = "headwater._headwater")]
 pub(crate) struct Plan {
-    table: Table,
-    /// The cluster and the keyword arguments, from which another process can create the plan.
-    arguments: Arc<(Py<PyAny>, Py<PyDict>)>,
+    pub(super) table: Table,
+    arguments: Arc<Arguments>,
     owner: OwnerProcess,
+}
+
+/// What the first plan was created with. Another process needs it for a copy of that plan, or of a derived one.
+struct Arguments {
+    cluster: Py<PyAny>,
+    options: Py<PyAny>,
+    is_exact: bool,
 }
 
 #[pymethods]
 impl Plan {
     #[new]
-    #[pyo3(signature = (topic, cluster, **options))]
+    #[pyo3(signature = (topic, cluster, options, *, needs=None, is_exact=false))]
     fn new<'py>(
         topic: &str,
         cluster: &Bound<'py, PyAny>,
-        options: Option<Bound<'py, PyDict>>,
+        options: ReadOptions<'py>,
+        needs: Option<&str>,
+        is_exact: bool,
     ) -> PyResult<Plan> {
-        Plan::create(topic, cluster, options, |records| records)
+        let table = if is_exact { Table::new } else { Table::recognizing };
+        Plan::create(topic, cluster, options, needs, is_exact, table)
     }
 
     #[getter]
-    fn topic(&self) -> &str {
+    pub(super) fn topic(&self) -> &str {
         self.table.records().topic()
     }
 
     #[getter]
-    fn cluster(&self, py: Python<'_>) -> Py<PyAny> {
-        self.arguments.0.clone_ref(py)
-    }
-
-    #[getter]
-    fn options<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
-        let options = self.arguments.1.bind(py).copy()?;
-        for name in ["start", "end", "partitions", "keys", "needs"] {
-            options.call_method1("pop", (name, py.None()))?;
-        }
-        options.set_item("columns", self.selection())?;
-        Ok(options)
-    }
-
-    #[getter]
     fn selection(&self) -> Option<Vec<String>> {
-        self.table.options().columns.clone()
+        self.table.given_options().columns.clone()
+    }
+
+    fn given_schema(&self, py: Python<'_>, part: &str) -> PyResult<Py<PyAny>> {
+        self.arguments.options.getattr(py, format!("{part}_schema"))
     }
 
     #[getter]
-    fn value_format(&self) -> &'static str {
-        let options = self.table.options();
-        options.fields.as_ref().map_or(ReadAs::Bytes.name(), |_| options.decoding.value.format.name())
+    pub(super) fn value_format(&self, py: Python<'_>) -> PyResult<&'static str> {
+        let options = self.options(py)?;
+        Ok(options.fields.as_ref().map_or(ReadAs::Bytes.name(), |_| options.decoding.value.format.name()))
     }
 
     #[getter]
     fn key_format(&self) -> &'static str {
-        self.table.options().decoding.key.as_ref().map_or(ReadAs::Bytes.name(), |key| key.format.name())
+        let key = self.table.given_options().decoding.key.as_ref();
+        key.map_or(ReadAs::Bytes.name(), |key| key.format.name())
     }
 
     #[getter]
-    fn envelope(&self) -> &'static str {
-        let options = self.table.options();
-        options.fields.as_ref().and(options.decoding.envelope).map_or("auto", Envelope::name)
+    pub(super) fn envelope(&self, py: Python<'_>) -> PyResult<&'static str> {
+        let options = self.options(py)?;
+        Ok(options.fields.as_ref().and(options.decoding.envelope).map_or("auto", Envelope::name))
     }
 
     #[getter]
     fn keeps_bad_rows(&self) -> bool {
-        self.table.options().bad_rows == Some(BadRows::Column)
+        self.table.given_options().bad_rows == Some(BadRows::Column)
     }
 
     #[getter]
@@ -132,11 +132,6 @@ impl Plan {
         selection::checkpoint(py, extent.end_offsets(), extent.topic_id, last_records)
     }
 
-    fn time_of_source(&self, py: Python<'_>) -> PyResult<Option<(i64, i64)>> {
-        let time = self.run(py, |table| table.records().time_of_source())?;
-        Ok(time.map(|time| (time.earliest_ms, time.latest_ms)))
-    }
-
     #[getter]
     fn losses(&self, py: Python<'_>) -> PyResult<Vec<Loss>> {
         Ok(self.extent(py)?.losses.iter().cloned().map(Loss).collect())
@@ -148,8 +143,9 @@ impl Plan {
     }
 
     #[getter]
-    fn has_columns(&self) -> bool {
-        self.table.known_projection().is_some()
+    fn has_columns(&self, py: Python<'_>) -> PyResult<bool> {
+        self.options(py)?;
+        Ok(self.table.known_projection().is_some())
     }
 
     #[getter]
@@ -163,7 +159,7 @@ impl Plan {
 
     #[getter]
     fn value_schema(&self, py: Python<'_>) -> PyResult<Option<InferredSchema>> {
-        Ok(match &self.table.options().fields {
+        Ok(match &self.options(py)?.fields {
             None => None,
             Some(FieldSource::Chosen(schema)) => Some(schema.clone().into()),
             Some(FieldSource::Inferred(inferred)) => Some(inferred.clone().into()),
@@ -175,10 +171,11 @@ impl Plan {
 
     #[getter]
     fn key_schema(&self, py: Python<'_>) -> PyResult<Option<InferredSchema>> {
-        if self.table.options().infers(Part::Key) {
+        let options = self.options(py)?;
+        if options.infers(Part::Key) {
             return Ok(Some(Arc::new(self.run(py, Table::inferred)?.of_keys()).into()));
         }
-        Ok(self.table.options().key_type.clone().map(InferredSchema::from))
+        Ok(options.key_type.clone().map(InferredSchema::from))
     }
 
     #[getter]
@@ -187,35 +184,14 @@ impl Plan {
     }
 
     #[getter]
-    fn infers_values(&self) -> bool {
-        self.table.options().infers(Part::Value)
-    }
-
-    #[getter]
     fn unused_columns(&self, py: Python<'_>) -> PyResult<Vec<&'static str>> {
         self.projection(py)?;
         Ok(self.run(py, Table::survey)?.unused_columns().map(Column::name).collect())
     }
 
-    #[getter]
-    fn needs_recognition(&self) -> bool {
-        self.table.options().open_choices().is_some()
-    }
-
-    fn recognize(&self, py: Python<'_>) -> PyResult<Option<Recognition>> {
-        let recognizer = self.run(py, Table::recognize)?;
-        recognizer.map(|recognizer| Recognition::new(py, self.topic(), &recognizer)).transpose()
-    }
-
-    #[pyo3(signature = (**options))]
-    fn with_options<'py>(&self, py: Python<'py>, options: Option<Bound<'py, PyDict>>) -> PyResult<Plan> {
-        self.owner.check("Scan")?;
-        self.extent(py)?;
-        Plan::create(self.topic(), self.arguments.0.bind(py), options, |_| self.table.records().clone())
-    }
-
     fn has_key_schemas(&self, py: Python<'_>) -> PyResult<bool> {
-        let found = without_gil(py, || self.table.options().decoding.has_key_schemas(self.topic()));
+        let decoding = &self.options(py)?.decoding;
+        let found = without_gil(py, || decoding.has_key_schemas(self.topic()));
         found.map_err(|reason| ScanError::from(DecodeError::Registry(reason)).into_py_err(py))
     }
 
@@ -223,66 +199,22 @@ impl Plan {
         self.run(py, |table| table.records().overtaken_partitions())
     }
 
-    fn first_record_type(&self, py: Python<'_>) -> PyResult<Option<String>> {
-        self.run(py, Table::first_record_type)
-    }
-
     #[pyo3(signature = (columns=None, *, keeps_all=false))]
-    fn prepare(&self, py: Python<'_>, columns: Option<Vec<String>>, keeps_all: bool) -> PyResult<()> {
-        if self.has_columns() { Ok(()) } else { self.run(py, |table| table.prepare(columns, keeps_all)) }
+    pub(super) fn prepare(
+        &self,
+        py: Python<'_>,
+        columns: Option<Vec<String>>,
+        keeps_all: bool,
+    ) -> PyResult<()> {
+        if self.has_columns(py)? { Ok(()) } else { self.run(py, |table| table.prepare(columns, keeps_all)) }
     }
 
-    #[pyo3(signature = (inference, *, nanoseconds=false))]
-    fn after(&self, py: Python<'_>, inference: Option<&Inference>, nanoseconds: bool) -> PyResult<Plan> {
+    fn after(&self, py: Python<'_>, inference: Option<&Inference>) -> PyResult<Plan> {
         let earlier = inference.map(|inference| Inferred::clone(&inference.0));
-        self.derive(py, |table| table.after(earlier.unwrap_or_default(), nanoseconds))
+        self.derive(py, |table| table.after(earlier.unwrap_or_default()))
     }
 
-    fn for_table(
-        &self,
-        py: Python<'_>,
-        inference: Option<&Inference>,
-        stored: &TableColumns,
-        columns: Vec<String>,
-        fixed: Vec<String>,
-    ) -> PyResult<Plan> {
-        let mut earlier = Inferred::default();
-        if let Some(inference) = inference {
-            earlier = Inferred::clone(&inference.0);
-            earlier.publish(&columns, &fixed);
-        }
-        earlier.survey = Survey::of_table(&stored.0.0);
-        self.derive(py, |table| table.after(earlier, false))
-    }
-
-    fn with_bad_rows(&self, py: Python<'_>, batches: Py<PyIterator>) -> PyResult<Plan> {
-        let mut inferred = self.table.earlier();
-        export::run(py, |_| {
-            let mut batches = std::iter::from_fn(|| export::next_rows(&batches));
-            exports::infer_bad_rows(
-                &mut inferred,
-                self.table.options(),
-                self.table.records().topic(),
-                &mut batches,
-            )
-        })?;
-        self.derive(py, |table| table.after(inferred, false))
-    }
-
-    fn retyping(
-        &self,
-        py: Python<'_>,
-        stored: &TableColumns,
-        hidden: Vec<String>,
-        is_current: bool,
-    ) -> PyResult<Retyping> {
-        let topic = self.topic().into();
-        let projection = self.projection(py)?.clone();
-        let retyping = exports::Retyping::new(topic, projection, &stored.0, &hidden, is_current);
-        retyping.map(Retyping).map_err(|error| error.into_py_err(py))
-    }
-
-    fn select(&self, py: Python<'_>, columns: Option<Vec<String>>) -> PyResult<Plan> {
+    pub(super) fn select(&self, py: Python<'_>, columns: Option<Vec<String>>) -> PyResult<Plan> {
         self.derive(py, |table| table.select(columns))
     }
 
@@ -316,11 +248,25 @@ impl Plan {
         Ok(self.run(py, |table| table.look(rows))?.map(|table| self.with_table(table)))
     }
 
-    #[pyo3(signature = (*, with_records=false))]
-    fn batches(&self, py: Python<'_>, with_records: bool) -> PyResult<TableReader> {
+    fn sample(&self, py: Python<'_>) -> PyResult<Option<Plan>> {
+        Ok(self.run(py, Table::sample)?.map(|table| self.with_table(table)))
+    }
+
+    fn without_values(&self, py: Python<'_>, columns: Vec<String>) -> PyResult<Option<Plan>> {
+        Ok(self.run(py, |table| table.without_values(columns))?.map(|table| self.with_table(table)))
+    }
+
+    fn changes(&self, py: Python<'_>) -> PyResult<Plan> {
+        self.derive(py, Table::changes)
+    }
+
+    fn wrapping_if_needed(&self, py: Python<'_>) -> PyResult<Plan> {
+        self.derive(py, Table::wrapping_if_needed)
+    }
+
+    pub(super) fn batches(&self, py: Python<'_>) -> PyResult<TableReader> {
         self.prepare(py, None, false)?;
-        let projection = self.projection(py)?;
-        let projection = if with_records { projection.with_records() } else { projection.clone() };
+        let projection = self.projection(py)?.clone();
         Ok(self.run(py, |table| table.records().scan(projection))?.into())
     }
 
@@ -340,22 +286,15 @@ impl Plan {
     }
 
     fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, Bound<'py, PyTuple>)> {
-        if self.arguments.0.bind(py).is_instance_of::<Broker>() {
+        let Arguments { cluster, options, is_exact } = &*self.arguments;
+        if cluster.bind(py).is_instance_of::<Broker>() {
             let problem =
                 "a scan of a `Broker` cannot be pickled, because the broker belongs to this process";
             return Err(misuse(py, &problem.with_hint("scan its address, `broker.bootstrap_servers`")));
         }
-        let Extent { topic_id, skips_deleted, partitions, .. } = self.extent(py)?;
-        let ranges = partitions.iter().map(|at| (at.partition, at.range.start, at.range.end, at.end_offset));
-        let extent: PickledExtent = (topic_id.to_string(), *skips_deleted, ranges.collect());
-        let options = self.options(py)?;
-        if let Some(keys) = &self.table.records().plan().keys {
-            let keys = keys.keys().iter().map(|key| key.as_ref().map(|key| PyBytes::new(py, key)));
-            options.set_item("keys", Vec::from_iter(keys))?;
-        }
-        let inference = self.inference(py)?;
-        let survey = self.table.known_survey().and_then(|survey| serde_json::to_string(&survey).ok());
-        let state = (self.topic(), self.cluster(py), options, extent, self.times(), inference, survey);
+        let options = options.call_method0(py, "for_pinned_records")?;
+        let pinned = self.run(py, Table::to_pinned)?;
+        let state = (self.topic(), cluster, options, is_exact, pinned);
         Ok((py.get_type::<Plan>().getattr("_restore")?, state.into_pyobject(py)?))
     }
 
@@ -363,59 +302,48 @@ impl Plan {
     fn _restore<'py>(
         topic: &str,
         cluster: &Bound<'py, PyAny>,
-        options: Bound<'py, PyDict>,
-        extent: PickledExtent,
-        times: Times,
-        inference: Option<&Inference>,
-        survey: Option<&str>,
+        options: ReadOptions<'py>,
+        is_exact: bool,
+        pinned: &str,
     ) -> PyResult<Plan> {
-        let py = cluster.py();
-        let damaged = || misuse(py, "the pickled scan is damaged");
-        let (topic_id, skips_deleted, ranges) = extent;
-        let part = |(partition, start, end, end_offset)| PartitionExtent {
-            partition,
-            range: start..end,
-            end_offset,
-        };
-        let extent = Extent {
-            topic: topic.into(),
-            topic_id: topic_id.parse().map_err(|_| damaged())?,
-            partitions: ranges.into_iter().map(part).collect(),
-            earlier_records: LastRecords::new(),
-            losses: Vec::new(),
-            assumption: None,
-            shortfalls: Vec::new(),
-            skips_deleted,
-        };
-        let mut plan =
-            Plan::create(topic, cluster, Some(options), |records| records.with_extent(extent, times))?;
-        if let Some(survey) = survey {
-            plan.table = plan.table.with_survey(serde_json::from_str(survey).map_err(|_| damaged())?);
-        }
-        let Some(Inference(inference)) = inference else { return Ok(plan) };
-        plan.derive(py, |table| table.clone().with_inference(inference.clone()))
+        let table = |records, options| Table::from_pinned(&records, options, pinned);
+        Plan::create(topic, cluster, options, None, is_exact, table)
     }
 }
 
 impl Plan {
-    /// Creates a plan. `choose` gets the records that the options select, and returns those of the plan.
-    fn create<'py>(
+    /// Checks the options, and creates a plan with the table that `table` makes of them.
+    pub(super) fn create<'py>(
         topic: &str,
         cluster: &Bound<'py, PyAny>,
-        options: Option<Bound<'py, PyDict>>,
-        choose: impl FnOnce(Records) -> Records,
+        options: ReadOptions<'py>,
+        needs: Option<&str>,
+        is_exact: bool,
+        table: impl FnOnce(Records, TableOptions) -> Result<Table, ScanError>,
     ) -> PyResult<Plan> {
         let py = cluster.py();
-        let options = options.unwrap_or_else(|| PyDict::new(py));
-        let (host, plan, columns) = plan_options::read(topic, cluster, &options)?;
-        let arguments = Arc::new((host.origin.cluster.clone_ref(py), options.unbind()));
-        let records = choose(Records::new(topic, Arc::new(host), plan));
-        let table = Table::new(records, columns).map_err(|error| error.into_py_err(py))?;
-        Ok(Plan { table, arguments, owner: OwnerProcess::current() })
+        let origin = options.origin(cluster)?;
+        let mut scan = options.scan(topic, &origin)?;
+        scan.needs = needs.map(|needs| if needs == "state" { Needs::State } else { Needs::History });
+
+        let mut columns = options.table(!is_exact, |given| origin.registry(py, given))?;
+        columns.decoding.limit = origin.limit();
+        if !is_exact {
+            columns = columns.with_event_fields();
+        }
+
+        let cluster = origin.cluster.clone_ref(py);
+        let host = PythonHost::new(py, origin, options.schema_registry()?.map(Bound::unbind))?;
+        let records = Records::new(topic, Arc::new(host), scan);
+        Ok(Plan {
+            table: table(records, columns).map_err(|error| error.into_py_err(py))?,
+            arguments: Arc::new(Arguments { cluster, options: options.into_py_any(py)?, is_exact }),
+            owner: OwnerProcess::current(),
+        })
     }
 
     /// Calls the table without the GIL.
-    fn run<'a, T: Send>(
+    pub(super) fn run<'a, T: Send>(
         &'a self,
         py: Python<'_>,
         work: impl FnOnce(&'a Table) -> Result<T, ScanError> + Send,
@@ -424,7 +352,7 @@ impl Plan {
         without_gil(py, || work(&self.table)).map_err(|error| error.into_py_err(py))
     }
 
-    fn derive(
+    pub(super) fn derive(
         &self,
         py: Python<'_>,
         work: impl FnOnce(&Table) -> Result<Table, ScanError> + Send,
@@ -442,7 +370,12 @@ impl Plan {
         self.table.records().known_extent().map_or_else(|| self.run(py, |table| table.records().extent()), Ok)
     }
 
-    fn projection(&self, py: Python<'_>) -> PyResult<&Projection> {
+    /// Like [`Plan::extent`], for the options with their resolved formats.
+    pub(super) fn options(&self, py: Python<'_>) -> PyResult<&TableOptions> {
+        self.table.known_options().map_or_else(|| self.run(py, Table::options), Ok)
+    }
+
+    pub(super) fn projection(&self, py: Python<'_>) -> PyResult<&Projection> {
         self.owner.check("Scan")?;
         self.table.known_projection().map_or_else(|| self.run(py, Table::projection), Ok)
     }
@@ -455,5 +388,14 @@ fn subset(
     newest: Option<usize>,
 ) -> PyResult<Subset> {
     let ranges = ranges.into_iter().map(|(partition, (start, end))| (partition, start..end)).collect();
-    Ok(Subset { ranges, times, keys: keys.map(plan_options::key_set).transpose()?, newest })
+    Ok(Subset { ranges, times, keys: keys.map(key_set).transpose()?, newest })
+}
+
+/// Reads a collection of `bytes` and `None`.
+fn key_set(given: &Bound<'_, PyAny>) -> PyResult<KeySet> {
+    let mut keys = Vec::new();
+    for key in given.try_iter()? {
+        keys.push(key?.extract::<Option<PyBackedBytes>>()?.map(|key| key.to_vec()));
+    }
+    Ok(KeySet::new(keys))
 }

@@ -128,6 +128,7 @@ impl IntoPyErr for ScanError {
                 .downcast::<PyErr>()
                 .map_or_else(|other| misuse(py, &other.to_string()), |raised| *raised),
             ScanError::Columns(error) => error.into_py_err(py),
+            error @ ScanError::Ambiguous { .. } => misuse(py, &error),
             ScanError::Interrupted(_) => signals::interruption(),
             ScanError::DataLoss { ref losses, accepted_by } => {
                 let hint = format!("`on_data_loss=\"{accepted_by}\"` accepts this loss");

@@ -1,4 +1,4 @@
-//! Reads the arguments that choose the columns of a table, and shows inferred schemas.
+//! Reads the schemas among the options of a table, and shows inferred schemas.
 
 use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use arrow_schema::Field;
 use headwater_arrow::{
-    Coverage, Definition, Envelope, FieldSource, Format, Inferred, Part, PartArguments, PartialSchema,
-    ProjectionError, ReadAs, Schemas, TableArguments, TableOptions, ValueSchema, ValueSchemaError,
+    Coverage, Definition, FieldSource, Format, Inferred, Part, PartArguments, PartialSchema, ProjectionError,
+    ReadAs, ValueSchema, ValueSchemaError,
 };
 use headwater_error::Explain;
 use headwater_macros::from_stub;
@@ -15,68 +15,19 @@ use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyString, PyType};
 
 use crate::display::html;
-use crate::errors::{IntoPyErr, choice, invalid_argument, misuse};
+use crate::errors::{IntoPyErr, misuse};
 use crate::runtime::env;
 use crate::tables::capsule;
 
-type Object<'a, 'py> = Option<&'a Bound<'py, PyAny>>;
-
-/// The Python objects from which [`TableArguments`] are read.
-#[derive(Default)]
-pub(crate) struct TableKeywords<'a, 'py> {
-    pub(crate) columns: Option<Vec<String>>,
-    /// `value_format` and `value_schema`.
-    pub(crate) value: (Option<&'a str>, Object<'a, 'py>),
-    pub(crate) key: (Option<&'a str>, Object<'a, 'py>),
-    pub(crate) envelope: Option<&'a str>,
-    pub(crate) csv_delimiter: Option<String>,
-    pub(crate) schema_registry: Object<'a, 'py>,
-    pub(crate) bad_rows: Option<&'a str>,
-    pub(crate) sample: Option<usize>,
-    pub(crate) include_metadata: bool,
-    /// See [`TableArguments::surveys`].
-    pub(crate) surveys: bool,
-}
-
-impl<'a, 'py> TableKeywords<'a, 'py> {
-    /// Checks the arguments. Calls `registry` with `schema_registry` if a format needs one.
-    pub(crate) fn read(
-        self,
-        py: Python<'py>,
-        registry: impl FnOnce(Object<'a, 'py>) -> PyResult<Option<Schemas>>,
-    ) -> PyResult<TableOptions> {
-        let envelope = self.envelope.map_or(Ok(None), Envelope::parse);
-        let arguments = TableArguments {
-            columns: self.columns,
-            csv_delimiter: self.csv_delimiter,
-            bad_rows: self.bad_rows.map(|given| choice(py, "bad_rows", given)).transpose()?,
-            envelope: envelope.map_err(|expects| invalid_argument(py, "envelope", &expects))?,
-            value: part(py, Part::Value, self.value, value_schema)?,
-            key: part(py, Part::Key, self.key, key_type)?,
-            sample: self.sample,
-            names_registry: super::schema_registry::is_named(self.schema_registry),
-            allows_unused: self.value.0.is_none(),
-            omits_metadata: !self.include_metadata,
-            surveys: self.surveys,
-        };
-        let mut table = arguments.into_options().map_err(|problem| misuse(py, &problem))?;
-        if table.decoding.uses_registry() {
-            table.decoding.registry = registry(self.schema_registry)?;
-        }
-        Ok(table)
-    }
-}
-
 /// Reads a format and a schema: an `.avsc` or `.proto`, the types that `read_types` reads, or a pair of both.
-fn part<'py, T>(
+pub(super) fn part<'py, T>(
     py: Python<'py>,
     part: Part,
-    (format, schema): (Option<&str>, Object<'_, 'py>),
+    format: Option<ReadAs>,
+    schema: Option<Bound<'py, PyAny>>,
     read_types: fn(&Bound<'_, PyAny>) -> PyResult<T>,
 ) -> PyResult<PartArguments<T>> {
     let name = part.name();
-    let format: Option<ReadAs> =
-        format.map(|given| choice(py, &format!("{name}_format"), given)).transpose()?;
     let Some(schema) = schema else { return Ok(PartArguments { format, ..PartArguments::default() }) };
     let (mut source, types) = schema.extract().unwrap_or_else(|_| (schema.clone(), None));
     if source.get_item("type").is_ok_and(|kind| kind.eq("record").unwrap_or(false)) {
@@ -89,11 +40,11 @@ fn part<'py, T>(
         })?,
         Err(_) => None,
     };
-    let types: Option<Bound<'py, PyAny>> = if definition.is_some() { types } else { Some(schema.clone()) };
+    let types: Option<Bound<'py, PyAny>> = if definition.is_some() { types } else { Some(schema) };
     Ok(PartArguments { format, definition, types: types.as_ref().map(read_types).transpose()? })
 }
 
-fn key_type(given: &Bound<'_, PyAny>) -> PyResult<ValueSchema> {
+pub(super) fn key_type(given: &Bound<'_, PyAny>) -> PyResult<ValueSchema> {
     if let Ok(known) = given.cast::<InferredSchema>() {
         return known.get().for_keys(given.py());
     }
@@ -127,7 +78,7 @@ pub(crate) fn warn(py: Python<'_>, warnings: &[String]) -> PyResult<()> {
 }
 
 /// Reads a schema: a DDL string, a mapping of names to types, or any object with an Arrow schema.
-fn value_schema(given: &Bound<'_, PyAny>) -> PyResult<FieldSource> {
+pub(super) fn value_schema(given: &Bound<'_, PyAny>) -> PyResult<FieldSource> {
     let py = given.py();
     let schema = if let Ok(known) = given.cast::<InferredSchema>() {
         Ok(known.get().source())
