@@ -1,3 +1,5 @@
+//! Examples of each rule, and random histories against a plain model.
+
 use std::collections::BTreeMap;
 
 use headwater_client::partitioner::partition_for_key;
