@@ -363,10 +363,13 @@ class SqlSink(DatabaseConnector, RowSink):
 
     def _with_record_types(self, changes: Changes, state: State) -> Changes:
         """Adds the field `__type` once the topic has shown more than one record type."""
+        known = state.record_types
         names = {row.record_type for row in changes.values() if row.record_type and not row.op}
-        state.record_types = sorted(names.union(state.record_types))[:2]
+        state.record_types = sorted(names.union(known))[:2]
         if len(state.record_types) < 2:
             return changes
+        if len(known) == 1:
+            self._warn(f"the new column `__type` is null in earlier rows, whose record type is `{known[0]}`")
         return {key: replace(row, fields={"__type": row.record_type} | row.fields) for key, row in changes.items()}
 
     def on_caught_up(self) -> None:
