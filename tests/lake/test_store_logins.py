@@ -240,7 +240,8 @@ def test_only_a_profile_needs_amazons_library(
     configure(tmp_path, "[default]\nregion = here\n")
     assert re.search("cannot read the AWS profile `default`: .*`botocore`.* the extra `aws`", failure("s3://lake"))
     variables(AWS_ACCESS_KEY_ID="of-variable", AWS_SECRET_ACCESS_KEY=SECRET)
-    assert "Credential=of-variable/" in login(aws, "s3://lake")
+    with pytest.warns(RuntimeWarning, match="ignoring the default AWS profile, .*`endpoint_url`.* the extra `aws`"):
+        assert "Credential=of-variable/" in login(aws, "s3://lake")
 
 
 @pytest.mark.external

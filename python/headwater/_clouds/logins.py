@@ -19,6 +19,7 @@ from datetime import UTC
 from typing import Any, ClassVar
 
 from headwater._process.extras import require
+from headwater._process.user_warnings import warn
 from headwater.errors import AuthenticationError, ConfigError, MissingLibraryError
 
 _SECRET_NAME = re.compile(r"secret|session_?token|pass|identity_header|authorization_token$", re.I)
@@ -351,7 +352,7 @@ def aws_profile(name: str, is_needed: bool) -> dict[str, str]:
 
     Raises:
         ConfigError: the profile does not exist, or its file is invalid.
-        MissingLibraryError: botocore is missing, and the profile `is_needed`.
+        MissingLibraryError: botocore is missing, and the profile `is_needed`. Otherwise that is a warning.
     """
     files = (os.environ.get(variable) or usual for variable, usual in _AWS_FILES.items())
     # Unlike `Path`, these functions do not fail for a user without a home, as in many containers.
@@ -362,6 +363,10 @@ def aws_profile(name: str, is_needed: bool) -> dict[str, str]:
     except MissingLibraryError as error:
         if is_needed:
             raise error.reworded(f"cannot read the AWS profile `{name}`: {error.message}") from None
+        warn(
+            "ignoring the default AWS profile, including any `endpoint_url`, `region` and `ca_bundle` in it, because "
+            "`botocore` is missing; install the extra `aws` to read it"
+        )
         return {}
     import botocore.session
     from botocore.exceptions import ConfigParseError

@@ -77,7 +77,7 @@ pub(super) fn open(
     Ok(builder.with_http_connector(Connector::new(env, settings)).build())
 }
 
-/// Reads a profile. With another login, the default profile is only read if its library is installed.
+/// Reads a profile. With another login, a missing library for the default profile is only a warning.
 fn read_profile(name: &str, has_login: bool) -> Result<Profile> {
     let is_default = name == DEFAULT_PROFILE;
     match vendor::libraries() {

@@ -30,7 +30,7 @@ pub trait VendorLibraries: Sync {
     /// Returns the settings of an AWS profile. They are empty if the default profile does not exist. Blocking.
     ///
     /// # Errors
-    /// The profile cannot be read. Unless it `is_needed`, a missing library counts as an empty profile.
+    /// The profile cannot be read. Unless it `is_needed`, a missing library gives a warning and no settings.
     fn aws_profile(&self, name: &str, is_needed: bool) -> Result<BTreeMap<String, String>, Explanation>;
 
     /// Returns the tokens of `aws`, `azure` or `google`. Those of AWS are a JSON array of its three keys.
