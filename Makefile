@@ -79,6 +79,7 @@ fix: tools .venv/dev.stamp ## format, apply lint fixes, and regenerate files
 	$(RUSTFMT)
 	cargo xtask codegen
 	HEADWATER_WRITE_DOCS=1 cargo test $(RUST_TESTS) -q --test it -- the_reference_page_is_current
+	PYTHONPATH=tests $(PY) -m support.option_lists
 	PYTHONPATH=tests $(PY) -m support.public_api
 	ruff check --fix .
 	ruff format .

@@ -785,7 +785,7 @@ class Consumer:
         key_schema: Schema | None = None,
         envelope: Envelope | None = "auto",
         csv_delimiter: str | None = None,
-        schema_registry: _Registry | None = None,
+        schema_registry: str | Mapping[str, Any] | None = None,
         bad_rows: Literal["fail", "column"] | None = None,
     ) -> ArrowBatch:
         """Like `poll`, but returns Arrow data with at most 65,536 rows. Commits and groups work as with `poll`.
@@ -1350,20 +1350,15 @@ class Plan:
     ) -> Self: ...
     @property
     def topic(self) -> str: ...
-    def given_schema(self, part: Literal["key", "value"]) -> Any:
-        """Returns the option `key_schema` or `value_schema`."""
+    @property
+    def options(self) -> ReadOptions:
+        """The options that the first plan was created with."""
     @property
     def selection(self) -> list[str] | None:
         """The names in `columns`, or in the last `select`."""
     @property
-    def value_format(self) -> str: ...
-    @property
-    def key_format(self) -> str: ...
-    @property
-    def envelope(self) -> str: ...
-    @property
-    def keeps_bad_rows(self) -> bool:
-        """Whether `bad_rows` is "column"."""
+    def formats(self) -> Formats:
+        """The first use recognizes what the options leave open."""
     @property
     def offset_limits(self) -> tuple[int | str | Offsets | None, int | str | Offsets | None]:
         """The offsets in `start` and in `end`, as they were given."""
@@ -1492,9 +1487,11 @@ class ExportPlan(Plan):
 
 @final
 class Formats:
-    """How the values of a topic are read. Internal."""
+    """How the keys and values of a topic are read. Internal."""
     @property
     def value_format(self) -> str: ...
+    @property
+    def key_format(self) -> str: ...
     @property
     def envelope(self) -> str:
         """Is "auto" if the values have none to open."""
@@ -1503,7 +1500,7 @@ class Formats:
         """Whether values that are not objects become the field `value`."""
     @property
     def description(self) -> str | None:
-        """The format, for the user; None if the options say so already."""
+        """What `ExportPlan.recognize` has found, for the user; None if the options say so already."""
     @property
     def is_final(self) -> bool:
         """False if the topic has no values or schema yet, so that the formats are only a default."""

@@ -6,7 +6,6 @@ An engine plans its reads in one process, runs them in others, and reports probl
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from headwater._arguments.durations import milliseconds
@@ -29,7 +28,7 @@ from headwater._headwater import (
     variants_to_json,
 )
 from headwater._sources.names import renamings
-from headwater._sources.options import ReadOptions
+from headwater._sources.options import NO_FORMAT, ReadOptions
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -69,7 +68,7 @@ class ReadPlan:
 
     def __init__(self, topic: str, cluster: ClusterOrFiles, *, check_compaction: bool = False, **options: Any) -> None:
         needs = "history" if check_compaction else None
-        read = replace(ReadOptions.of(options), value_format=options.get("value_format"))
+        read = ReadOptions.of(options | {"value_format": options.get("value_format") or NO_FORMAT})
         with notebook.quiet(only_progress=True):
             self._plan = Plan(topic, cluster, read, needs=needs, is_exact=True)
 

@@ -22,8 +22,10 @@ import polars as pl
 import pyarrow as pa
 import pytest
 from headwater import connect, streams
+from headwater._headwater import Plan
 from headwater._sources.options import ReadOptions, ScanOptions
 from headwater.errors import MisuseError
+from support import option_lists
 from support.server import HEADWATER, QUICK_GROUPS
 
 pytestmark = pytest.mark.filterwarnings("ignore:records that cannot be decoded", "ignore:values that are not valid")
@@ -232,6 +234,16 @@ def test_jobs_and_sinks_agree(broker: headwater.Broker, topic: str, tmp_path: Pa
     connect.Runner({topic: sink}, broker).catch_up()
     with closing(sqlite3.connect(path)) as database:
         assert sorted(database.execute("SELECT id, n FROM t")) == case.expected(current_state=True)
+
+
+def test_the_lists_for_type_checkers_are_current() -> None:
+    for path, text in option_lists.current_texts():
+        assert path.read_text(encoding="utf-8") == text, f"`{path.name}` differs from `ReadOptions`; run `make fix`"
+
+
+def test_a_plan_rejects_unknown_needs() -> None:
+    with pytest.raises(MisuseError, match='`needs` expects "state" or "history", got "stat"'):
+        Plan("orders", "localhost:9092", ReadOptions(), needs="stat")
 
 
 def test_the_signatures_have_the_same_names_and_defaults() -> None:

@@ -103,7 +103,7 @@ def _hint_for_format(message: str, source: Source, names: Collection[str]) -> st
 def _hint(source: Source, types: dict[Path, str], problem: str) -> str:
     fields = ", ".join(f"`{'.'.join(path)}`" for path in types)
     schema = _partial_schema(types)
-    if source.plan.given_schema("value") is None:
+    if source.plan.options.value_schema is None:
         remedy = f'`value_schema="{schema}"` converts them'
     else:
         remedy = f'to convert them, put "{schema.removesuffix(", ...")}" into `value_schema`'

@@ -76,7 +76,7 @@ class Bounds:
             offsets=intersect((None, None), *(self._interval(each, _NUMBER) for each in on(record.offset))),
             times=intersect((None, None), *(self._interval(each, _MILLISECONDS) for each in on(record.timestamp))),
         )
-        keys = self._named_keys(source.plan.key_format, on(record.key))
+        keys = self._named_keys(source.plan.formats.key_format, on(record.key))
         if keys is None and on(record.key) and searches_keys:
             keys = self._found_keys(source.restrict(where), on(record.key))
         return where._replace(keys=keys)
@@ -106,7 +106,7 @@ class Bounds:
 
     def _found_keys(self, source: Source, conditions: list[Condition]) -> list[Any] | None:
         records = source.without_values([source.record.key]) or source
-        if source.plan.value_format == "bytes" or "__key_bytes" not in records.optional_columns:
+        if source.plan.formats.value_format == "bytes" or "__key_bytes" not in records.optional_columns:
             return None
         table = self._show(records.narrow([source.record.key, "__key_bytes"]))
         keys = self._matching(table, "__key_bytes", conditions)

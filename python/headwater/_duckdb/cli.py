@@ -9,6 +9,7 @@ import shutil
 import signal
 import sys
 import tempfile
+from dataclasses import fields
 from pathlib import Path
 from typing import Any
 
@@ -24,11 +25,7 @@ from headwater._sources.options import ReadOptions
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 
 SUFFIXES = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json", ".parquet": "parquet"}
-# The options of a scan that are given as text.
-TOPIC_OPTIONS = (
-    *("value_format", "value_schema", "key_format", "key_schema", "envelope", "csv_delimiter"),
-    *("schema_registry", "bad_rows", "start", "end", "grace"),
-)
+TOPIC_OPTIONS = [option.name for option in fields(ReadOptions) if option.metadata["is_text"]]
 TABLE_ROWS_MAX = 100
 # The typical width of a column of a topic, with its border.
 COLUMN_WIDTH = 16

@@ -104,7 +104,7 @@ def _read(
         # Polars passes both for `head().filter()`, where the limit counts the rows before the condition.
         if limit is None:
             where = where_of(_condition(predicate, schema, source.record), source.record, source.columns, source.pin())
-            if source.plan.key_format in ("bytes", "string"):
+            if source.plan.formats.key_format in ("bytes", "string"):
                 where = where._replace(keys=_keys(predicate, source.record.key))
     if limit == 0:
         return

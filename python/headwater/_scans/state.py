@@ -58,7 +58,7 @@ class CurrentState(ProjectedSource):
     @cached_property
     def _history(self) -> Source:
         history = self._records.changes()
-        check_key_schema(history.plan.given_schema("key"))
+        check_key_schema(history.plan.options.key_schema)
         history.check_history()
         return history
 
@@ -138,8 +138,8 @@ class CurrentState(ProjectedSource):
     def _rows(self, columns: list[str]) -> pa.Table:
         plan = self.plan
         record = self.record
-        keeps_bad = plan.keeps_bad_rows
-        may_have_unopened = plan.value_format != "bytes" and plan.envelope == "auto"
+        keeps_bad = plan.options.bad_rows == "column"
+        may_have_unopened = plan.formats.value_format != "bytes" and plan.formats.envelope == "auto"
         hint = f"{KEEP_BAD_ROWS}; {_UNOPENED_EVENTS}" if may_have_unopened else KEEP_BAD_ROWS
         needed = self._needed_columns()
         # The bytes of a bad row, if the query shows them.
@@ -170,7 +170,7 @@ class CurrentState(ProjectedSource):
         names = self._history.columns
         available = {*names, *self._history.optional_columns}
         # Bytes need no decoder to show a tombstone.
-        action = ACTION if ACTION in available or self.plan.value_format != "bytes" else record.value
+        action = ACTION if ACTION in available or self.plan.formats.value_format != "bytes" else record.value
         needed = [record.key, record.partition, record.offset, action]
         if missing := set(needed) - available:
             raise MisuseError(

@@ -100,7 +100,7 @@ def _are_missing(keys: pa.Array, plan: Plan) -> pa.Array:
 
 def _as_compared(keys: Any, plan: Plan) -> Any:
     """Returns undecoded keys as bytes, also if the table shows them as text."""
-    return keys.cast(pa.binary()) if plan.key_format == "bytes" else keys
+    return keys.cast(pa.binary()) if plan.formats.key_format == "bytes" else keys
 
 
 def _with_nulls(column: Any, is_removed: Any) -> Any:
@@ -214,7 +214,7 @@ class Changes:
         self._reduce()
         rows = self._reduced.pop()
         changes = self._without_moves(self.fill_placeholders(rows.filter(self.survive_truncations(rows))))
-        if self._plan.key_format == "bytes":
+        if self._plan.formats.key_format == "bytes":
             self.check_spellings(changes[KEY])
         return pa.concat_tables([changes, *self._unkeyed])
 

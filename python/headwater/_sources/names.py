@@ -48,7 +48,7 @@ OPTIONAL_COLUMNS = (*DECODED, "__key_bytes", TOMBSTONE, ACTION, "__schema_id", "
 
 
 def record_columns_of(plan: Plan) -> RecordColumns:
-    return RAW if plan.value_format == plan.key_format == "bytes" else DECODED
+    return RAW if plan.formats.value_format == plan.formats.key_format == "bytes" else DECODED
 
 
 def renamings(fields: TableColumns, columns: TableColumns) -> list[str]:

@@ -1,8 +1,8 @@
 """The options of all readers of tables. `headwater.scan` documents them.
 
-`ReadOptions` has their names and defaults, and carries them down to Rust (`read_options.rs` in `headwater-python`). A
-public function declares the ones that it takes with one of the typed dicts, for type checkers, and with `accepts`, for
-help texts and Tab completion.
+`ReadOptions` declares them, and carries them down to Rust (`read_options.rs` in `headwater-python`). The typed dicts
+are generated from it. A public function names one of these in `Unpack`, for type checkers, and in `accepts`, for help
+texts and Tab completion.
 """
 
 from __future__ import annotations
@@ -10,8 +10,9 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, field, fields, replace
 from difflib import get_close_matches
+from enum import IntEnum
 from os import PathLike
 from types import EllipsisType
 from typing import Any, Literal, ParamSpec, Protocol, TypeAlias, TypedDict, TypeVar
@@ -39,86 +40,76 @@ DataFormat: TypeAlias = Literal[
 Envelope: TypeAlias = Literal["auto", "none", "connect", "debezium"]
 # What "auto" means to a reader that maintains a current state: each record shows whether it is a change event.
 CHANGES = "changes"
+# The `value_format` of values that have none. Unlike with "bytes", a scan or an export shows them as text if it can.
+NO_FORMAT = "no format"
 _Fields: TypeAlias = str | ArrowSchema | Mapping[Any, str | ArrowSchema | EllipsisType]
 _SchemaFile: TypeAlias = str | PathLike[str] | dict[str, Any]
 Schema: TypeAlias = _Fields | _SchemaFile | tuple[_SchemaFile, _Fields]
 
 
-class FormatOptions(TypedDict, total=False):
-    """How records are encoded. Jobs take these."""
+class Reader(IntEnum):
+    """The kinds of readers. Each also takes the options of those before it."""
 
-    value_format: DataFormat | None
-    key_format: DataFormat | None
-    envelope: Envelope | None
-    csv_delimiter: str | None
-    schema_registry: str | Mapping[str, Any] | None
-
-
-class PollOptions(FormatOptions, total=False):
-    """Also which columns to read. `poll_arrow` takes these."""
-
-    value_schema: Schema | None
-    key_schema: Schema | None
-    bad_rows: Literal["fail", "column"] | None
-    columns: Sequence[str] | None
-    include_metadata: bool | None
+    JOB = 1
+    POLL = 2
+    LAKE_SINK = 3
+    EXPORT = 4
+    SCAN = 5
 
 
-class TableOptions(PollOptions, total=False):
-    """Also which records to read. Exports and SQL take these."""
+def _option(
+    first_reader: Reader,
+    default: str | None = None,
+    *,
+    public_type: str | None = None,
+    is_text: bool = False,
+    is_secret: bool = False,
+) -> Any:
+    """Declares a field of `ReadOptions`.
 
-    start: Position | None
-    end: Position | None
-    partitions: Sequence[int] | None
-    current_state: bool | None
-    on_data_loss: str | None
-    on_unknown_order: Literal["fail", "warn"] | None
-    isolation_level: Literal["read_committed", "read_uncommitted"] | None
-    catalog: Any
-    storage_options: Mapping[str, Any] | None
-    batch_size: int | None
-    threads: int | None
-    config: Mapping[str, Any] | None
-
-
-class ScanOptions(TableOptions, total=False):
-    """All options."""
-
-    grace: Duration | None
-    sample: int | None
-    lake: str | PathLike[str] | None
+    Args:
+        first_reader: the first kind of reader that takes the option.
+        public_type: what users can pass, if that differs from the type of the field.
+        is_text: whether `headwater sql --topic-option` can set it.
+        is_secret: whether the value can contain credentials, so that no `repr` may show it.
+    """
+    metadata = {"first_reader": first_reader, "public_type": public_type, "is_text": is_text}
+    return field(default=default, repr=not is_secret, metadata=metadata)
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)
 class ReadOptions:
     """What the user has asked for, in the order of the signatures. Rust checks the values when a `Plan` is created."""
 
-    columns: Sequence[str] | None = None
-    include_metadata: bool | None = None
-    start: Position | None = None
-    end: Position | None = None
-    grace: Duration | None = None
-    partitions: Sequence[int] | None = None
-    current_state: bool | None = None
-    # Users cannot pass None. It stands for values in which no format was recognized, which are text if they can be.
-    value_format: str | None = "auto"
-    value_schema: Any = None
-    key_format: str | None = None
-    key_schema: Any = None
-    envelope: str = "auto"
-    csv_delimiter: str | None = None
-    schema_registry: Any = None
-    bad_rows: str | None = None
-    sample: int | None = None
-    on_data_loss: str = "fail"
-    on_unknown_order: str = "fail"
-    isolation_level: str | None = None
-    lake: Any = None
-    catalog: Any = None
-    storage_options: Mapping[str, Any] | None = None
-    batch_size: int | None = None
-    threads: int | None = None
-    config: Mapping[str, Any] | None = None
+    columns: Sequence[str] | None = _option(Reader.POLL)
+    include_metadata: bool | None = _option(Reader.POLL)
+    start: Position | None = _option(Reader.LAKE_SINK, is_text=True)
+    end: Position | None = _option(Reader.EXPORT, is_text=True)
+    grace: Duration | None = _option(Reader.SCAN, is_text=True)
+    partitions: Sequence[int] | None = _option(Reader.LAKE_SINK)
+    current_state: bool | None = _option(Reader.LAKE_SINK)
+    value_format: str = _option(Reader.JOB, "auto", public_type="DataFormat | None", is_text=True)
+    value_schema: Any = _option(Reader.POLL, public_type="Schema | None", is_text=True)
+    key_format: str | None = _option(Reader.JOB, public_type="DataFormat | None", is_text=True)
+    key_schema: Any = _option(Reader.POLL, public_type="Schema | None", is_text=True)
+    envelope: str = _option(Reader.JOB, "auto", public_type="Envelope | None", is_text=True)
+    csv_delimiter: str | None = _option(Reader.JOB, is_text=True)
+    schema_registry: Any = _option(
+        Reader.JOB, public_type="str | Mapping[str, Any] | None", is_text=True, is_secret=True
+    )
+    bad_rows: str | None = _option(Reader.POLL, public_type="Literal['fail', 'column'] | None", is_text=True)
+    sample: int | None = _option(Reader.SCAN)
+    on_data_loss: str = _option(Reader.LAKE_SINK, "fail", public_type="str | None")
+    on_unknown_order: str = _option(Reader.LAKE_SINK, "fail", public_type="Literal['fail', 'warn'] | None")
+    isolation_level: str | None = _option(
+        Reader.LAKE_SINK, public_type="Literal['read_committed', 'read_uncommitted'] | None"
+    )
+    lake: Any = _option(Reader.SCAN, public_type="str | PathLike[str] | None")
+    catalog: Any = _option(Reader.LAKE_SINK, is_secret=True)
+    storage_options: Mapping[str, Any] | None = _option(Reader.LAKE_SINK, is_secret=True)
+    batch_size: int | None = _option(Reader.LAKE_SINK)
+    threads: int | None = _option(Reader.LAKE_SINK)
+    config: Mapping[str, Any] | None = _option(Reader.EXPORT, is_secret=True)
 
     def __post_init__(self) -> None:
         if not isinstance(self.current_state, bool | None):
@@ -147,6 +138,47 @@ class ReadOptions:
     def for_pinned_records(self) -> ReadOptions:
         """Returns the options that the pickle of a `Plan` needs. Its records are fixed, and it reads no table."""
         return replace(self, start=None, end=None, partitions=None, lake=None, catalog=None, storage_options=None)
+
+
+# `make fix` writes the following from `ReadOptions`.
+class FormatOptions(TypedDict, total=False):
+    value_format: DataFormat | None
+    key_format: DataFormat | None
+    envelope: Envelope | None
+    csv_delimiter: str | None
+    schema_registry: str | Mapping[str, Any] | None
+
+
+class PollOptions(FormatOptions, total=False):
+    columns: Sequence[str] | None
+    include_metadata: bool | None
+    value_schema: Schema | None
+    key_schema: Schema | None
+    bad_rows: Literal["fail", "column"] | None
+
+
+class TableOptions(PollOptions, total=False):
+    start: Position | None
+    end: Position | None
+    partitions: Sequence[int] | None
+    current_state: bool | None
+    on_data_loss: str | None
+    on_unknown_order: Literal["fail", "warn"] | None
+    isolation_level: Literal["read_committed", "read_uncommitted"] | None
+    catalog: Any
+    storage_options: Mapping[str, Any] | None
+    batch_size: int | None
+    threads: int | None
+    config: Mapping[str, Any] | None
+
+
+class ScanOptions(TableOptions, total=False):
+    grace: Duration | None
+    sample: int | None
+    lake: str | PathLike[str] | None
+
+
+# End of what `make fix` writes.
 
 
 def check_key_schema(schema: object) -> None:

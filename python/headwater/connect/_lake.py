@@ -43,14 +43,13 @@ class LakeSink(Connector):
     topic: str
     to: str | os.PathLike[str]
     format: Format | None = None
-    catalog: Any = field(default=None, repr=False)
-    storage_options: dict[str, Any] | None = field(default=None, repr=False)
     partition_by: str | None = None
     commit_interval: Duration = "1m"
     commit_records: int | None = None
     merge: bool = False
     retention: Duration | None = None
     zstd_level: int = 1
+    # `make fix` writes the following from `ReadOptions`.
     columns: list[str] | None = None
     include_metadata: bool | None = None
     start: Position | None = None
@@ -67,8 +66,11 @@ class LakeSink(Connector):
     on_data_loss: str | None = "fail"
     on_unknown_order: Literal["fail", "warn"] | None = "fail"
     isolation_level: Literal["read_committed", "read_uncommitted"] | None = None
+    catalog: Any = field(default=None, repr=False)
+    storage_options: dict[str, Any] | None = field(default=None, repr=False)
     batch_size: int | None = None
     threads: int | None = None
+    # End of what `make fix` writes.
 
     def __post_init__(self) -> None:
         if self.dead_letters is not None and self.bad_rows is not None:

@@ -146,7 +146,7 @@ class Job(Runnable[Instance, Progress]):
                 rows of a snapshot, but misses a changed row whose insert compaction has removed. With "all",
                 `__op string` in the schema tells the changes apart. No event takes back an earlier one, so use `table`
                 for results that follow the database.
-            options: `value_format`, `key_format`, `envelope`, `csv_delimiter` and `schema_registry`, as in `scan`.
+            options: how the records are encoded, as in `scan`.
         """
         key = column_names(key)
         read = ReadOptions.of(options)

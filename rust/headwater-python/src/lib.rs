@@ -95,7 +95,7 @@ mod _headwater {
         Migration, Retyping, TableColumns, TableFile, TableReader, TableRows, manifest_file, manifest_text,
     };
     #[pymodule_export]
-    use super::tables::export_plan::{ExportPlan, Formats};
+    use super::tables::export_plan::ExportPlan;
     #[pymodule_export]
     use super::tables::inference::{Inference, sql_type_of_text, wider_sql_type};
     #[pymodule_export]
@@ -107,7 +107,7 @@ mod _headwater {
     #[pymodule_export]
     use super::tables::ordering::{PlainColumn, order_changes, survive_truncations};
     #[pymodule_export]
-    use super::tables::plan::Plan;
+    use super::tables::plan::{Formats, Plan};
     #[pymodule_export]
     use super::tables::preview::first_rows;
     #[pymodule_export]

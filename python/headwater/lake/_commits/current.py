@@ -83,7 +83,7 @@ class Upsert:
         self._has_new_truncation = truncations != self._applied_truncations
         self.state = replace(state, current=Current(tuple(truncations), self._changes.has_key_schemas))
         key_type = pa.schema(state.fields).field(state.record.key).type
-        self._stores_canonical_keys = plan.key_format == "bytes" or pa.types.is_binary(key_type)
+        self._stores_canonical_keys = plan.formats.key_format == "bytes" or pa.types.is_binary(key_type)
 
         latest = self._changes.finish()
         self._complete_changes, self._partial_changes = self._split_partial(latest)

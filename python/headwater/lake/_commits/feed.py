@@ -25,7 +25,7 @@ from headwater._process import user_warnings
 from headwater._runtime.checkpoints import accept, check_on_data_loss, warn_of_loss
 from headwater._runtime.waits import waiting
 from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS
-from headwater._sources.options import CHANGES, ReadOptions
+from headwater._sources.options import CHANGES, NO_FORMAT, ReadOptions
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._commits.kinds import CommitKind, kind_of
 from headwater.lake._errors import warn
@@ -95,7 +95,7 @@ class Feed:
             start=start,
             end=end,
             on_data_loss=on_data_loss,
-            value_format=reading.value_format,
+            value_format=reading.value_format or NO_FORMAT,
             value_schema=run.value_schema if reading.value_schema is External.SCHEMA else reading.value_schema,
             key_format=reading.key_format,
             key_schema=run.key_schema if reading.key_schema is External.SCHEMA else reading.key_schema,
@@ -191,7 +191,7 @@ class Feed:
         return replace(
             reading,
             value_format=_format_to_store(found.value_format, named.value_format),
-            key_format=_format_to_store(plan.key_format, named.key_format),
+            key_format=_format_to_store(found.key_format, named.key_format),
             envelope=envelope,
             wraps_values=found.wraps_values,
             is_provisional=not found.is_final,
@@ -472,7 +472,7 @@ def _not_stored(state: State, records: ExportPlan) -> list[str]:
     kind = kind_of(state)
     names = kind.hidden_columns()
     if state.reading.columns is None and state.reading.value_format != "bytes":
-        needs_keys = bool(kind.key_columns(state)) or records.key_format != "bytes"
+        needs_keys = bool(kind.key_columns(state)) or records.formats.key_format != "bytes"
         names += [getattr(state.record, name) for name in records.unused_columns if name != "key" or not needs_keys]
     return names
 

@@ -1,5 +1,7 @@
 //! Looks up what [`headwater_client::checkpoint::resume`] must know about a topic, besides the bounds of its partitions.
 
+use std::str::FromStr;
+
 use headwater_client::admin::{ConfigEntry, ConfigResource};
 use headwater_client::checkpoint::Compaction;
 use headwater_client::{Admin, ClientError, Origin};
@@ -17,6 +19,18 @@ pub enum Needs {
     State,
     /// Every version of each key.
     History,
+}
+
+impl FromStr for Needs {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Needs, String> {
+        match name {
+            "state" => Ok(Needs::State),
+            "history" => Ok(Needs::History),
+            _ => Err(format!(r#"expects "state" or "history", got {name:?}"#)),
+        }
+    }
 }
 
 /// The running cluster that a source belongs to.

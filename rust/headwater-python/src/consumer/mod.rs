@@ -51,7 +51,7 @@ use crate::dropped;
 use crate::errors::{IntoPyErr, misuse};
 use crate::mistakes;
 use crate::runtime::{OwnerProcess, env};
-use crate::tables::read_options::ReadOptions;
+use crate::tables::read_options::{self, ReadOptions};
 use crate::tables::schema_registry::LastRegistry;
 
 /// Default number of records per poll, as in Kafka's `max.poll.records`.
@@ -263,11 +263,11 @@ impl Consumer {
     ) -> Outcome {
         let this = slf.get();
         this.check_open(py)?;
-        let options = ReadOptions::of_poll(py, options)?;
+        let options = read_options::of_poll(py, options)?;
         let arguments = (max_records, &options).into_py_any(py)?;
         let registry =
             |given: Option<&Bound<'_, PyAny>>| this.registry.get(given, this.inner.client()).map(Some);
-        let mut table = options.table(false, registry)?.with_event_fields();
+        let mut table = ReadOptions::read(&options)?.table(false, registry)?.with_event_fields();
         table.decoding.warnings = this.decoding_warnings.clone();
         table.decoding.limit = this.limit();
         call(slf, async move |py, this| poll_arrow(this, py, max_records, timeout, table, arguments).await)

@@ -34,11 +34,11 @@ struct PartDecoder {
 #[pymethods]
 impl RowDecoder {
     #[new]
-    fn new(consumer: &Consumer, topic: &str, options: ReadOptions<'_>) -> PyResult<Self> {
+    fn new(consumer: &Consumer, topic: &str, options: &Bound<'_, PyAny>) -> PyResult<Self> {
         let registry = |given: Option<&Bound<'_, PyAny>>| {
             consumer.registry.get(given, consumer.inner.client()).map(Some)
         };
-        let mut table = options.table(false, registry)?;
+        let mut table = ReadOptions::read(options)?.table(false, registry)?;
         table.decoding.limit = consumer.limit();
         let decoder = |part| PartDecoder {
             part,

@@ -7,8 +7,7 @@ use pyo3::types::PyIterator;
 use crate::errors::{IntoPyErr, misuse};
 use crate::tables::export::{self, Retyping, TableColumns, TableReader};
 use crate::tables::inference::Inference;
-use crate::tables::plan::Plan;
-use crate::tables::read_options::ReadOptions;
+use crate::tables::plan::{Formats, Plan};
 
 /// A plan with the formats that a table has stored. It recognizes nothing by itself.
 #[pyclass(frozen, extends = Plan, module = "headwater._headwater")]
@@ -21,7 +20,7 @@ impl ExportPlan {
     fn new<'py>(
         topic: &str,
         cluster: &Bound<'py, PyAny>,
-        options: ReadOptions<'py>,
+        options: &Bound<'py, PyAny>,
         needs: Option<&str>,
         wraps_values: bool,
     ) -> PyResult<PyClassInitializer<ExportPlan>> {
@@ -35,20 +34,14 @@ impl ExportPlan {
     fn recognize(slf: &Bound<'_, Self>) -> PyResult<Formats> {
         let py = slf.py();
         let plan = slf.as_super().get();
-        let Some(recognizer) = plan.run(py, Table::recognize)? else {
-            return Ok(Formats {
-                value_format: plan.value_format(py)?,
-                envelope: plan.envelope(py)?,
-                wraps_values: plan.options(py)?.decoding.wraps_values,
-                description: None,
-                is_final: true,
-            });
-        };
+        let given = plan.formats(py)?;
+        let Some(recognizer) = plan.run(py, Table::recognize)? else { return Ok(given) };
         let found = recognizer.finish().map_err(|ambiguity| misuse(py, &ambiguity.explain(plan.topic())))?;
         Ok(Formats {
             value_format: found.format.map_or(ReadAs::Bytes.name(), Format::name),
+            key_format: given.key_format,
             envelope: found.envelope.map_or("auto", Envelope::name),
-            wraps_values: found.wraps_values || plan.options(py)?.decoding.wraps_values,
+            wraps_values: found.wraps_values || given.wraps_values,
             description: found.description,
             is_final: !recognizer.is_empty(),
         })
@@ -132,14 +125,4 @@ fn extended(plan: Plan) -> PyClassInitializer<ExportPlan> {
 fn after(plan: &Bound<'_, ExportPlan>, earlier: Inferred) -> PyResult<Py<ExportPlan>> {
     let derived = plan.as_super().get().derive(plan.py(), |table| table.after(earlier))?;
     Py::new(plan.py(), extended(derived))
-}
-
-/// How the values of a topic are read.
-#[pyclass(frozen, get_all, module = "headwater._headwater")]
-pub(crate) struct Formats {
-    value_format: &'static str,
-    envelope: &'static str,
-    wraps_values: bool,
-    description: Option<String>,
-    is_final: bool,
 }

@@ -4,17 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use headwater_arrow::{
-    BadRows, Column, DecodeError, Envelope, Extent, FieldSource, Inferred, KeySet, Needs, Part, Projection,
-    ReadAs, Records, ScanError, Subset, Table, TableOptions,
+    Column, DecodeError, Envelope, Extent, FieldSource, Inferred, KeySet, Part, Projection, ReadAs, Records,
+    ScanError, Subset, Table, TableOptions,
 };
 use headwater_error::Explain;
-use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use pyo3::types::{PyCapsule, PyDict, PyList, PyTuple};
 
 use crate::broker::Broker;
-use crate::errors::{IntoPyErr, misuse};
+use crate::errors::{IntoPyErr, choice, misuse};
 use crate::runtime::OwnerProcess;
 use crate::tables::export::TableReader;
 use crate::tables::host::PythonHost;
@@ -46,6 +45,17 @@ struct Arguments {
     is_exact: bool,
 }
 
+/// How the keys and values of a topic are read.
+#[pyclass(frozen, get_all, module = "headwater._headwater")]
+pub(crate) struct Formats {
+    pub(super) value_format: &'static str,
+    pub(super) key_format: &'static str,
+    pub(super) envelope: &'static str,
+    pub(super) wraps_values: bool,
+    pub(super) description: Option<String>,
+    pub(super) is_final: bool,
+}
+
 #[pymethods]
 impl Plan {
     #[new]
@@ -53,7 +63,7 @@ impl Plan {
     fn new<'py>(
         topic: &str,
         cluster: &Bound<'py, PyAny>,
-        options: ReadOptions<'py>,
+        options: &Bound<'py, PyAny>,
         needs: Option<&str>,
         is_exact: bool,
     ) -> PyResult<Plan> {
@@ -71,31 +81,23 @@ impl Plan {
         self.table.given_options().columns.clone()
     }
 
-    fn given_schema(&self, py: Python<'_>, part: &str) -> PyResult<Py<PyAny>> {
-        self.arguments.options.getattr(py, format!("{part}_schema"))
+    #[getter(options)]
+    fn given_options(&self) -> &Py<PyAny> {
+        &self.arguments.options
     }
 
     #[getter]
-    pub(super) fn value_format(&self, py: Python<'_>) -> PyResult<&'static str> {
-        let options = self.options(py)?;
-        Ok(options.fields.as_ref().map_or(ReadAs::Bytes.name(), |_| options.decoding.value.format.name()))
-    }
-
-    #[getter]
-    fn key_format(&self) -> &'static str {
+    pub(super) fn formats(&self, py: Python<'_>) -> PyResult<Formats> {
+        let TableOptions { fields, decoding, .. } = self.options(py)?;
         let key = self.table.given_options().decoding.key.as_ref();
-        key.map_or(ReadAs::Bytes.name(), |key| key.format.name())
-    }
-
-    #[getter]
-    pub(super) fn envelope(&self, py: Python<'_>) -> PyResult<&'static str> {
-        let options = self.options(py)?;
-        Ok(options.fields.as_ref().and(options.decoding.envelope).map_or("auto", Envelope::name))
-    }
-
-    #[getter]
-    fn keeps_bad_rows(&self) -> bool {
-        self.table.given_options().bad_rows == Some(BadRows::Column)
+        Ok(Formats {
+            value_format: fields.as_ref().map_or(ReadAs::Bytes.name(), |_| decoding.value.format.name()),
+            key_format: key.map_or(ReadAs::Bytes.name(), |key| key.format.name()),
+            envelope: fields.as_ref().and(decoding.envelope).map_or("auto", Envelope::name),
+            wraps_values: decoding.wraps_values,
+            description: None,
+            is_final: true,
+        })
     }
 
     #[getter]
@@ -302,7 +304,7 @@ impl Plan {
     fn _restore<'py>(
         topic: &str,
         cluster: &Bound<'py, PyAny>,
-        options: ReadOptions<'py>,
+        options: &Bound<'py, PyAny>,
         is_exact: bool,
         pinned: &str,
     ) -> PyResult<Plan> {
@@ -316,28 +318,29 @@ impl Plan {
     pub(super) fn create<'py>(
         topic: &str,
         cluster: &Bound<'py, PyAny>,
-        options: ReadOptions<'py>,
+        options: &Bound<'py, PyAny>,
         needs: Option<&str>,
         is_exact: bool,
         table: impl FnOnce(Records, TableOptions) -> Result<Table, ScanError>,
     ) -> PyResult<Plan> {
         let py = cluster.py();
-        let origin = options.origin(cluster)?;
-        let mut scan = options.scan(topic, &origin)?;
-        scan.needs = needs.map(|needs| if needs == "state" { Needs::State } else { Needs::History });
+        let read = ReadOptions::read(options)?;
+        let origin = read.origin(cluster)?;
+        let mut scan = read.scan(topic, &origin)?;
+        scan.needs = needs.map(|needs| choice(py, "needs", needs)).transpose()?;
 
-        let mut columns = options.table(!is_exact, |given| origin.registry(py, given))?;
+        let mut columns = read.table(!is_exact, |given| origin.registry(py, given))?;
         columns.decoding.limit = origin.limit();
         if !is_exact {
             columns = columns.with_event_fields();
         }
 
         let cluster = origin.cluster.clone_ref(py);
-        let host = PythonHost::new(py, origin, options.schema_registry()?.map(Bound::unbind))?;
+        let host = PythonHost::new(py, origin, read.schema_registry.map(Bound::unbind))?;
         let records = Records::new(topic, Arc::new(host), scan);
         Ok(Plan {
             table: table(records, columns).map_err(|error| error.into_py_err(py))?,
-            arguments: Arc::new(Arguments { cluster, options: options.into_py_any(py)?, is_exact }),
+            arguments: Arc::new(Arguments { cluster, options: options.clone().unbind(), is_exact }),
             owner: OwnerProcess::current(),
         })
     }

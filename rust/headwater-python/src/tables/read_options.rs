@@ -1,11 +1,14 @@
 //! Converts the `ReadOptions` of the Python package to the engine's types. Scans, polls and sinks share this code.
 
 use std::str::FromStr;
+use std::time::Duration;
 
 use headwater_arrow::{
-    BatchLimits, Envelope, Part, ScanBound, ScanPlan, Schemas, TableArguments, TableOptions,
+    BadRows, BatchLimits, Envelope, OnDataLoss, Part, ReadAs, ScanBound, ScanPlan, Schemas, TableArguments,
+    TableOptions,
 };
 use pyo3::conversion::FromPyObjectOwned;
+use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
@@ -20,41 +23,90 @@ use crate::tables::{engine, schema_registry, selection, values};
 /// the CPU caches when it is read: with 64 MiB, Spark needed a third more CPU time for records of 1 KB.
 const BATCH_BYTES: usize = 8 << 20;
 
-/// An instance of the Python class of the same name. Its values are not checked yet.
-#[derive(FromPyObject, IntoPyObject, IntoPyObjectRef)]
-pub(crate) struct ReadOptions<'py>(Bound<'py, PyAny>);
+/// The `value_format` of values that have none. Python has the same constant.
+const NO_FORMAT: &str = "no format";
+
+/// Declares the struct [`ReadOptions`] from lines of the form `name: type = function that reads it`.
+///
+/// `#[derive(FromPyObject)]` would replace our errors, which name the option, with a `TypeError`.
+macro_rules! read_options {
+    ($($name:ident: $kind:ty = $read:expr,)*) => {
+        /// The fields of the Python class of the same name that the engine uses. `None` is Python's `None`.
+        pub(crate) struct ReadOptions<'py> {
+            py: Python<'py>,
+            $(pub(super) $name: Option<$kind>,)*
+        }
+
+        impl<'py> ReadOptions<'py> {
+            /// Reads an instance of the Python class, and checks the type of each option.
+            pub(crate) fn read(options: &Bound<'py, PyAny>) -> PyResult<Self> {
+                let py = options.py();
+                $(
+                    let value = options.getattr(intern!(py, stringify!($name)))?;
+                    let $name = (!value.is_none()).then(|| $read(stringify!($name), &value)).transpose()?;
+                )*
+                Ok(Self { py, $($name,)* })
+            }
+        }
+    };
+}
+
+read_options! {
+    columns: Vec<String> = typed("a list of names"),
+    include_metadata: bool = typed("True or False"),
+    start: Bound<'py, PyAny> = object,
+    end: Bound<'py, PyAny> = object,
+    grace: Duration = duration::read,
+    partitions: Vec<i32> = typed("a list of numbers"),
+    value_format: Option<ReadAs> = value_format,
+    value_schema: Bound<'py, PyAny> = object,
+    key_format: ReadAs = word,
+    key_schema: Bound<'py, PyAny> = object,
+    envelope: Option<Envelope> = envelope,
+    csv_delimiter: String = text,
+    schema_registry: Bound<'py, PyAny> = object,
+    bad_rows: BadRows = word,
+    sample: usize = typed("a number of records"),
+    on_data_loss: OnDataLoss = word,
+    isolation_level: String = text,
+    batch_size: usize = typed("a positive number"),
+    threads: Bound<'py, PyAny> = object,
+    config: Bound<'py, PyAny> = object,
+}
+
+/// Returns an instance of the Python class `ReadOptions` for the keyword arguments of `poll_arrow`.
+pub(crate) fn of_poll<'py>(
+    py: Python<'py>,
+    keywords: Option<&Bound<'py, PyDict>>,
+) -> PyResult<Bound<'py, PyAny>> {
+    let class = py.import("headwater._sources.options")?.getattr("ReadOptions")?;
+    class.call_method("of_poll", (), keywords)
+}
 
 impl<'py> ReadOptions<'py> {
-    /// Reads the keyword arguments of `poll_arrow`.
-    pub(crate) fn of_poll(py: Python<'py>, keywords: Option<&Bound<'py, PyDict>>) -> PyResult<Self> {
-        let class = py.import("headwater._sources.options")?.getattr("ReadOptions")?;
-        class.call_method("of_poll", (), keywords).map(ReadOptions)
-    }
-
     /// Returns the cluster with the settings of its clients.
     pub(super) fn origin(&self, cluster: &Bound<'py, PyAny>) -> PyResult<Origin> {
-        Origin::read(cluster, self.object("config")?.as_ref(), self.text("isolation_level")?.as_deref())
+        Origin::read(cluster, self.config.as_ref(), self.isolation_level.as_deref())
     }
 
     /// Returns the options that select the records, and say how they are read.
     pub(super) fn scan(&self, topic: &str, origin: &Origin) -> PyResult<ScanPlan> {
-        let py = self.0.py();
-        let rows = self.typed("batch_size", "a positive number")?.unwrap_or(ROWS);
+        let rows = self.batch_size.unwrap_or(ROWS);
         if rows == 0 || rows > ROWS {
-            return Err(misuse(py, &format!("batch_size expects a number from 1 to {ROWS}, got {rows}")));
+            let problem = format!("batch_size expects a number from 1 to {ROWS}, got {rows}");
+            return Err(misuse(self.py, &problem));
         }
-        let bound = |name| {
-            self.object(name)?.map_or(Ok(ScanBound::default()), |given| selection::bound(name, topic, &given))
+        let bound = |name, given: Option<&Bound<'py, PyAny>>| {
+            given.map_or(Ok(ScanBound::default()), |given| selection::bound(name, topic, given))
         };
-        let grace = self.object("grace")?.map(|given| duration::read("grace", &given)).transpose()?;
         Ok(ScanPlan {
-            start: bound("start")?,
-            end: bound("end")?,
-            partitions: self.typed("partitions", "a list of numbers")?,
-            grace_ms: grace.map(|grace| i64::try_from(grace.as_millis()).unwrap_or(i64::MAX)),
-            on_data_loss: self.choice("on_data_loss")?.unwrap_or_default(),
+            start: bound("start", self.start.as_ref())?,
+            end: bound("end", self.end.as_ref())?,
+            partitions: self.partitions.clone(),
+            grace_ms: self.grace.map(|grace| i64::try_from(grace.as_millis()).unwrap_or(i64::MAX)),
+            on_data_loss: self.on_data_loss.unwrap_or_default(),
             limits: BatchLimits { rows, bytes: BATCH_BYTES, decompressed: origin.limit().0 },
-            pool: engine::pool(py, self.object("threads")?.as_ref())?,
+            pool: engine::pool(self.py, self.threads.as_ref())?,
             interrupt: python_interrupt(),
             ..ScanPlan::default()
         })
@@ -68,56 +120,57 @@ impl<'py> ReadOptions<'py> {
         surveys: bool,
         registry: impl FnOnce(Option<&Bound<'py, PyAny>>) -> PyResult<Option<Schemas>>,
     ) -> PyResult<TableOptions> {
-        let py = self.0.py();
-        let given_registry = self.schema_registry()?;
-        let value_format = self.choice("value_format")?;
-        let key_format = self.choice("key_format")?;
-        let envelope = self.text("envelope")?.as_deref().map_or(Ok(None), Envelope::parse);
+        let py = self.py;
+        let value_format = self.value_format.flatten();
+        let value_schema = self.value_schema.clone();
         let arguments = TableArguments {
-            columns: self.typed("columns", "a list of names")?,
-            csv_delimiter: self.text("csv_delimiter")?,
-            bad_rows: self.choice("bad_rows")?,
-            envelope: envelope.map_err(|expects| invalid_argument(py, "envelope", &expects))?,
-            value: values::part(
-                py,
-                Part::Value,
-                value_format,
-                self.object("value_schema")?,
-                values::value_schema,
-            )?,
-            key: values::part(py, Part::Key, key_format, self.object("key_schema")?, values::key_type)?,
-            sample: self.typed("sample", "a number of records")?,
-            names_registry: schema_registry::is_named(given_registry.as_ref()),
+            columns: self.columns.clone(),
+            csv_delimiter: self.csv_delimiter.clone(),
+            bad_rows: self.bad_rows,
+            envelope: self.envelope.flatten(),
+            value: values::part(py, Part::Value, value_format, value_schema, values::value_schema)?,
+            key: values::part(py, Part::Key, self.key_format, self.key_schema.clone(), values::key_type)?,
+            sample: self.sample,
+            names_registry: schema_registry::is_named(self.schema_registry.as_ref()),
             allows_unused: value_format.is_none(),
-            omits_metadata: !self.typed("include_metadata", "True or False")?.unwrap_or(false),
+            omits_metadata: !self.include_metadata.unwrap_or(false),
             surveys,
         };
         let mut table = arguments.into_options().map_err(|problem| misuse(py, &problem))?;
         if table.decoding.uses_registry() {
-            table.decoding.registry = registry(given_registry.as_ref())?;
+            table.decoding.registry = registry(self.schema_registry.as_ref())?;
         }
         Ok(table)
     }
+}
 
-    pub(super) fn schema_registry(&self) -> PyResult<Option<Bound<'py, PyAny>>> {
-        self.object("schema_registry")
-    }
+/// Keeps a value whose meaning depends on the topic or on other options.
+fn object<'py>(_name: &str, value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+    Ok(value.clone())
+}
 
-    fn object(&self, name: &str) -> PyResult<Option<Bound<'py, PyAny>>> {
-        Ok(Some(self.0.getattr(name)?).filter(|value| !value.is_none()))
-    }
-
-    fn typed<T: FromPyObjectOwned<'py>>(&self, name: &str, expected: &str) -> PyResult<Option<T>> {
-        let Some(value) = self.object(name)? else { return Ok(None) };
+fn typed<'py, T: FromPyObjectOwned<'py>>(
+    expected: &'static str,
+) -> impl Fn(&str, &Bound<'py, PyAny>) -> PyResult<T> {
+    move |name, value| {
         let invalid = |_| invalid_argument(value.py(), name, &format!("expects {expected}, got {value:?}"));
-        value.extract().map(Some).map_err(invalid)
+        value.extract().map_err(invalid)
     }
+}
 
-    fn text(&self, name: &str) -> PyResult<Option<String>> {
-        self.typed(name, "a str")
-    }
+fn text(name: &str, value: &Bound<'_, PyAny>) -> PyResult<String> {
+    typed("a str")(name, value)
+}
 
-    fn choice<T: FromStr<Err = String>>(&self, name: &str) -> PyResult<Option<T>> {
-        self.text(name)?.map(|given| choice(self.0.py(), name, &given)).transpose()
-    }
+/// Reads one of a few words.
+fn word<T: FromStr<Err = String>>(name: &str, value: &Bound<'_, PyAny>) -> PyResult<T> {
+    choice(value.py(), name, &text(name, value)?)
+}
+
+fn value_format(name: &str, value: &Bound<'_, PyAny>) -> PyResult<Option<ReadAs>> {
+    (text(name, value)? != NO_FORMAT).then(|| word(name, value)).transpose()
+}
+
+fn envelope(name: &str, value: &Bound<'_, PyAny>) -> PyResult<Option<Envelope>> {
+    Envelope::parse(&text(name, value)?).map_err(|expects| invalid_argument(value.py(), name, &expects))
 }
