@@ -12,7 +12,7 @@ import duckdb
 import headwater
 import pytest
 from headwater._display.notebook import shown_notes
-from headwater._duckdb import executor, reader, session, syntax
+from headwater._duckdb import executor, planner, reader, session, syntax
 from headwater._duckdb.planner import Need, plan
 from headwater._duckdb.query import Purpose
 from headwater._duckdb.session import Session
@@ -213,12 +213,12 @@ def test_random_queries_with_and_without_a_plan(broker: Any, events: str, monkey
     draw, show, shown = random.Random(count), executor.Executor._show, list[int]()
     monkeypatch.setattr(executor.Executor, "_show", lambda *each: shown.append(each[2].count()) or show(*each))
     # A search with conditions must sometimes find too few rows.
-    monkeypatch.setattr(reader, "SEARCHED_MIN", 5)
-    monkeypatch.setattr(reader, "SEARCHED_FACTOR", 4)
+    monkeypatch.setattr(planner, "SEARCHED_MIN", 5)
+    monkeypatch.setattr(planner, "SEARCHED_FACTOR", 4)
     connection = Session(broker, {}, [], ReadOptions())
 
-    def answer(script: str, planner: Any) -> Counter[str]:
-        monkeypatch.setattr(session, "plan", planner)
+    def answer(script: str, make_plan: Any) -> Counter[str]:
+        monkeypatch.setattr(session, "plan", make_plan)
         *_, result = map(connection.run, script.split("; "))
         return Counter(map(repr, result.fetchall()))
 
@@ -386,7 +386,7 @@ def two_sizes(distant: Any) -> list[str]:
 def test_a_small_question_fetches_no_more_from_a_larger_topic(
     distant: Any, two_sizes: list[str], monkeypatch: Any, query: str, expected: list[Any]
 ) -> None:
-    monkeypatch.setattr(reader, "SEARCHED_MIN", 10)
+    monkeypatch.setattr(planner, "SEARCHED_MIN", 10)
     relay, fetched = distant[1], []
     for topic in two_sizes:
         relay.reset()
@@ -413,7 +413,7 @@ def test_a_small_question_fetches_no_more_from_a_larger_topic(
 def test_a_mistake_does_not_read_the_topic(
     distant: Any, two_sizes: list[str], monkeypatch: Any, query: str, message: str
 ) -> None:
-    monkeypatch.setattr(reader, "SEARCHED_MIN", 10)
+    monkeypatch.setattr(planner, "SEARCHED_MIN", 10)
     relay, topic = distant[1], two_sizes[1]
     relay.reset()
     with pytest.raises(QueryError, match=message):
@@ -442,7 +442,7 @@ def test_a_mistake_does_not_read_the_topic(
 def test_a_query_does_not_fail_for_lack_of_other_records(
     distant: Any, two_sizes: list[str], capsys: Any, monkeypatch: Any, *, query: str, expected: list[Any]
 ) -> None:
-    monkeypatch.setattr(reader, "SEARCHED_MIN", 10)
+    monkeypatch.setattr(planner, "SEARCHED_MIN", 10)
     found = rows(query.replace("FROM T", f'FROM "{two_sizes[0]}"'), distant[0])
     assert [value for (value,) in found] == expected
     assert capsys.readouterr().err.count("reading all records of") == 1
@@ -491,7 +491,7 @@ def test_a_sample_adds_the_fields_that_selected_records_lack(broker: Any, topic:
 
 
 def test_a_search_keeps_the_fields_that_it_has_added(broker: Any, topic: str, monkeypatch: Any) -> None:
-    monkeypatch.setattr(reader, "SEARCHED_MIN", 2)
+    monkeypatch.setattr(planner, "SEARCHED_MIN", 2)
     with headwater.Producer(broker) as producer:
         producer.produce(topic, '{"rare": 1}', partition=1)
         for n in range(5):

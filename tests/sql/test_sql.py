@@ -81,7 +81,7 @@ def read(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
         ).__arrow_c_stream__()
 
     monkeypatch.setattr(TopicSource, "batches", counting)
-    monkeypatch.setattr(TopicSource, "stream", stream)
+    monkeypatch.setattr(TopicSource, "__arrow_c_stream__", stream)
     return counts
 
 

@@ -14,6 +14,7 @@ import headwater
 import polars as pl
 import pyarrow as pa
 import pytest
+from headwater._scans import shortcuts
 from headwater._scans.scan import source_of
 from headwater._sources.pushdown import Where
 from headwater._sources.source import Source
@@ -97,12 +98,12 @@ def test_a_look_reads_a_sample_and_says_so(
 ) -> None:
     relay = distant[1]
     small = opened(topics[SMALL], relay.address, current_state=current_state)
-    assert small.look() is small
+    assert shortcuts.first_rows(small, 0) is small
     assert "rare" in small.columns
     assert "sample" not in capsys.readouterr().err
 
     relay.reset()
-    columns = opened(topics[LARGE], relay.address, current_state=current_state).look().columns
+    columns = shortcuts.first_rows(opened(topics[LARGE], relay.address, current_state=current_state), 0).columns
     assert columns[:4] == ["n", "zip", "text", "__key"]
     assert relay.received_bytes < LARGE * VALUE_BYTES / 8
     assert "may have more fields or wider types; `headwater.infer_schema` reads all" in capsys.readouterr().err
@@ -178,10 +179,9 @@ def test_keys_are_read_without_the_values(broker: headwater.Broker, capsys: pyte
     with headwater.Producer(broker) as producer:
         producer.produce_many(topic, ['{"n": 1}', "bad"], ['{"id": 1}', '{"id": 2}'])
     for key_format, first in [(None, '{"id": 1}'), ("bytes", b'{"id": 1}'), ("json", {"id": 1})]:
-        source = opened(topic, broker, value_format="json", envelope="none", key_format=key_format).without_values(
-            ["__key"]
-        )
-        assert source is not None
+        whole = opened(topic, broker, value_format="json", envelope="none", key_format=key_format)
+        source = shortcuts.without_values(whole, ["__key"])
+        assert source is not whole
         row = pa.table(source.narrow(["__key", "__key_bytes"])).to_pylist()[0]
         assert (row["__key"], row["__key_bytes"]) == (first, b'{"id": 1}')
     assert capsys.readouterr().err == ""
@@ -227,9 +227,9 @@ def check_newest(topic: str, cluster: Any, *, is_exact: bool = True, **options: 
         selected = matching(everything)
         for count in (1, 7, 60, 10_000):
             expected = [row for row in selected if row[0] >= selected[-count:][0][0]]
-            found = places(whole.restrict(where._replace(newest=count)))
+            found = places(shortcuts.restrict(whole, where._replace(newest=count)))
             assert found == expected if is_exact else {*expected} <= {*found}, (where, count)
-    assert whole.restrict(Where(newest=10_000)) is whole
+    assert shortcuts.restrict(whole, Where(newest=10_000)) is whole
 
 
 def test_the_newest_records_of_any_cluster(bootstrap: str) -> None:
@@ -249,7 +249,7 @@ def test_the_newest_records_of_other_sources(tmp_path: Path) -> None:
         check_newest(topic, broker)
         check_newest(topic, broker, is_exact=False, lake=tmp_path / "lake", grace=0)
         state = opened(topic, broker, current_state=True, bad_rows="column")
-        assert state.restrict(Where(newest=1, keys=[b"a"])) is state
+        assert shortcuts.restrict(state, Where(newest=1, keys=[b"a"])) is state
     check_newest(topic, tmp_path / "backup")
     check_newest(topic, tmp_path / "data")
 

@@ -4,7 +4,7 @@
                     Query      Need      Part        rows
 
     syntax     translates DuckDB's syntax tree into a `Query`; no other module knows that tree
-    planner    a pure function that says which columns and records a query needs of each topic
+    planner    pure functions that say which columns and records a query needs of each topic, and what to try next
     reader     selects these records; `bounds` turns its conditions into offsets, times and keys
     executor   runs the statement, and repeats it if it turns out to need more
     views      makes topics known to DuckDB, and `rows` hands it their Arrow batches

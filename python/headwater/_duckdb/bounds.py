@@ -16,6 +16,7 @@ from headwater._duckdb.mistakes import without_position
 from headwater._duckdb.query import Condition, Expression, Limit
 from headwater._duckdb.script import quoted
 from headwater._duckdb.syntax import to_sql
+from headwater._scans import shortcuts
 from headwater._sources.pushdown import ALL, Interval, Where, intersect
 from headwater._sources.source import Source
 
@@ -78,7 +79,7 @@ class Bounds:
         )
         keys = self._named_keys(source.plan.formats.key_format, on(record.key))
         if keys is None and on(record.key) and searches_keys:
-            keys = self._found_keys(source.restrict(where), on(record.key))
+            keys = self._found_keys(shortcuts.restrict(source, where), on(record.key))
         return where._replace(keys=keys)
 
     def _interval(self, condition: Condition, kind: tuple[str, str]) -> Interval:
@@ -105,7 +106,7 @@ class Bounds:
         return texts + (self._values(condition.values, _ESCAPED_BYTES) or [])
 
     def _found_keys(self, source: Source, conditions: list[Condition]) -> list[Any] | None:
-        records = source.without_values([source.record.key]) or source
+        records = shortcuts.without_values(source, [source.record.key])
         if source.plan.formats.value_format == "bytes" or "__key_bytes" not in records.optional_columns:
             return None
         table = self._show(records.narrow([source.record.key, "__key_bytes"]))

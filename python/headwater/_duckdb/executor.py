@@ -21,9 +21,9 @@ from headwater._dataframes.variants import has_json
 from headwater._display.notebook import note
 from headwater._duckdb import advice, mistakes
 from headwater._duckdb.bounds import Bounds
-from headwater._duckdb.planner import Need, repeated_columns
+from headwater._duckdb.planner import Effort, Need, repeated_columns
 from headwater._duckdb.query import RESULT, Query
-from headwater._duckdb.reader import Effort, Part, Reader
+from headwater._duckdb.reader import Part, Reader
 from headwater._duckdb.rows import Rows
 from headwater._duckdb.script import COMPARISONS, keyword, quoted, split_query, tokens
 from headwater._duckdb.views import View, Views, unfiltered

@@ -1,15 +1,20 @@
-"""Says what a query needs of each table. It is pure, and knows neither the records nor their types.
+"""Says what a query needs of each table, and which records to try for that. It is pure, and reads nothing.
 
-It passes a `Need` from the result down to the tables. Each query adds its own columns, conditions and limit, and drops
-those of the outer query that it cannot pass on. So a subquery that only wraps a table changes no need.
+`plan` passes a `Need` from the result down to the tables. Each query adds its own columns, conditions and limit, and
+drops those of the outer query that it cannot pass on. So a subquery that only wraps a table changes no need.
+
+For one attempt to run the statement, `adjust` fits a need to its topic, `search` says where to seek the rows of a
+limit, and `widen` says whether the selected records are enough.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
+from typing import Literal, NamedTuple
 
 from headwater._duckdb.query import (
+    CLOCKS,
     IDENTITIES,
     Condition,
     Input,
@@ -21,7 +26,12 @@ from headwater._duckdb.query import (
     SetOperation,
     Star,
 )
-from headwater._sources.names import DECODED
+from headwater._sources.names import DECODED, RecordColumns
+from headwater._sources.pushdown import ALL, Where
+
+# The rows of a `LIMIT` with conditions are first sought in few records, then in more, and finally in all.
+SEARCHED_MIN, SEARCHED_MAX, SEARCHED_FACTOR = 1000, 1_000_000, 30
+_RECORD_COLUMNS = {*DECODED} - {DECODED.value}
 
 # Conditions that must all be true.
 Filter = tuple[Condition, ...]
@@ -49,6 +59,52 @@ class Need:
     def has_conditions(self) -> bool:
         return any(self.filters)
 
+    @property
+    def uses_fields(self) -> bool:
+        return self.uses_all or not self.columns <= _RECORD_COLUMNS
+
+    @property
+    def is_unlimited(self) -> bool:
+        """Whether all rows that pass a filter are read."""
+        return self.purpose is Purpose.READ and self.limit is None
+
+
+class Effort(NamedTuple):
+    """How much more than the plan a repeated attempt reads."""
+
+    # How often the result has had too few rows.
+    searches: int = 0
+    # Describes the error of an earlier attempt. After one, tables have all their columns and the types of all records.
+    failure: str | None = None
+
+
+class Search(NamedTuple):
+    """The records in which to seek the rows of a limit."""
+
+    order: Literal["first", "newest", "largest offsets"]
+    records: int
+    # If the result has fewer rows than this, the records that were left out may have more.
+    result_rows_min: int
+
+
+class Selection(NamedTuple):
+    """The records to read for a need."""
+
+    need: Need
+    where: Where
+    # A name that may or may not be a field. Only the types of all records can tell.
+    unclear_name: str | None = None
+
+
+class Found(NamedTuple):
+    """What the records of a selection have turned out to be."""
+
+    fields: frozenset[str]
+    is_whole: bool = False
+    is_inferred: bool = True
+    # Whether their keys have another type than the one with which the conditions were tested.
+    has_other_key_type: bool = False
+
 
 # A table by its name, and what one of its uses needs.
 _Uses = Iterator[tuple[str, Need]]
@@ -60,6 +116,46 @@ def plan(query: Query) -> dict[str, Need]:
     for name, need in _uses(query, Need(is_result=True), is_nested=False):
         needs[name] = _union(needs[name], need) if name in needs else need
     return needs
+
+
+def adjust(need: Need, record: RecordColumns, effort: Effort) -> Need:
+    """Returns the need of one attempt, for a topic with these columns of the record."""
+    indexed = (record.timestamp,), (record.offset,)
+    if need.limit and need.limit.largest not in (None, *indexed):
+        need = replace(need, limit=None)
+    return replace(need, uses_all=need.uses_fields) if effort.failure else need
+
+
+def search(need: Need, counts: Sequence[int], record: RecordColumns, effort: Effort) -> Search | None:
+    """Returns where to seek the rows of an adjusted limit, whose `counts` have these values; None for all records."""
+    conditions = [each for conditions in need.filters for each in conditions]
+    # Such conditions only select records, so about each of these records is a row of the result.
+    has_only_bounds = all(each.operator and each.name in record for each in conditions)
+    records = sum(counts)
+    if effort.searches or not has_only_bounds:
+        records = max(records, SEARCHED_MIN) * SEARCHED_FACTOR**effort.searches
+    if need.limit is None or (effort.searches and records > SEARCHED_MAX):
+        return None
+    result_rows_min = counts[0] if conditions else 0
+    if need.limit.largest is None or records == 0:
+        return Search("first", records, result_rows_min)
+    if need.limit.largest == (record.timestamp,):
+        return Search("newest", records, result_rows_min)
+    return Search("largest offsets", records, result_rows_min)
+
+
+def widen(selection: Selection, found: Found) -> Selection | None:
+    """Returns a larger selection if the statement could mean something else with these records than with all."""
+    need = selection.need
+    if found.has_other_key_type and selection.where.keys is not None:
+        return Selection(need, selection.where._replace(keys=None))
+    if found.is_whole or need.purpose is not Purpose.READ:
+        return None
+    # DuckDB may take a missing field for something else, and the conditions may have taken a field for a clock.
+    missing = need.ambiguous_names - found.fields if found.is_inferred else frozenset()
+    clocks = need.columns.intersection(found.fields, CLOCKS) if need.has_conditions else frozenset()
+    name = min(missing | clocks, default=None)
+    return Selection(replace(need, limit=None), ALL, name) if name else None
 
 
 def repeated_columns(query: Query, result: Sequence[str], added: Collection[str]) -> set[int]:

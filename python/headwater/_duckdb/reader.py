@@ -1,4 +1,4 @@
-"""Turns a need into the part of a topic that DuckDB gets.
+"""Turns a need into the part of a topic that DuckDB gets. The planner decides which records to try.
 
 One rule says where its types come from: the records that are selected, or shown by a preview, and a bounded sample of
 the topic. For a small topic, that is all of it. Only a statement that fails with these types gets those of all records.
@@ -7,37 +7,25 @@ the topic. For a small topic, that is all of it. Only a statement that fails wit
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cache
-from typing import NamedTuple
 
 import pyarrow as pa
 
 from headwater._display.notebook import note
 from headwater._duckdb.bounds import Bounds, key_type
-from headwater._duckdb.planner import Need
-from headwater._duckdb.query import CLOCKS, Limit, Purpose
+from headwater._duckdb.planner import Effort, Found, Need, Search, Selection, adjust, search, widen
+from headwater._duckdb.query import Purpose
 from headwater._duckdb.script import quoted
 from headwater._duckdb.views import View
 from headwater._headwater import TableColumns
-from headwater._sources.names import DECODED, renamings
+from headwater._scans import shortcuts
+from headwater._sources.names import renamings
 from headwater._sources.pushdown import ALL, Where
 from headwater._sources.source import Source
 
-# The rows of a `LIMIT` with conditions are first sought in few records, then in more, and finally in all.
-SEARCHED_MIN, SEARCHED_MAX, SEARCHED_FACTOR = 1000, 1_000_000, 30
 # A topic with fewer offsets is read without checking the statement against a sample first.
 CHECKED_OFFSETS_MIN = 10_000
-_RECORD_COLUMNS = {*DECODED} - {DECODED.value}
-
-
-class Effort(NamedTuple):
-    """How much more than the plan a repeated attempt reads."""
-
-    # How often the result has had too few rows.
-    searches: int = 0
-    # Describes the error of an earlier attempt. After one, tables have all their columns and the types of all records.
-    failure: str | None = None
 
 
 @dataclass(frozen=True)
@@ -48,7 +36,7 @@ class Part:
     columns: list[str] | None
     # Whether other records may have more fields or wider types.
     lacks_types: bool
-    # If the result has fewer rows than this, the records that were left out may have more.
+    # As in `Search`.
     result_rows_min: int
 
 
@@ -64,7 +52,7 @@ class Reader:
         self._open_view, self._new_bounds = open_view, new_bounds
         # Attempts share these results, so that they neither fetch nor report the same twice.
         self._restrict = cache(_restrict)
-        self._look = cache(_look)
+        self._first_rows = cache(_first_rows)
         self._note = cache(note)
 
     def sample(self, view: View, need: Need) -> Source | None:
@@ -72,31 +60,28 @@ class Reader:
         whole = self._open(view, need)
         offsets = sum(end - first for first, end in whole.plan.ranges.values())
         # Even the first row of a state depends on all records.
-        is_limited = _usable_limit(whole, need) is not None and not view.is_state
+        is_limited = adjust(need, whole.record, Effort()).limit is not None and not view.is_state
         if is_limited or need.purpose is not Purpose.READ:
             return None
         if whole.plan.has_columns or offsets < CHECKED_OFFSETS_MIN:
             return None
         where = self._new_bounds().where(whole, need.filters, searches_keys=False)
-        return self._restrict(whole, where._replace(keys=None)).sample()
+        return shortcuts.sample(self._restrict(whole, where._replace(keys=None)))
 
     def read(self, view: View, need: Need, effort: Effort) -> Part:
         whole = self._open(view, need)
-        need = replace(need, limit=_usable_limit(whole, need))
+        need = adjust(need, whole.record, effort)
         if effort.failure:
-            need = replace(need, uses_all=_uses_fields(need))
             self._infer_all(whole, f"because {effort.failure}")
 
         bounds = self._new_bounds()
-        is_unlimited = need.purpose is Purpose.READ and need.limit is None
-        where = bounds.where(whole, need.filters, searches_keys=is_unlimited and _uses_fields(need))
-        part = self._select(whole, where, need, effort)
-        if any(tested != key_type(part.source) for tested in bounds.key_types):
-            # The selected keys alone have another type, with which the conditions would mean something else.
-            part = self._select(whole, where._replace(keys=None), need, effort)
-        if part.source is not whole and (name := _ambiguous_name(part.source, need)):
-            self._infer_all(whole, f"to find out whether `{name}` is a field")
-            part = self._select(whole, ALL, replace(need, limit=None), Effort())
+        where = bounds.where(whole, need.filters, searches_keys=need.is_unlimited and need.uses_fields)
+        selection: Selection | None = Selection(need, where)
+        while selection:
+            if selection.unclear_name:
+                self._infer_all(whole, f"to find out whether `{selection.unclear_name}` is a field")
+            part = self._select(whole, selection.where, selection.need, effort)
+            selection = widen(selection, _found(part.source, whole, bounds))
 
         fields = TableColumns(part.source)
         if renamed := renamings(fields, fields.distinct()):
@@ -105,72 +90,49 @@ class Reader:
 
     def _open(self, view: View, need: Need) -> Source:
         whole = self._open_view(view)
-        return whole if _uses_fields(need) else whole.without_values(need.columns) or whole
+        return whole if need.uses_fields else shortcuts.without_values(whole, need.columns)
 
     def _select(self, whole: Source, where: Where, need: Need, effort: Effort) -> Part:
         """Returns the records within `where` that the limit needs, and infers their types."""
-        source, result_rows_min = self._restrict(whole, where), 0
+        source = self._restrict(whole, where)
+        result_rows_min = 0
+        counts = need.limit and self._new_bounds().counts(need.limit)
         if need.purpose is Purpose.DEFINE:
-            source = source.sample() or source
+            source = shortcuts.sample(source) or source
         elif need.purpose is Purpose.DESCRIBE:
-            source = self._look(source, 0)
-        elif need.limit:
-            source, result_rows_min = self._limit(source, need, need.limit, effort)
+            source = self._first_rows(source, 0)
+        elif counts and (next_search := search(need, counts, source.record, effort)):
+            searched = self._search(source, next_search)
+            result_rows_min = 0 if searched is source else next_search.result_rows_min
+            source = searched
         columns = _columns(source, need)
         source.prepare(columns)
         return Part(source, columns, source is not whole and not whole.plan.has_columns, result_rows_min)
 
-    def _limit(self, source: Source, need: Need, limit: Limit, effort: Effort) -> tuple[Source, int]:
-        """Returns the records to search for the rows of a limit, and `Part.result_rows_min`."""
-        counts = self._new_bounds().counts(limit)
-        if counts is None:
-            return source, 0
-        records = sum(counts)
-        if effort.searches or not _has_only_bounds(source, need):
-            records = max(records, SEARCHED_MIN) * SEARCHED_FACTOR**effort.searches
-        if effort.searches and records > SEARCHED_MAX:
-            return source, 0
-
-        if limit.largest is None or records == 0:
-            searched = self._look(source, records)
-        elif limit.largest == (source.record.timestamp,):
-            searched = self._restrict(source, Where(newest=records))
-        else:
-            searched = source.largest_offsets(records)
-        may_lack_rows = need.has_conditions and searched is not source
-        return searched, counts[0] if may_lack_rows else 0
+    def _search(self, source: Source, wanted: Search) -> Source:
+        if wanted.order == "first":
+            return self._first_rows(source, wanted.records)
+        if wanted.order == "newest":
+            return self._restrict(source, Where(newest=wanted.records))
+        return shortcuts.largest_offsets(source, wanted.records)
 
     def _infer_all(self, whole: Source, reason: str) -> None:
         """Gives a source the types of all its records, which its parts then keep."""
-        if whole.sample() is not None:
+        if shortcuts.sample(whole) is not None:
             self._note(f"reading all records of {whole.plan.topic}, {reason}")
         _ = whole.columns
         # The earlier parts have their own types.
         self._restrict.cache_clear()
-        self._look.cache_clear()
+        self._first_rows.cache_clear()
 
 
 def _restrict(source: Source, where: Where) -> Source:
-    return source if where == ALL else source.restrict(where)
+    return source if where == ALL else shortcuts.restrict(source, where)
 
 
-def _look(source: Source, rows: int) -> Source:
-    return source.look(rows, hint=f"`SUMMARIZE {quoted(source.plan.topic)}` reads all records and lists all fields")
-
-
-def _uses_fields(need: Need) -> bool:
-    return need.uses_all or not need.columns <= _RECORD_COLUMNS
-
-
-def _usable_limit(source: Source, need: Need) -> Limit | None:
-    """Returns the limit, unless it takes the largest values of a column that has no index."""
-    indexed = (source.record.timestamp,), (source.record.offset,)
-    return need.limit if need.limit and need.limit.largest in (None, *indexed) else None
-
-
-def _has_only_bounds(source: Source, need: Need) -> bool:
-    """Returns whether the conditions only select records, so that about each of these is a row of the result."""
-    return all(each.operator and each.name in source.record for conditions in need.filters for each in conditions)
+def _first_rows(source: Source, rows: int) -> Source:
+    hint = f"`SUMMARIZE {quoted(source.plan.topic)}` reads all records and lists all fields"
+    return shortcuts.first_rows(source, rows, hint)
 
 
 def _columns(source: Source, need: Need) -> list[str] | None:
@@ -180,11 +142,10 @@ def _columns(source: Source, need: Need) -> list[str] | None:
     return sorted(need.columns | {source.record.offset} if need.limit else need.columns)
 
 
-def _ambiguous_name(source: Source, need: Need) -> str | None:
-    """Returns a missing field that DuckDB may take for something else, or a field that we have taken for a clock."""
-    if need.purpose is not Purpose.READ:
-        return None
-    fields = {field.name.lower() for field in pa.schema(TableColumns(source).distinct())}
-    missing = need.ambiguous_names - fields if source.plan.inference else frozenset()
-    clocks = need.columns.intersection(fields, CLOCKS) if need.has_conditions else frozenset()
-    return min(missing | clocks, default=None)
+def _found(part: Source, whole: Source, bounds: Bounds) -> Found:
+    return Found(
+        has_other_key_type=any(tested != key_type(part) for tested in bounds.key_types),
+        fields=frozenset(field.name.lower() for field in pa.schema(TableColumns(part).distinct())),
+        is_whole=part is whole,
+        is_inferred=bool(part.plan.inference),
+    )

@@ -59,7 +59,7 @@ class Rows:
         try:
             if pa.schema(self._source) == self.schema:
                 # These batches reach DuckDB without Python.
-                return self._source.stream(None, self._failures)
+                return self._source.__arrow_c_stream__(None, self._failures)
         except BaseException as error:
             self._failures.append(error)
             raise

@@ -41,7 +41,9 @@ class Scan:
     The pickle contains `config` and `schema_registry`, including any passwords.
     """
 
-    def __init__(self, source: Source, topic: str, cluster: str, preview: Callable[[], Source] | None = None) -> None:
+    def __init__(
+        self, source: Source, topic: str, cluster: str, preview: Callable[[], TopicSource] | None = None
+    ) -> None:
         self._source = source
         self._preview = preview
         self._topic = topic
@@ -155,7 +157,7 @@ class Scan:
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
         """The stream. A requested schema can select microseconds for `timestamp`, and the large and view types of
         strings and bytes (`key` and `value` as views avoid a copy). Other requested types are ignored."""
-        stream = self._source.stream(requested_schema, [])
+        stream = self._source.__arrow_c_stream__(requested_schema)
         # Nothing tells us which library reads the stream.
         if "duckdb" in sys.modules:
             _warn_of_similar_names(TableColumns(self._source))

@@ -56,23 +56,22 @@ class CurrentState(ProjectedSource):
         self._first_read: list[int] = []
 
     @cached_property
-    def _history(self) -> Source:
-        history = self._records.changes()
-        check_key_schema(history.plan.options.key_schema)
-        history.check_history()
-        return history
+    def history(self) -> Source:
+        """The changes that the state is made from."""
+        check_key_schema(self._records.plan.options.key_schema)
+        return self._records.changes()
 
     def __getstate__(self) -> dict[str, Any]:
         """Pins the history, and leaves out the source that it was made from, which would infer its columns too."""
-        history = self._history
+        history = self.history
         return vars(self) | {"_records": history}
 
     @property
     def plan(self) -> Plan:
-        return self._history.plan
+        return self.history.plan
 
     def pin(self) -> list[int]:
-        return self._history.pin()
+        return self.history.pin()
 
     @cached_property
     def projection(self) -> Projection:
@@ -81,35 +80,26 @@ class CurrentState(ProjectedSource):
         if inference and inference.bad_records and schema is not None and not schema.names:
             # Reading raises the error that says why no value has fields. A query would only report an unknown column.
             self._rows([])
-        optional = [name for name in self._columns or () if name in self._history.optional_columns]
+        optional = [name for name in self._columns or () if name in self.history.optional_columns]
         optional += self.optional_columns
         # No row of the state is a tombstone.
-        available = [name for name in self._history.columns if name != TOMBSTONE]
+        available = [name for name in self.history.columns if name != TOMBSTONE]
         columns = selected(available, self._columns, self.record)
-        return Projection(pa.schema(self._part([*self._history.columns, *optional])), columns)
+        return Projection(pa.schema(self._part([*self.history.columns, *optional])), columns)
 
     @property
     def optional_columns(self) -> Sequence[str]:
-        return [name for name in self._history.optional_columns if name in self.record and name != self.record.value]
+        return [name for name in self.history.optional_columns if name in self.record and name != self.record.value]
 
     def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> CurrentState:
         part = copy.copy(self)
         part.projection = self.projection.only(columns)
         return part
 
-    def look(self, rows: int = 0, hint: str | None = None) -> CurrentState:
-        # Even the first row depends on all records.
-        if rows or (history := self._history.look(0, hint)) is self._history:
-            return self
-        return self._of(history)
-
-    def sample(self) -> CurrentState | None:
-        history = self._history.sample()
-        return None if history is None else self._of(history)
-
-    def _of(self, history: Source) -> CurrentState:
+    def with_history(self, history: Source) -> CurrentState:
+        """Returns the state of a part of `history`."""
         part = copy.copy(self)
-        part._history = history
+        part.history = history
         part._first_read = []
         return part
 
@@ -126,10 +116,10 @@ class CurrentState(ProjectedSource):
         return len(self._rows([]))
 
     def end_offsets(self) -> Offsets:
-        return self._history.end_offsets()
+        return self.history.end_offsets()
 
     def _part(self, columns: list[str]) -> Source:
-        return self._history.narrow(list(dict.fromkeys(columns)))
+        return self.history.narrow(list(dict.fromkeys(columns)))
 
     @property
     def _topic(self) -> str:
@@ -143,7 +133,7 @@ class CurrentState(ProjectedSource):
         hint = f"{KEEP_BAD_ROWS}; {_UNOPENED_EVENTS}" if may_have_unopened else KEEP_BAD_ROWS
         needed = self._needed_columns()
         # The bytes of a bad row, if the query shows them.
-        has_bytes = record.value in self._history.optional_columns
+        has_bytes = record.value in self.history.optional_columns
         raw = [record.value] if has_bytes and VALUE_ERRORS[1] in columns else []
         part = self._part([*needed, *columns, *raw])
         kept = [name for name in part.columns if name in columns or name not in (ACTION, *raw)]
@@ -167,8 +157,8 @@ class CurrentState(ProjectedSource):
     def _needed_columns(self) -> list[str]:
         """Returns the columns that identify and order changes. Only a table of `lake` can lack one."""
         record = self.record
-        names = self._history.columns
-        available = {*names, *self._history.optional_columns}
+        names = self.history.columns
+        available = {*names, *self.history.optional_columns}
         # Bytes need no decoder to show a tombstone.
         action = ACTION if ACTION in available or self.plan.formats.value_format != "bytes" else record.value
         needed = [record.key, record.partition, record.offset, action]

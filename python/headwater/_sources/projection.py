@@ -60,12 +60,15 @@ class ProjectedSource(Source):
     def __arrow_c_schema__(self) -> object:
         return self.projection.schema.__arrow_c_schema__()
 
-    def stream(self, requested_schema: object | None, failures: list[Exception]) -> object:
+    def __arrow_c_stream__(
+        self, requested_schema: object | None = None, failures: list[Exception] | None = None
+    ) -> object:
         def batches() -> Iterator[pa.RecordBatch]:
             try:
                 yield from self.batches()
             except HeadwaterError as error:
-                failures.append(error)
+                if failures is not None:
+                    failures.append(error)
                 raise
 
         return pa.RecordBatchReader.from_batches(self.projection.schema, batches()).__arrow_c_stream__(requested_schema)

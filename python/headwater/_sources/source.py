@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeVar
 
 from headwater._clients.types import Offsets
@@ -14,7 +14,6 @@ from headwater._process.user_warnings import warn
 from headwater._runtime.checkpoints import accept, describe_expired_keys, warn_of_loss
 from headwater._sources.names import (
     ALL_FIELDS,
-    DECODED,
     OPTIONAL_COLUMNS,
     RAW,
     TOMBSTONE,
@@ -33,7 +32,11 @@ _Table = TypeVar("_Table")
 
 
 class Source(ABC):
-    """Rows that do not change after their first use. A source can be pickled."""
+    """Rows that do not change after their first use. A source can be pickled.
+
+    A new kind of source extends `ProjectedSource`, which derives the columns, the schema and the stream. The members
+    that are not abstract have defaults. What only SQL needs is in `_scans/shortcuts.py`.
+    """
 
     @property
     @abstractmethod
@@ -44,10 +47,40 @@ class Source(ABC):
     def pin(self) -> list[int]:
         """Fixes the rows now, and returns their partitions."""
 
+    @abstractmethod
+    def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> Source:
+        """Returns a source that has at least these columns and rows, with the same types."""
+
+    @abstractmethod
+    def batches(self, expected_rows: int | None = None) -> Iterator[Any]:
+        """Yields Arrow batches. `expected_rows` says after how many rows the caller will probably stop."""
+
+    @abstractmethod
+    def count(self) -> int:
+        """Returns the number of rows."""
+
+    @abstractmethod
+    def end_offsets(self) -> Offsets:
+        """Returns the checkpoint at which a next scan continues."""
+
     @property
     @abstractmethod
     def columns(self) -> list[str]:
         """The names of the columns."""
+
+    @abstractmethod
+    def __arrow_c_schema__(self) -> object: ...
+
+    @abstractmethod
+    def __arrow_c_stream__(
+        self, requested_schema: object | None = None, failures: list[Exception] | None = None
+    ) -> object:
+        """Returns an Arrow C stream. It only passes on the text of an error, so `failures` gets the exception."""
+
+    @property
+    def record(self) -> RecordColumns:
+        """The names of the record's own columns."""
+        return record_columns_of(self.plan)
 
     @property
     def optional_columns(self) -> Sequence[str]:
@@ -59,46 +92,6 @@ class Source(ABC):
         """The argument `columns` that the source was opened with."""
         return None
 
-    @property
-    def record(self) -> RecordColumns:
-        """The names of the record's own columns."""
-        return record_columns_of(self.plan)
-
-    @abstractmethod
-    def __arrow_c_schema__(self) -> object: ...
-
-    @abstractmethod
-    def narrow(self, columns: Sequence[str] | None = None, where: Where = ALL) -> Source:
-        """Returns a source that has at least these columns and rows, with the same types."""
-
-    def restrict(self, where: Where) -> Source:
-        """Returns at least these rows, for a read that computes something. Call it before asking for the columns.
-
-        A topic infers its types from these records and a bounded sample of the others, which for a small topic is all
-        of them. The result may be this source if no row is left out.
-        """
-        return self
-
-    def look(self, rows: int = 0, hint: str | None = None) -> Source:
-        """Returns at least the first rows, for a read that only shows them or their columns.
-
-        A large topic infers its types from these rows and a bounded sample, and says so in a note that ends with
-        `hint`. Otherwise the result is this source.
-        """
-        return self
-
-    def sample(self) -> Source | None:
-        """Returns the columns of a bounded sample, and reports nothing; None if those of all rows cost no more."""
-        return None
-
-    def largest_offsets(self, rows: int) -> Source:
-        """Like `restrict`, for at least this many rows with the largest offsets in any partition."""
-        return self
-
-    def without_values(self, columns: Collection[str]) -> Source | None:
-        """Returns these columns of the record, which need no look at the values; None if that saves no inference."""
-        return None
-
     def prepare(self, columns: Sequence[str] | None = None, *, keeps_all: bool = False) -> None:
         """Announces a read of all rows, so that inference can decode these columns on its way.
 
@@ -107,43 +100,20 @@ class Source(ABC):
         return
 
     def changes(self) -> Source:
-        """Returns the same records with all their columns, decoded so that they can be applied to a table."""
+        """Returns the same records with all their columns, as the current state needs them, and reports any gaps."""
         return self
-
-    def check_history(self) -> None:
-        """Reports it if records are gone that the current state needs."""
-        return
 
     def split(self) -> list[Source]:
         """Returns a source for each partition."""
         return [self.narrow(where=Where([partition])) for partition in self.pin()]
 
-    @abstractmethod
-    def batches(self, expected_rows: int | None = None) -> Iterator[Any]:
-        """Yields Arrow batches. `expected_rows` says after how many rows the caller will probably stop."""
-
-    @abstractmethod
-    def stream(self, requested_schema: object | None, failures: list[Exception]) -> object:
-        """Returns an Arrow C stream. It only passes on the text of an error, so `failures` gets the exception."""
-
-    def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
-        return self.stream(requested_schema, [])
-
-    @abstractmethod
-    def count(self) -> int:
-        """Returns the number of rows."""
-
-    @abstractmethod
-    def end_offsets(self) -> Offsets:
-        """Returns the checkpoint at which a next scan continues."""
-
 
 class TopicSource(Source):
-    """The records of a plan."""
+    """The records of a plan. It reports the plan's losses, unless another source `has_warned` of them."""
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: Plan, *, has_warned: bool = False) -> None:
         self._plan = plan
-        self._has_warned = False
+        self._has_warned = has_warned
 
     @property
     def plan(self) -> Plan:
@@ -154,13 +124,11 @@ class TopicSource(Source):
         return self._plan.selection
 
     def changes(self) -> TopicSource:
-        return _without_warnings(self._pinned().changes())
-
-    def check_history(self) -> None:
-        plan = self._pinned()
+        plan = self._pinned().changes()
         has_start = plan.offset_limits[0] not in (None, "earliest") or plan.times[0] is not None
         if not has_start and any(first for first, _ in plan.ranges.values()) and not notebook.is_quiet():
             warn_of_loss(describe_expired_keys(plan.topic))
+        return TopicSource(plan, has_warned=True)
 
     def _pinned(self) -> Plan:
         if not self._has_warned:
@@ -198,44 +166,26 @@ class TopicSource(Source):
         return dict.fromkeys(partitions, (first or 0, sys.maxsize if end is None else end))
 
     def restrict(self, where: Where) -> TopicSource:
+        """Like `narrow`, but infers the types from these records and a bounded sample of the others.
+
+        The result is this source if no row is left out.
+        """
         whole = self._pinned()
         part = whole.restrict(self._ranges(where), where.times, where.keys, where.newest)
         is_whole = where.keys is None and (part.ranges, part.times) == (whole.ranges, whole.times)
         return self if is_whole else TopicSource(part)
 
     def look(self, rows: int = 0, hint: str | None = None) -> TopicSource:
+        """Returns at least the first rows, for a read that only shows them or their columns.
+
+        A large topic infers its types from these rows and a bounded sample, and says so in a note that ends with
+        `hint`. Otherwise the result is this source.
+        """
         first_rows = self._pinned().look(min(rows, sys.maxsize))
         if first_rows is None:
             return self
         notebook.note_once(describe_sample(first_rows.topic, hint))
         return TopicSource(first_rows)
-
-    def sample(self) -> TopicSource | None:
-        plan = self._pinned()
-        # The note about the format is not part of the sample, so the formats are resolved first.
-        if plan.has_columns:
-            return None
-        with notebook.quiet():
-            sample = plan.sample()
-        return None if sample is None else TopicSource(sample)
-
-    def largest_offsets(self, rows: int) -> TopicSource:
-        ranges = [(first, end) for first, end in self._pinned().ranges.values() if first < end]
-        first = min((first for first, _ in ranges), default=0)
-        start = max((end for _, end in ranges), default=0)
-        # Transactions, compaction and conditions leave offsets without a row.
-        length, found = rows, 0
-        while found < rows and start > first:
-            start, end = max(start - length, first), start
-            found += self.restrict(Where(offsets=(start, end))).count()
-            length *= 4
-        return self.restrict(Where(offsets=(start, None)))
-
-    def without_values(self, columns: Collection[str]) -> TopicSource | None:
-        plan = self._pinned()
-        names = [self.record.offset, *(name for name in DECODED if name in columns)]
-        part = plan.without_values(list(dict.fromkeys(names)))
-        return None if part is None else _without_warnings(part)
 
     def prepare(self, columns: Sequence[str] | None = None, *, keeps_all: bool = False) -> None:
         self._pinned().prepare(columns, keeps_all=keeps_all)
@@ -265,8 +215,10 @@ class TopicSource(Source):
         if ranges:
             yield from self.plan.narrow(ranges).batches()
 
-    def stream(self, requested_schema: object | None, failures: list[Exception]) -> object:
-        return self._pinned().stream(requested_schema, failures)
+    def __arrow_c_stream__(
+        self, requested_schema: object | None = None, failures: list[Exception] | None = None
+    ) -> object:
+        return self._pinned().stream(requested_schema, [] if failures is None else failures)
 
     def count(self) -> int:
         return sum(map(len, self._pinned().select([]).batches()))
@@ -282,13 +234,6 @@ def open_topic(topic: str, cluster: Any, options: ReadOptions) -> TopicSource:
     """Checks the options, and returns the source of a topic. Reads nothing yet."""
     # `needs` makes the plan report it if compaction has removed records after a checkpoint in `start`.
     return TopicSource(Plan(topic, cluster, options, needs="history"))
-
-
-def _without_warnings(plan: Plan) -> TopicSource:
-    """Returns a source for records whose losses another source has reported."""
-    source = TopicSource(plan)
-    source._has_warned = True
-    return source
 
 
 def describe_sample(topic: str, hint: str | None = None) -> str:
@@ -317,7 +262,7 @@ class _WatchedStream:
         self.failures = list[Exception]()
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
-        return self._source.stream(requested_schema, self.failures)
+        return self._source.__arrow_c_stream__(requested_schema, self.failures)
 
 
 def warn_of_missing_records(plan: Plan) -> None:

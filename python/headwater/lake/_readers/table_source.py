@@ -188,9 +188,10 @@ class TableSource(ProjectedSource):
     def changes(self) -> TableSource:
         whole = self._copy()
         whole.projection = self._projection(None)
+        self._check_history()
         return whole
 
-    def check_history(self) -> None:
+    def _check_history(self) -> None:
         if Flaw.DELETED_ROWS in self._rows.whole.flaws:
             problem = (
                 f"rows of the table `{self._location}` have expired or were deleted, so keys may be missing or outdated"
@@ -294,11 +295,6 @@ class TableSource(ProjectedSource):
         part._selection = self._selection.within(where, self.pin())
         part._rows = self._rows._replace(tail=tail)
         return part
-
-    def restrict(self, where: Where) -> TableSource:
-        part = self.narrow(where=where)
-        is_whole = where._replace(newest=None) == ALL and part.plan.times == self.plan.times
-        return self if is_whole else part
 
     def __getstate__(self) -> dict[str, Any]:
         """Pins the rows, but leaves out the open table."""
