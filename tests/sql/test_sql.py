@@ -414,7 +414,9 @@ def test_show_all_tables_lists_the_topics_and_the_users_tables() -> None:
     with headwater.Broker() as broker:
         send(broker, "orders", [{"n": 7}])
         topic = ("temp", "main", "orders", None, None, True)
-        assert rows("SHOW ALL TABLES", broker) == [topic]
+        for query in ("SHOW ALL TABLES", "SHOW ALL", "SHOW", "DESCRIBE", "desc all tables", "FROM (DESCRIBE)"):
+            assert rows(query, broker) == [topic], query
+        assert rows("FROM (SELECT n AS show FROM orders ORDER BY n DESC)", broker) == [(7,)]
         table = ("memory", "main", "t", ["a"], ["INTEGER"], False)
         assert rows("CREATE TABLE t (a int); FROM t; show all tables -- again", broker) == [table, topic]
         assert rows("SELECT name, 'SHOW ALL TABLES' FROM (SHOW ALL TABLES)", broker) == [("orders", "SHOW ALL TABLES")]

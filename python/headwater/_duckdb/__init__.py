@@ -12,7 +12,7 @@
 DuckDB always runs the statement as it was written. A plan only leaves out what cannot matter, so a statement that we
 do not understand has no plan, and reads its topics in full.
 
-`session` keeps the connection, `script` splits text into statements, `mistakes` adds hints to errors,
+`session` keeps the connection, `script` splits and rewrites statements, `mistakes` adds hints to errors,
 `advice` suggests types for fields, and `interruption` handles Ctrl-C. `duckdb1` has what only DuckDB 1.5 needs.
 `cli` is the command, and `live` is `watch_sql`.
 """

@@ -8,6 +8,8 @@ from typing import Any, NamedTuple
 
 # Begins the name of the table behind `current_state(NAME)`. No topic has a space in its name.
 STATE = "current state of "
+# The only column of a view whose topic has not been read.
+PLACEHOLDER = "unread"
 # The table with the result of the last statement, and its database.
 RESULT_DATABASE = "headwater_result"
 RESULT = f"{RESULT_DATABASE}.rows"

@@ -1,16 +1,24 @@
-"""Splits SQL text with DuckDB's tokenizer."""
+"""Splits and rewrites SQL text with DuckDB's tokenizer."""
 
 from __future__ import annotations
 
 import re
-from itertools import accumulate, pairwise
+from itertools import accumulate, pairwise, takewhile
 
+from headwater._duckdb.query import PLACEHOLDER, RESULT_DATABASE
 from headwater._process.extras import require
 
 # Syntax that compares all columns of a table, and its pattern in tokens with spaces between them.
 COMPARISONS = {"DISTINCT *": r"\bdistinct (\S+ \. )?\*(?! exclude)", "NATURAL JOIN": r"\bnatural\b"}
 # The beginning of a token: a name in double quotes, a string, or a word.
 _NAME = re.compile(r""""((?:[^"]|"")*)"|'((?:[^']|'')*)'|(\w+)""")
+_ALL_TABLES = f"""
+    SELECT database, schema, name,
+        if(column_names = ['{PLACEHOLDER}'], NULL, column_names) AS column_names,
+        if(column_names = ['{PLACEHOLDER}'], NULL, column_types) AS column_types,
+        temporary
+    FROM (SHOW ALL TABLES) WHERE database <> '{RESULT_DATABASE}'
+"""
 
 
 def tokens(text: str) -> list[str]:
@@ -59,6 +67,22 @@ def defined_name(statement: str) -> str | None:
 
 def quoted(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
+
+
+def without_internals(text: str) -> str:
+    """Makes `SHOW ALL TABLES` and its aliases hide the table of the result, and the placeholder of an unread topic."""
+    parts = tokens(text)
+    keywords = [*map(keyword, parts)]
+    for start, word in enumerate(keywords):
+        if word not in ("show", "describe", "desc"):
+            continue
+        rest = list(takewhile(lambda each: each not in (")", ";"), keywords[start + 1 :]))
+        # Elsewhere, the word alone can be a name or the direction of a sort.
+        begins_query = start == 0 or keywords[start - 1] == "("
+        if rest in (["all"], ["all", "tables"]) or (begins_query and not rest):
+            after = "".join(parts[start + 1 + len(rest) :])
+            return "".join([*parts[:start], _ALL_TABLES, without_internals(after)])
+    return text
 
 
 def split_script(text: str) -> tuple[list[str], str]:

@@ -18,7 +18,7 @@ from headwater._duckdb.interruption import Interruption
 from headwater._duckdb.mistakes import explained
 from headwater._duckdb.planner import plan
 from headwater._duckdb.query import RESULT_DATABASE
-from headwater._duckdb.script import keyword, statements, words
+from headwater._duckdb.script import keyword, statements, without_internals, words
 from headwater._headwater import BackupSnapshot, is_backup, pinned, topic_names
 from headwater._process.extras import require
 from headwater._process.user_warnings import warn
@@ -171,7 +171,6 @@ class Session:
 
     def _run(self, text: str, params: Any, topics: list[str], stop: Interruption) -> duckdb.DuckDBPyRelation | None:
         from headwater._duckdb.executor import Executor
-        from headwater._duckdb.views import without_internals
         from headwater._scans.state import current_state
 
         text = without_internals(text)

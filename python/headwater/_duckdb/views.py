@@ -14,25 +14,14 @@ from typing import Any, NamedTuple
 import duckdb
 import pyarrow as pa
 
-from headwater._duckdb.query import RESULT_DATABASE, STATE
-from headwater._duckdb.script import defined_name, keyword, names, quoted, tokens, words
+from headwater._duckdb.query import PLACEHOLDER, STATE
+from headwater._duckdb.script import defined_name, keyword, names, quoted, words
 from headwater._duckdb.syntax import Parser
 
 if duckdb.__version__.startswith("1."):
     from headwater._duckdb import duckdb1
 else:
     duckdb1 = None  # type: ignore[assignment]
-
-# The only column of a view whose topic has not been read.
-_PLACEHOLDER = "unread"
-_SHOW_ALL_TABLES = ["show", "all", "tables"]
-_ALL_TABLES = f"""
-    SELECT database, schema, name,
-        if(column_names = ['{_PLACEHOLDER}'], NULL, column_names) AS column_names,
-        if(column_names = ['{_PLACEHOLDER}'], NULL, column_types) AS column_types,
-        temporary
-    FROM (SHOW ALL TABLES) WHERE database <> '{RESULT_DATABASE}'
-"""
 
 
 class View(NamedTuple):
@@ -88,7 +77,7 @@ class Views:
         for view in views:
             self.current.append(view)
             # DuckDB wants some columns now, and looks them up again each time that it uses the view.
-            self.register(view.table, pa.table({_PLACEHOLDER: pa.nulls(0)}))
+            self.register(view.table, pa.table({PLACEHOLDER: pa.nulls(0)}))
             self.connection.execute(f"CREATE TEMP VIEW {quoted(view.name)} AS FROM {unfiltered(view.table)}")
         self._unregister()
         if keyword(text) not in ("select", "from", "describe", "show", "summarize"):
@@ -145,17 +134,6 @@ class Views:
 def unfiltered(table: str) -> str:
     """Returns the SQL for all rows of a registered table."""
     return f"(FROM {quoted(table)} {duckdb1.BARRIER})" if duckdb1 else quoted(table)
-
-
-def without_internals(text: str) -> str:
-    """Makes `SHOW ALL TABLES` hide the table of the result, and show null as the columns of an unread topic."""
-    parts = tokens(text)
-    keywords = [*map(keyword, parts)]
-    for start in range(len(parts)):
-        end = start + len(_SHOW_ALL_TABLES)
-        if keywords[start:end] == _SHOW_ALL_TABLES:
-            return "".join([*parts[:start], _ALL_TABLES, without_internals("".join(parts[end:]))])
-    return text
 
 
 def _shows_tables(text: str) -> bool:
