@@ -149,3 +149,15 @@ def test_delta_changes_no_property_for_new_rows(tmp_path: Path, directory: Lake)
         done = headwater.export(directory.topic, directory.target, tmp_path / "delta", format="delta")
     assert "metaData" not in (tmp_path / "delta/_delta_log" / f"{1:020}.json").read_text()
     assert lake.describe_table(tmp_path / "delta").end_offsets.last_records == done.end_offsets.last_records != {}
+
+
+def test_each_run_that_merges_a_directory_warns_once_of_file_streams(
+    local: Lake, caplog: pytest.LogCaptureFixture
+) -> None:
+    local.send(2)
+    local.export(merge=True)
+    assert "merged files" not in caplog.text
+    for runs in (1, 2):
+        local.send(2)
+        local.export(merge=True)
+        assert caplog.text.count("gets the rows of merged files again") == runs * (local.format == "parquet")

@@ -124,8 +124,19 @@ def test_only_the_columns_of_a_table_keep_their_types(directory: Lake) -> None:
         assert directory.export(columns=["n", "p.a"]).bad_rows == 0
     assert "__value_raw" not in directory.scan().column_names
     directory.send([{"other": "y"}])
-    directory.export(columns=["n", "p.a", "other"])
+    with pytest.warns(RuntimeWarning, match="earlier rows were exported without `other`"):
+        directory.export(columns=["n", "p.a", "other"])
     assert directory.column("other") == [None, None, "y"]
+
+
+@pytest.mark.parametrize("retype", [False, True])
+def test_a_wider_schema_warns_of_the_nulls_in_earlier_rows(directory: Lake, retype: bool) -> None:
+    directory.send([{"other": 1}])
+    directory.export(value_schema="n long")
+    directory.send([{"other": 2}])
+    with pytest.warns(RuntimeWarning, match="earlier rows were exported without `other`") as caught:
+        directory.export(value_schema="n long, other long", retype=retype)
+    assert (len(caught), directory.column("other")) == (1, [None, 2])
 
 
 def test_a_field_without_a_name_keeps_its_values(local: Lake) -> None:
@@ -171,7 +182,7 @@ def test_fields_beyond_the_limit_do_not_stop_an_export(directory: Lake) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.filterwarnings("ignore:no type holds")
+@pytest.mark.filterwarnings("ignore:no type holds", "ignore:the earlier rows")
 def test_keys_that_are_data_at_the_top_level(directory: Lake) -> None:
     def keys(first: int, end: int) -> dict[str, int]:
         return {f"user{n}": n for n in range(first, end)}

@@ -9,6 +9,7 @@ from itertools import accumulate
 from typing import Any
 
 from headwater._runtime.waits import interruptible, watched
+from headwater.lake._commits.kinds import kind_of
 from headwater.lake._commits.retention import prune
 from headwater.lake._errors import ConflictError, MissingFileError
 from headwater.lake._formats.detection import Location, open_existing
@@ -20,6 +21,10 @@ from headwater.lake._tables.table import CONFLICTS_MAX, DataFile, Partition, Tab
 SIMILAR_FILES_MIN = 10
 # Limits the scratch space of one commit, and the work that a conflict wastes.
 COMMIT_BYTES_MAX = 2 * FILE_BYTES_MAX
+_REPEATED_IN_STREAMS = (
+    "a stream that reads the files of `%s`, such as Spark's `readStream`, gets the rows of merged files again; "
+    "stream from an Iceberg or Delta table instead"
+)
 
 
 def merge(
@@ -42,33 +47,46 @@ def merge(
         with interruptible():
             opened, _ = open_existing(table, catalog, storage_options)
             prune(opened)
-            return merge_files(opened, Encoding(zstd_level), only_similar=False)
+            return Merger(Encoding(zstd_level)).merge(opened, only_similar=False)
 
     return watched("merge", merge_all, log)
 
 
-def merge_files(table: Table, encoding: Encoding, *, only_similar: bool) -> int:
-    replaced = conflicts = 0
-    while conflicts < CONFLICTS_MAX:
-        table.refresh()
-        table.recover()
-        groups = list(_groups(table, only_similar))
-        if table.state is None or not groups:
-            return replaced
-        table.check_no_gap()
-        try:
-            with committing(table, table.state, encoding) as commit:
-                while groups and sum(file.size for file in commit.files) < COMMIT_BYTES_MAX:
-                    commit.rewrite(groups.pop())
-            replaced += len(replaced_files(commit.files))
-        except MissingFileError:
-            conflicts += 1
-            if conflicts >= CONFLICTS_MAX:
-                raise
-            prune(table)
-        except ConflictError:
-            conflicts += 1
-    raise ConflictError
+class Merger:
+    """The merges of one run."""
+
+    def __init__(self, encoding: Encoding) -> None:
+        self._encoding = encoding
+        self._has_warned = False
+
+    def merge(self, table: Table, *, only_similar: bool) -> int:
+        """Returns the number of files that it has replaced."""
+        replaced = conflicts = 0
+        while conflicts < CONFLICTS_MAX:
+            table.refresh()
+            table.recover()
+            groups = list(_groups(table, only_similar))
+            if table.state is None or not groups:
+                return replaced
+            table.check_no_gap()
+            kind = kind_of(table.state)
+            # Nobody can stream the files of a table whose ordinary commits replace them.
+            if not (table.lists_files or kind.replaces_files or self._has_warned):
+                self._has_warned = True
+                log.warning(_REPEATED_IN_STREAMS, table.name)
+            try:
+                with committing(table, table.state, self._encoding) as commit:
+                    while groups and sum(file.size for file in commit.files) < COMMIT_BYTES_MAX:
+                        commit.rewrite(groups.pop())
+                replaced += len(replaced_files(commit.files))
+            except MissingFileError:
+                conflicts += 1
+                if conflicts >= CONFLICTS_MAX:
+                    raise
+                prune(table)
+            except ConflictError:
+                conflicts += 1
+        raise ConflictError
 
 
 def _groups(table: Table, only_similar: bool) -> Iterator[list[DataFile]]:

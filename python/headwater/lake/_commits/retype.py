@@ -19,6 +19,7 @@ from headwater.lake._state.state import Flaw, State
 from headwater.lake._tables.columns import (
     changed_types,
     check_partitioning,
+    warn_about_added_columns,
     warn_about_bad_rows,
     warn_about_json,
     warn_about_new_names,
@@ -52,6 +53,7 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     fixed = tuple(name for name in state.schema.fixed_columns if not any(path[0] == name for path, _, _ in changed))
     after = replace(after, schema=replace(after.schema, fixed_columns=fixed))
     check_partitioning(after, is_new=False)
+    warn_about_added_columns(table.state or state, after)
 
     def converted(file: DataFile) -> Iterator[tuple[TableRows, TableRows]]:
         return ((rows, retyping.rows(migration.rows(rows))) for rows in _read(table, file, state))

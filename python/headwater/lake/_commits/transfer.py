@@ -20,7 +20,7 @@ from headwater.errors import MisuseError
 from headwater.lake._commits import decision
 from headwater.lake._commits.feed import Feed
 from headwater.lake._commits.kinds import NewRecords, kind_of
-from headwater.lake._commits.merge import merge_files
+from headwater.lake._commits.merge import Merger
 from headwater.lake._commits.retention import Expiry, prune
 from headwater.lake._commits.retype import retype
 from headwater.lake._commits.settings import Settings
@@ -33,6 +33,7 @@ from headwater.lake._state.state import State
 from headwater.lake._stores.store import SLOW_SECONDS
 from headwater.lake._tables.columns import (
     check_partitioning,
+    warn_about_added_columns,
     warn_about_hidden_columns,
     warn_about_json,
     warn_about_misfits,
@@ -94,6 +95,8 @@ class Transfer:
         # Pruning lists all files, so it only happens once per run and day.
         self._pruned_for: date | None = None
         self._expiry = Expiry()
+        self._merger = Merger(settings.encoding)
+        self._has_reported_dead_letters = False
         self._has_caught_up = False
 
     def next_settings(self) -> Settings:
@@ -140,7 +143,7 @@ class Transfer:
             prune(table, self._expiry.first_day)
             self._pruned_for = day
         if settings.merge or kind_of(self._resumed.state).replaces_files:
-            merge_files(table, settings.encoding, only_similar=is_following or not settings.merge)
+            self._merger.merge(table, only_similar=is_following or not settings.merge)
 
     def _run_round(self, table: Table, is_following: bool) -> None:
         """Commits until the table has reached the ends that its topic has now."""
@@ -249,7 +252,13 @@ class Transfer:
         if not table.state:
             self._feed.warn_of_late_start(before)
         elif not table.state.reading.is_provisional:
+            warn_about_added_columns(table.state, after)
             self._feed.warn_if_decodable(before, step.ends)
+        # Bytes are never bad, unless a record needs a key.
+        can_be_bad = after.reading.is_decoded or kind.key_columns(after)
+        if self._send_dead_letters and not (can_be_bad or self._has_reported_dead_letters):
+            self._has_reported_dead_letters = True
+            warn("`dead_letters` has no effect, because the table has bytes", arguments={"dead_letters": None})
         changed = _changed_columns(before, after)
         outdated = _outdated_files(table, before, after, changed)
         if changed and table.state:

@@ -71,6 +71,7 @@ class _Found(NamedTuple):
 class ParquetDirectory(Table):
     format = "parquet"
     has_schema = False
+    lists_files = False
 
     def __init__(self, store: Store) -> None:
         self.name = store.location

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from headwater._arguments.schemas import is_partial
 from headwater._headwater import Inference, Plan, TableColumns
-from headwater._sources.names import renamings
+from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS, renamings
 from headwater.errors import MisuseError
 from headwater.lake._errors import warn
 from headwater.lake._state.state import State
@@ -102,6 +103,27 @@ def warn_about_misfits(state: State, records: Plan, rows: int, key_columns: list
             "has their reasons",
             hint='`bad_rows="fail"` stops at such a record',
             arguments={"bad_rows": "fail"},
+        )
+
+
+def warn_about_added_columns(stored: State, after: State) -> None:
+    """Reports the new columns of a table whose options have left out fields so far."""
+    old = stored.reading
+    has_all_fields = old.columns is None and (
+        stored.schema.is_from_records or is_partial(str(old.value_schema or "..."))
+    )
+    has_same_options = old.columns == after.reading.columns and old.value_schema == after.reading.value_schema
+    if old.is_provisional or has_all_fields or has_same_options:
+        return
+    # Earlier rows had no errors, and a second record type also fills their `__type`.
+    complete = [*VALUE_ERRORS, *KEY_ERRORS, *(["__type"] if len(after.schema.record_types) > 1 else [])]
+    known = stored.fields.types()
+    paths = after.fields.without(complete).types()
+    added = [path for path in paths if path not in known and (len(path) == 1 or known.get(path[:-1]) == "struct")]
+    if names := [f"`{'.'.join(path)}`" for path in added]:
+        warn(
+            f"the earlier rows were exported without {listed(names)}, so they have null even if their records do not",
+            hint="to fill these columns, export to a new table while the topic has the records",
         )
 
 

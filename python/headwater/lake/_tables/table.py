@@ -83,6 +83,8 @@ class Table(ABC):
     format: ClassVar[Format]
     # Whether readers take the columns from the table's metadata, so that a new column needs no change of old files.
     has_schema: ClassVar[bool] = True
+    # Whether readers take the files from the table's metadata. Otherwise they take whatever its folders have.
+    lists_files: ClassVar[bool] = True
 
     # The location or the name, for messages.
     name: str
