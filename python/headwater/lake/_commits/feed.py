@@ -25,12 +25,12 @@ from headwater._process import user_warnings
 from headwater._runtime.checkpoints import accept, check_on_data_loss, warn_of_loss
 from headwater._runtime.waits import waiting
 from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS
-from headwater._sources.options import CHANGES, NO_FORMAT, ReadOptions
+from headwater._sources.options import CHANGES, ReadOptions
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._commits.kinds import CommitKind, kind_of
 from headwater.lake._errors import warn
 from headwater.lake._formats.directory import can_replace
-from headwater.lake._state.reading import UNKNOWN_ENVELOPE, External, Reading, check_unchanged
+from headwater.lake._state.reading import UNKNOWN_ENVELOPE, Reading, check_unchanged
 from headwater.lake._state.state import Current, Flaw, Partitioning, Position, State
 from headwater.lake._stores.store import SLOW_SECONDS
 from headwater.lake._tables.columns import check_chosen_json, with_time_types
@@ -89,28 +89,10 @@ class Feed:
         needs: str | None = None,
     ) -> ExportPlan:
         """Creates every plan. The options of the run add what a table does not store."""
-        run = self._options
         uses_registry = reading.is_decoded or reading.needs_registry
-        options = ReadOptions(
-            start=start,
-            end=end,
-            on_data_loss=on_data_loss,
-            value_format=reading.value_format or NO_FORMAT,
-            value_schema=run.value_schema if reading.value_schema is External.SCHEMA else reading.value_schema,
-            key_format=reading.key_format,
-            key_schema=run.key_schema if reading.key_schema is External.SCHEMA else reading.key_schema,
-            envelope=reading.envelope or "auto",
-            csv_delimiter=reading.csv_delimiter,
-            schema_registry=(self._schemas or run.schema_registry) if uses_registry else None,
-            bad_rows=reading.bad_rows,
-            columns=reading.columns,
-            include_metadata=reading.include_metadata,
-            partitions=reading.partitions,
-            isolation_level=reading.isolation_level,
-            batch_size=run.batch_size,
-            threads=run.threads,
-            config=run.config,
-        )
+        registry = (self._schemas or self._options.schema_registry) if uses_registry else None
+        run = replace(self._options, start=start, end=end, on_data_loss=on_data_loss, schema_registry=registry)
+        options = reading.applied_to(run)
         return ExportPlan(self._topic, self._cluster, options, needs=needs, wraps_values=reading.wraps_values)
 
     def bounds(self) -> ExportPlan:

@@ -6,16 +6,14 @@ import json
 import operator
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
-from enum import Enum
-from typing import Any, TypeAlias, TypeVar
+from enum import Enum, auto
+from typing import Any, TypeAlias
 
 from headwater._arguments.schemas import is_partial
 from headwater._sources.names import DECODED, RAW, RecordColumns
-from headwater._sources.options import CHANGES, ReadOptions
+from headwater._sources.options import CHANGES, NO_FORMAT, ReadOptions
 from headwater.errors import MisuseError
 from headwater.lake._state.document import Document, JsonObject
-
-_T = TypeVar("_T")
 
 # The `envelope` of a table that has had no values yet.
 UNKNOWN_ENVELOPE = "auto"
@@ -27,6 +25,25 @@ _ENVELOPES = {
     "connect": "connect",
     "debezium": "debezium",
     CHANGES: "per_record",
+}
+
+
+class Rule(Enum):
+    """What a later export may pass for a stored option."""
+
+    # The format of the first records, or any while the table has had none.
+    RECOGNIZED = auto()
+    # Only the same value, because another one would mix two meanings in one table.
+    FIXED = auto()
+    # Any value. The table stores it with its next records.
+    CHANGEABLE = auto()
+
+
+# The options that `Reading` has under the same name. Each other one reaches the engine as the current run passes it.
+STORED_OPTIONS = {
+    **dict.fromkeys(["value_format", "key_format", "envelope"], Rule.RECOGNIZED),
+    **dict.fromkeys(["csv_delimiter", "partitions", "isolation_level"], Rule.FIXED),
+    **dict.fromkeys(["value_schema", "key_schema", "bad_rows", "columns", "include_metadata"], Rule.CHANGEABLE),
 }
 
 
@@ -71,20 +88,14 @@ class Reading:
     @staticmethod
     def of(options: ReadOptions, *, needs_registry: bool) -> Reading:
         """Returns what the options of a run ask for, without their times."""
-        return Reading(
-            value_format=None if options.value_format == "auto" else options.value_format,
-            value_schema=_storable(options.value_schema),
-            key_format=options.key_format,
-            key_schema=_storable(options.key_schema),
-            envelope=None if options.envelope == "auto" else options.envelope,
-            csv_delimiter=options.csv_delimiter,
-            needs_registry=needs_registry,
-            bad_rows=options.bad_rows,
-            columns=_items("columns", options.columns, str.__str__, "names"),
-            include_metadata=options.include_metadata,
-            partitions=_items("partitions", options.partitions, operator.index, "numbers"),
-            isolation_level=options.isolation_level,
-        )
+        stored = {name: _stored_form(name, getattr(options, name)) for name in STORED_OPTIONS}
+        return Reading(**stored, needs_registry=needs_registry)
+
+    def applied_to(self, options: ReadOptions) -> ReadOptions:
+        """Returns the options of a run with the stored ones. The run keeps the schemas that a table cannot store."""
+        stored = {name: getattr(self, name) for name in STORED_OPTIONS}
+        stored |= {"value_format": self.value_format or NO_FORMAT, "envelope": self.envelope or "auto"}
+        return replace(options, **{name: value for name, value in stored.items() if value is not External.SCHEMA})
 
     @property
     def has_fields(self) -> bool:
@@ -112,34 +123,23 @@ class Reading:
         """Returns the column that `partition_by` names. `__timestamp` is always the time of the record."""
         return self.record.timestamp if partition_by == DECODED.timestamp else partition_by
 
+    def _taking(self, given: Reading, rule: Rule) -> Reading:
+        chosen = {name: getattr(given, name) for name in _options_with(rule)}
+        return replace(self, **{name: value for name, value in chosen.items() if value is not None})
+
     def with_formats_of(self, given: Reading) -> Reading:
-        return replace(
-            self,
-            value_format=given.value_format or self.value_format,
-            key_format=given.key_format or self.key_format,
-            envelope=given.envelope or self.envelope,
-        )
+        return self._taking(given, Rule.RECOGNIZED)
 
     def with_changes_of(self, given: Reading) -> Reading:
-        """Takes the options that an export may change. Any other change would mix two meanings in one table."""
-        return replace(
-            self,
-            value_schema=self.value_schema if given.value_schema is None else given.value_schema,
-            key_schema=self.key_schema if given.key_schema is None else given.key_schema,
-            needs_registry=given.needs_registry or self.needs_registry,
-            bad_rows=self.bad_rows if given.bad_rows is None else given.bad_rows,
-            columns=self.columns if given.columns is None else given.columns,
-            include_metadata=self.include_metadata if given.include_metadata is None else given.include_metadata,
-        )
+        return replace(self._taking(given, Rule.CHANGEABLE), needs_registry=given.needs_registry or self.needs_registry)
 
     def continued(self, given: Reading) -> Reading:
         """Returns how a run with the `given` options reads the next records. Raises a `MisuseError` at a conflict."""
         if not self.is_provisional:
             self._check_formats(given)
         self._check_passed_again(given)
-        check_unchanged("csv_delimiter", self.csv_delimiter, given.csv_delimiter)
-        check_unchanged("partitions", self.partitions, given.partitions)
-        check_unchanged("isolation_level", self.isolation_level, given.isolation_level)
+        for name in _options_with(Rule.FIXED):
+            check_unchanged(name, getattr(self, name), getattr(given, name))
 
         reading = self.with_changes_of(given)
         if given.value_format == "bytes":
@@ -230,17 +230,34 @@ def check_unchanged(name: str, stored: object, given: object) -> None:
         )
 
 
-def _items(name: str, given: Iterable[Any] | None, convert: Callable[[Any], _T], kind: str) -> tuple[_T, ...] | None:
+def _options_with(rule: Rule) -> list[str]:
+    return [name for name, each in STORED_OPTIONS.items() if each is rule]
+
+
+def _stored_form(name: str, given: Any) -> Any:
+    if given is None:
+        return None
+    match name:
+        case "value_format" | "envelope" if given == "auto":
+            return None
+        case "value_schema" | "key_schema":
+            return _storable(given)
+        case "columns":
+            return _items(name, given, str.__str__, "names")
+        case "partitions":
+            return _items(name, given, operator.index, "numbers")
+    return given
+
+
+def _items(name: str, given: Iterable[Any], convert: Callable[[Any], object], kind: str) -> tuple[object, ...]:
     try:
-        return None if given is None else tuple(map(convert, given))
+        return tuple(map(convert, given))
     except TypeError:
         raise MisuseError(f"`{name}` expects a list of {kind}, got {given!r}", arguments={name: None}) from None
 
 
-def _storable(schema: object) -> ChosenSchema | None:
+def _storable(schema: object) -> ChosenSchema:
     """Returns a schema in the form that it has after it was stored."""
-    if schema is None:
-        return None
     try:
         plain = json.loads(json.dumps(schema))
     except TypeError:

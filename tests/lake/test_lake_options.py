@@ -1,0 +1,52 @@
+"""An export applies each read option, or says that it does not."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, fields
+
+import pytest
+from headwater._sources.options import ReadOptions, TableOptions
+from headwater.errors import MisuseError
+from headwater.lake._commits.feed import Feed
+from headwater.lake._state import reading
+from headwater.lake._state.reading import Reading
+from support.lakes import Lake
+
+# Stored in another form than they are given, so `STORED_OPTIONS` does not have them.
+STORED_BY_HAND = {"start", "end", "current_state", "schema_registry"}
+PER_RUN = {"on_data_loss", "on_unknown_order", "catalog", "storage_options", "batch_size", "threads", "config"}
+REFUSED = {"grace", "sample", "lake"}
+
+
+def test_each_read_option_is_stored_or_per_run_or_refused() -> None:
+    classified = [*reading.STORED_OPTIONS, *STORED_BY_HAND, *PER_RUN, *REFUSED]
+    hint = "an option that changes the rows of a table belongs in `STORED_OPTIONS`"
+    assert sorted(each.name for each in fields(ReadOptions)) == sorted(classified), hint
+    assert set(TableOptions.__annotations__) == set(classified) - REFUSED
+
+
+def test_each_stored_option_is_in_the_stored_form() -> None:
+    for name in reading.STORED_OPTIONS:
+        assert Reading(**{name: "connect"}).to_json() != Reading().to_json(), name
+
+
+@pytest.mark.parametrize("name", sorted(REFUSED))
+def test_refused_options(directory: Lake, name: str) -> None:
+    with pytest.raises(MisuseError, match=f"unknown option `{name}`"):
+        directory.export(**{name: 1})
+
+
+def test_a_new_option_reaches_the_engine(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    @dataclass(frozen=True, kw_only=True)
+    class NextOptions(ReadOptions):
+        new: int = 0
+
+    monkeypatch.setattr("headwater.lake._commits.feed.ExportPlan", lambda _topic, _cluster, options, **_: options)
+    assert Feed(directory.topic, directory.target, NextOptions(new=7)).bounds().new == 7
+
+
+def test_dead_letters_on_a_table_of_bytes_are_reported_once(directory: Lake) -> None:
+    directory.send(4)
+    with pytest.warns(RuntimeWarning, match="`dead_letters` has no effect") as caught:
+        done = directory.export(value_format="bytes", dead_letters=f"{directory.topic}-dead", commit_records=2)
+    assert (done.commits, len(caught)) == (2, 1)
