@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 from headwater.lake._commits.decision import (
+    Committed,
     Conflict,
     Course,
     CutFound,
@@ -17,7 +18,6 @@ from headwater.lake._commits.decision import (
     Load,
     Loaded,
     Prune,
-    Pruned,
     Retype,
     Retyped,
     Started,
@@ -25,7 +25,6 @@ from headwater.lake._commits.decision import (
     Stop,
     TooLarge,
     Write,
-    Written,
     decide,
 )
 from headwater.lake._tables.table import CONFLICTS_MAX
@@ -47,7 +46,7 @@ def step_after(*events: Event, course: Course = COURSE, is_following: bool = Fal
 
 def test_every_attempt_is_followed_by_a_load() -> None:
     assert step_after() == Load(is_first=True)
-    for event in (Written(), Retyped(), Pruned(), TooLarge(4), Conflict(ERROR)):
+    for event in (Committed(), Retyped(), TooLarge(4), Conflict(ERROR)):
         assert step_after(BEHIND, event) == Load()
 
 
@@ -72,12 +71,12 @@ def test_an_end_before_the_offsets_moves_nothing_back() -> None:
 
 def test_later_records_and_partitions_wait_for_the_next_round() -> None:
     grown = Loaded({0: 30, 1: 10, 2: 0}, {0: 31, 1: 10, 2: 1})
-    assert step_after(BEHIND, Written(), grown) == Stop()
-    assert step_after(BEHIND, Written(), grown, Started(False), grown) == Write(grown.ends, is_last=True)
+    assert step_after(BEHIND, Committed(), grown) == Stop()
+    assert step_after(BEHIND, Committed(), grown, Started(False), grown) == Write(grown.ends, is_last=True)
 
 
 def test_the_goal_follows_a_truncated_topic() -> None:
-    assert step_after(BEHIND, Written(), Loaded({0: 6, 1: 2}, {0: 7, 1: 2})) == Write({0: 7, 1: 2}, is_last=True)
+    assert step_after(BEHIND, Committed(), Loaded({0: 6, 1: 2}, {0: 7, 1: 2})) == Write({0: 7, 1: 2}, is_last=True)
 
 
 def test_a_new_local_table_gets_all_records_at_once() -> None:
@@ -111,7 +110,7 @@ def test_a_retype_comes_first_and_is_repeated_until_it_succeeds() -> None:
 
 
 def test_a_table_that_began_without_types_is_not_retyped() -> None:
-    assert step_after(NEW, Written(), DONE, course=replace(COURSE, must_retype=True)) == Stop()
+    assert step_after(NEW, Committed(), DONE, course=replace(COURSE, must_retype=True)) == Stop()
 
 
 def test_a_missing_file_is_removed() -> None:
@@ -137,8 +136,8 @@ def test_a_round_reaches_its_goal_in_commits_within_the_limit(seed: int) -> None
         assert all(offsets[at] <= step.ends[at] <= goal[at] for at in goal)
         assert 0 < sum(step.ends.values()) - sum(offsets.values()) <= course.records_max
         assert step.is_last == (step.ends == goal)
-        event = draw.choice([Written(), Written(), Conflict(ERROR), TooLarge(5)])
-        if event == Written():
+        event = draw.choice([Committed(), Committed(), Conflict(ERROR), TooLarge(5)])
+        if event == Committed():
             offsets = step.ends
         course, _ = decide(course, event)
         course, step = decide(course, Loaded(offsets, {at: end + 9 for at, end in goal.items()}))

@@ -21,6 +21,7 @@ from headwater._runtime.waits import sleep
 from headwater._sources.changes import IS_DELETED, KEEP_BAD_ROWS, KEY, Changes, mark_bad_records, row_numbers
 from headwater._sources.names import ACTION, IS_TOMBSTONE, SOURCE_TIME
 from headwater._sources.order import Order
+from headwater.lake._commits.kinds import NewRecords
 from headwater.lake._errors import TooManyChangesError
 from headwater.lake._state.state import Current, State
 from headwater.lake._tables.data_files import Commit, read_listed
@@ -51,20 +52,10 @@ class Upsert:
         has_values: whether any record was not a tombstone.
     """
 
-    def __init__(
-        self,
-        table: Table,
-        state: State,
-        plan: Plan,
-        on_unknown_order: str,
-        batches: Iterable[TableRows],
-        *,
-        is_last: bool,
-    ) -> None:
-        """Reads the records. Raises `TooManyChangesError` if a commit with fewer records is needed.
-
-        `is_last` says that no further commit of this run brings later records.
-        """
+    def __init__(self, table: Table, records: NewRecords) -> None:
+        """Reads the records. Raises `TooManyChangesError` if a commit with fewer records is needed."""
+        state = records.after
+        plan = records.plan
         self.bad_rows = 0
         self.has_values = False
         self._table = table
@@ -73,10 +64,10 @@ class Upsert:
         self._applied_truncations = list(state.current.truncations)
 
         partition_count = max(state.offsets, default=0) + 1
-        order = Order(state.topic, partition_count, on_unknown_order, warn)
+        order = Order(state.topic, partition_count, records.on_unknown_order, warn)
         self._changes = Changes(plan, order, self._applied_truncations, state.current.has_key_schemas)
-        self._add_records(batches, state)
-        if is_last:
+        self._add_records(records.rows, state)
+        if records.is_last:
             self._changes.check_compaction("the next export adds them")
 
         truncations = sorted(self._changes.truncations.values())

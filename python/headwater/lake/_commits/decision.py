@@ -4,8 +4,8 @@
                 ▲              ├► Retype ───────────────────────────┐
                 │              ├► FindCut ─► CutFound ─► Write ─────┤
                 │              └► Write ────────────────────────────┤
-                ├── Written, Retyped, TooLarge, Conflict ◄──────────┤
-                └── Pruned ◄─ Prune ◄─ FileMissing ◄────────────────┘
+                ├── Committed, Retyped, TooLarge, Conflict ◄────────┤
+                └── Committed ◄─ Prune ◄─ FileMissing ◄─────────────┘
 
 A *round* lasts from `Started` to `Stop`. Its goal is the ends that the topic had at its first load, so a round ends
 even if records keep arriving. The table is loaded again after every attempt, so a failed commit needs no undoing.
@@ -70,18 +70,13 @@ class CutFound:
 
 
 @dataclass(frozen=True)
-class Written:
-    """The records are committed."""
+class Committed:
+    """The table has the new records, or no longer lists missing files."""
 
 
 @dataclass(frozen=True)
 class Retyped:
     """The table has its new types."""
-
-
-@dataclass(frozen=True)
-class Pruned:
-    """The table no longer lists missing files."""
 
 
 @dataclass(frozen=True)
@@ -105,7 +100,7 @@ class FileMissing:
     error: Exception
 
 
-Event: TypeAlias = Started | Loaded | CutFound | Written | Retyped | Pruned | TooLarge | Conflict | FileMissing
+Event: TypeAlias = Started | Loaded | CutFound | Committed | Retyped | TooLarge | Conflict | FileMissing
 
 
 @dataclass(frozen=True)

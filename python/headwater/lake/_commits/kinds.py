@@ -7,20 +7,22 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import replace
-from typing import ClassVar, Literal, NamedTuple
+from typing import ClassVar, Literal, NamedTuple, TypeAlias
 
 from headwater._clients.types import Position
 from headwater._headwater import ExportPlan, TableRows
 from headwater._process.extras import require
-from headwater._runtime.checkpoints import describe_expired_keys
 from headwater._sources.names import ACTION, ALL_FIELDS, DECODED, KEY_ERRORS, SOURCE_TIME, TOMBSTONE, VALUE_ERRORS
 from headwater.errors import MisuseError
-from headwater.lake._formats.directory import ParquetDirectory
 from headwater.lake._state.reading import Reading
-from headwater.lake._state.state import State
+from headwater.lake._state.state import Current, State
 from headwater.lake._tables.data_files import Commit
 from headwater.lake._tables.table import DataFile, Table
+
+# Commits a state and the files that the block writes.
+Committing: TypeAlias = Callable[[State], AbstractContextManager[Commit]]
 
 
 class NewRecords(NamedTuple):
@@ -29,18 +31,13 @@ class NewRecords(NamedTuple):
     plan: ExportPlan
     # What `CommitKind.batches` yields, without the dead letters.
     rows: Iterator[TableRows]
+    # The files that must be written again, because their columns have changed.
+    outdated: Sequence[DataFile]
     before: State
     after: State
     on_unknown_order: str
     # Whether no further commit of this run brings later records.
     is_last: bool
-
-
-class Prepared(NamedTuple):
-    """The state that a commit stores, and the function that writes its rows and replaces the outdated files."""
-
-    state: State
-    write: Callable[[Commit, Sequence[DataFile]], None]
 
 
 class CommitKind(ABC):
@@ -50,8 +47,14 @@ class CommitKind(ABC):
     needs: ClassVar[Literal["history", "state"]]
     # Whether a commit must end at the same time in all partitions.
     cuts_by_time: ClassVar[bool] = False
-    # Whether commits replace files. These are then kept small, and are merged even if the user does not ask for it.
+    # Whether commits replace files. These are then kept small, merged without being asked, and deleted when replaced.
     replaces_files: ClassVar[bool] = False
+    # Whether records are changes of the rows with their keys. A record without a key is then bad.
+    has_keys: ClassVar[bool] = False
+    # The columns that are read, but not stored.
+    hidden_columns: ClassVar[tuple[str, ...]] = ()
+    # `State.current` of a new table.
+    first_current: ClassVar[Current | None] = None
 
     @abstractmethod
     def columns_to_read(self, state: State) -> list[str]:
@@ -62,8 +65,8 @@ class CommitKind(ABC):
         """Yields the rows of the records. Those that cannot be applied are marked as bad."""
 
     @abstractmethod
-    def prepare(self, table: Table, records: NewRecords) -> Prepared:
-        """Returns a commit that is ready to be written. Raises `TooManyChangesError` if it needs fewer records."""
+    def commit(self, table: Table, records: NewRecords, committing: Committing) -> Commit:
+        """Commits the records. Raises `TooManyChangesError` if it needs fewer of them."""
 
     def check_options(self, reading: Reading, end: Position | None) -> None:
         """Raises a `MisuseError` for options with which this kind could give wrong rows."""
@@ -73,28 +76,13 @@ class CommitKind(ABC):
         """Raises a `MisuseError` if this kind cannot keep a table in this format, or with a retention."""
         return
 
-    def for_recognition(self, records: ExportPlan) -> ExportPlan:
-        return records
-
     def with_ordering_columns(self, records: ExportPlan) -> ExportPlan:
         """Also selects the columns that order the records, which only their inferred fields show."""
         return records
 
-    def key_columns(self, state: State) -> list[str]:
-        """Returns the columns that identify a row. A table always has them, and `retype` does not convert them."""
-        return []
-
-    def hidden_columns(self) -> list[str]:
-        """Returns the columns that are read, but not stored."""
-        return []
-
     def after_rollback(self, state: State) -> State:
         """Returns the state from which a table continues after its topic was truncated or recreated."""
         return state
-
-    def describe_late_start(self, topic: str) -> str | None:
-        """Returns the warning for a new table whose topic has deleted its first records."""
-        return None
 
 
 class Append(CommitKind):
@@ -114,13 +102,12 @@ class Append(CommitKind):
     def batches(self, records: ExportPlan, state: State, *, has_dead_letters: bool) -> Iterator[TableRows]:
         yield from records.batches(with_records=has_dead_letters)
 
-    def prepare(self, table: Table, records: NewRecords) -> Prepared:
-        def write(commit: Commit, outdated: Sequence[DataFile]) -> None:
-            for file in outdated:
+    def commit(self, table: Table, records: NewRecords, committing: Committing) -> Commit:
+        with committing(records.after) as commit:
+            for file in records.outdated:
                 commit.rewrite([file])
             commit.append(records.rows)
-
-        return Prepared(records.after, write)
+        return commit
 
 
 class KeepCurrent(CommitKind):
@@ -130,6 +117,10 @@ class KeepCurrent(CommitKind):
     # The table forgets deleted keys, so a deletion must not overtake an older row in another partition.
     cuts_by_time = True
     replaces_files = True
+    has_keys = True
+    # Every stored row is an upsert.
+    hidden_columns = (ACTION, TOMBSTONE)
+    first_current = Current()
 
     def columns_to_read(self, state: State) -> list[str]:
         record = state.record
@@ -144,16 +135,15 @@ class KeepCurrent(CommitKind):
         for rows in records.batches(with_records=needs_records):
             yield with_bad_records(rows, records, keeps_bad=keeps_bad)
 
-    def prepare(self, table: Table, records: NewRecords) -> Prepared:
+    def commit(self, table: Table, records: NewRecords, committing: Committing) -> Commit:
         from headwater.lake._commits.current import Upsert
 
-        upsert = Upsert(
-            table, records.after, records.plan, records.on_unknown_order, records.rows, is_last=records.is_last
-        )
+        upsert = Upsert(table, records)
         # Tombstones do not show the format.
         is_provisional = records.before.reading.is_provisional and not upsert.has_values
-        reading = replace(upsert.state.reading, is_provisional=is_provisional)
-        return Prepared(replace(upsert.state, reading=reading), upsert.write)
+        with committing(upsert.state.with_reading(is_provisional=is_provisional)) as commit:
+            upsert.write(commit, records.outdated)
+        return commit
 
     def check_options(self, reading: Reading, end: Position | None) -> None:
         require("pyarrow", "lake")
@@ -181,16 +171,13 @@ class KeepCurrent(CommitKind):
     def check_table(self, table: Table, state: State, *, has_retention: bool) -> None:
         if has_retention:
             raise MisuseError("`retention` would delete rows that are still current", arguments={"retention": None})
-        if state.partitioning.source and isinstance(table, ParquetDirectory):
+        if state.partitioning.source and not table.lists_files:
             raise MisuseError(
                 "a row of the current state can move to another day, and a query of a Parquet directory could then "
                 "count it twice or not at all",
                 hint='export to a new table without `partition_by`, or with `format="delta"` or `format="iceberg"`',
                 arguments={"partition_by": None, "format": "delta"},
             )
-
-    def for_recognition(self, records: ExportPlan) -> ExportPlan:
-        return records.changes()
 
     def with_ordering_columns(self, records: ExportPlan) -> ExportPlan:
         # The database's time orders truncations.
@@ -200,24 +187,17 @@ class KeepCurrent(CommitKind):
             return records.select([*selected, SOURCE_TIME])
         return records
 
-    def key_columns(self, state: State) -> list[str]:
-        # A converted key, such as "1.5" from `1.50`, might differ from the key of its next change.
-        return [state.record.key]
-
-    def hidden_columns(self) -> list[str]:
-        # Every stored row is an upsert.
-        return [ACTION, TOMBSTONE]
-
     def after_rollback(self, state: State) -> State:
         assert state.current is not None
         return replace(state, current=replace(state.current, truncations=()))
 
-    def describe_late_start(self, topic: str) -> str:
-        return describe_expired_keys(topic)
-
 
 def kind_of(state: State) -> CommitKind:
-    return Append() if state.current is None else KeepCurrent()
+    return chosen_kind(state.current is not None)
+
+
+def chosen_kind(current_state: bool | None) -> CommitKind:
+    return KeepCurrent() if current_state else Append()
 
 
 def _chosen_columns(state: State) -> list[str]:

@@ -75,7 +75,7 @@ class Merger:
                 self._has_warned = True
                 log.warning(_REPEATED_IN_STREAMS, table.name)
             try:
-                with committing(table, table.state, self._encoding) as commit:
+                with committing(table, table.state, self._encoding, replaces_files=kind.replaces_files) as commit:
                     while groups and sum(file.size for file in commit.files) < COMMIT_BYTES_MAX:
                         commit.rewrite(groups.pop())
                 replaced += len(replaced_files(commit.files))

@@ -11,15 +11,11 @@ import re
 import sys
 from collections.abc import Sequence
 from datetime import date, timedelta
-from posixpath import dirname
 from time import time
 
 from headwater._runtime.checkpoints import warn_of_loss
-from headwater._runtime.waits import sleep
 from headwater.lake._errors import ConflictError, warn
-from headwater.lake._formats.directory import ParquetDirectory
 from headwater.lake._state.state import Flaw
-from headwater.lake._stores.store import Store
 from headwater.lake._tables.table import CONFLICTS_MAX, EPOCH, DataFile, Table, listed, log
 
 DAY_SECONDS = 86_400
@@ -75,8 +71,7 @@ def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None
     first_kept = first_day or date.min
     expired = [file for file in files if file.day and file.day < first_kept]
     missing = table.missing([file for file in files if not file.day or file.day >= first_kept])
-    if isinstance(table, ParquetDirectory):
-        _delete(table.store, [file.path for file in expired])
+    table.hide(expired)
     if expired or missing:
         if table.gap != accepted_gap:
             table.check_no_gap()
@@ -95,14 +90,7 @@ def _delete_days(table: Table, first_day: date) -> None:
         return
     store, paths = stored
     day = re.compile(rf"{table.state.day_column}=(\d{{4}}-\d\d-\d\d)/")
-    _delete(store, [path for path in paths if (found := day.search(path)) and found[1] < first_day.isoformat()])
-
-
-def _delete(store: Store, paths: list[str]) -> None:
-    for path in sorted(paths):
-        sleep(0)
-        store.delete(path)
-        store.delete_if_empty(dirname(path))
+    store.delete_all(path for path in paths if (found := day.search(path)) and found[1] < first_day.isoformat())
 
 
 def report_missing(table: Table, files: Sequence[DataFile]) -> None:

@@ -13,6 +13,7 @@ from headwater._headwater import Migration, TableRows
 from headwater._runtime.waits import sleep
 from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS
 from headwater.errors import MisuseError
+from headwater.lake._commits.evolution import plan_retyping
 from headwater.lake._commits.feed import Feed
 from headwater.lake._commits.kinds import kind_of
 from headwater.lake._state.state import Flaw, State
@@ -40,18 +41,16 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     bad_files = [file for file in files if _has_bad_rows(table, file, state)]
     record_columns = [*KEY_ERRORS, *VALUE_ERRORS, state.record.headers]
     records = (rows for file in bad_files for rows in _read(table, file, state, record_columns))
-    key_columns = kind_of(state).key_columns(state)
-    # A column of another type might have no days, and a wider one would round the fixed numbers.
-    restricted_columns = [*filter(None, [state.partitioning.source]), *state.schema.fixed_columns, *key_columns]
+    kind = kind_of(state)
     # Another exporter may have passed the ends.
     ends = {at: max(ends[at], offset) for at, offset in state.offsets.items()}
-    after, retyping = feed.retyping(table, state, ends, restricted_columns, records)
+    after, retyping = plan_retyping(feed, table, state, ends, records)
 
     # The next records can bring a new version of their schema.
     migration = Migration(state.schema.inference, after.schema.inference)
     changed = changed_types(state.fields, after.fields)
     fixed = tuple(name for name in state.schema.fixed_columns if not any(path[0] == name for path, _, _ in changed))
-    after = replace(after, schema=replace(after.schema, fixed_columns=fixed))
+    after = after.with_schema(fixed_columns=fixed)
     check_partitioning(after, is_new=False)
     warn_about_added_columns(table.state or state, after)
 
@@ -64,7 +63,7 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     if any(file not in files for file in bad_files):
         after = after.with_flaw(Flaw.BAD_ROWS)
     if files or after != table.state:
-        with committing(table, after, encoding) as commit:
+        with committing(table, after, encoding, replaces_files=kind.replaces_files) as commit:
             commit.removed += files
             commit.append(new for file in files for _, new in converted(file))
         after = commit.state_to_store()
@@ -76,7 +75,7 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     if Flaw.BAD_ROWS in after.flaws:
         problem = "the table still has bad rows, and `__value_error` or `__key_error` has their reasons"
         hint = "if a value does not fit its column, repeat this with another type in `value_schema`"
-        if key_columns:
+        if kind.has_keys:
             hint += "; a row with a bad key needs a new table"
         warn_about_bad_rows(problem, after.schema.inference, hint)
 

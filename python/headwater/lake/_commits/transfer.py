@@ -10,7 +10,8 @@ import sys
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from datetime import date
-from typing import Any, NamedTuple, assert_never
+from functools import partial
+from typing import Any, assert_never
 
 from headwater._headwater import ExportPlan, Migration, TableRows
 from headwater._runtime.checkpoints import warn_of_loss
@@ -18,6 +19,7 @@ from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
 from headwater.errors import MisuseError
 from headwater.lake._commits import decision
+from headwater.lake._commits.evolution import read_next
 from headwater.lake._commits.feed import Feed
 from headwater.lake._commits.kinds import NewRecords, kind_of
 from headwater.lake._commits.merge import Merger
@@ -26,7 +28,6 @@ from headwater.lake._commits.retype import retype
 from headwater.lake._commits.settings import Settings
 from headwater.lake._errors import ConflictError, MissingFileError, TooManyChangesError, warn
 from headwater.lake._formats.detection import open_table
-from headwater.lake._formats.directory import ParquetDirectory, replacing
 from headwater.lake._progress import Progress
 from headwater.lake._state.reading import check_unchanged
 from headwater.lake._state.state import State
@@ -43,13 +44,6 @@ from headwater.lake._tables.data_files import Commit, committing
 from headwater.lake._tables.table import DataFile, Table, log
 
 COMMIT_RECORDS = 2_000_000
-
-
-class _Resumed(NamedTuple):
-    """The state from which the next commit continues, and the gap of the table that the user has accepted for it."""
-
-    state: State
-    gap: str | None
 
 
 class Transfer:
@@ -90,8 +84,9 @@ class Transfer:
         self._initial_state: State | None = None
         # The offsets of `end`.
         self._ends: dict[int, int] = {}
-        # The result of the last load.
-        self._resumed: _Resumed
+        # As of the last load: the state from which the next commit continues, and the gap that the user has accepted.
+        self._state: State
+        self._accepted_gap: str | None
         # Pruning lists all files, so it only happens once per run and day.
         self._pruned_for: date | None = None
         self._expiry = Expiry()
@@ -131,7 +126,7 @@ class Transfer:
     def _overwrite(self, table: Table, is_following: bool) -> None:
         if self._settings.options.start is None:
             self._feed.check_has_records(table)
-        with replacing(table) as new:
+        with table.overwriting() as new:
             self._run_round(new, is_following)
         self._must_overwrite = False
         table.refresh()
@@ -142,7 +137,7 @@ class Transfer:
         if (day := self._expiry.first_day or date.today()) != self._pruned_for:
             prune(table, self._expiry.first_day)
             self._pruned_for = day
-        if settings.merge or kind_of(self._resumed.state).replaces_files:
+        if settings.merge or kind_of(self._state).replaces_files:
             self._merger.merge(table, only_similar=is_following or not settings.merge)
 
     def _run_round(self, table: Table, is_following: bool) -> None:
@@ -158,12 +153,12 @@ class Transfer:
             case decision.Load():
                 return self._begin_round(table) if step.is_first else self._load(table)
             case decision.FindCut():
-                return decision.CutFound(self._feed.ends_at_same_time(self._resumed.state, step.goal, step.records_max))
+                return decision.CutFound(self._feed.ends_at_same_time(self._state, step.goal, step.records_max))
             case decision.Write() | decision.Retype():
                 return self._attempt(table, step)
             case decision.Prune():
-                prune(table, self._expiry.first_day, accepted_gap=self._resumed.gap)
-                return decision.Pruned()
+                prune(table, self._expiry.first_day, accepted_gap=self._accepted_gap)
+                return decision.Committed()
             case decision.Fail():
                 raise step.error
             case decision.Stop():
@@ -173,13 +168,12 @@ class Transfer:
 
     def _attempt(self, table: Table, step: decision.Write | decision.Retype) -> decision.Event:
         sleep(0)
-        state = self._resumed.state
         try:
             if isinstance(step, decision.Retype):
-                retype(table, self._feed, state, step.ends, self._settings.encoding)
+                retype(table, self._feed, self._state, step.ends, self._settings.encoding)
                 return decision.Retyped()
-            self._write(table, state, step)
-            return decision.Written()
+            self._write(table, self._state, step)
+            return decision.Committed()
         except TooManyChangesError as error:
             return decision.TooLarge(error.records)
         except MissingFileError as error:
@@ -197,7 +191,7 @@ class Transfer:
             )
             self._ends = {} if settings.options.end is None else ends
         loaded = self._load(table, checks_compaction=True)
-        state = self._resumed.state
+        state = self._state
         kind_of(state).check_table(table, state, has_retention=settings.retention_seconds is not None)
         if settings.retention_seconds is not None:
             _check_has_days(table, state)
@@ -212,7 +206,8 @@ class Transfer:
         state = stored or self._initial_state
         _check_same_rows(state, self._initial_state, self._settings.partition_by)
         state, ends = self._feed.resume(state, table.gap, self._wanted, checks_compaction=checks_compaction)
-        self._resumed = _Resumed(state, table.gap)
+        self._state = state
+        self._accepted_gap = table.gap
         lag = sum(max(end - state.offsets[partition], 0) for partition, end in ends.items())
         self.progress = replace(self.progress, lag=lag, end_offsets=self._feed.end_offsets(state), uncommitted=0)
         return decision.Loaded(
@@ -238,14 +233,14 @@ class Transfer:
                 "to continue from here, start the next export at %s",
                 self.progress.end_offsets.text,
             )
-        elif table.state.reading.with_changes_of(self._resumed.state.reading) != table.state.reading:
+        elif table.state.reading.with_changes_of(self._state.reading) != table.state.reading:
             log.warning(
                 "the table stores changed options with its next records; until then, repeat them in each export"
             )
 
     def _write(self, table: Table, before: State, step: decision.Write) -> None:
         kind = kind_of(before)
-        records, after = self._feed.read(table, before, step.ends)
+        records, after = read_next(self._feed, table, before, step.ends)
         check_partitioning(after, is_new=not table.state)
         warn_about_new_names(before, after)
         warn_about_json(before, after)
@@ -255,7 +250,7 @@ class Transfer:
             warn_about_added_columns(table.state, after)
             self._feed.warn_if_decodable(before, step.ends)
         # Bytes are never bad, unless a record needs a key.
-        can_be_bad = after.reading.is_decoded or kind.key_columns(after)
+        can_be_bad = after.reading.is_decoded or kind.has_keys
         if self._send_dead_letters and not (can_be_bad or self._has_reported_dead_letters):
             self._has_reported_dead_letters = True
             warn("`dead_letters` has no effect, because the table has bytes", arguments={"dead_letters": None})
@@ -266,18 +261,20 @@ class Transfer:
         elif changed and after.schema.inference and records.value_schema and records.value_schema.names:
             log.info("value schema: %s", records.value_schema)
 
+        settings = self._settings
         rows = self._good_rows(records, after)
-        on_unknown_order = self._settings.options.on_unknown_order
-        state, write = kind.prepare(table, NewRecords(records, rows, before, after, on_unknown_order, step.is_last))
+        new = NewRecords(records, rows, outdated, before, after, settings.options.on_unknown_order, step.is_last)
         first_day = self._expiry.first_day or date.min
-        with committing(table, state, self._settings.encoding, first_day, small_files=kind.replaces_files) as commit:
-            write(commit, outdated)
-        self._count(commit, before, state)
+        begin = partial(
+            committing, table, encoding=settings.encoding, first_day=first_day, replaces_files=kind.replaces_files
+        )
+        commit = kind.commit(table, new, begin)
+        self._count(commit, before, after)
         self._on_commit()
 
-        warn_about_misfits(state, records, commit.bad_rows, kind.key_columns(state))
-        if changed and isinstance(self._table, ParquetDirectory):
-            warn_about_hidden_columns(self._table.name, state)
+        warn_about_misfits(after, records, commit.bad_rows, has_keys=kind.has_keys)
+        if changed and self._table and not self._table.lists_files:
+            warn_about_hidden_columns(self._table.name, after)
         if commit.expired_rows:
             warn(
                 f"`retention` only keeps the days from {first_day}; older records left out: {commit.expired_rows:,}",

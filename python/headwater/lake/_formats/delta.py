@@ -104,6 +104,7 @@ class DeltaTable(SharedTable):
         # The columns of the commit that has begun, without the day.
         self._columns = pa.schema([])
         self._day_column: str | None = None
+        self._deletes_replaced = False
         # The files of the log that were last copied.
         self._downloads: dict[str, bytes] = {}
 
@@ -341,7 +342,8 @@ class DeltaTable(SharedTable):
     def open(self, file: DataFile) -> IO[bytes]:
         return self._store.open(unquote(file.path))
 
-    def begin(self, state: State) -> TableColumns:
+    def begin(self, state: State, *, deletes_replaced: bool = False) -> TableColumns:
+        self._deletes_replaced = deletes_replaced
         self._check_writable()
         layout = self._layout(state)
         is_by_day = state.day_column in (layout.new_partition, *self._metadata.get("partitionColumns", ()))
@@ -380,7 +382,7 @@ class DeltaTable(SharedTable):
                 f"cannot remove files from the append-only table `{self.name}`",
                 hint="unset its property `delta.appendOnly`",
             )
-        unused = self._unused_files() if state.current and self.state else []
+        unused = self._unused_files() if self._deletes_replaced and self.state else []
         self._commit(state, files, removed)
         # An exporter that had uploaded one of these before this commit can no longer commit it.
         for path in unused:
@@ -454,7 +456,7 @@ class DeltaTable(SharedTable):
         # The columns of a provisional table can still be dropped.
         if state.reading.is_provisional:
             defaults = {}
-        if state.current:
+        if self._deletes_replaced:
             defaults["delta.deletedFileRetentionDuration"] = f"interval {KEPT_SECONDS} seconds"
         partitions = replace(state.position, offsets=dict.fromkeys(state.offsets, 0), last_records={})
         stored = replace(state, position=partitions).to_text()

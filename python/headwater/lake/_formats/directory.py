@@ -29,11 +29,12 @@ import re
 import shutil
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from datetime import date
+from pathlib import Path
 from posixpath import basename, dirname
 from stat import S_ISREG
-from typing import IO, NamedTuple, TypeGuard
+from typing import IO, NamedTuple
 
 from headwater._headwater import TableColumns, exchange_paths, manifest_file, manifest_text
 from headwater._process.platforms import CAN_EXCHANGE_PATHS
@@ -77,6 +78,7 @@ class ParquetDirectory(Table):
         self.name = store.location
         self.scratch = store.scratch
         self.store = store
+        self.can_overwrite = isinstance(store, LocalStore)
         self._stored: bytes | None = None
         self._manifest = Manifest()
         # Where the loaded manifest is.
@@ -125,7 +127,7 @@ class ParquetDirectory(Table):
             return self.store.open(self._manifest.staged[file.path])
         return self.store.open(file.path)
 
-    def begin(self, state: State) -> TableColumns:
+    def begin(self, state: State, *, deletes_replaced: bool = False) -> TableColumns:
         if not state.columns.without([state.partitioning.folder_column]).names:
             raise self.unsupported("its files need a column besides `topic`")
         if not state.day_column:
@@ -139,6 +141,9 @@ class ParquetDirectory(Table):
     def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         paths = self.store.paths()
         return [file for file in files if file.path not in paths]
+
+    def hide(self, files: Sequence[DataFile]) -> None:
+        self.store.delete_all(file.path for file in files)
 
     def remove(self, state: State, files: Sequence[DataFile]) -> None:
         self._commit(state, [], files, deletes_removed=False)
@@ -181,7 +186,27 @@ class ParquetDirectory(Table):
         self.refresh()
         self.recover()
 
-    def replace_with(self, state: State, files: Sequence[NewFile]) -> None:
+    def overwriting(self) -> AbstractContextManager[Table]:
+        return self._new_table(self.store.root) if isinstance(self.store, LocalStore) else super().overwriting()
+
+    @contextmanager
+    def _new_table(self, beside: Path) -> Iterator[Table]:
+        # Inside the table, readers of `**/*.parquet` would find the new files.
+        with scratch_directory(beside.parent) as scratch:
+            root = scratch.new_path() / "table"
+            root.mkdir(parents=True)
+            new = ParquetDirectory(LocalStore(root, is_private=True))
+            yield new
+            new.refresh()
+            if new.state is None:
+                raise MisuseError(
+                    f"cannot replace `{self.name}`, because the new columns need a record or a value schema",
+                    hint="export again when the topic has records",
+                )
+            files = [NewFile(root / file.path, file.day, file.rows, file.size) for file in new.files()]
+            self._replace_with(new.state, files)
+
+    def _replace_with(self, state: State, files: Sequence[NewFile]) -> None:
         """Commits `state` and these files instead of all others, whatever other writers have committed."""
         for _ in range(CONFLICTS_MAX):
             self.refresh()
@@ -300,35 +325,6 @@ class ParquetDirectory(Table):
             self.store.delete(path)
         for path in sorted(staged, reverse=True):
             self.store.move(staged[path], path)
-
-
-def can_replace(table: Table) -> TypeGuard[ParquetDirectory]:
-    """Returns whether `overwrite` works for a table."""
-    return isinstance(table, ParquetDirectory) and isinstance(table.store, LocalStore)
-
-
-@contextmanager
-def replacing(table: Table) -> Iterator[Table]:
-    """Yields a new table in a hidden directory, which replaces `table` unless the block raises."""
-    if not can_replace(table):
-        message = "`overwrite` only replaces a Parquet directory on a local disk"
-        raise MisuseError(message, hint="delete the table, or export to a new one", arguments={"overwrite": None})
-
-    assert isinstance(table.store, LocalStore)
-    # Inside the table, readers of `**/*.parquet` would find the new files.
-    with scratch_directory(table.store.root.parent) as scratch:
-        root = scratch.new_path() / "table"
-        root.mkdir(parents=True)
-        new = ParquetDirectory(LocalStore(root, is_private=True))
-        yield new
-        new.refresh()
-        if new.state is None:
-            raise MisuseError(
-                f"cannot replace `{table.name}`, because the new columns need a record or a value schema",
-                hint="export again when the topic has records",
-            )
-        files = [NewFile(root / file.path, file.day, file.rows, file.size) for file in new.files()]
-        table.replace_with(new.state, files)
 
 
 def _folder(state: State, day: date | None) -> str:

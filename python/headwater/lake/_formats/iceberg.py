@@ -103,6 +103,7 @@ class IcebergTable(SharedTable):
         self._next: Layout
         self._next_fields: list[PartitionField]
         self._day_column: str | None
+        self._deletes_replaced: bool
         self._rows = 0
         self._catalog: Catalog
         if isinstance(catalog, Store):
@@ -238,7 +239,8 @@ class IcebergTable(SharedTable):
             found = ExecutorFactory.get_or_create().map(lambda file: io.new_input(file.path).exists(), files)
             return [file for file, exists in zip(files, found, strict=True) if not exists]
 
-    def begin(self, state: State) -> TableColumns:
+    def begin(self, state: State, *, deletes_replaced: bool = False) -> TableColumns:
+        self._deletes_replaced = deletes_replaced
         table = self._table or self._create(state)
         if table.format_version > FORMAT_VERSION_MAX:
             raise self.unsupported(f"pyiceberg cannot write version {table.format_version} of the format")
@@ -280,7 +282,7 @@ class IcebergTable(SharedTable):
             self._use(self._catalog.stage(schema=schema, partition_spec=spec, properties=properties))
         else:
             properties["format-version"] = str(FORMAT_VERSION_MAX)
-            if state.current:
+            if self._deletes_replaced:
                 properties["write.metadata.delete-after-commit.enabled"] = "true"
             create_table(self._catalog, self.name, schema=schema, partition_spec=spec, properties=properties)
             self.refresh()
@@ -370,7 +372,7 @@ class IcebergTable(SharedTable):
             transaction.set_properties({STATE_PROPERTY: state.to_text()})
         before = table.metadata
         self._apply(transaction._updates, transaction._requirements)
-        if state.current and table.properties.get("gc.enabled", "true").lower() != "false":
+        if self._deletes_replaced and table.properties.get("gc.enabled", "true").lower() != "false":
             self._clean_up(before)
 
     def _apply(self, updates: tuple[Any, ...], requirements: tuple[Any, ...] = ()) -> None:

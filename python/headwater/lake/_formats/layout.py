@@ -394,7 +394,7 @@ def _with_names(state: State, own: pa.DataType, named: pa.DataType) -> State:
     if named == own:
         return state
     columns = state.fields.distinct(TableColumns(pa.schema(list(named))))
-    return replace(state, schema=replace(state.schema, columns=columns, original_columns=state.fields))
+    return state.with_schema(columns=columns, original_columns=state.fields)
 
 
 def _partitions(rows: pa.Table, fields: Sequence[PartitionField]) -> Iterator[tuple[Partition, TableRows]]:

@@ -24,6 +24,7 @@ from headwater._sources.projection import ProjectedSource, Projection, selected
 from headwater._sources.pushdown import ALL, Where, intersect
 from headwater._sources.source import BATCH_ROWS_MAX, TopicSource
 from headwater.errors import MisuseError, StorageError
+from headwater.lake._commits.evolution import read_next
 from headwater.lake._commits.feed import ERROR_COLUMNS, Feed
 from headwater.lake._commits.retention import report_missing
 from headwater.lake._errors import warn
@@ -124,9 +125,10 @@ class TableSource(ProjectedSource):
         since, until = intersect(state.reading.times, self._bounds.times)
         if since is not None and until is not None:
             since = min(since, until)
-        position = replace(state.position, offsets=firsts)
-        reading = replace(state.reading, times=(since, until))
-        tail, whole = self._feed.read(table, replace(state, position=position, reading=reading), ends)
+        before_tail = replace(state, position=replace(state.position, offsets=firsts)).with_reading(
+            times=(since, until)
+        )
+        tail, whole = read_next(self._feed, table, before_tail, ends)
         if Flaw.BAD_ROWS in state.flaws or (tail.inference and tail.inference.misfits):
             warn_about_bad_rows(
                 f"values that cannot be decoded or do not fit the columns of `{table.name}` are null; `__value_error` "

@@ -224,7 +224,7 @@ def check_unchanged(name: str, stored: object, given: object) -> None:
     if given is not None and given != stored:
         change = "another time as" if name in ("start", "end") else f"{stored!r} instead of {given!r} as"
         raise MisuseError(
-            f"the table was created {'without' if stored is None else f'with {change}'} `{name}`",
+            f"the table was created {'without' if stored is None or stored is False else f'with {change}'} `{name}`",
             hint="leave the option out, or export to a new table; `overwrite` replaces a local Parquet directory",
             arguments={name: None, "overwrite": None},
         )

@@ -251,6 +251,12 @@ class State:
     def day_column(self) -> str | None:
         return self.partitioning.day_column
 
+    def with_schema(self, **changes: Any) -> State:
+        return replace(self, schema=replace(self.schema, **changes))
+
+    def with_reading(self, **changes: Any) -> State:
+        return replace(self, reading=replace(self.reading, **changes))
+
     def with_flaw(self, flaw: Flaw) -> State:
         return replace(self, flaws=self.flaws | {flaw})
 

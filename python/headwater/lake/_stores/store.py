@@ -17,10 +17,11 @@ import shutil
 import tempfile
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from functools import cached_property
 from pathlib import Path
+from posixpath import dirname
 from typing import IO, Any, TypeAlias, TypeVar, cast
 from urllib.parse import unquote
 
@@ -114,6 +115,13 @@ class Store(ABC):
         with suppress(FileNotFoundError), self.open(path) as file:
             return file.read()
         return None
+
+    def delete_all(self, paths: Iterable[str]) -> None:
+        """Deletes files, and the folders that become empty."""
+        for path in sorted(paths):
+            sleep(0)
+            self.delete(path)
+            self.delete_if_empty(dirname(path))
 
     def format(self) -> str | None:
         content = self.read(FORMAT_FILE)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from headwater._arguments.schemas import is_partial
 from headwater._headwater import Inference, Plan, TableColumns
 from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS, renamings
@@ -71,7 +69,7 @@ def with_time_types(state: State, records: Plan) -> State:
                 "how new records and repaired bad rows are read",
                 hint="if the earlier unit or zone was wrong, export to a new table",
             )
-    return replace(state, schema=replace(state.schema, time_types=time_types))
+    return state.with_schema(time_types=time_types)
 
 
 def _column_of(path: str) -> str:
@@ -82,7 +80,7 @@ def _types_by_name(columns: TableColumns) -> dict[str, str]:
     return {".".join(path): type for path, type in columns.types().items()}
 
 
-def warn_about_misfits(state: State, records: Plan, rows: int, key_columns: list[str]) -> None:
+def warn_about_misfits(state: State, records: Plan, rows: int, *, has_keys: bool) -> None:
     """Reports the bad rows of a commit, unless inference or the user's `bad_rows` has already explained them."""
     if not (rows and records.inference):
         return
@@ -94,7 +92,7 @@ def warn_about_misfits(state: State, records: Plan, rows: int, key_columns: list
             f"rows that cannot be decoded or do not fit the table's columns: {rows:,}; the values of {names} that do "
             "not fit are null, and `__value_raw` or `__key_raw` has each record"
         )
-        has_bad_keys = any(_column_of(name) in key_columns for name in fields)
+        has_bad_keys = has_keys and state.record.key in map(_column_of, fields)
         warn_about_bad_rows(problem, records.inference, _NEW_TABLE_HINT if has_bad_keys else _RETYPE_HINT)
     elif has_chosen_types and state.reading.bad_rows is None:
         # Inference does not look at the fields with chosen types, so it has not counted their bad values.

@@ -125,7 +125,7 @@ class Commit:
     """The files of one commit."""
 
     def __init__(
-        self, table: Table, state: State, scratch: Scratch, encoding: Encoding, first_day: date, *, small_files: bool
+        self, table: Table, state: State, scratch: Scratch, encoding: Encoding, first_day: date, *, replaces_files: bool
     ) -> None:
         self.files: list[NewFile] = []
         # The files with rows that were changed or deleted.
@@ -135,13 +135,13 @@ class Commit:
         # The number of new rows with a bad key or value.
         self.bad_rows = 0
         self._has_lookalikes = Flaw.LOOKALIKES in state.flaws
-        self._file_bytes_max = SMALL_BYTES_MAX if small_files else FILE_BYTES_MAX
+        self._file_bytes_max = SMALL_BYTES_MAX if replaces_files else FILE_BYTES_MAX
         self._first_day = first_day
         self._table = table
         self._state = state
         self._scratch = scratch
         self._encoding = encoding
-        self._columns = table.begin(state).with_plain_types()
+        self._columns = table.begin(state, deletes_replaced=replaces_files).with_plain_types()
         self._open: dict[_FileKey, _OpenFile] = {}
 
     def rewrite(self, files: Sequence[DataFile]) -> None:
@@ -223,11 +223,11 @@ class Commit:
 
 @contextmanager
 def committing(
-    table: Table, state: State, encoding: Encoding, first_day: date = date.min, *, small_files: bool = False
+    table: Table, state: State, encoding: Encoding, first_day: date = date.min, *, replaces_files: bool
 ) -> Iterator[Commit]:
-    """Commits `state` and the files that the block writes, unless it raises."""
+    """Commits `state` and the files that the block writes, unless it raises. See `CommitKind.replaces_files`."""
     with scratch_directory(table.scratch) as scratch:
-        commit = Commit(table, state, scratch, encoding, first_day, small_files=small_files)
+        commit = Commit(table, state, scratch, encoding, first_day, replaces_files=replaces_files)
         try:
             yield commit
             _check_replaceable(table, [*replaced_files(commit.files), *commit.removed])

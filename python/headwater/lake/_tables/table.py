@@ -11,6 +11,7 @@ from __future__ import annotations
 import logging
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from datetime import date
 from pathlib import Path
@@ -94,6 +95,8 @@ class Table(ABC):
     gap: str | None = None
     # A directory for unfinished files on the file system of the table; None for the temporary directory.
     scratch: Path | None = None
+    # Whether `overwriting` works.
+    can_overwrite = False
 
     @abstractmethod
     def refresh(self) -> None:
@@ -112,19 +115,28 @@ class Table(ABC):
         """Opens a file for reading."""
 
     @abstractmethod
-    def begin(self, state: State) -> TableColumns:
-        """Prepares a commit of `state`, and returns the columns that its files must have."""
+    def begin(self, state: State, *, deletes_replaced: bool = False) -> TableColumns:
+        """Prepares a commit of `state`, and returns the columns that its files must have.
+
+        With `deletes_replaced`, the commit also deletes the files that the table has not listed for `KEPT_SECONDS`.
+        """
 
     @abstractmethod
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
-        """Stores the state and the new list of files durably and atomically, or raises `ConflictError`.
-
-        A table with the current state also deletes the files that it has not listed for `KEPT_SECONDS`.
-        """
+        """Stores the state and the new list of files durably and atomically, or raises `ConflictError`."""
 
     @abstractmethod
     def remove(self, state: State, files: Sequence[DataFile]) -> None:
         """Commits `state` and a list of files without these, or raises `ConflictError`. Deletes no file."""
+
+    def hide(self, files: Sequence[DataFile]) -> None:
+        """Deletes files before `remove`, if readers would still see them afterwards."""
+        return
+
+    def overwriting(self) -> AbstractContextManager[Table]:
+        """Yields a new table, which replaces this one unless the block raises."""
+        message = "`overwrite` only replaces a Parquet directory on a local disk"
+        raise MisuseError(message, hint="delete the table, or export to a new one", arguments={"overwrite": None})
 
     def adapted(self, state: State) -> State:
         """Returns a state with the names that the table already has for its new columns."""
