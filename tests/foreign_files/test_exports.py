@@ -173,12 +173,12 @@ def test_a_file_that_is_saved_during_a_merge(directory: Lake, monkeypatch: pytes
     assert others == {"new.txt": b"new", "notes.txt": b"second version", ".DS_Store": b"first version"}
 
 
-@pytest.mark.parametrize("step", ["data_files.Commit._finish", "store.LocalStore.move"])
+@pytest.mark.parametrize("step", ["data_files.Commit._finish", "local.LocalStore.move"])
 def test_the_leftovers_of_a_killed_export(directory: Lake, step: str) -> None:
     code = f"""
 import os, sys, headwater
 from headwater.lake._tables import data_files
-from headwater.lake._stores import store
+from headwater.lake._stores import local
 {step} = lambda *_: os._exit(9)
 headwater.export(*sys.argv[1:])
 """

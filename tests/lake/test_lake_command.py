@@ -15,7 +15,7 @@ from pathlib import Path
 import headwater
 import pytest
 from headwater import lake
-from headwater.lake._stores.store import locked_directory
+from headwater.lake._stores.local import locked_directory
 from support.lakes import Lake
 
 # Every command of this file runs as if no optional package were installed.

@@ -17,8 +17,8 @@ import pyarrow as pa
 import pytest
 from headwater import connect, lake
 from headwater.errors import MisuseError
+from headwater.lake._formats.detection import store_at
 from headwater.lake._formats.directory import ParquetDirectory
-from headwater.lake._stores.store import store_at
 from support.lakes import Lake
 from support.server import headwater as command
 

@@ -14,7 +14,7 @@ import pytest
 from deltalake import DeltaTable
 from headwater import lake
 from headwater.errors import DataLossError, DataLossWarning, MisuseError
-from headwater.lake._stores.store import store_at
+from headwater.lake._formats.detection import store_at
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import MARCH_1_MS, Lake
 

@@ -22,7 +22,8 @@ import pytest
 from headwater._headwater import prepare_secrets
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import ConflictError
-from headwater.lake._stores.store import Store, store_at
+from headwater.lake._formats.detection import store_at
+from headwater.lake._stores.store import Store
 from pyiceberg.catalog.sql import SqlCatalog
 from support.lakes import FORMATS, Lake
 
@@ -157,7 +158,7 @@ def test_a_large_file_is_uploaded_in_parts_despite_a_failure(proxy: dict[bytes, 
 
 @pytest.mark.usefixtures("s3")
 def test_conditions_moves_and_names(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.lake._stores.store.READ_BYTES_MIN", 1)
+    monkeypatch.setattr("headwater.lake._stores.bucket.READ_BYTES_MIN", 1)
     opened = (store := used_store()).open("file")
     store.write_if("file", b"two", b"one")
     for outdated in (None, b"one"):

@@ -12,7 +12,7 @@ import headwater
 import pyarrow as pa
 import pytest
 from headwater.errors import MisuseError, OffsetError
-from headwater.lake._stores.store import BucketStore
+from headwater.lake._stores.bucket import BucketStore
 from support.lakes import MARCH_1_MS, Lake
 
 SELECTIONS: list[dict[str, Any]] = [
@@ -120,7 +120,7 @@ def test_s3_sends_only_the_selected_columns(new_lake: Callable[..., Lake], monke
         sizes.append(len((response := call(*arguments))[0]))
         return response
 
-    monkeypatch.setattr("headwater.lake._stores.store.READ_BYTES_MIN", 1000)
+    monkeypatch.setattr("headwater.lake._stores.bucket.READ_BYTES_MIN", 1000)
     monkeypatch.setattr(BucketStore, "_download", counted)
     assert table.scan(columns=["n"])["n"].to_pylist() == list(range(10))
     assert sum(sizes) < written / 10

@@ -22,9 +22,9 @@ import polars as pl
 import pytest
 from headwater import copies, lake
 from headwater.lake._errors import ConflictError
-from headwater.lake._formats.detection import open_table
-from headwater.lake._stores import store as stores
-from headwater.lake._stores.store import BucketStore, store_at
+from headwater.lake._formats.detection import open_table, store_at
+from headwater.lake._stores import local as stores
+from headwater.lake._stores.bucket import BucketStore
 from support import TESTS
 from support.lakes import FORMATS, Lake
 from support.stores import KINDS, isolate
@@ -96,7 +96,7 @@ def test_files(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
     store.write("empty", b"")
     assert store.paths() == {odd, "empty", "_headwater/format"}
     assert (store.names("", "d"), store.names("day=1", "ä"), store.names("day=1", "b")) == (["day=1"], [odd[6:]], [])
-    monkeypatch.setattr("headwater.lake._stores.store.READ_BYTES_MIN", 2)
+    monkeypatch.setattr("headwater.lake._stores.bucket.READ_BYTES_MIN", 2)
     with store.open(odd) as file:
         assert (file.seek(0, os.SEEK_END), file.seek(0), file.read()) == (3, 0, b"two")
     assert store.read("empty") == b""

@@ -26,7 +26,7 @@ from xml.sax.saxutils import escape
 
 import pytest
 from headwater._headwater import FolderLock, prepare_secrets
-from headwater.lake._stores import store as local_store
+from headwater.lake._stores import local as local_store
 
 from support import REPOSITORY
 from support.cluster import until
@@ -265,7 +265,7 @@ def _disk(_: pytest.MonkeyPatch, folder: Path) -> Iterator[str]:
 @contextmanager
 def _without_links(patch: pytest.MonkeyPatch, folder: Path) -> Iterator[str]:
     _remove(patch, folder, errno.EPERM, os, "link")
-    patch.setattr("headwater.lake._stores.store.volume_kind", lambda _: "disk")
+    patch.setattr("headwater.lake._stores.local.volume_kind", lambda _: "disk")
     yield str(folder)
 
 

@@ -49,7 +49,8 @@ from headwater.lake._formats.delta_actions import (
 from headwater.lake._formats.layout import HAS_DELETES, PartitionField, SharedTable
 from headwater.lake._state.state import State
 from headwater.lake._stores.file_names import is_own_data_path, new_data_path
-from headwater.lake._stores.store import SLOW_SECONDS, LocalStore, Store, scratch_directory
+from headwater.lake._stores.local import LocalStore, scratch_directory
+from headwater.lake._stores.store import SLOW_SECONDS, Store
 from headwater.lake._tables.table import (
     EPOCH,
     KEPT_SECONDS,

@@ -3,20 +3,28 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, get_args
+from urllib.parse import unquote
 
 from headwater._clients.types import Offsets
+from headwater._headwater import is_bucket_url
 from headwater._process.extras import require
 from headwater._process.platforms import is_litter
 from headwater.errors import MisuseError
 from headwater.lake._formats.directory import ParquetDirectory
 from headwater.lake._state.state import State
-from headwater.lake._stores.store import OWN_FOLDER, StorageOptions, Store, store_at
+from headwater.lake._stores.bucket import BucketStore
+from headwater.lake._stores.local import LocalStore
+from headwater.lake._stores.store import OWN_FOLDER, StorageOptions, Store
 from headwater.lake._tables.table import Format, Table
 
 Location = str | os.PathLike[str]
+# Hadoop's URLs have a single slash, and so does any URL after `Path` has normalized it.
+SCHEME = re.compile(r".*?://|[^/]+:(/|$)|s3:")
 
 
 @dataclass(frozen=True)
@@ -73,6 +81,28 @@ def open_table(
         table = _iceberg(name, catalog, storage_options)
     table.refresh()
     return table
+
+
+def store_at(location: str, storage_options: StorageOptions = None) -> Store:
+    if is_bucket_url(location):
+        return BucketStore(location, storage_options)
+    path = re.sub(r"^file:(//|(?=/))(.*)", lambda url: unquote(url[2]), location)
+    if Path(path[1:]).drive:
+        # As in `file:///C:/data`.
+        path = path.removeprefix("/")
+    if (scheme := None if Path(path).drive else SCHEME.match(path)) or not path:
+        # The rest of a URL may contain credentials.
+        shown = f"{scheme[0]}…" if scheme else location
+        raise MisuseError(
+            f"expected a local directory or a URL with s3://, gs://, az:// or abfss://, got `{shown}`",
+            hint="pass a URL as text, and other storage as the path where it is mounted",
+        )
+    root = Path(os.path.expanduser(path)).resolve()  # noqa: PTH111 (`Path` rejects `~name`)
+    # Windows drops a final dot or space from a name, but `resolve` only does so if the folder exists.
+    store = LocalStore(Path(os.path.abspath(root)))  # noqa: PTH100
+    if store.root.is_file():
+        raise MisuseError(f"`{location}` is a file", hint="choose a new or empty directory for the table")
+    return store
 
 
 def _in_store(store: Store, format: Format | None, storage_options: StorageOptions) -> Table:

@@ -43,15 +43,8 @@ from headwater.lake._errors import ConflictError
 from headwater.lake._formats.manifest import Manifest, manifest_from_text, manifest_to_text
 from headwater.lake._state.state import State
 from headwater.lake._stores.file_names import is_own_name, new_data_path, new_name
-from headwater.lake._stores.store import (
-    OWN_FOLDER,
-    LocalStore,
-    Store,
-    remove_unfinished,
-    rename,
-    scratch_directory,
-    sync,
-)
+from headwater.lake._stores.local import LocalStore, remove_unfinished, rename, scratch_directory, sync
+from headwater.lake._stores.store import OWN_FOLDER, Store
 from headwater.lake._tables.table import CONFLICTS_MAX, EPOCH, DataFile, NewFile, Table, log
 
 MANIFEST = "table.parquet"

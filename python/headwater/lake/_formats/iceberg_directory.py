@@ -24,7 +24,8 @@ from pyiceberg.table.update import (
 from headwater.errors import MisuseError
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.iceberg_files import Buckets, TableFileIO
-from headwater.lake._stores.store import BucketStore, StorageOptions, Store
+from headwater.lake._stores.bucket import BucketStore
+from headwater.lake._stores.store import StorageOptions, Store
 
 HINT = "metadata/version-hint.text"
 # Every version lists all snapshots, so an unlimited history would make each commit slower than the last.

@@ -17,7 +17,9 @@ from pyiceberg.io import PY_IO_IMPL, FileIO, InputFile, OutputFile, load_file_io
 from pyiceberg.io.pyarrow import PyArrowFile, PyArrowFileIO
 
 from headwater._headwater import is_bucket_url
-from headwater.lake._stores.store import BucketStore, StorageOptions, make_directory, scratch_directory, sync
+from headwater.lake._stores.bucket import BucketStore
+from headwater.lake._stores.local import make_directory, scratch_directory, sync
+from headwater.lake._stores.store import StorageOptions
 
 # The property of a `TableFileIO` that holds its `Buckets`.
 BUCKETS = "headwater.buckets"

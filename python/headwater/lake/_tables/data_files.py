@@ -16,7 +16,7 @@ from headwater._headwater import Migration, TableColumns, TableFile, TableReader
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import ConflictError, MissingFileError
 from headwater.lake._state.state import Flaw, State
-from headwater.lake._stores.store import Scratch, scratch_directory
+from headwater.lake._stores.local import Scratch, scratch_directory
 from headwater.lake._tables.columns import with_wider_numbers
 from headwater.lake._tables.table import EPOCH, DataFile, NewFile, Partition, Table, replaced_files
 

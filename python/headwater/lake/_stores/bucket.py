@@ -1,0 +1,120 @@
+"""A store below a prefix of a bucket."""
+
+from __future__ import annotations
+
+import errno
+import io
+import os
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import IO, TypeVar, cast
+
+from headwater._headwater import BucketClient
+from headwater._runtime.waits import waiting
+from headwater.errors import StorageError
+from headwater.lake._errors import ConflictError
+from headwater.lake._stores.store import SLOW_SECONDS, StorageOptions, Store
+
+# The least that one request to a bucket reads. It covers the footer of a large file, and the whole of a small one.
+READ_BYTES_MIN = 1 << 20
+# The pauses between the attempts of a request to a bucket.
+RETRY_SECONDS = (0.1, 0.5, 2, 4)
+T = TypeVar("T")
+
+
+class _RangedFile(io.IOBase):
+    """Downloads the parts of a file that are read. `download` is like that of `BucketClient`."""
+
+    def __init__(self, path: str, download: Callable[[str, int, int | None], tuple[bytes, int, str]]) -> None:
+        self._path = path
+        self._download = download
+        self._position = 0
+        self._block, self._size, self._tag = download(path, -READ_BYTES_MIN, None)
+        self._block_start = self._size - len(self._block)
+
+    def readable(self) -> bool:
+        return True
+
+    def seekable(self) -> bool:
+        return True
+
+    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
+        self._position = offset + (0, self._position, self._size)[whence]
+        return self._position
+
+    def read(self, size: int = -1) -> bytes:
+        start = self._position
+        end = self._position = self._size if size < 0 else min(start + size, self._size)
+        if start < end and not self._block_start <= start < end <= self._block_start + len(self._block):
+            block, _, tag = self._download(self._path, start, max(end, start + READ_BYTES_MIN))
+            if tag != self._tag:
+                raise FileNotFoundError(errno.ENOENT, "the object was replaced while it was read", self._path)
+            self._block_start = start
+            self._block = block
+        return self._block[start - self._block_start : end - self._block_start]
+
+
+class BucketStore(Store):
+    """The only client of an object store. The libraries of the formats get its files, and so need no settings."""
+
+    def __init__(self, location: str, storage_options: StorageOptions = None) -> None:
+        self.location = location.rstrip("/")
+        self._client = BucketClient(self.location, storage_options)
+
+    def _call(self, request: Callable[..., T], path: str, *arguments: object) -> T:
+        pauses = list(RETRY_SECONDS)
+        with waiting(f"`{self.location}/{path}`", after=SLOW_SECONDS):
+            while True:
+                try:
+                    return request(path, *arguments)
+                except FileExistsError:
+                    raise ConflictError from None
+                except StorageError as error:
+                    if not (error.retriable and pauses):
+                        raise
+                time.sleep(pauses.pop(0))
+
+    def _download(self, path: str, start: int = 0, end: int | None = None) -> tuple[bytes, int, str]:
+        return self._call(self._client.download, path, start, end)
+
+    def open(self, path: str) -> IO[bytes]:
+        return cast("IO[bytes]", _RangedFile(path, self._download))
+
+    def read(self, path: str) -> bytes | None:
+        with suppress(FileNotFoundError):
+            return self._download(path)[0]
+        return None
+
+    def size(self, path: str) -> int:
+        """Returns the size of a file, or raises `FileNotFoundError`."""
+        return self._download(path, 0, 1)[1]
+
+    def names(self, folder: str, prefix: str = "") -> list[str]:
+        return self._call(self._client.names, folder, prefix)
+
+    def paths(self) -> set[str]:
+        return set(self._call(self._client.paths, ""))
+
+    def write(self, path: str, content: bytes) -> None:
+        self._call(self._client.replace, path, content, None)
+
+    def write_if(self, path: str, content: bytes, expected: bytes | None) -> None:
+        if expected is None:
+            self._call(self._client.create, path, content)
+            return
+        found, _, tag = self._download(path)
+        # Send the request even if the content differs, so that `claim` can test whether the server rejects it.
+        self._call(self._client.replace, path, content, tag if found == expected else self._client.unused_tag())
+
+    def upload(self, local: Path, path: str) -> None:
+        self._call(self._client.upload, path, local)
+
+    def move(self, source: str, path: str) -> None:
+        with suppress(FileNotFoundError):
+            self._call(self._client.copy, source, path)
+        self.delete(source)
+
+    def delete(self, path: str) -> None:
+        self._call(self._client.delete, path)
