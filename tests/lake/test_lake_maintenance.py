@@ -161,3 +161,14 @@ def test_each_run_that_merges_a_directory_warns_once_of_file_streams(
         local.send(2)
         local.export(merge=True)
         assert caplog.text.count("gets the rows of merged files again") == runs * (local.format == "parquet")
+
+
+def test_a_run_that_merges_twice_warns_once(directory: Lake, caplog: pytest.LogCaptureFixture) -> None:
+    with lake.Exporter(
+        directory.topic, directory.target, directory.to, merge=True, commit_records=1
+    ).start() as running:
+        for _ in range(2):
+            directory.send(10)
+            running.catch_up()
+            assert lake.describe_table(directory.to).files < 10
+    assert caplog.text.count("gets the rows of merged files again") == 1

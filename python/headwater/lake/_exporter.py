@@ -22,8 +22,7 @@ from headwater._runtime.worker import Worker
 from headwater._sources.options import ReadOptions, TableOptions, accepts
 from headwater.errors import HeadwaterError, MisuseError, OffsetError
 from headwater.lake._commits.retention import DAY_SECONDS
-from headwater.lake._commits.settings import Settings
-from headwater.lake._commits.transfer import Transfer
+from headwater.lake._commits.transfer import Settings, Transfer
 from headwater.lake._formats.detection import Location
 from headwater.lake._progress import Progress
 from headwater.lake._stores.store import storage_errors

@@ -56,21 +56,14 @@ def _read(feed: Feed, table: Table, state: State, ends: dict[int, int]) -> tuple
         state = state.with_schema(columns=TableColumns(), original_columns=None, time_types={})
         state = state.with_reading(is_provisional=not has_rows)
 
-    columns = _widened_columns(feed, state, inference, records)
+    not_stored = [*_not_stored(state, records), *(ERROR_COLUMNS if feed.has_dead_letters else ())]
+    migrated = Migration(state.schema.inference, inference).columns(state.fields)
+    columns = migrated.widen(TableColumns(records).without(not_stored))
     schema = replace(state.schema, inference=inference)
     if has_new_offsets and "__type" not in columns.names:
         schema = replace(schema, record_type=_compare_record_types(state, records))
     after = replace(state, position=position, schema=schema).with_fields(columns)
     return records, table.adapted(after)
-
-
-def _widened_columns(feed: Feed, state: State, inference: Inference | None, records: ExportPlan) -> TableColumns:
-    """Returns the columns that hold both the rows of a table and `records`."""
-    not_stored = _not_stored(state, records)
-    if feed.has_dead_letters:
-        not_stored += ERROR_COLUMNS
-    migrated = Migration(state.schema.inference, inference).columns(state.fields)
-    return migrated.widen(TableColumns(records).without(not_stored))
 
 
 def plan_retyping(

@@ -47,46 +47,39 @@ def merge(
         with interruptible():
             opened, _ = open_existing(table, catalog, storage_options)
             prune(opened)
-            return Merger(Encoding(zstd_level)).merge(opened, only_similar=False)
+            return merge_files(opened, Encoding(zstd_level), only_similar=False)
 
     return watched("merge", merge_all, log)
 
 
-class Merger:
-    """The merges of one run."""
-
-    def __init__(self, encoding: Encoding) -> None:
-        self._encoding = encoding
-        self._has_warned = False
-
-    def merge(self, table: Table, *, only_similar: bool) -> int:
-        """Returns the number of files that it has replaced."""
-        replaced = conflicts = 0
-        while conflicts < CONFLICTS_MAX:
-            table.refresh()
-            table.recover()
-            groups = list(_groups(table, only_similar))
-            if table.state is None or not groups:
-                return replaced
-            table.check_no_gap()
-            kind = kind_of(table.state)
-            # Nobody can stream the files of a table whose ordinary commits replace them.
-            if not (table.lists_files or kind.replaces_files or self._has_warned):
-                self._has_warned = True
-                log.warning(_REPEATED_IN_STREAMS, table.name)
-            try:
-                with committing(table, table.state, self._encoding, replaces_files=kind.replaces_files) as commit:
-                    while groups and sum(file.size for file in commit.files) < COMMIT_BYTES_MAX:
-                        commit.rewrite(groups.pop())
-                replaced += len(replaced_files(commit.files))
-            except MissingFileError:
-                conflicts += 1
-                if conflicts >= CONFLICTS_MAX:
-                    raise
-                prune(table)
-            except ConflictError:
-                conflicts += 1
-        raise ConflictError
+def merge_files(table: Table, encoding: Encoding, *, only_similar: bool, has_warned: bool = False) -> int:
+    """Returns the number of replaced files. `has_warned` says that this run has merged before."""
+    replaced = conflicts = 0
+    while conflicts < CONFLICTS_MAX:
+        table.refresh()
+        table.recover()
+        groups = list(_groups(table, only_similar))
+        if table.state is None or not groups:
+            return replaced
+        table.check_no_gap()
+        kind = kind_of(table.state)
+        # Nobody can stream the files of a table whose ordinary commits replace them.
+        if not (table.lists_files or kind.replaces_files or has_warned):
+            has_warned = True
+            log.warning(_REPEATED_IN_STREAMS, table.name)
+        try:
+            with committing(table, table.state, encoding, replaces_files=kind.replaces_files) as commit:
+                while groups and sum(file.size for file in commit.files) < COMMIT_BYTES_MAX:
+                    commit.rewrite(groups.pop())
+            replaced += len(replaced_files(commit.files))
+        except MissingFileError:
+            conflicts += 1
+            if conflicts >= CONFLICTS_MAX:
+                raise
+            prune(table)
+        except ConflictError:
+            conflicts += 1
+    raise ConflictError
 
 
 def _groups(table: Table, only_similar: bool) -> Iterator[list[DataFile]]:

@@ -14,9 +14,9 @@ from datetime import date, timedelta
 from time import time
 
 from headwater._runtime.checkpoints import warn_of_loss
-from headwater.lake._errors import ConflictError, warn
+from headwater.lake._errors import warn
 from headwater.lake._state.state import Flaw
-from headwater.lake._tables.table import CONFLICTS_MAX, EPOCH, DataFile, Table, listed, log
+from headwater.lake._tables.table import EPOCH, DataFile, Table, listed, log
 
 DAY_SECONDS = 86_400
 # Iceberg and Delta keep the files of an expired day for this long, so that running queries can finish.
@@ -53,15 +53,7 @@ class Expiry:
 
 def prune(table: Table, first_day: date | None = None, *, accepted_gap: str | None = None) -> None:
     """Removes the files before `first_day` and the missing ones from the newest version of a table."""
-    for _ in range(CONFLICTS_MAX):
-        table.refresh()
-        table.recover()
-        try:
-            _prune_loaded(table, first_day, accepted_gap)
-            return
-        except ConflictError:
-            continue
-    raise ConflictError
+    table.change_newest(lambda: _prune_loaded(table, first_day, accepted_gap))
 
 
 def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None) -> None:

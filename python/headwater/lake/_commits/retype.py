@@ -17,14 +17,7 @@ from headwater.lake._commits.evolution import plan_retyping
 from headwater.lake._commits.feed import Feed
 from headwater.lake._commits.kinds import kind_of
 from headwater.lake._state.state import Flaw, State
-from headwater.lake._tables.columns import (
-    changed_types,
-    check_partitioning,
-    warn_about_added_columns,
-    warn_about_bad_rows,
-    warn_about_json,
-    warn_about_new_names,
-)
+from headwater.lake._tables.columns import changed_types, check_new_columns, warn_about_bad_rows
 from headwater.lake._tables.data_files import Encoding, committing, read_listed
 from headwater.lake._tables.table import DataFile, Table, listed, log
 
@@ -51,8 +44,7 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     changed = changed_types(state.fields, after.fields)
     fixed = tuple(name for name in state.schema.fixed_columns if not any(path[0] == name for path, _, _ in changed))
     after = after.with_schema(fixed_columns=fixed)
-    check_partitioning(after, is_new=False)
-    warn_about_added_columns(table.state or state, after)
+    check_new_columns(table.state, state, after)
 
     def converted(file: DataFile) -> Iterator[tuple[TableRows, TableRows]]:
         return ((rows, retyping.rows(migration.rows(rows))) for rows in _read(table, file, state))
@@ -70,8 +62,6 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
 
     types = [f"`{'.'.join(path)}` from {old} to {new}" for path, old, new in changed]
     log.info("changed types: %s; files rewritten: %d", listed(types) or "none", len(files))
-    warn_about_new_names(state, after)
-    warn_about_json(state, after)
     if Flaw.BAD_ROWS in after.flaws:
         problem = "the table still has bad rows, and `__value_error` or `__key_error` has their reasons"
         hint = "if a value does not fit its column, repeat this with another type in `value_schema`"

@@ -8,42 +8,56 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import date
 from functools import partial
 from typing import Any, assert_never
 
-from headwater._headwater import ExportPlan, Migration, TableRows
+from headwater._clients.types import ClusterOrFiles
+from headwater._headwater import ExportPlan, Migration, SchemaCache, TableRows
 from headwater._runtime.checkpoints import warn_of_loss
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
+from headwater._sources.options import ReadOptions
 from headwater.errors import MisuseError
 from headwater.lake._commits import decision
 from headwater.lake._commits.evolution import read_next
 from headwater.lake._commits.feed import Feed
 from headwater.lake._commits.kinds import NewRecords, kind_of
-from headwater.lake._commits.merge import Merger
+from headwater.lake._commits.merge import merge_files
 from headwater.lake._commits.retention import Expiry, prune
 from headwater.lake._commits.retype import retype
-from headwater.lake._commits.settings import Settings
 from headwater.lake._errors import ConflictError, MissingFileError, TooManyChangesError, warn
-from headwater.lake._formats.detection import open_table
+from headwater.lake._formats.detection import Location, open_table
 from headwater.lake._progress import Progress
 from headwater.lake._state.reading import check_unchanged
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import SLOW_SECONDS
-from headwater.lake._tables.columns import (
-    check_partitioning,
-    warn_about_added_columns,
-    warn_about_hidden_columns,
-    warn_about_json,
-    warn_about_misfits,
-    warn_about_new_names,
-)
-from headwater.lake._tables.data_files import Commit, committing
-from headwater.lake._tables.table import DataFile, Table, log
+from headwater.lake._tables.columns import check_new_columns, warn_about_hidden_columns, warn_about_misfits
+from headwater.lake._tables.data_files import Commit, Encoding, committing
+from headwater.lake._tables.table import DataFile, Format, Table, log
 
 COMMIT_RECORDS = 2_000_000
+
+
+@dataclass(frozen=True, repr=False)
+class Settings:
+    """See `headwater.export`. It has no `repr`, because several fields may contain passwords."""
+
+    topic: str
+    cluster: ClusterOrFiles
+    to: Location
+    format: Format | None
+    options: ReadOptions
+    # Without this cache, each commit would connect to the registry, and fetch the same schemas again.
+    schemas: SchemaCache
+    partition_by: str | None
+    overwrite: bool
+    retype: bool
+    commit_records: int | None
+    merge: bool
+    encoding: Encoding
+    retention_seconds: float | None
 
 
 class Transfer:
@@ -90,7 +104,7 @@ class Transfer:
         # Pruning lists all files, so it only happens once per run and day.
         self._pruned_for: date | None = None
         self._expiry = Expiry()
-        self._merger = Merger(settings.encoding)
+        self._has_merged = False
         self._has_reported_dead_letters = False
         self._has_caught_up = False
 
@@ -138,7 +152,9 @@ class Transfer:
             prune(table, self._expiry.first_day)
             self._pruned_for = day
         if settings.merge or kind_of(self._state).replaces_files:
-            self._merger.merge(table, only_similar=is_following or not settings.merge)
+            only_similar = is_following or not settings.merge
+            if merge_files(table, settings.encoding, only_similar=only_similar, has_warned=self._has_merged):
+                self._has_merged = True
 
     def _run_round(self, table: Table, is_following: bool) -> None:
         """Commits until the table has reached the ends that its topic has now."""
@@ -241,13 +257,10 @@ class Transfer:
     def _write(self, table: Table, before: State, step: decision.Write) -> None:
         kind = kind_of(before)
         records, after = read_next(self._feed, table, before, step.ends)
-        check_partitioning(after, is_new=not table.state)
-        warn_about_new_names(before, after)
-        warn_about_json(before, after)
+        check_new_columns(table.state, before, after)
         if not table.state:
             self._feed.warn_of_late_start(before)
         elif not table.state.reading.is_provisional:
-            warn_about_added_columns(table.state, after)
             self._feed.warn_if_decodable(before, step.ends)
         # Bytes are never bad, unless a record needs a key.
         can_be_bad = after.reading.is_decoded or kind.has_keys

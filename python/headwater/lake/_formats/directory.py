@@ -45,7 +45,7 @@ from headwater.lake._state.state import State
 from headwater.lake._stores.file_names import is_own_name, new_data_path, new_name
 from headwater.lake._stores.local import LocalStore, remove_unfinished, rename, scratch_directory, sync
 from headwater.lake._stores.store import OWN_FOLDER, Store
-from headwater.lake._tables.table import CONFLICTS_MAX, EPOCH, DataFile, NewFile, Table, log
+from headwater.lake._tables.table import EPOCH, DataFile, NewFile, Table, log
 
 MANIFEST = "table.parquet"
 # An empty file that shows which folder the manifest has or will have.
@@ -191,23 +191,13 @@ class ParquetDirectory(Table):
             new = ParquetDirectory(LocalStore(root, is_private=True))
             yield new
             new.refresh()
-            if new.state is None:
+            if (state := new.state) is None:
                 raise MisuseError(
                     f"cannot replace `{self.name}`, because the new columns need a record or a value schema",
                     hint="export again when the topic has records",
                 )
             files = [NewFile(root / file.path, file.day, file.rows, file.size) for file in new.files()]
-            self._replace_with(new.state, files)
-
-    def _replace_with(self, state: State, files: Sequence[NewFile]) -> None:
-        """Commits `state` and these files instead of all others, whatever other writers have committed."""
-        for _ in range(CONFLICTS_MAX):
-            self.refresh()
-            self.recover()
-            with suppress(ConflictError):
-                self.commit(state, files, self.files())
-                return
-        raise ConflictError
+            self.change_newest(lambda: self.commit(state, files, self.files()))
 
     def _reserve(self, folder: str) -> str:
         """Keeps two exporters from creating the table with different partitioning. Returns `folder`."""

@@ -6,7 +6,7 @@ import json
 import operator
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
-from enum import Enum, auto
+from enum import Enum
 from typing import Any, TypeAlias
 
 from headwater._arguments.schemas import is_partial
@@ -27,24 +27,14 @@ _ENVELOPES = {
     CHANGES: "per_record",
 }
 
-
-class Rule(Enum):
-    """What a later export may pass for a stored option."""
-
-    # The format of the first records, or any while the table has had none.
-    RECOGNIZED = auto()
-    # Only the same value, because another one would mix two meanings in one table.
-    FIXED = auto()
-    # Any value. The table stores it with its next records.
-    CHANGEABLE = auto()
-
-
-# The options that `Reading` has under the same name. Each other one reaches the engine as the current run passes it.
-STORED_OPTIONS = {
-    **dict.fromkeys(["value_format", "key_format", "envelope"], Rule.RECOGNIZED),
-    **dict.fromkeys(["csv_delimiter", "partitions", "isolation_level"], Rule.FIXED),
-    **dict.fromkeys(["value_schema", "key_schema", "bad_rows", "columns", "include_metadata"], Rule.CHANGEABLE),
-}
+# The options that `Reading` has under the same name. Every other one reaches the engine as the current run passes it.
+# These must match the first records of the table.
+_FORMATS = ("value_format", "key_format", "envelope")
+# Another value would mix two meanings in one table.
+_FIXED = ("csv_delimiter", "partitions", "isolation_level")
+# The table stores a new value with its next records.
+_CHANGEABLE = ("value_schema", "key_schema", "bad_rows", "columns", "include_metadata")
+STORED_OPTIONS = _FORMATS + _FIXED + _CHANGEABLE
 
 
 class External(Enum):
@@ -123,22 +113,22 @@ class Reading:
         """Returns the column that `partition_by` names. `__timestamp` is always the time of the record."""
         return self.record.timestamp if partition_by == DECODED.timestamp else partition_by
 
-    def _taking(self, given: Reading, rule: Rule) -> Reading:
-        chosen = {name: getattr(given, name) for name in _options_with(rule)}
+    def _taking(self, given: Reading, names: Iterable[str]) -> Reading:
+        chosen = {name: getattr(given, name) for name in names}
         return replace(self, **{name: value for name, value in chosen.items() if value is not None})
 
     def with_formats_of(self, given: Reading) -> Reading:
-        return self._taking(given, Rule.RECOGNIZED)
+        return self._taking(given, _FORMATS)
 
     def with_changes_of(self, given: Reading) -> Reading:
-        return replace(self._taking(given, Rule.CHANGEABLE), needs_registry=given.needs_registry or self.needs_registry)
+        return replace(self._taking(given, _CHANGEABLE), needs_registry=given.needs_registry or self.needs_registry)
 
     def continued(self, given: Reading) -> Reading:
         """Returns how a run with the `given` options reads the next records. Raises a `MisuseError` at a conflict."""
         if not self.is_provisional:
             self._check_formats(given)
         self._check_passed_again(given)
-        for name in _options_with(Rule.FIXED):
+        for name in _FIXED:
             check_unchanged(name, getattr(self, name), getattr(given, name))
 
         reading = self.with_changes_of(given)
@@ -228,10 +218,6 @@ def check_unchanged(name: str, stored: object, given: object) -> None:
             hint="leave the option out, or export to a new table; `overwrite` replaces a local Parquet directory",
             arguments={name: None, "overwrite": None},
         )
-
-
-def _options_with(rule: Rule) -> list[str]:
-    return [name for name, each in STORED_OPTIONS.items() if each is rule]
 
 
 def _stored_form(name: str, given: Any) -> Any:

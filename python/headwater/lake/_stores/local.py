@@ -75,13 +75,15 @@ def rename(source: Path, target: Path) -> Path:
 
 
 def _try_rename(source: Path, target: Path) -> bool:
-    """Returns False if the file system cannot rename this file."""
+    """Gives a synced file its name durably. Returns False if the file system cannot rename it."""
+    make_directory(target.parent)
     try:
         rename(source, target)
     except OSError as error:
         if not (platforms.is_unsupported(error) or error.errno == errno.EXDEV):
             raise
         return False
+    sync(target.parent)
     return True
 
 
@@ -247,12 +249,9 @@ class LocalStore(Store):
     def recover(self) -> None:
         if (self.root / REDO).exists():
             with self.locked(OWN_FOLDER):
-                self._redo()
-
-    def _redo(self) -> None:
-        if unfinished := self.unfinished_write():
-            _write_in_place(self.root / unfinished[0], unfinished[1])
-        self.delete(REDO)
+                if unfinished := self.unfinished_write():
+                    _write_in_place(self.root / unfinished[0], unfinished[1])
+                self.delete(REDO)
 
     def open(self, path: str) -> IO[bytes]:
         if (unfinished := self.unfinished_write()) and unfinished[0] == path:
@@ -278,10 +277,8 @@ class LocalStore(Store):
     def write(self, path: str, content: bytes) -> None:
         # Not `write_file`, whose `PATH.tmp` two writers would share, and a kill would leave among the data files.
         target = self.root / path
-        make_directory(target.parent)
         with self._temporary(content) as temporary:
             if _try_rename(temporary, target):
-                sync(target.parent)
                 return
         with self.locked(OWN_FOLDER):
             entry = f"{path}\n".encode() + content
@@ -309,9 +306,7 @@ class LocalStore(Store):
 
     def upload(self, local: Path, path: str) -> None:
         target = self.root / path
-        make_directory(target.parent)
         if _try_rename(local, target):
-            sync(target.parent)
             return
         # If this is cut off, no commit lists the copy yet, or the next writer repeats the move.
         shutil.copyfile(local, target)

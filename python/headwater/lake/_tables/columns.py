@@ -104,14 +104,23 @@ def warn_about_misfits(state: State, records: Plan, rows: int, *, has_keys: bool
         )
 
 
-def warn_about_added_columns(stored: State, after: State) -> None:
+def check_new_columns(stored: State | None, before: State, after: State) -> None:
+    """Checks a commit from `before` to `after`. Unlike `before`, `stored` still has the options of the last export."""
+    _check_partitioning(after, is_new=stored is None)
+    _warn_about_new_names(before, after)
+    _warn_about_json(before, after)
+    if stored and not stored.reading.is_provisional:
+        _warn_about_added_columns(stored, after)
+
+
+def _warn_about_added_columns(stored: State, after: State) -> None:
     """Reports the new columns of a table whose options have left out fields so far."""
     old = stored.reading
     has_all_fields = old.columns is None and (
         stored.schema.is_from_records or is_partial(str(old.value_schema or "..."))
     )
     has_same_options = old.columns == after.reading.columns and old.value_schema == after.reading.value_schema
-    if old.is_provisional or has_all_fields or has_same_options:
+    if has_all_fields or has_same_options:
         return
     # Earlier rows had no errors, and a second record type also fills their `__type`.
     complete = [*VALUE_ERRORS, *KEY_ERRORS, *(["__type"] if len(after.schema.record_types) > 1 else [])]
@@ -125,7 +134,7 @@ def warn_about_added_columns(stored: State, after: State) -> None:
         )
 
 
-def check_partitioning(state: State, *, is_new: bool) -> None:
+def _check_partitioning(state: State, *, is_new: bool) -> None:
     name = state.partitioning.source
     names = state.fields.names
     if name is None:
@@ -153,7 +162,7 @@ def check_partitioning(state: State, *, is_new: bool) -> None:
         )
 
 
-def warn_about_json(before: State, after: State) -> None:
+def _warn_about_json(before: State, after: State) -> None:
     """Says how to query the new columns of the type `variant`, which files store as text."""
     known = before.columns.types()
     types = after.columns.types()
@@ -171,7 +180,7 @@ def warn_about_json(before: State, after: State) -> None:
     )
 
 
-def warn_about_new_names(before: State, after: State) -> None:
+def _warn_about_new_names(before: State, after: State) -> None:
     known = set(renamings(before.fields, before.columns))
     if new := [each for each in renamings(after.fields, after.columns) if each not in known]:
         warn(f"readers would confuse some names, so in the table, {listed(new)}")

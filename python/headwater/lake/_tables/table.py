@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import logging
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from datetime import date
 from pathlib import Path
@@ -19,6 +19,7 @@ from typing import IO, Any, ClassVar, Literal
 
 from headwater._headwater import TableColumns, TableRows
 from headwater.errors import MisuseError, OffsetError
+from headwater.lake._errors import ConflictError
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import Store
 
@@ -128,6 +129,16 @@ class Table(ABC):
     @abstractmethod
     def remove(self, state: State, files: Sequence[DataFile]) -> None:
         """Commits `state` and a list of files without these, or raises `ConflictError`. Deletes no file."""
+
+    def change_newest(self, change: Callable[[], object]) -> None:
+        """Loads the newest version and runs `change`, again and again while that raises `ConflictError`."""
+        for _ in range(CONFLICTS_MAX):
+            self.refresh()
+            self.recover()
+            with suppress(ConflictError):
+                change()
+                return
+        raise ConflictError
 
     def hide(self, files: Sequence[DataFile]) -> None:
         """Deletes files before `remove`, if readers would still see them afterwards."""
