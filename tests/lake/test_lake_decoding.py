@@ -169,6 +169,7 @@ def test_a_decimal_with_a_larger_scale_stays_a_decimal(local: Lake) -> None:
 def test_undecoded_records_are_never_dead_letters(directory: Lake, value_format: str) -> None:
     with headwater.Producer(directory.target) as producer:
         producer.produce(directory.topic, "hello")
-    done = directory.export(value_format=value_format, dead_letters=f"{directory.topic}-dead")
+    with pytest.warns(RuntimeWarning, match="`dead_letters` has no effect"):
+        done = directory.export(value_format=value_format, dead_letters=f"{directory.topic}-dead")
     assert (done.records, done.dead_letters) == (1, 0)
     assert not any("error" in name for name in headwater.lake.describe_table(directory.to).columns)
