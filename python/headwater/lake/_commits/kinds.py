@@ -47,7 +47,7 @@ class CommitKind(ABC):
     needs: ClassVar[Literal["history", "state"]]
     # Whether a commit must end at the same time in all partitions.
     cuts_by_time: ClassVar[bool] = False
-    # Whether commits replace files. These are then kept small, merged without being asked, and deleted when replaced.
+    # Whether commits replace files. Files are then kept small and always merged, and replaced ones are deleted.
     replaces_files: ClassVar[bool] = False
     # Whether records are changes of the rows with their keys. A record without a key is then bad.
     has_keys: ClassVar[bool] = False

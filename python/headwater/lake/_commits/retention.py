@@ -26,15 +26,11 @@ DIFFERENCE_SECONDS_MAX = 3600
 
 
 class Expiry:
-    """Decides which days have expired. This machine's clock alone deletes nothing, because it may be wrong.
+    """Decides which days have expired. This machine's clock alone deletes nothing, because it may be wrong."""
 
-    Attributes:
-        first_day: the oldest day that a table keeps; None if it keeps all.
-    """
-
-    def __init__(self) -> None:
-        self.first_day: date | None = None
-        self._has_warned = False
+    # The oldest day that a table keeps; None if it keeps all.
+    first_day: date | None = None
+    _has_warned = False
 
     def update(self, retention: float, time_of_source: tuple[int, int] | None) -> None:
         """Keeps the days that ended less than `retention` seconds ago, by the clock or by the source's time in ms."""

@@ -131,7 +131,7 @@ class Table(ABC):
         """Commits `state` and a list of files without these, or raises `ConflictError`. Deletes no file."""
 
     def change_newest(self, change: Callable[[], object]) -> None:
-        """Loads the newest version and runs `change`, again and again while that raises `ConflictError`."""
+        """Loads the newest version and runs `change`. Repeats both after a `ConflictError`."""
         for _ in range(CONFLICTS_MAX):
             self.refresh()
             self.recover()
