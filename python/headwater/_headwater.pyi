@@ -9,6 +9,7 @@ from typing import Any, Literal, Protocol, Self, TypeAlias, TypeVar, final
 from typing_extensions import disjoint_base
 
 from headwater._arguments.durations import Duration
+from headwater._clients.read_options import DataFormat, Envelope, ReadOptions, Schema
 from headwater._clients.types import (
     Acl,
     AclFilter,
@@ -32,7 +33,6 @@ from headwater._clients.types import (
     TopicPartition,
 )
 from headwater._display.console_link import ConsoleLink
-from headwater._sources.options import DataFormat, Envelope, ReadOptions, Schema
 from headwater._topic import Topics
 from headwater.errors import HeadwaterError
 

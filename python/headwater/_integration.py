@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from headwater._arguments.durations import milliseconds
 from headwater._arguments.schemas import is_definition, is_partial
+from headwater._clients.read_options import NO_FORMAT, ReadOptions
 from headwater._dataframes.variants import converted, with_leaves
 from headwater._display import notebook
 from headwater._headwater import (
@@ -28,7 +29,6 @@ from headwater._headwater import (
     variants_to_json,
 )
 from headwater._sources.names import renamings
-from headwater._sources.options import NO_FORMAT, ReadOptions
 
 if TYPE_CHECKING:
     import pyarrow as pa

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Unpack
 
 from headwater._arguments.durations import Duration, seconds
 from headwater._arguments.mistakes import explained
+from headwater._clients.read_options import ReadOptions, ScanOptions, accepts
 from headwater._clients.types import (
     ClusterLike,
     ClusterOrFiles,
@@ -29,7 +30,6 @@ from headwater._display import html
 from headwater._headwater import BackupSnapshot, Record, is_backup, partition_bounds, read_records
 from headwater._runtime.clients import Clients
 from headwater._scans.scan import Scan, anchored, check_topic_name, open_scan
-from headwater._sources.options import ReadOptions, ScanOptions, accepts
 from headwater._sources.preview import decoded_fields
 from headwater.errors import HeadwaterError, MisuseError
 

@@ -13,7 +13,6 @@ from typing import Any
 
 import headwater
 import pytest
-from headwater._sources import formats
 from headwater._sources.source import TopicSource
 from headwater.errors import DataLossError, DataLossWarning
 from headwater.lake._commits.feed import Feed
@@ -123,12 +122,25 @@ def expire_before(owner: Any, step: str, broker: Any, topic: str, monkeypatch: p
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore::headwater.errors.DataLossWarning")
-@pytest.mark.parametrize("step", [(formats, "resolve"), (TopicSource, "look"), (TopicSource, "narrow")], ids=range(3))
-def test_a_query_without_a_start_gets_its_answer(target: Any, filled: str, step: Any, monkeypatch: Any) -> None:
-    expire_before(*step, target, filled, monkeypatch)
+@pytest.mark.parametrize("step", ["look", "narrow"])
+def test_a_query_without_a_start_gets_its_answer(target: Any, filled: str, step: str, monkeypatch: Any) -> None:
+    expire_before(TopicSource, step, target, filled, monkeypatch)
     found = headwater.sql(f'SELECT n FROM "{filled}" LIMIT 10', target).fetchall()
     # Records that have been fetched before their deletion are not fetched again.
-    assert found in [[(n,) for n in range(first, first + 10)] for first in {33, 33 if step[0] is formats else 0}]
+    assert found in [[(n,) for n in range(first, first + 10)] for first in (0, 33)]
+
+
+@pytest.mark.filterwarnings("ignore::headwater.errors.DataLossWarning")
+def test_records_that_expire_before_their_format_is_recognized(target: Any, filled: str, monkeypatch: Any) -> None:
+    pin = TopicSource.pin
+
+    def pin_and_expire(source: TopicSource) -> list[int]:
+        partitions = pin(source)
+        headwater.Admin(target).delete_records({(filled, 0): 33})
+        return partitions
+
+    monkeypatch.setattr(TopicSource, "pin", pin_and_expire)
+    assert headwater.sql(f'SELECT n FROM "{filled}" LIMIT 2', target).fetchall() == [(33,), (34,)]
 
 
 def test_records_that_expire_during_a_scan_are_reported(target: Any, filled: str) -> None:
@@ -144,7 +156,7 @@ def test_records_that_expire_during_a_scan_are_reported(target: Any, filled: str
             assert each.count() == 17
 
 
-@pytest.mark.parametrize("step", ["resume", "read"])
+@pytest.mark.parametrize("step", ["resume", "pin_next_records"])
 def test_a_first_export_takes_what_is_left(
     broker: Any, filled: str, step: str, tmp_path: Path, monkeypatch: Any
 ) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, fields
 
 import pytest
-from headwater._sources.options import ReadOptions, TableOptions
+from headwater._clients.read_options import ReadOptions, TableOptions
 from headwater.errors import MisuseError
 from headwater.lake._commits.feed import Feed
 from headwater.lake._state import reading

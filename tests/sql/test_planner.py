@@ -11,12 +11,12 @@ from typing import Any
 import duckdb
 import headwater
 import pytest
+from headwater._clients.read_options import ReadOptions
 from headwater._display.notebook import shown_notes
 from headwater._duckdb import executor, planner, reader, session, syntax
 from headwater._duckdb.planner import Need, plan
 from headwater._duckdb.query import Purpose
 from headwater._duckdb.session import Session
-from headwater._sources.options import ReadOptions
 from headwater.errors import QueryError
 
 pytestmark = pytest.mark.strict_warnings

@@ -27,10 +27,10 @@ import pyarrow as pa
 import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from headwater import Topic
+from headwater._clients.read_options import ReadOptions
 from headwater._duckdb import cli, session
 from headwater._duckdb.executor import Executor
 from headwater._duckdb.session import Session
-from headwater._sources.options import ReadOptions
 from headwater._sources.source import TopicSource
 from headwater.errors import CorruptRecordError, MisuseError, QueryError
 from support.apache_kafka import Kafka

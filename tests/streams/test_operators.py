@@ -245,7 +245,7 @@ def test_operators_use_neither_the_cluster_nor_the_wall_clock() -> None:
                 imported |= {f"{getattr(node, 'module', '')}.{each.name}".lstrip(".") for each in node.names}
     pure = (
         "headwater._sources.names.",
-        "headwater._sources.options.CHANGES",
+        "headwater._clients.read_options.CHANGES",
         "headwater._sources.order.",
         "headwater.errors.",
         "headwater.streams._errors.",

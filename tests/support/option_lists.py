@@ -11,7 +11,7 @@ from dataclasses import Field, fields
 from pathlib import Path
 from typing import Any
 
-from headwater._sources.options import Reader, ReadOptions
+from headwater._clients.read_options import Reader, ReadOptions
 
 PACKAGE = Path(__file__).parents[2] / "python/headwater"
 _BEGIN = "# `make fix` writes the following from `ReadOptions`.\n"
@@ -83,7 +83,7 @@ def current_texts() -> list[tuple[Path, str]]:
         "        max_records: int | None = None,\n"
     )
     return [
-        _replaced("_sources/options.py", _BEGIN, _typed_dicts(), _END),
+        _replaced("_clients/read_options.py", _BEGIN, _typed_dicts(), _END),
         _replaced("connect/_lake.py", _BEGIN, _settings_of_lake_sink(), f"    {_END}"),
         _replaced("_headwater.pyi", poll_arrow, _parameters_of_poll(), "    ) -> "),
     ]

@@ -14,9 +14,9 @@ import pyarrow as pa
 import pytest
 import requests
 from headwater._arguments.durations import seconds
+from headwater._clients.read_options import ReadOptions
 from headwater._headwater import Plan
 from headwater._process.commands import as_flag
-from headwater._sources.options import ReadOptions
 from support.server import HEADWATER
 
 pytestmark = pytest.mark.strict_warnings

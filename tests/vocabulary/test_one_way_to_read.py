@@ -22,8 +22,8 @@ import polars as pl
 import pyarrow as pa
 import pytest
 from headwater import connect, streams
+from headwater._clients.read_options import ReadOptions, ScanOptions
 from headwater._headwater import Plan
-from headwater._sources.options import ReadOptions, ScanOptions
 from headwater.errors import MisuseError
 from support import option_lists
 from support.server import HEADWATER, QUICK_GROUPS

@@ -1,1 +1,1 @@
-"""The Python parts of the clients, whose classes are in Rust: their types, loops, transactions and exit."""
+"""The Python parts of the clients, whose classes are in Rust: their types, read options, loops and exit."""

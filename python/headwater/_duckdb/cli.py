@@ -13,6 +13,7 @@ from dataclasses import fields
 from pathlib import Path
 from typing import Any
 
+from headwater._clients.read_options import ReadOptions
 from headwater._display.notebook import note
 from headwater._duckdb.query import RESULT
 from headwater._duckdb.script import split_script, statements
@@ -21,7 +22,6 @@ from headwater._headwater import sync_path
 from headwater._process.commands import cluster_to_read, with_flags
 from headwater._process.platforms import END_OF_INPUT
 from headwater._sources.names import RAW
-from headwater._sources.options import ReadOptions
 from headwater.errors import HeadwaterError, MisuseError, StorageError
 
 SUFFIXES = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json", ".parquet": "parquet"}

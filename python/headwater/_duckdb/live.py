@@ -9,6 +9,7 @@ from os import PathLike
 from typing import Any, Unpack
 
 from headwater._arguments.durations import Duration, seconds
+from headwater._clients.read_options import ReadOptions, TableOptions, accepts
 from headwater._clients.types import ClusterLike
 from headwater._display import html, notebook, record_tables
 from headwater._duckdb.script import words
@@ -17,7 +18,6 @@ from headwater._headwater import Plan, SchemaCache, has_registry_url, is_backup,
 from headwater._live.charts import draw_chart
 from headwater._live.view import TIMEOUT_MS, LiveView, Picture
 from headwater._runtime.clients import Clients
-from headwater._sources.options import ReadOptions, TableOptions, accepts
 from headwater.errors import MisuseError, QueryError
 
 SHOWN_ROWS = 20

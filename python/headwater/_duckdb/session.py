@@ -13,6 +13,7 @@ from os import PathLike
 from typing import TYPE_CHECKING, Any, Unpack
 
 from headwater._arguments.durations import Duration
+from headwater._clients.read_options import ReadOptions, TableOptions, accepts
 from headwater._clients.types import ClusterOrFiles
 from headwater._duckdb.interruption import Interruption
 from headwater._duckdb.mistakes import explained
@@ -23,7 +24,6 @@ from headwater._headwater import BackupSnapshot, is_backup, pinned, topic_names
 from headwater._process.extras import require
 from headwater._process.user_warnings import warn
 from headwater._scans.scan import Scan, open_scan, source_of
-from headwater._sources.options import ReadOptions, TableOptions, accepts
 from headwater._sources.source import Source
 from headwater._topic import Topic
 from headwater.errors import MisuseError, QueryError

@@ -10,6 +10,7 @@ from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
+from headwater._clients.read_options import ReadOptions, ScanOptions, accepts
 from headwater._clients.types import ClusterOrFiles, Offsets
 from headwater._dataframes import conversion
 from headwater._display import html, notebook, record_tables
@@ -17,7 +18,6 @@ from headwater._headwater import InferredSchema, TableColumns, pinned
 from headwater._process.extras import require
 from headwater._process.user_warnings import warn
 from headwater._sources.names import DECODED, TOMBSTONE, renamings
-from headwater._sources.options import ReadOptions, ScanOptions, accepts
 from headwater._sources.source import Source, TopicSource, converted, describe_sample, open_topic
 from headwater.errors import HeadwaterError, MisuseError
 

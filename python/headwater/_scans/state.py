@@ -16,6 +16,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from headwater._clients.read_options import ReadOptions, check_key_schema
 from headwater._clients.types import Offsets
 from headwater._headwater import Plan
 from headwater._process.user_warnings import warn
@@ -29,7 +30,6 @@ from headwater._sources.names import (
     UPSERT,
     VALUE_ERRORS,
 )
-from headwater._sources.options import ReadOptions, check_key_schema
 from headwater._sources.order import Order
 from headwater._sources.projection import ProjectedSource, Projection, selected
 from headwater._sources.pushdown import ALL, Where

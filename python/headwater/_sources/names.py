@@ -41,8 +41,6 @@ class RecordColumns(NamedTuple):
 
 RAW = RecordColumns(*RecordColumns._fields)
 DECODED = RecordColumns(*(f"__{name}" for name in RAW))
-# The columns that say where and when a record was stored. `include_metadata` adds them to a decoded table.
-METADATA = (DECODED.topic, DECODED.partition, DECODED.offset, DECODED.timestamp, DECODED.timestamp_type)
 # A topic has these columns on request.
 OPTIONAL_COLUMNS = (*DECODED, "__key_bytes", TOMBSTONE, ACTION, "__schema_id", "__type")
 

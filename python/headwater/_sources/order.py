@@ -28,14 +28,6 @@ class Truncation(NamedTuple):
     timestamp: int
 
 
-def check_on_unknown_order(given: object) -> None:
-    """Raises a `MisuseError` if this is not a value of the option."""
-    if given not in ("fail", "warn"):
-        raise MisuseError(
-            f"`on_unknown_order` expects `fail` or `warn`, got {given!r}", arguments={"on_unknown_order": None}
-        )
-
-
 @dataclass(frozen=True)
 class Order:
     """The order of the changes in one topic."""

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from headwater._clients.read_options import ReadOptions
 from headwater._display import notebook
 from headwater._display.record_tables import Fields, columns_of
 from headwater._headwater import Plan, Record
 from headwater._sources.names import ALL_FIELDS, DECODED, VALUE_ERRORS
-from headwater._sources.options import ReadOptions
 from headwater._sources.source import TopicSource
 from headwater.errors import HeadwaterError
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import defaultdict, deque
 from collections.abc import Sequence
 
+from headwater._clients.read_options import ReadOptions
 from headwater._clients.types import Offsets, Position
 from headwater._headwater import Consumer, Loss, Plan
 from headwater._runtime.clients import Clients
-from headwater._sources.options import ReadOptions
 from headwater.errors import OffsetError
 
 

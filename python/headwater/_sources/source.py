@@ -7,6 +7,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeVar
 
+from headwater._clients.read_options import ReadOptions
 from headwater._clients.types import Offsets
 from headwater._display import notebook, status_line
 from headwater._headwater import Plan
@@ -21,7 +22,6 @@ from headwater._sources.names import (
     RecordColumns,
     record_columns_of,
 )
-from headwater._sources.options import ReadOptions
 from headwater._sources.pushdown import ALL, Where
 
 # Also the default of `batch_size`.

@@ -11,10 +11,10 @@ from typing import Any, Literal
 
 from headwater import lake
 from headwater._arguments.durations import Duration, seconds
+from headwater._clients.read_options import DataFormat, Envelope, Schema
 from headwater._clients.types import Position
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.redaction import rewritten
-from headwater._sources.options import DataFormat, Envelope, Schema
 from headwater.connect._connector import Connector, Context, PipelineError
 from headwater.connect._runner.delivery import await_topic
 from headwater.connect._runner.transfer import Output

@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
+from headwater._clients.read_options import CHANGES, Envelope, ReadOptions
 from headwater._headwater import Consumer, Record, RowDecoder
-from headwater._sources.options import CHANGES, Envelope, ReadOptions
 from headwater.connect._connector import BadRecordError, Sink
 
 Format = Literal["auto", "json", "avro", "protobuf", "json-schema"]

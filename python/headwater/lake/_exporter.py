@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Unpack
 
 from headwater._arguments.durations import Duration, seconds
+from headwater._clients.read_options import ReadOptions, TableOptions, accepts
 from headwater._clients.types import ClusterOrFiles
 from headwater._headwater import Producer, SchemaCache, is_backup
 from headwater._runtime.checkpoints import check_on_data_loss
@@ -19,7 +20,6 @@ from headwater._runtime.runnable import Runnable
 from headwater._runtime.topics import ensure_topic
 from headwater._runtime.waits import waiting
 from headwater._runtime.worker import Worker
-from headwater._sources.options import ReadOptions, TableOptions, accepts
 from headwater.errors import HeadwaterError, MisuseError, OffsetError
 from headwater.lake._commits.retention import DAY_SECONDS
 from headwater.lake._commits.transfer import Settings, Transfer

@@ -11,6 +11,7 @@ import polars as pl
 
 from headwater._arguments.durations import Duration, milliseconds
 from headwater._arguments.mistakes import explained
+from headwater._clients.read_options import CHANGES, FormatOptions, ReadOptions, Schema, accepts, check_on_unknown_order
 from headwater._clients.types import ClusterLike, Position
 from headwater._headwater import InferredSchema, Plan, TableColumns
 from headwater._process.extras import require_version
@@ -18,8 +19,6 @@ from headwater._runtime.checkpoints import check_on_data_loss
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.worker import Goal
 from headwater._sources.names import EVENT_FIELDS
-from headwater._sources.options import CHANGES, FormatOptions, ReadOptions, Schema, accepts
-from headwater._sources.order import check_on_unknown_order
 from headwater._sources.source import BATCH_ROWS_MAX
 from headwater.errors import MisuseError
 from headwater.streams._mistakes import warn_of_unwritten_input

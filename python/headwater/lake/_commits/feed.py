@@ -7,13 +7,13 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+from headwater._clients.read_options import CHANGES, ReadOptions
 from headwater._clients.types import ClusterOrFiles, Offsets
 from headwater._headwater import ExportPlan, Loss, SchemaCache, TableColumns, has_registry_url, is_backup, pinned
 from headwater._process import user_warnings
 from headwater._runtime.checkpoints import accept, check_on_data_loss, describe_expired_keys, warn_of_loss
 from headwater._runtime.waits import waiting
 from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS
-from headwater._sources.options import CHANGES, ReadOptions
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._commits.kinds import CommitKind, chosen_kind, kind_of
 from headwater.lake._errors import warn

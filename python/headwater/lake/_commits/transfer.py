@@ -13,12 +13,12 @@ from datetime import date
 from functools import partial
 from typing import Any, assert_never
 
+from headwater._clients.read_options import ReadOptions
 from headwater._clients.types import ClusterOrFiles
 from headwater._headwater import ExportPlan, Migration, SchemaCache, TableRows
 from headwater._runtime.checkpoints import warn_of_loss
 from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
-from headwater._sources.options import ReadOptions
 from headwater.errors import MisuseError
 from headwater.lake._commits import decision
 from headwater.lake._commits.evolution import read_next

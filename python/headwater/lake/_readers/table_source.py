@@ -13,13 +13,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from headwater._arguments.durations import seconds
+from headwater._clients.read_options import METADATA, ReadOptions
 from headwater._clients.types import Offsets
 from headwater._display import status_line
 from headwater._display.notebook import note_once
 from headwater._headwater import Loss, Plan, TableColumns, TableRows
 from headwater._runtime.checkpoints import accept, warn_of_loss
-from headwater._sources.names import ACTION, IS_TOMBSTONE, MARKERS, METADATA, OPTIONAL_COLUMNS, TOMBSTONE
-from headwater._sources.options import ReadOptions
+from headwater._sources.names import ACTION, IS_TOMBSTONE, MARKERS, OPTIONAL_COLUMNS, TOMBSTONE
 from headwater._sources.projection import ProjectedSource, Projection, selected
 from headwater._sources.pushdown import ALL, Where, intersect
 from headwater._sources.source import BATCH_ROWS_MAX, TopicSource

@@ -10,8 +10,8 @@ from enum import Enum
 from typing import Any, TypeAlias
 
 from headwater._arguments.schemas import is_partial
+from headwater._clients.read_options import CHANGES, NO_FORMAT, ReadOptions
 from headwater._sources.names import DECODED, RAW, RecordColumns
-from headwater._sources.options import CHANGES, NO_FORMAT, ReadOptions
 from headwater.errors import MisuseError
 from headwater.lake._state.document import Document, JsonObject
 

@@ -8,9 +8,9 @@ from typing import Any, cast
 
 import polars as pl
 
+from headwater._clients.read_options import CHANGES
 from headwater._headwater import key_columns, unchanged_fields
 from headwater._sources.names import EVENT_FIELDS, OPERATION, SOURCE_TIME, TRUNCATE, UPSERT
-from headwater._sources.options import CHANGES
 from headwater._sources.order import Order, Truncation
 from headwater.errors import MisuseError
 from headwater.streams._operators.node import REASON, Node, Output, Step

@@ -79,7 +79,7 @@ pub(crate) fn of_poll<'py>(
     py: Python<'py>,
     keywords: Option<&Bound<'py, PyDict>>,
 ) -> PyResult<Bound<'py, PyAny>> {
-    let class = py.import("headwater._sources.options")?.getattr("ReadOptions")?;
+    let class = py.import("headwater._clients.read_options")?.getattr("ReadOptions")?;
     class.call_method("of_poll", (), keywords)
 }
 

@@ -21,12 +21,13 @@ from headwater._arguments.durations import Duration
 from headwater._arguments.mistakes import explained
 from headwater._arguments.schemas import is_avro
 from headwater._clients.types import Position
-from headwater._sources.names import METADATA
-from headwater._sources.order import check_on_unknown_order
 from headwater.errors import MisuseError
 
 _Parameters = ParamSpec("_Parameters")
 _Result = TypeVar("_Result")
+
+# The columns that say where and when a record was stored. `include_metadata` adds them to a decoded table.
+METADATA = ("__topic", "__partition", "__offset", "__timestamp", "__timestamp_type")
 
 
 class ArrowSchema(Protocol):
@@ -179,6 +180,14 @@ class ScanOptions(TableOptions, total=False):
 
 
 # End of what `make fix` writes.
+
+
+def check_on_unknown_order(given: object) -> None:
+    """Raises a `MisuseError` if this is not a value of the option."""
+    if given not in ("fail", "warn"):
+        raise MisuseError(
+            f"`on_unknown_order` expects `fail` or `warn`, got {given!r}", arguments={"on_unknown_order": None}
+        )
 
 
 def check_key_schema(schema: object) -> None:
