@@ -14,6 +14,7 @@ from datetime import date, timedelta
 from time import time
 
 from headwater._runtime.checkpoints import warn_of_loss
+from headwater.lake._commits.kinds import kind_of
 from headwater.lake._errors import warn
 from headwater.lake._state.state import Flaw
 from headwater.lake._tables.table import EPOCH, DataFile, Table, listed, log
@@ -63,7 +64,8 @@ def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None
     if expired or missing:
         if table.gap != accepted_gap:
             table.check_no_gap()
-        table.remove(table.state.with_flaw(Flaw.DELETED_ROWS), expired + missing)
+        state = table.state.with_flaw(Flaw.DELETED_ROWS)
+        table.remove(state, expired + missing, deletes_replaced=kind_of(state).replaces_files)
     if expired:
         log.info("the retention has removed %s from `%s`", _contents(expired), table.name)
     if missing:

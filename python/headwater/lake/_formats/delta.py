@@ -343,7 +343,7 @@ class DeltaTable(SharedTable):
     def open(self, file: DataFile) -> IO[bytes]:
         return self._store.open(unquote(file.path))
 
-    def begin(self, state: State, *, deletes_replaced: bool = False) -> TableColumns:
+    def begin(self, state: State, *, deletes_replaced: bool) -> TableColumns:
         self._deletes_replaced = deletes_replaced
         self._check_writable()
         layout = self._layout(state)
@@ -373,8 +373,8 @@ class DeltaTable(SharedTable):
         # Another program may have added a file outside the store, by its URL.
         return [file for file in files if unquote(file.path) not in paths and ":/" not in unquote(file.path)]
 
-    def remove(self, state: State, files: Sequence[DataFile]) -> None:
-        self.begin(state)
+    def remove(self, state: State, files: Sequence[DataFile], *, deletes_replaced: bool) -> None:
+        self.begin(state, deletes_replaced=deletes_replaced)
         self.commit(state, [], files)
 
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:

@@ -120,7 +120,7 @@ class ParquetDirectory(Table):
             return self.store.open(self._manifest.staged[file.path])
         return self.store.open(file.path)
 
-    def begin(self, state: State, *, deletes_replaced: bool = False) -> TableColumns:
+    def begin(self, state: State, *, deletes_replaced: bool) -> TableColumns:
         if not state.columns.without([state.partitioning.folder_column]).names:
             raise self.unsupported("its files need a column besides `topic`")
         if not state.day_column:
@@ -138,7 +138,7 @@ class ParquetDirectory(Table):
     def hide(self, files: Sequence[DataFile]) -> None:
         self.store.delete_all(file.path for file in files)
 
-    def remove(self, state: State, files: Sequence[DataFile]) -> None:
+    def remove(self, state: State, files: Sequence[DataFile], *, deletes_replaced: bool) -> None:
         self._commit(state, [], files, deletes_removed=False)
 
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
@@ -174,7 +174,8 @@ class ParquetDirectory(Table):
                 moves_rows=deletes_removed and bool(removed),
                 first_folder=folder,
             )
-            content = manifest_file(self.begin(state), manifest_to_text(manifest, state))
+            columns = self.begin(state, deletes_replaced=False)
+            content = manifest_file(columns, manifest_to_text(manifest, state))
             self.store.write_if(folder + MANIFEST, content, self._stored)
         self.refresh()
         self.recover()

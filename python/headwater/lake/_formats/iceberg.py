@@ -239,7 +239,7 @@ class IcebergTable(SharedTable):
             found = ExecutorFactory.get_or_create().map(lambda file: io.new_input(file.path).exists(), files)
             return [file for file, exists in zip(files, found, strict=True) if not exists]
 
-    def begin(self, state: State, *, deletes_replaced: bool = False) -> TableColumns:
+    def begin(self, state: State, *, deletes_replaced: bool) -> TableColumns:
         self._deletes_replaced = deletes_replaced
         table = self._table or self._create(state)
         if table.format_version > FORMAT_VERSION_MAX:
@@ -354,8 +354,8 @@ class IcebergTable(SharedTable):
             if added or not rewritten or has_moved:
                 self._snapshot(Operation.OVERWRITE if removed else Operation.APPEND, state, added, removed)
 
-    def remove(self, state: State, files: Sequence[DataFile]) -> None:
-        self.begin(state)
+    def remove(self, state: State, files: Sequence[DataFile], *, deletes_replaced: bool) -> None:
+        self.begin(state, deletes_replaced=deletes_replaced)
         with self._committing(state):
             self._snapshot(Operation.DELETE, state, [], files)
 

@@ -116,7 +116,7 @@ class Table(ABC):
         """Opens a file for reading."""
 
     @abstractmethod
-    def begin(self, state: State, *, deletes_replaced: bool = False) -> TableColumns:
+    def begin(self, state: State, *, deletes_replaced: bool) -> TableColumns:
         """Prepares a commit of `state`, and returns the columns that its files must have.
 
         With `deletes_replaced`, the commit also deletes the files that the table has not listed for `KEPT_SECONDS`.
@@ -127,8 +127,11 @@ class Table(ABC):
         """Stores the state and the new list of files durably and atomically, or raises `ConflictError`."""
 
     @abstractmethod
-    def remove(self, state: State, files: Sequence[DataFile]) -> None:
-        """Commits `state` and a list of files without these, or raises `ConflictError`. Deletes no file."""
+    def remove(self, state: State, files: Sequence[DataFile], *, deletes_replaced: bool) -> None:
+        """Commits `state` and a list of files without these, or raises `ConflictError`.
+
+        It does not delete `files`. `begin` describes `deletes_replaced`.
+        """
 
     def change_newest(self, change: Callable[[], object]) -> None:
         """Loads the newest version and runs `change`. Repeats both after a `ConflictError`."""
