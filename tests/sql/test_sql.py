@@ -417,6 +417,8 @@ def test_show_all_tables_lists_the_topics_and_the_users_tables() -> None:
         for query in ("SHOW ALL TABLES", "SHOW ALL", "SHOW", "DESCRIBE", "desc all tables", "FROM (DESCRIBE)"):
             assert rows(query, broker) == [topic], query
         assert rows("FROM (SELECT n AS show FROM orders ORDER BY n DESC)", broker) == [(7,)]
+        with pytest.raises(headwater.errors.QueryError, match=r"upper\(desc\)"):
+            rows("SELECT upper(desc) FROM orders", broker)
         table = ("memory", "main", "t", ["a"], ["INTEGER"], False)
         assert rows("CREATE TABLE t (a int); FROM t; show all tables -- again", broker) == [table, topic]
         assert rows("SELECT name, 'SHOW ALL TABLES' FROM (SHOW ALL TABLES)", broker) == [("orders", "SHOW ALL TABLES")]

@@ -78,7 +78,7 @@ def without_internals(text: str) -> str:
             continue
         rest = list(takewhile(lambda each: each not in (")", ";"), keywords[start + 1 :]))
         # Elsewhere, the word alone can be a name or the direction of a sort.
-        begins_query = start == 0 or keywords[start - 1] == "("
+        begins_query = start == 0 or keywords[:start][-2:] in (["from", "("], ["join", "("])
         if rest in (["all"], ["all", "tables"]) or (begins_query and not rest):
             after = "".join(parts[start + 1 + len(rest) :])
             return "".join([*parts[:start], _ALL_TABLES, without_internals(after)])
