@@ -143,7 +143,7 @@ def test_compaction_beyond_the_end_of_a_scan_warns(
         monkeypatch.undo()
         write("b", "c", "d")
         compact()
-        return feed.read(*arguments)
+        return feed.pin_next_records(*arguments)
 
     config = {"cleanup.policy": "compact", "segment.ms": 1, "min.cleanable.dirty.ratio": 0}
     with (
@@ -157,7 +157,7 @@ def test_compaction_beyond_the_end_of_a_scan_warns(
         early, late = (headwater.scan(topic, broker, current_state=True, value_schema="n string") for _ in range(2))
         until(lambda: headwater.scan(topic, broker).end_offsets == {0: 6})
         if moment == "in an export":
-            monkeypatch.setattr(Feed, "read", read_late)
+            monkeypatch.setattr(Feed, "pin_next_records", read_late)
             with pytest.warns(DataLossWarning, match="the next export adds them"):
                 headwater.export(topic, broker, tmp_path, current_state=True)
             return
