@@ -14,7 +14,7 @@ except ModuleNotFoundError as error:
         'headwater-spark needs Spark 3.5 or later, but pyspark is not installed\nhint: pip install "pyspark[sql]>=4"'
     ) from None
 
-__all__ = ["HAS_DATA_SOURCES", "HAS_VARIANTS", "DataSource", "DataSourceReader", "InputPartition", "is_sail"]
+__all__ = ["HAS_VARIANTS", "DataSource", "DataSourceReader", "InputPartition", "is_sail"]
 
 _VERSION = tuple(map(int, pyspark.__version__.split(".")[:2]))
 if _VERSION < (3, 5):

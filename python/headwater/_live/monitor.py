@@ -163,12 +163,12 @@ class TopicMonitor:
 
     def _partitions(self, shown: list[PartitionOffsets]) -> list[Partition]:
         """Only reads the partitions that may have changed, because each costs two whole record batches."""
-        known = {each.offsets: each for each in self._snapshot.partitions}
+        known = {} if self._may_have_other_records() else {each.offsets: each for each in self._snapshot.partitions}
         numbers = [each.partition for each in shown]
-        if self._may_have_other_records() or self._colors.partitions != numbers:
-            known = {}
         if self._colors.partitions != numbers:
+            # The records that were read earlier have the old colors.
             self._colors = Colors(numbers)
+            known = {}
         read = self._read([each for each in shown if each not in known])
         return [known.get(each) or read[each.partition] for each in shown]
 

@@ -63,7 +63,7 @@ def merge_files(table: Table, encoding: Encoding, *, only_similar: bool, has_war
             return replaced
         table.check_no_gap()
         kind = kind_of(table.state)
-        # Nobody can stream the files of a table whose ordinary commits replace them.
+        # If every commit replaces files, a file stream already repeats rows without a merge, so there is no warning.
         if not (table.lists_files or kind.replaces_files or has_warned):
             has_warned = True
             log.warning(_REPEATED_IN_STREAMS, table.name)
