@@ -42,7 +42,7 @@ STATE = State(
         partitions=(0, 1),
         isolation_level="read_uncommitted",
         times=(1, 2),
-        is_provisional=True,
+        has_had_rows=False,
     ),
     partitioning=Partitioning("at", "at_day"),
     schema=Schema(

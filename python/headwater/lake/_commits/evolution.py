@@ -35,7 +35,7 @@ def read_next(feed: Feed, table: Table, state: State, ends: dict[int, int]) -> t
 
 def _read(feed: Feed, table: Table, state: State, ends: dict[int, int]) -> tuple[ExportPlan, State]:
     """One attempt of `read_next`, which repeats it if the table turns out to restrict the types."""
-    if state.reading.is_provisional:
+    if not state.reading.has_had_rows:
         state = state.with_schema(inference=None)
     records = feed.pin_next_records(state, ends)
     # Before the records are read, so that a rollback during the read is noticed afterwards.
@@ -50,11 +50,11 @@ def _read(feed: Feed, table: Table, state: State, ends: dict[int, int]) -> tuple
 
     position = replace(state.position, offsets=state.offsets | ends_of(records), last_records=last_records)
     has_new_offsets = position.offsets != state.offsets
-    if state.reading.is_provisional:
+    if not state.reading.has_had_rows:
         # Aborted transactions have offsets, but no rows.
         has_rows = has_new_offsets and not (records.inference and records.inference.records == 0)
         state = state.with_schema(columns=TableColumns(), original_columns=None, time_types={})
-        state = state.with_reading(is_provisional=not has_rows)
+        state = state.with_reading(has_had_rows=has_rows)
 
     not_stored = [*_not_stored(state, records), *(ERROR_COLUMNS if feed.has_dead_letters else ())]
     migrated = Migration(state.schema.inference, inference).columns(state.fields)

@@ -17,7 +17,7 @@ from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._commits.kinds import CommitKind, chosen_kind, kind_of
 from headwater.lake._errors import warn
-from headwater.lake._state.reading import UNKNOWN_ENVELOPE, Reading, check_unchanged
+from headwater.lake._state.reading import Pending, Reading, Stage, check_unchanged
 from headwater.lake._state.state import Flaw, Partitioning, Position, State
 from headwater.lake._stores.store import SLOW_SECONDS
 from headwater.lake._tables.table import Table, log, quoted
@@ -135,7 +135,7 @@ class Feed:
         return State(self._topic, position, reading, partitioning, current=kind.first_current), ends_of(plan)
 
     def _recognized(self, reading: Reading, kind: CommitKind, start: Any, end: Any) -> Reading:
-        """Returns a reading with the formats of these records. It is provisional if they do not show them."""
+        """Returns a reading with the formats of these records. Its stage is `EMPTY` if they do not show them."""
         named = reading.with_formats_of(self._given)
         asked = replace(named, value_format=named.value_format or "auto", columns=None)
         if self.has_dead_letters and asked.has_fields:
@@ -149,17 +149,17 @@ class Feed:
         if found.description:
             log.info("reading %s as %s", self._topic, found.description)
 
-        envelope = None if found.envelope == "auto" else found.envelope
+        envelope: str | Pending | None = None if found.envelope == "auto" else found.envelope
         if not found.is_final:
             # The first values will decide the envelope, even if the table has stored tombstones by then.
-            envelope = envelope or UNKNOWN_ENVELOPE
+            envelope = envelope or Pending.ENVELOPE
         return replace(
             reading,
             value_format=_format_to_store(found.value_format, named.value_format),
             key_format=_format_to_store(found.key_format, named.key_format),
             envelope=envelope,
             wraps_values=found.wraps_values,
-            is_provisional=not found.is_final,
+            has_had_rows=found.is_final,
         )
 
     def warn_of_late_start(self, first: State) -> None:
@@ -260,14 +260,16 @@ class Feed:
 
     def _with_known_formats(self, reading: Reading, kind: CommitKind, start: Offsets) -> Reading:
         """Recognizes what the earlier records of a table have not shown."""
-        if reading.is_provisional:
-            # Only the commit knows whether the table gets rows.
-            return replace(self._recognized(reading, kind, start, None), is_provisional=True)
-        if reading.envelope != UNKNOWN_ENVELOPE:
-            return reading
-        found = self._recognized(reading, kind, start, None)
-        # Stored rows keep their columns, so values that turn out to be bytes are bad.
-        return replace(found, value_format=found.value_format or reading.value_format, is_provisional=False)
+        match reading.stage:
+            case Stage.EMPTY:
+                # Only the commit knows whether the table gets rows.
+                return replace(self._recognized(reading, kind, start, None), has_had_rows=False)
+            case Stage.NO_VALUES:
+                found = self._recognized(reading, kind, start, None)
+                # Stored rows keep their columns, so values that turn out to be bytes are bad.
+                return replace(found, value_format=found.value_format or reading.value_format, has_had_rows=True)
+            case Stage.SETTLED:
+                return reading
 
     def next_records(self, state: State, ends: dict[int, int], bad_rows: str | None, on_data_loss: str) -> ExportPlan:
         """Returns the records and the columns of a table, from its offsets up to `ends`."""
@@ -290,7 +292,7 @@ class Feed:
             # Bad records must be marked, so that they can be sent.
             bad_rows = "column"
         records = self.next_records(state, ends, bad_rows, self._on_data_loss(state))
-        stored = TableColumns() if state.reading.is_provisional else state.fields
+        stored = state.fields if state.reading.has_had_rows else TableColumns()
         records = records.for_table(state.schema.inference, stored, state.fields.names, state.schema.fixed_columns)
         if self._pin(records).topic_id != state.position.topic_id:
             raise OffsetError(f"the topic `{self._topic}` was recreated while it was read", retriable=True)

@@ -140,8 +140,8 @@ class KeepCurrent(CommitKind):
 
         upsert = Upsert(table, records)
         # Tombstones do not show the format.
-        is_provisional = records.before.reading.is_provisional and not upsert.has_values
-        with committing(upsert.state.with_reading(is_provisional=is_provisional)) as commit:
+        has_had_rows = records.before.reading.has_had_rows or upsert.has_values
+        with committing(upsert.state.with_reading(has_had_rows=has_had_rows)) as commit:
             upsert.write(commit, records.outdated)
         return commit
 

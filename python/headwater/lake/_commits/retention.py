@@ -65,7 +65,8 @@ def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None
         if table.gap != accepted_gap:
             table.check_no_gap()
         state = table.state.with_flaw(Flaw.DELETED_ROWS)
-        table.remove(state, expired + missing, deletes_replaced=kind_of(state).replaces_files)
+        transaction = table.begin(state, deletes_replaced=kind_of(state).replaces_files)
+        transaction.remove(state, expired + missing)
     if expired:
         log.info("the retention has removed %s from `%s`", _contents(expired), table.name)
     if missing:

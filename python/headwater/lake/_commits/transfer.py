@@ -229,7 +229,7 @@ class Transfer:
         return decision.Loaded(
             offsets=state.offsets,
             ends=ends,
-            has_types=stored is not None and not state.reading.is_provisional,
+            has_types=stored is not None and state.reading.has_had_rows,
             needs_commit=_needs_commit(table, state),
             is_new_and_local=stored is None and table.scratch is not None,
             cuts_by_time=kind_of(state).cuts_by_time,
@@ -260,7 +260,7 @@ class Transfer:
         check_new_columns(table.state, before, after)
         if not table.state:
             self._feed.warn_of_late_start(before)
-        elif not table.state.reading.is_provisional:
+        elif table.state.reading.has_had_rows:
             self._feed.warn_if_decodable(before, step.ends)
         # Bytes are never bad, unless a record needs a key.
         can_be_bad = after.reading.is_decoded or kind.has_keys

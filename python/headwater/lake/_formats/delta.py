@@ -58,6 +58,7 @@ from headwater.lake._tables.table import (
     DataFile,
     NewFile,
     Partition,
+    Transaction,
     replaced_files,
 )
 
@@ -91,28 +92,24 @@ class DeltaTable(SharedTable):
         super().__init__()
         self.name = store.location
         self.scratch = store.scratch
-        self._store = store
+        self.store = store
         self._version = -1
-        self._rows = 0
+        self.rows = 0
         # The log entry of `_version`. It differs if the table was deleted and created again.
         self._newest_entry: bytes | None = None
         # The number of rows in the files without statistics, by their path.
         self._counted_rows: dict[str, int] = {}
-        self._metadata: Action = {}
-        self._protocol: Action = {}
+        self.metadata: Action = {}
+        self.protocol: Action = {}
         # The deletion vectors, by the path of their file.
-        self._vectors: dict[str, Action] = {}
-        # The columns of the commit that has begun, without the day.
-        self._columns = pa.schema([])
-        self._day_column: str | None = None
-        self._deletes_replaced = False
+        self.vectors: dict[str, Action] = {}
         # The files of the log that were last copied.
         self._downloads: dict[str, bytes] = {}
 
     @contextmanager
     def _loaded(self, version: int | None) -> Iterator[Any]:
         """Yields a table that is only valid inside the block."""
-        store = self._store
+        store = self.store
         is_readable = isinstance(store, LocalStore) and not store.unfinished_write()
         location = nullcontext(self.name) if is_readable else self._copy_of_log(version)
         with location as path, self._errors():
@@ -131,7 +128,7 @@ class DeltaTable(SharedTable):
         """Yields a temporary table without data files, whose log has what a reader of this version needs."""
 
         def download(name: str) -> bytes:
-            if (content := self._downloads.get(name) or self._store.read(f"{LOG}/{name}")) is None:
+            if (content := self._downloads.get(name) or self.store.read(f"{LOG}/{name}")) is None:
                 raise StorageError(f"`{name}` was removed from the log of `{self.name}` just now", retriable=True)
             return content
 
@@ -146,20 +143,20 @@ class DeltaTable(SharedTable):
             yield copy
 
     def _log_files(self) -> list[str]:
-        return list(filter(LOG_FILE.fullmatch, self._store.names(LOG, "0")))
+        return list(filter(LOG_FILE.fullmatch, self.store.names(LOG, "0")))
 
     def refresh(self) -> None:
-        read = self._store.read
+        read = self.store.read
         is_same = self.state and self._newest_entry and read(_entry(self._version)) == self._newest_entry
         if is_same and not read(_entry(self._version + 1)):
             return
         self.state = None
         self.gap = None
-        self._rows = 0
+        self.rows = 0
         self._downloads = {}
         self._version = -1
-        self._metadata = {}
-        self._protocol = {}
+        self.metadata = {}
+        self.protocol = {}
         if not self._log_files() or self._load_without_columns():
             self._define(None)
             return
@@ -167,7 +164,7 @@ class DeltaTable(SharedTable):
             metadata = table.metadata()
             protocol = table.protocol()
             self._version = table.version()
-            self._metadata = {
+            self.metadata = {
                 "id": metadata.id,
                 "name": metadata.name,
                 "description": metadata.description,
@@ -183,7 +180,7 @@ class DeltaTable(SharedTable):
                 "readerFeatures": protocol.reader_features,
                 "writerFeatures": protocol.writer_features,
             }
-            self._protocol = {name: value for name, value in parts.items() if value is not None}
+            self.protocol = {name: value for name, value in parts.items() if value is not None}
             self._newest_entry = read(_entry(self._version))
             self._define(self._read_state(table, others))
 
@@ -198,12 +195,12 @@ class DeltaTable(SharedTable):
                 return False
         if found:
             self._version = version - 1
-            self._metadata = found["metaData"]
-            self._protocol = found["protocol"]
+            self.metadata = found["metaData"]
+            self.protocol = found["protocol"]
         return bool(found)
 
     def _actions(self, version: int) -> list[Action] | None:
-        if (entry := self._store.read(_entry(version))) is None:
+        if (entry := self.store.read(_entry(version))) is None:
             return None
         try:
             return [json.loads(line) for line in entry.splitlines() if line]
@@ -211,13 +208,13 @@ class DeltaTable(SharedTable):
             raise StorageError(f"cannot read the Delta table `{self.name}`: `{_entry(version)}` is damaged") from None
 
     def _define(self, state: State | None) -> None:
-        text = self._metadata.get("schemaString")
+        text = self.metadata.get("schemaString")
         stored = pa.schema(deltalake.Schema.from_json(text).to_arrow() if text and json.loads(text)["fields"] else [])
-        self._set_definition(stored, _fields(self._metadata.get("partitionColumns", ())), state, is_planned=False)
+        self._set_definition(stored, _fields(self.metadata.get("partitionColumns", ())), state, is_planned=False)
 
     def _stored_state(self) -> State:
         """Tools that manage tables remove the properties that they do not know, so this also searches the log."""
-        stored = self._metadata["configuration"].get(STATE_PROPERTY)
+        stored = self.metadata["configuration"].get(STATE_PROPERTY)
         version = self._version - 1
         while stored is None and (actions := self._actions(version)):
             metadata = next((action["metaData"] for action in actions if "metaData" in action), None)
@@ -230,25 +227,19 @@ class DeltaTable(SharedTable):
 
     def _read_state(self, table: Any, others: ExitStack) -> State | None:
         added = pa.table(table.get_add_actions())
-        if (
-            "deletionVectors" in self._protocol.get("writerFeatures", ())
-            and "deletion_vector" not in added.column_names
-        ):
+        if "deletionVectors" in self.protocol.get("writerFeatures", ()) and "deletion_vector" not in added.column_names:
             raise MisuseError(f"the table `{self.name}` has deletion vectors", hint="install deltalake 1.7 or later")
-        if (
-            table.transaction_version(ROWS_APPLICATION) is None
-            and STATE_PROPERTY not in self._metadata["configuration"]
-        ):
+        if table.transaction_version(ROWS_APPLICATION) is None and STATE_PROPERTY not in self.metadata["configuration"]:
             if len(added):
                 raise self.foreign_rows_error()
             return None
         state = self._stored_state()
-        self._rows = sum(self._row_counts(added))
+        self.rows = sum(self._row_counts(added))
         version, is_certain = self._version_with_offsets(table.version())
         if version != table.version():
             table = others.enter_context(self._loaded(version))
         if not is_certain:
-            self.check_rows(self._rows, table.transaction_version(ROWS_APPLICATION))
+            self.check_rows(self.rows, table.transaction_version(ROWS_APPLICATION))
         offsets = {partition: table.transaction_version(_application(state, partition)) for partition in state.offsets}
         if None in offsets.values():
             raise self.unsupported("its offsets have been removed")
@@ -268,7 +259,7 @@ class DeltaTable(SharedTable):
         return [self._counted_rows.get(path, rows) for path, rows in pairs]
 
     def _count(self, path: str) -> int:
-        with suppress(FileNotFoundError, pa.ArrowInvalid), self._store.open(unquote(path)) as file:
+        with suppress(FileNotFoundError, pa.ArrowInvalid), self.store.open(unquote(path)) as file:
             return int(pq.read_metadata(file).num_rows)
         # A missing or damaged file must not count as empty, so that the reader of its rows reports it.
         return 1
@@ -298,7 +289,7 @@ class DeltaTable(SharedTable):
         return newest, False
 
     def recover(self) -> None:
-        self._store.recover()
+        self.store.recover()
 
     def entries(self) -> list[DataFile]:
         if self.state is None:
@@ -308,9 +299,9 @@ class DeltaTable(SharedTable):
         wanted = ("path", "partition", "size_bytes", "deletion_vector")
         rows = added.select([name for name in added.column_names if name in wanted]).to_pylist()
         vectors = ((row["path"], row.get("deletion_vector")) for row in rows)
-        self._vectors = {path: vector for path, vector in vectors if vector and vector["pathOrInlineDv"]}
-        self._unreadable = dict.fromkeys(self._vectors, HAS_DELETES)
-        names = self._metadata["partitionColumns"]
+        self.vectors = {path: vector for path, vector in vectors if vector and vector["pathOrInlineDv"]}
+        self._unreadable = dict.fromkeys(self.vectors, HAS_DELETES)
+        names = self.metadata["partitionColumns"]
         day = self._day_finder(self._partition_fields)
         files = []
         for row, row_count in zip(rows, self._row_counts(added), strict=True):
@@ -319,12 +310,12 @@ class DeltaTable(SharedTable):
             files.append(DataFile(row["path"], day((*values.values(),)), row_count, row["size_bytes"], others))
         return files
 
-    def _other_partition_columns(self, day_column: str | None) -> list[str]:
-        return [name for name in self._metadata.get("partitionColumns", ()) if name != day_column]
+    def other_partition_columns(self, day_column: str | None) -> list[str]:
+        return [name for name in self.metadata.get("partitionColumns", ()) if name != day_column]
 
     def why_not_replaceable(self, file: DataFile) -> str | None:
         assert self.state is not None
-        for name, value in zip(self._other_partition_columns(self.state.day_column), file.partition, strict=True):
+        for name, value in zip(self.other_partition_columns(self.state.day_column), file.partition, strict=True):
             if value is not None and name not in self.state.columns.names:
                 return f"another program has given it a value of the partition column `{name}`"
         return super().why_not_replaceable(file)
@@ -334,63 +325,37 @@ class DeltaTable(SharedTable):
         if not (file.partition and self.state):
             return rows
         batch = pa.record_batch(rows)
-        names = self._other_partition_columns(self.state.day_column)
+        names = self.other_partition_columns(self.state.day_column)
         columns = {name: batch[name] for name in batch.column_names}
         for name, value in zip(names, file.partition, strict=True):
-            columns[name] = pa.repeat(pa.scalar(value, self._stored.field(name).type), len(rows))
+            columns[name] = pa.repeat(pa.scalar(value, self.stored_columns.field(name).type), len(rows))
         return TableRows(pa.record_batch(columns))
 
     def open(self, file: DataFile) -> IO[bytes]:
-        return self._store.open(unquote(file.path))
+        return self.store.open(unquote(file.path))
 
-    def begin(self, state: State, *, deletes_replaced: bool) -> TableColumns:
-        self._deletes_replaced = deletes_replaced
+    def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
         self._check_writable()
-        layout = self._layout(state)
-        is_by_day = state.day_column in (layout.new_partition, *self._metadata.get("partitionColumns", ()))
-        self._day_column = state.day_column if is_by_day else None
-        self._columns = pa.schema([each for each in layout.columns if each.name != self._day_column])
-        return TableColumns(self._columns)
+        return _DeltaTransaction(self, state, deletes_replaced=deletes_replaced)
 
     def _check_writable(self) -> None:
-        check_features(self.name, self._protocol, self._metadata)
-        for name in self._metadata.get("partitionColumns", ()):
-            type = self._stored.field(name).type
+        check_features(self.name, self.protocol, self.metadata)
+        for name in self.metadata.get("partitionColumns", ()):
+            type = self.stored_columns.field(name).type
             if not (pa.types.is_integer(type) or type in (pa.string(), pa.date32(), pa.bool_())):
                 raise self.unsupported(
                     f"it is partitioned by `{name}`, which is not text, an integer, a date or a boolean"
                 )
 
-    def split(self, batches: Iterable[TableRows], day: date | None) -> Iterator[tuple[Partition, TableRows]]:
-        fields = _fields(self._other_partition_columns(self._day_column))
-        return self._split(batches, fields, self._day_column if day else None)
-
     def stored_files(self) -> tuple[Store, list[str]]:
-        return self._store, [path for path in self._store.paths() if is_own_data_path(self._metadata["id"], path)]
+        return self.store, [path for path in self.store.paths() if is_own_data_path(self.metadata["id"], path)]
 
     def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
-        paths = self._store.paths()
+        paths = self.store.paths()
         # Another program may have added a file outside the store, by its URL.
         return [file for file in files if unquote(file.path) not in paths and ":/" not in unquote(file.path)]
 
-    def remove(self, state: State, files: Sequence[DataFile], *, deletes_replaced: bool) -> None:
-        self.begin(state, deletes_replaced=deletes_replaced)
-        self.commit(state, [], files)
-
-    def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
-        if removed and self._metadata["configuration"].get("delta.appendOnly", "").lower() == "true":
-            raise MisuseError(
-                f"cannot remove files from the append-only table `{self.name}`",
-                hint="unset its property `delta.appendOnly`",
-            )
-        unused = self._unused_files() if self._deletes_replaced and self.state else []
-        self._commit(state, files, removed)
-        # An exporter that had uploaded one of these before this commit can no longer commit it.
-        for path in unused:
-            self._store.delete(path)
-            self._store.delete_if_empty(dirname(path))
-
-    def _unused_files(self) -> list[str]:
+    def unused_files(self) -> list[str]:
         """Returns our files that no version has listed during `delta.deletedFileRetentionDuration`."""
         with self._loaded(self._version) as table:
             # A full vacuum would list the directory, and fail at a file name that deltalake cannot encode.
@@ -399,87 +364,19 @@ class DeltaTable(SharedTable):
         used = set(map(unquote, [*recent, *(file.path for file in self.entries())]))
         return [path for path in self.stored_files()[1] if path not in used]
 
-    def _commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile]) -> None:
-        self._store.claim(self.format)
-        now_ms = time.time_ns() // 1_000_000
-        if removed:
-            operation = "MERGE" if files else "DELETE"
-        else:
-            operation = "OPTIMIZE" if state == self.state else "STREAMING UPDATE"
-        commit_info = {"timestamp": now_ms, "operation": operation, "engineInfo": ENGINE + __version__}
-        actions: list[Action] = [{"commitInfo": commit_info | {"operationParameters": {}}}]
-        metadata = self._next_metadata(state, now_ms)
-        protocol = needed_protocol(self._protocol, metadata)
-        if protocol != self._protocol:
-            actions.append({"protocol": protocol})
-        if metadata != self._metadata:
-            actions.append({"metaData": metadata})
-        for at, end in state.offsets.items():
-            versions = {"": end} | packed_record(state.position.last_records.get(at), end)
-            actions += [
-                {"txn": {"appId": _application(state, at) + name, "version": n}} for name, n in versions.items()
-            ]
-        removals = [*((old, False) for old in replaced_files(files)), *((old, True) for old in removed)]
-        rows = self._rows + sum(file.rows for file in files) - sum(old.rows for old, _ in removals)
-        actions.append({"txn": {"appId": ROWS_APPLICATION, "version": rows}})
-        for file in files:
-            path = new_data_path(metadata["id"], state.partitioning.folder(file.day) if self._day_column else "")
-            added = {"path": path, "size": file.size, "stats": file_statistics(file, self._columns, metadata)}
-            # Streams skip the files that change no data.
-            added |= {"partitionValues": self._partition_values(file), "dataChange": not file.replaces}
-            actions.append({"add": {**added, "modificationTime": now_ms}})
-            self._store.upload(file.local, path)
-        for old, is_change in removals:
-            entry = {"path": old.path, "size": old.size, "partitionValues": self._partition_values(old)}
-            if vector := self._vectors.get(old.path):
-                entry["deletionVector"] = {name: value for name, value in vector.items() if value is not None}
-            actions.append({"remove": {**entry, "dataChange": is_change, "deletionTimestamp": now_ms}})
-        lines = "".join(f"{json.dumps(action)}\n" for action in actions)
-        self._store.write_if(_entry(self._version + 1), lines.encode(), None)
-        self._newest_entry = lines.encode()
-        self._version = self._version + 1
-        self._metadata = metadata
-        self._protocol = protocol
+    def append_entry(self, actions: list[Action], state: State, metadata: Action, protocol: Action, rows: int) -> None:
+        """Commits the next entry of the log. The other arguments describe the table after it."""
+        entry = "".join(f"{json.dumps(action)}\n" for action in actions).encode()
+        self.store.write_if(_entry(self._version + 1), entry, None)
+        self._newest_entry = entry
+        self._version += 1
+        self.metadata = metadata
+        self.protocol = protocol
         self._define(state)
-        self._rows = rows
+        self.rows = rows
         self.gap = None
         if self._version and self._version % CHECKPOINT_COMMITS == 0:
             self._checkpoint()
-
-    def _next_metadata(self, state: State, now_ms: int) -> Action:
-        """Returns the columns and the properties after a commit."""
-        metadata = self._metadata or {"id": str(uuid.uuid4()), "createdTime": now_ms, "format": PARQUET}
-        columns = ",".join(
-            name for name in (state.record.offset, state.record.timestamp) if name in state.columns.names
-        )
-        # deltalake skips a file that lacks the bounds of a column for which it expects them.
-        defaults = {STATISTICS_PROPERTY: columns} if columns else {"delta.dataSkippingNumIndexedCols": "0"}
-        # The columns of a provisional table can still be dropped.
-        if state.reading.is_provisional:
-            defaults = {}
-        if self._deletes_replaced:
-            defaults["delta.deletedFileRetentionDuration"] = f"interval {KEPT_SECONDS} seconds"
-        partitions = replace(state.position, offsets=dict.fromkeys(state.offsets, 0), last_records={})
-        stored = replace(state, position=partitions).to_text()
-        metadata = metadata | {"configuration": defaults | metadata.get("configuration", {}) | {STATE_PROPERTY: stored}}
-        layout = self._layout(state)
-        old = json.loads(metadata.get("schemaString", "null"))
-        if (schema := layout.merged(old, json.loads(deltalake.Schema.from_arrow(layout.columns).to_json()))) != old:
-            metadata["schemaString"] = json.dumps(schema, separators=(",", ":"))
-        partition_columns = [layout.new_partition] if layout.new_partition else metadata.get("partitionColumns", [])
-        return metadata | {"partitionColumns": partition_columns}
-
-    def _partition_values(self, file: DataFile | NewFile) -> dict[str, str | None]:
-        values = {self._day_column: file.day.isoformat() if file.day else None} if self._day_column else {}
-        for name, value in zip(self._other_partition_columns(self._day_column), file.partition, strict=True):
-            if value == "":
-                warn(f"Delta stores empty text in the partition column `{name}` as null")
-            if isinstance(value, str | None):
-                values[name] = value or None
-            else:
-                is_date = self._stored.field(name).type == pa.date32()
-                values[name] = (EPOCH + timedelta(value)).isoformat() if is_date else json.dumps(value)
-        return values
 
     def _checkpoint(self) -> None:
         # Work in a copy of the log, because a checkpoint that a power failure has cut off makes the table unreadable.
@@ -489,7 +386,109 @@ class DeltaTable(SharedTable):
             # The sorting writes `_last_checkpoint` after the checkpoint that it names.
             for file in sorted((copy / LOG).iterdir()):
                 if file.name not in self._downloads:
-                    self._store.write(f"{LOG}/{file.name}", file.read_bytes())
+                    self.store.write(f"{LOG}/{file.name}", file.read_bytes())
+
+
+class _DeltaTransaction(Transaction):
+    """Builds one entry of the log."""
+
+    def __init__(self, table: DeltaTable, state: State, *, deletes_replaced: bool) -> None:
+        self._table = table
+        self._deletes_replaced = deletes_replaced
+        self._layout = table.layout(state)
+        is_by_day = state.day_column in (self._layout.new_partition, *table.metadata.get("partitionColumns", ()))
+        self._day_column = state.day_column if is_by_day else None
+        self._file_schema = pa.schema([each for each in self._layout.columns if each.name != self._day_column])
+        self.columns = TableColumns(self._file_schema)
+
+    def split(self, batches: Iterable[TableRows], day: date | None) -> Iterator[tuple[Partition, TableRows]]:
+        fields = _fields(self._table.other_partition_columns(self._day_column))
+        return self._table.split(batches, fields, self._day_column if day else None)
+
+    def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
+        if removed and self._table.metadata["configuration"].get("delta.appendOnly", "").lower() == "true":
+            raise MisuseError(
+                f"cannot remove files from the append-only table `{self._table.name}`",
+                hint="unset its property `delta.appendOnly`",
+            )
+        unused = self._table.unused_files() if self._deletes_replaced and self._table.state else []
+        self._write_entry(state, files, removed)
+        # An exporter that had uploaded one of these before this commit can no longer commit it.
+        for path in unused:
+            self._table.store.delete(path)
+            self._table.store.delete_if_empty(dirname(path))
+
+    def _write_entry(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile]) -> None:
+        self._table.store.claim(self._table.format)
+        now_ms = time.time_ns() // 1_000_000
+        if removed:
+            operation = "MERGE" if files else "DELETE"
+        else:
+            operation = "OPTIMIZE" if state == self._table.state else "STREAMING UPDATE"
+        commit_info = {"timestamp": now_ms, "operation": operation, "engineInfo": ENGINE + __version__}
+        actions: list[Action] = [{"commitInfo": commit_info | {"operationParameters": {}}}]
+        metadata = self._next_metadata(state, now_ms)
+        protocol = needed_protocol(self._table.protocol, metadata)
+        if protocol != self._table.protocol:
+            actions.append({"protocol": protocol})
+        if metadata != self._table.metadata:
+            actions.append({"metaData": metadata})
+        for at, end in state.offsets.items():
+            versions = {"": end} | packed_record(state.position.last_records.get(at), end)
+            actions += [
+                {"txn": {"appId": _application(state, at) + name, "version": n}} for name, n in versions.items()
+            ]
+        removals = [*((old, False) for old in replaced_files(files)), *((old, True) for old in removed)]
+        rows = self._table.rows + sum(file.rows for file in files) - sum(old.rows for old, _ in removals)
+        actions.append({"txn": {"appId": ROWS_APPLICATION, "version": rows}})
+        for file in files:
+            path = new_data_path(metadata["id"], state.partitioning.folder(file.day) if self._day_column else "")
+            added = {"path": path, "size": file.size, "stats": file_statistics(file, self._file_schema, metadata)}
+            # Streams skip the files that change no data.
+            added |= {"partitionValues": self._partition_values(file), "dataChange": not file.replaces}
+            actions.append({"add": {**added, "modificationTime": now_ms}})
+            self._table.store.upload(file.local, path)
+        for old, is_change in removals:
+            entry = {"path": old.path, "size": old.size, "partitionValues": self._partition_values(old)}
+            if vector := self._table.vectors.get(old.path):
+                entry["deletionVector"] = {name: value for name, value in vector.items() if value is not None}
+            actions.append({"remove": {**entry, "dataChange": is_change, "deletionTimestamp": now_ms}})
+        self._table.append_entry(actions, state, metadata, protocol, rows)
+
+    def _next_metadata(self, state: State, now_ms: int) -> Action:
+        """Returns the columns and the properties after a commit."""
+        metadata = self._table.metadata or {"id": str(uuid.uuid4()), "createdTime": now_ms, "format": PARQUET}
+        columns = ",".join(
+            name for name in (state.record.offset, state.record.timestamp) if name in state.columns.names
+        )
+        # deltalake skips a file that lacks the bounds of a column for which it expects them.
+        defaults = {STATISTICS_PROPERTY: columns} if columns else {"delta.dataSkippingNumIndexedCols": "0"}
+        # The first records can still drop these columns.
+        if not state.reading.has_had_rows:
+            defaults = {}
+        if self._deletes_replaced:
+            defaults["delta.deletedFileRetentionDuration"] = f"interval {KEPT_SECONDS} seconds"
+        partitions = replace(state.position, offsets=dict.fromkeys(state.offsets, 0), last_records={})
+        stored = replace(state, position=partitions).to_text()
+        metadata = metadata | {"configuration": defaults | metadata.get("configuration", {}) | {STATE_PROPERTY: stored}}
+        layout = self._layout
+        old = json.loads(metadata.get("schemaString", "null"))
+        if (schema := layout.merged(old, json.loads(deltalake.Schema.from_arrow(layout.columns).to_json()))) != old:
+            metadata["schemaString"] = json.dumps(schema, separators=(",", ":"))
+        partition_columns = [layout.new_partition] if layout.new_partition else metadata.get("partitionColumns", [])
+        return metadata | {"partitionColumns": partition_columns}
+
+    def _partition_values(self, file: DataFile | NewFile) -> dict[str, str | None]:
+        values = {self._day_column: file.day.isoformat() if file.day else None} if self._day_column else {}
+        for name, value in zip(self._table.other_partition_columns(self._day_column), file.partition, strict=True):
+            if value == "":
+                warn(f"Delta stores empty text in the partition column `{name}` as null")
+            if isinstance(value, str | None):
+                values[name] = value or None
+            else:
+                is_date = self._table.stored_columns.field(name).type == pa.date32()
+                values[name] = (EPOCH + timedelta(value)).isoformat() if is_date else json.dumps(value)
+        return values
 
 
 def _since_checkpoint(names: list[str], version: int | None) -> list[str]:

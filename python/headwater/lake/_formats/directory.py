@@ -45,7 +45,7 @@ from headwater.lake._state.state import State
 from headwater.lake._stores.file_names import is_own_name, new_data_path, new_name
 from headwater.lake._stores.local import LocalStore, remove_unfinished, rename, scratch_directory, sync
 from headwater.lake._stores.store import OWN_FOLDER, Store
-from headwater.lake._tables.table import EPOCH, DataFile, NewFile, Table, log
+from headwater.lake._tables.table import EPOCH, DataFile, NewFile, Table, Transaction, log
 
 MANIFEST = "table.parquet"
 # An empty file that shows which folder the manifest has or will have.
@@ -120,7 +120,10 @@ class ParquetDirectory(Table):
             return self.store.open(self._manifest.staged[file.path])
         return self.store.open(file.path)
 
-    def begin(self, state: State, *, deletes_replaced: bool) -> TableColumns:
+    def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
+        return _DirectoryTransaction(self, self._file_columns(state))
+
+    def _file_columns(self, state: State) -> TableColumns:
         if not state.columns.without([state.partitioning.folder_column]).names:
             raise self.unsupported("its files need a column besides `topic`")
         if not state.day_column:
@@ -138,15 +141,10 @@ class ParquetDirectory(Table):
     def hide(self, files: Sequence[DataFile]) -> None:
         self.store.delete_all(file.path for file in files)
 
-    def remove(self, state: State, files: Sequence[DataFile], *, deletes_replaced: bool) -> None:
-        self._commit(state, [], files, deletes_removed=False)
-
-    def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
-        self._commit(state, files, removed, deletes_removed=True)
-
-    def _commit(
+    def replace_manifest(
         self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile], *, deletes_removed: bool
     ) -> None:
+        """Stages the files, commits, and publishes them."""
         self.store.claim(self.format)
         folder = self._folder or self._reserve(_manifest_folder(state))
         number = self._manifest.commit + 1
@@ -174,8 +172,7 @@ class ParquetDirectory(Table):
                 moves_rows=deletes_removed and bool(removed),
                 first_folder=folder,
             )
-            columns = self.begin(state, deletes_replaced=False)
-            content = manifest_file(columns, manifest_to_text(manifest, state))
+            content = manifest_file(self._file_columns(state), manifest_to_text(manifest, state))
             self.store.write_if(folder + MANIFEST, content, self._stored)
         self.refresh()
         self.recover()
@@ -198,7 +195,7 @@ class ParquetDirectory(Table):
                     hint="export again when the topic has records",
                 )
             files = [NewFile(root / file.path, file.day, file.rows, file.size) for file in new.files()]
-            self.change_newest(lambda: self.commit(state, files, self.files()))
+            self.change_newest(lambda: self.replace_manifest(state, files, self.files(), deletes_removed=True))
 
     def _reserve(self, folder: str) -> str:
         """Keeps two exporters from creating the table with different partitioning. Returns `folder`."""
@@ -309,6 +306,18 @@ class ParquetDirectory(Table):
             self.store.delete(path)
         for path in sorted(staged, reverse=True):
             self.store.move(staged[path], path)
+
+
+class _DirectoryTransaction(Transaction):
+    def __init__(self, table: ParquetDirectory, columns: TableColumns) -> None:
+        self._table = table
+        self.columns = columns
+
+    def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
+        self._table.replace_manifest(state, files, removed, deletes_removed=True)
+
+    def remove(self, state: State, files: Sequence[DataFile]) -> None:
+        self._table.replace_manifest(state, [], files, deletes_removed=False)
 
 
 def _folder(state: State, day: date | None) -> str:

@@ -31,7 +31,7 @@ from pyiceberg.io import FileIO
 from pyiceberg.schema import Schema, assign_fresh_schema_ids
 from pyiceberg.serializers import FromInputFile
 from pyiceberg.table import Table as PyIcebergTable
-from pyiceberg.table import Transaction, update
+from pyiceberg.table import update
 from pyiceberg.table.metadata import TableMetadata
 from pyiceberg.table.snapshots import Operation, ancestors_of
 from pyiceberg.table.sorting import SortOrder
@@ -54,7 +54,6 @@ from headwater.lake._formats.iceberg_snapshots import (
 from headwater.lake._formats.layout import (
     HAS_DELETES,
     JsonType,
-    Layout,
     PartitionField,
     SharedTable,
     with_distinct_paths,
@@ -71,6 +70,7 @@ from headwater.lake._tables.table import (
     DataFile,
     NewFile,
     Partition,
+    Transaction,
     replaced_files,
 )
 
@@ -96,54 +96,47 @@ class IcebergTable(SharedTable):
         self._table: PyIcebergTable | None = None
         self._loaded_at = 0.0
         # How often a column has got a new id for another type.
-        self._retypings = 0
-        self._files: dict[str, manifest.DataFile] = {}
-        # The commit that has begun, and the number of rows after its last snapshot.
-        self._transaction: Transaction
-        self._next: Layout
-        self._next_fields: list[PartitionField]
-        self._day_column: str | None
-        self._deletes_replaced: bool
-        self._rows = 0
-        self._catalog: Catalog
+        self.retypings = 0
+        self.listed_files: dict[str, manifest.DataFile] = {}
+        self.catalog: Catalog
         if isinstance(catalog, Store):
             self.scratch = catalog.scratch
-            self._catalog = DirectoryCatalog(catalog, storage_options)
+            self.catalog = DirectoryCatalog(catalog, storage_options)
         else:
-            self._catalog = open_catalog(catalog, storage_options)
+            self.catalog = open_catalog(catalog, storage_options)
 
-    def _errors(
+    def errors(
         self, action: str = "read", denied: str = "ask for the right to read it"
     ) -> AbstractContextManager[None]:
         vended = self._table.io.properties if self._table else {}
-        return catalog_errors(f"{action} the table `{self.name}`", self._catalog.properties, vended, denied=denied)
+        return catalog_errors(f"{action} the table `{self.name}`", self.catalog.properties, vended, denied=denied)
 
-    def _load(self) -> PyIcebergTable | None:
-        catalog = self._catalog
+    def load(self) -> PyIcebergTable | None:
+        catalog = self.catalog
         self._loaded_at = time.monotonic()
         hint = "ask for the right to read it; some catalogs also deny a table that does not exist, so create it empty"
-        with self._errors("load", hint), suppress(exceptions.NoSuchTableError, exceptions.NoSuchNamespaceError):
+        with self.errors("load", hint), suppress(exceptions.NoSuchTableError, exceptions.NoSuchNamespaceError):
             return catalog.load() if isinstance(catalog, DirectoryCatalog) else catalog.load_table(self.name)
         return None
 
-    def _io(self) -> FileIO:
+    def io(self) -> FileIO:
         assert self._table is not None
-        is_old = isinstance(self._catalog, RestCatalog) and time.monotonic() > self._loaded_at + CREDENTIALS_SECONDS
-        if is_old and (newest := self._load()):
+        is_old = isinstance(self.catalog, RestCatalog) and time.monotonic() > self._loaded_at + CREDENTIALS_SECONDS
+        if is_old and (newest := self.load()):
             self._table.io = newest.io
         return self._table.io
 
     def refresh(self) -> None:
-        self._use(self._load())
+        self._use(self.load())
 
     def _use(self, table: PyIcebergTable | None) -> None:
         self._table = table
         self.gap = None
-        self._retypings = 0
+        self.retypings = 0
         if table is None:
             self._set_definition(pa.schema([]), (), None, is_planned=False)
             return
-        with self._errors():
+        with self.errors():
             state, is_planned = self._read_state(table)
             fields = _partition_fields(table.spec(), table.schema())
             self._set_definition(table.schema().as_arrow(), fields, state, is_planned=is_planned)
@@ -161,9 +154,9 @@ class IcebergTable(SharedTable):
         state = State.from_text(properties[STATE_PROPERTY])
         last = Document.parse(properties[POSITION_PROPERTY], "position")
         current = Document.parse(in_history, "position") if in_history else last
-        self._retypings = last.value("retypings", int)
+        self.retypings = last.value("retypings", int)
         # A rollback keeps the newest columns, and the old files have no values for one whose type has changed.
-        if current.value("retypings", int) != self._retypings:
+        if current.value("retypings", int) != self.retypings:
             raise self.unsupported("it was rolled back to a snapshot in which a column had another type")
         if not (in_history or descends_from(table, history, last.value("snapshot_id", int))):
             self.check_rows(count_rows(table), current.value("rows", int))
@@ -180,31 +173,33 @@ class IcebergTable(SharedTable):
         raise self.foreign_rows_error()
 
     def recover(self) -> None:
-        if isinstance(self._catalog, DirectoryCatalog):
-            self._catalog.update_hint()
+        if isinstance(self.catalog, DirectoryCatalog):
+            self.catalog.update_hint()
 
     def entries(self) -> list[DataFile]:
         if not (self._table and (snapshot := self._table.current_snapshot())):
             return []
         table = self._table
-        io = self._io()
-        with self._errors():
+        io = self.io()
+        with self.errors():
             found = [entry.data_file for each in snapshot.manifests(io) for entry in each.fetch_manifest_entry(io)]
-            self._files = {file.file_path: file for file in found if file.content == manifest.DataFileContent.DATA}
+            self.listed_files = {
+                file.file_path: file for file in found if file.content == manifest.DataFileContent.DATA
+            }
             if any(file.content == manifest.DataFileContent.EQUALITY_DELETES for file in found):
                 # pyiceberg cannot tell to which files they apply.
-                with_deletes = list(self._files)
+                with_deletes = list(self.listed_files)
             else:
-                tasks = table.scan().plan_files() if len(found) > len(self._files) else ()
+                tasks = table.scan().plan_files() if len(found) > len(self.listed_files) else ()
                 with_deletes = [task.file.file_path for task in tasks if task.delete_files]
         self._unreadable = dict.fromkeys(with_deletes, HAS_DELETES)
         days = {id: self._day_finder(_partition_fields(spec, table.schema())) for id, spec in table.specs().items()}
         files = []
-        for path, file in self._files.items():
+        for path, file in self.listed_files.items():
             if file.file_format != manifest.FileFormat.PARQUET:
                 self._unreadable[path] = "it is not in the format Parquet"
             values = tuple(file.partition[at] for at in range(len(file.partition)))
-            # Equal values mean something else in another partitioning.
+            # A file of an earlier partitioning must not be merged with a current one that has the same values.
             partition = values if file.spec_id == table.metadata.default_spec_id else (*values, f"spec {file.spec_id}")
             files.append(
                 DataFile(path, days[file.spec_id](values), file.record_count, file.file_size_in_bytes, partition)
@@ -212,36 +207,35 @@ class IcebergTable(SharedTable):
         return files
 
     def open(self, file: DataFile) -> IO[bytes]:
-        with self._errors(), suppress(FileNotFoundError):
-            return cast("IO[bytes]", self._io().new_input(file.path).open())
+        with self.errors(), suppress(FileNotFoundError):
+            return cast("IO[bytes]", self.io().new_input(file.path).open())
         raise FileNotFoundError(file.path)
 
     def why_not_replaceable(self, file: DataFile) -> str | None:
         assert self._table is not None
-        if self._files[file.path].spec_id in _specs_without_source(self._table):
+        if self.listed_files[file.path].spec_id in _specs_without_source(self._table):
             return "it is partitioned by a column that was dropped, so another program must rewrite it first"
         return super().why_not_replaceable(file)
 
     def stored_files(self) -> tuple[Store, list[str]] | None:
         # A tag or a second branch asks to keep the files of its snapshot.
-        if not (self._table and isinstance(self._catalog, DirectoryCatalog)) or len(self._table.metadata.refs) > 1:
+        if not (self._table and isinstance(self.catalog, DirectoryCatalog)) or len(self._table.metadata.refs) > 1:
             return None
-        store = self._catalog.store
+        store = self.catalog.store
         table_id = str(self._table.metadata.table_uuid)
         return store, [path for path in store.paths() if is_own_data_path(table_id, path)]
 
     def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
-        if isinstance(self._catalog, DirectoryCatalog):
-            paths = self._catalog.store.paths()
+        if isinstance(self.catalog, DirectoryCatalog):
+            paths = self.catalog.store.paths()
             return [file for file in files if file.path.removeprefix(f"{self.name}/") not in paths]
-        io = self._io()
-        with self._errors():
+        io = self.io()
+        with self.errors():
             found = ExecutorFactory.get_or_create().map(lambda file: io.new_input(file.path).exists(), files)
             return [file for file, exists in zip(files, found, strict=True) if not exists]
 
-    def begin(self, state: State, *, deletes_replaced: bool) -> TableColumns:
-        self._deletes_replaced = deletes_replaced
-        table = self._table or self._create(state)
+    def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
+        table = self._table or self._create(state, deletes_replaced=deletes_replaced)
         if table.format_version > FORMAT_VERSION_MAX:
             raise self.unsupported(f"pyiceberg cannot write version {table.format_version} of the format")
         if unknown := [each for each in table.spec().fields if isinstance(each.transform, transforms.UnknownTransform)]:
@@ -249,26 +243,13 @@ class IcebergTable(SharedTable):
         # This is the default of Iceberg's other libraries. It is not stored.
         properties = {"commit.manifest-merge.enabled": "true"} | table.properties
         if (orphaned_specs := _specs_without_source(table)) and (snapshot := table.current_snapshot()):
-            with self._errors():
-                if any(each.partition_spec_id in orphaned_specs for each in snapshot.manifests(self._io())):
+            with self.errors():
+                if any(each.partition_spec_id in orphaned_specs for each in snapshot.manifests(self.io())):
                     properties["commit.manifest-merge.enabled"] = "false"
         table.metadata = table.metadata.model_copy(update={"properties": properties})
-        self._transaction = table.transaction()
-        self._next = self._layout(state)
-        # Readers fail at a table that has lost the source of an earlier partitioning.
-        earlier = [_partition_fields(spec, table.schema()) for spec in table.specs().values()]
-        self._check_not_retyped(self._next, [each.source for fields in earlier for each in fields if each.source])
-        with _column_errors():
-            self._change_columns(table.metadata)
-            if day := self._next.new_partition:
-                self._transaction.update_spec().add_identity(day).commit()
-            metadata = self._transaction.table_metadata
-        self._next_fields = _partition_fields(metadata.spec(), metadata.schema())
-        self._day_column = state.day_column
-        # From a struct instead of a list, pyarrow 18 would drop the ids inside maps.
-        return TableColumns(pa.schema(list(_with_ids(pa.struct(self._next.columns), metadata.schema().as_struct()))))
+        return _IcebergTransaction(self, table, state, deletes_replaced=deletes_replaced)
 
-    def _create(self, state: State) -> PyIcebergTable:
+    def _create(self, state: State, *, deletes_replaced: bool) -> PyIcebergTable:
         with _column_errors():
             schema = assign_fresh_schema_ids(Catalog._convert_schema_if_needed(table_schema(state)))
         spec = partitioning.PartitionSpec()
@@ -278,13 +259,13 @@ class IcebergTable(SharedTable):
             )
             spec = partitioning.PartitionSpec(by_day)
         properties = {STATE_PROPERTY: state.to_text()}
-        if isinstance(self._catalog, DirectoryCatalog):
-            self._use(self._catalog.stage(schema=schema, partition_spec=spec, properties=properties))
+        if isinstance(self.catalog, DirectoryCatalog):
+            self._use(self.catalog.stage(schema=schema, partition_spec=spec, properties=properties))
         else:
             properties["format-version"] = str(FORMAT_VERSION_MAX)
-            if self._deletes_replaced:
+            if deletes_replaced:
                 properties["write.metadata.delete-after-commit.enabled"] = "true"
-            create_table(self._catalog, self.name, schema=schema, partition_spec=spec, properties=properties)
+            create_table(self.catalog, self.name, schema=schema, partition_spec=spec, properties=properties)
             self.refresh()
         if self._table is None:
             raise MisuseError(
@@ -296,8 +277,40 @@ class IcebergTable(SharedTable):
             raise ConflictError
         return self._table
 
+    def adapted(self, state: State) -> State:
+        # Iceberg finds fields by their paths with dots.
+        return with_distinct_paths(super().adapted(state), self.stored_columns)
+
+
+class _IcebergTransaction(Transaction):
+    """Collects changes of the columns and new snapshots in a transaction of pyiceberg, and commits it once."""
+
+    def __init__(self, table: IcebergTable, loaded: PyIcebergTable, state: State, *, deletes_replaced: bool) -> None:
+        self._table = table
+        self._catalog = table.catalog
+        self._loaded = loaded
+        self._transaction = loaded.transaction()
+        self._deletes_replaced = deletes_replaced
+        self._day_column = state.day_column
+        # The number of rows after the last snapshot.
+        self._rows = 0
+        self._layout = table.layout(state)
+
+        # Readers fail at a table that has lost the source of an earlier partitioning.
+        earlier = [_partition_fields(spec, loaded.schema()) for spec in loaded.specs().values()]
+        table.check_not_retyped(self._layout, [each.source for fields in earlier for each in fields if each.source])
+        with _column_errors():
+            self._change_columns(loaded.metadata)
+            if day := self._layout.new_partition:
+                self._transaction.update_spec().add_identity(day).commit()
+            metadata = self._transaction.table_metadata
+        self._partition_fields = _partition_fields(metadata.spec(), metadata.schema())
+        # From a struct instead of a list, pyarrow 18 would drop the ids inside maps.
+        fields = list(_with_ids(pa.struct(self._layout.columns), metadata.schema().as_struct()))
+        self.columns = TableColumns(pa.schema(fields))
+
     def _change_columns(self, metadata: TableMetadata) -> None:
-        layout = self._next
+        layout = self._layout
         ids = count(metadata.last_column_id + 1)
         stored = json.loads(metadata.schema().model_dump_json())
         changed = layout.merged(stored, json.loads(Catalog._convert_schema_if_needed(layout.columns).model_dump_json()))
@@ -331,42 +344,39 @@ class IcebergTable(SharedTable):
         )
         self._transaction._apply(tuple(updates), requirements)
 
-    def adapted(self, state: State) -> State:
-        # Iceberg finds fields by their paths with dots.
-        return with_distinct_paths(super().adapted(state), self._stored)
-
     def split(self, batches: Iterable[TableRows], day: date | None) -> Iterator[tuple[Partition, TableRows]]:
-        fields = self._next_fields
+        fields = self._partition_fields
         if day and [each[:2] for each in fields] == [((self._day_column,), "identity")]:
             partition = ((day - EPOCH).days,)
-            return ((partition, rows) for _, rows in self._split(batches, ()))
-        return self._split(batches, fields)
+            return ((partition, rows) for _, rows in self._table.split(batches, ()))
+        return self._table.split(batches, fields)
 
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
         rewritten = [file for file in files if file.replaces]
         added = [file for file in files if not file.replaces]
-        has_moved = self.state is None or self.state.position != state.position
+        has_moved = self._table.state is None or self._table.state.position != state.position
         with self._committing(state):
             if rewritten:
-                assert self.state is not None
-                operation = Operation.OVERWRITE if self._next.retyped else Operation.REPLACE
-                self._snapshot(operation, self.state, [file for file in rewritten if file.rows], replaced_files(files))
+                assert self._table.state is not None
+                operation = Operation.OVERWRITE if self._layout.retyped else Operation.REPLACE
+                self._snapshot(
+                    operation, self._table.state, [file for file in rewritten if file.rows], replaced_files(files)
+                )
             if added or not rewritten or has_moved:
                 self._snapshot(Operation.OVERWRITE if removed else Operation.APPEND, state, added, removed)
 
-    def remove(self, state: State, files: Sequence[DataFile], *, deletes_replaced: bool) -> None:
-        self.begin(state, deletes_replaced=deletes_replaced)
+    def remove(self, state: State, files: Sequence[DataFile]) -> None:
         with self._committing(state):
             self._snapshot(Operation.DELETE, state, [], files)
 
     @contextmanager
     def _committing(self, state: State) -> Iterator[None]:
-        table = self._transaction._table
+        table = self._loaded
         transaction = self._transaction
         if isinstance(self._catalog, DirectoryCatalog):
-            self._catalog.store.claim(self.format)
-        self._io()
-        with self._errors("write the files of", "ask for the right to write to its location"):
+            self._catalog.store.claim(self._table.format)
+        self._table.io()
+        with self._table.errors("write the files of", "ask for the right to write to its location"):
             self._rows = count_rows(table)
             yield
             transaction.set_properties({STATE_PROPERTY: state.to_text()})
@@ -382,32 +392,32 @@ class IcebergTable(SharedTable):
         twice. It would also delete the manifests, although a library that repeats a request is rejected by its own
         first attempt.
         """
-        table = self._transaction._table
+        table = self._loaded
         hint = "ask for the right to change the table's snapshots and properties"
         if any(isinstance(each, update.SetCurrentSchemaUpdate) for each in updates):
             hint += " and its columns, or choose the columns that it has with `columns`"
         try:
-            with self._errors("commit to", hint):
+            with self._table.errors("commit to", hint):
                 table._do_commit(updates, (*requirements, update.AssertTableUUID(uuid=table.metadata.table_uuid)))
         except StorageError as error:
             if error.retriable or isinstance(self._catalog, DirectoryCatalog):
                 raise
             # Some catalogs call a commit invalid if another one, such as that of a branch, has taken its number.
-            newest = self._load()
+            newest = self._table.load()
             if newest and newest.metadata.last_updated_ms != table.metadata.last_updated_ms:
                 raise ConflictError from None
             raise
 
     def _clean_up(self, before: TableMetadata) -> None:
         """Removes old snapshots and their files, if the export may. The commit is complete without this."""
-        table = self._transaction._table
+        table = self._loaded
         try:
             if expired := expired_snapshots(table.metadata, KEPT_SECONDS):
                 # Someone could be rolling the table back to one of them.
                 head = {"ref": "main", "snapshot-id": table.metadata.current_snapshot_id}
                 removal = update.RemoveSnapshotsUpdate.model_validate({"snapshot-ids": expired})
                 self._apply((removal,), (update.AssertRefSnapshotId.model_validate(head),))
-            with self._errors("delete files of"):
+            with self._table.errors("delete files of"):
                 delete_unused_files(table, before)
         except StorageError as error:
             if not error.retriable:
@@ -424,10 +434,10 @@ class IcebergTable(SharedTable):
         metadata = self._transaction.table_metadata
         entries = [self._uploaded(file, state, metadata) for file in added]
         self._rows += sum(file.rows for file in added) - sum(file.rows for file in removed)
-        has_new_ids = bool(self._next.retyped and self.state and not self.state.reading.is_provisional)
-        position = state.position.to_json() | {"retypings": self._retypings + has_new_ids, "rows": self._rows}
+        has_new_ids = bool(self._layout.retyped and self._table.state and self._table.state.reading.has_had_rows)
+        position = state.position.to_json() | {"retypings": self._table.retypings + has_new_ids, "rows": self._rows}
         properties = {POSITION_PROPERTY: to_text(position)}
-        self._io()
+        self._table.io()
         writer: Any
         if removed:
             writer = Removal(operation, transaction, properties)
@@ -435,7 +445,7 @@ class IcebergTable(SharedTable):
             writer = transaction.update_snapshot(properties).merge_append()
         with writer as snapshot:
             for old in removed:
-                snapshot.delete_data_file(self._files[old.path])
+                snapshot.delete_data_file(self._table.listed_files[old.path])
             for entry in entries:
                 snapshot.append_data_file(entry)
         transaction.set_properties({POSITION_PROPERTY: to_text(position | {"snapshot_id": snapshot.snapshot_id})})
@@ -444,14 +454,14 @@ class IcebergTable(SharedTable):
         """Stores a file, and returns its entry."""
         path = new_data_path(str(metadata.table_uuid), f"data/{state.partitioning.folder(file.day)}")
         if isinstance(self._catalog, DirectoryCatalog):
-            entry = manifest_entry(file, f"{metadata.location}/{path}", self._next.columns, metadata)
+            entry = manifest_entry(file, f"{metadata.location}/{path}", self._layout.columns, metadata)
             self._catalog.store.upload(file.local, path)
             return entry
-        location = self._transaction._table.location_provider().new_data_location(path.removeprefix("data/"))
+        location = self._loaded.location_provider().new_data_location(path.removeprefix("data/"))
         # The name is unique, and looking for it first would need the right to list files.
-        with file.local.open("rb") as source, self._io().new_output(location).create(overwrite=True) as target:
+        with file.local.open("rb") as source, self._table.io().new_output(location).create(overwrite=True) as target:
             shutil.copyfileobj(source, target)
-        return manifest_entry(file, location, self._next.columns, metadata)
+        return manifest_entry(file, location, self._layout.columns, metadata)
 
 
 @contextmanager

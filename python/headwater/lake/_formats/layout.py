@@ -92,7 +92,7 @@ class Layout:
 class SharedTable(Table):
     """A table whose metadata has its columns. `refresh` must call `_set_definition`."""
 
-    _stored: pa.Schema = pa.schema([])
+    stored_columns: pa.Schema = pa.schema([])
     _partition_fields: Sequence[PartitionField] = ()
     # The state whose columns the export has added to the table. Unlike `state`, it can precede the first commit.
     _last_state: State | None = None
@@ -110,15 +110,15 @@ class SharedTable(Table):
         if state and not is_planned:
             state = _reconciled(state, stored)
         has_same_columns = state and self._last_state and state.columns == self._last_state.columns
-        if not (has_same_columns and stored.equals(self._stored, check_metadata=True)):
+        if not (has_same_columns and stored.equals(self.stored_columns, check_metadata=True)):
             self._foreign_columns = {}
-        self._stored = stored
+        self.stored_columns = stored
         self._partition_fields = partition_fields
         self._last_state = state
         self.state = None if is_planned else state
 
     def column_names(self) -> list[str]:
-        return list(self._stored.names)
+        return list(self.stored_columns.names)
 
     def files(self) -> list[DataFile]:
         files = self.entries()
@@ -133,12 +133,14 @@ class SharedTable(Table):
     def adapted(self, state: State) -> State:
         names = {name.lower() for name in state.columns.names}
         if lost := [
-            name for name in state.schema.lost_columns if name.lower() in names and name not in self._stored.names
+            name
+            for name in state.schema.lost_columns
+            if name.lower() in names and name not in self.stored_columns.names
         ]:
             raise self._lost_column_error((lost[0],))
         own = as_struct(pa.schema(state.columns.with_plain_types()))
         earlier = as_struct(pa.schema(self.state.columns.with_plain_types())) if self.state else None
-        state = _with_names(state, own, with_stored_spelling(own, earlier, as_struct(self._stored)))
+        state = _with_names(state, own, with_stored_spelling(own, earlier, as_struct(self.stored_columns)))
         return state if self.state or not self._partition_fields else self._with_partitioning(state)
 
     def _with_partitioning(self, state: State) -> State:
@@ -164,17 +166,19 @@ class SharedTable(Table):
 
     def declared_types(self, state: State) -> dict[str, str]:
         known = self._last_state.columns.names if self._last_state else []
-        return _types(state.schema, self._stored, {*state.columns.names} - {*known})
+        return _types(state.schema, self.stored_columns, {*state.columns.names} - {*known})
 
     def retyped(self, state: State) -> list[str]:
-        return sorted(self._layout(state).retyped)
+        return sorted(self.layout(state).retyped)
 
     def has_days(self, state: State) -> bool:
         return self._day_field(state, self._partition_fields) is not None
 
     def _is_by_date(self, by: PartitionField) -> bool:
-        is_column = len(by.source) == 1 and by.source[0] in self._stored.names
-        return is_column and by.kind in ("identity", "day") and self._stored.field(by.source[0]).type == pa.date32()
+        is_column = len(by.source) == 1 and by.source[0] in self.stored_columns.names
+        return (
+            is_column and by.kind in ("identity", "day") and self.stored_columns.field(by.source[0]).type == pa.date32()
+        )
 
     def _day_field(self, state: State, fields: Sequence[PartitionField]) -> int | None:
         """Returns the position of the field that gives each day of `partition_by` separate files."""
@@ -193,24 +197,24 @@ class SharedTable(Table):
         per_day = 24 if fields[at].kind == "hour" else 1
         return lambda values: None if values[at] is None else EPOCH + timedelta(values[at] // per_day)
 
-    def _layout(self, state: State) -> Layout:
+    def layout(self, state: State) -> Layout:
         own = table_schema(state)
         layout = Layout()
         if state.day_column and not (self.state or self._partition_fields):
             layout.new_partition = state.day_column
-        elif state.day_column and state.day_column not in self._stored.names:
+        elif state.day_column and state.day_column not in self.stored_columns.names:
             own = own.remove(len(own) - 1)
         earlier = table_schema(self._last_state) if self._last_state else pa.schema([])
-        layout.has_own_order = earlier.names == self._stored.names
+        layout.has_own_order = earlier.names == self.stored_columns.names
         layout.columns = pa.schema(
-            list(self._type_to_write((), as_struct(own), as_struct(earlier), as_struct(self._stored), layout))
+            list(self._type_to_write((), as_struct(own), as_struct(earlier), as_struct(self.stored_columns), layout))
         )
         sources = {each.source for each in self._partition_fields}
         layout.dropped -= sources
-        self._check_not_retyped(layout, sources)
+        self.check_not_retyped(layout, sources)
         return layout
 
-    def _check_not_retyped(self, layout: Layout, sources: Iterable[FieldPath]) -> None:
+    def check_not_retyped(self, layout: Layout, sources: Iterable[FieldPath]) -> None:
         if names := layout.retyped & {path[0] for path in sources}:
             raise MisuseError(
                 f"column `{min(names)}` cannot get another type, because the table `{self.name}` is partitioned by it",
@@ -262,11 +266,11 @@ class SharedTable(Table):
             arguments={"columns": None},
         )
 
-    def _split(
+    def split(
         self, batches: Iterable[TableRows], fields: Sequence[PartitionField], filled: str | None = None
     ) -> Iterator[tuple[Partition, TableRows]]:
         """Divides rows by these fields. The column `filled` has a value, although the rows lack it."""
-        required = [each for each in self._stored if each.name != filled and has_required(each)]
+        required = [each for each in self.stored_columns if each.name != filled and has_required(each)]
         for group in collected(batches) if fields else ([rows] for rows in batches):
             for rows in group if required else ():
                 self._check_required((), pa.record_batch(rows).to_struct_array(), pa.struct(required))
@@ -308,7 +312,7 @@ class SharedTable(Table):
         """Returns the fields whose values a copy would lose or misplace, because the export reads files by name."""
         assert self.state is not None
         own = {path for path, _ in leaves(as_struct(table_schema(self.state)))}
-        stored = dict(leaves(as_struct(self._stored)))
+        stored = dict(leaves(as_struct(self.stored_columns)))
         by_id = {id: path for path, id in stored.items() if id}
         found = []
         for at, (path, id) in enumerate(leaves(as_struct(footer.schema.to_arrow_schema()))):

@@ -6,7 +6,7 @@ import json
 import operator
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
-from enum import Enum
+from enum import Enum, auto
 from typing import Any, TypeAlias
 
 from headwater._arguments.schemas import is_partial
@@ -15,12 +15,28 @@ from headwater._sources.names import DECODED, RAW, RecordColumns
 from headwater.errors import MisuseError
 from headwater.lake._state.document import Document, JsonObject
 
-# The `envelope` of a table that has had no values yet.
-UNKNOWN_ENVELOPE = "auto"
+
+class Pending(Enum):
+    """Stands for an envelope that the first values will show."""
+
+    ENVELOPE = "pending"
+
+
+class Stage(Enum):
+    """How much the records of a table have decided. A table only moves forward, and usually skips `NO_VALUES`."""
+
+    # The table has had no row. Its first records replace its formats and its columns.
+    EMPTY = auto()
+    # It has only had tombstones. Its columns stay, and its first values show their format and their envelope.
+    NO_VALUES = auto()
+    # Later records cannot change its formats.
+    SETTLED = auto()
+
+
 # The stored name of each envelope.
-_ENVELOPES = {
+_ENVELOPES: dict[str | Pending | None, str] = {
     None: "absent",
-    UNKNOWN_ENVELOPE: "unknown",
+    Pending.ENVELOPE: "unknown",
     "none": "ignored",
     "connect": "connect",
     "debezium": "debezium",
@@ -59,7 +75,7 @@ class Reading:
     value_schema: ChosenSchema | None = None
     key_format: str | None = None
     key_schema: ChosenSchema | None = None
-    envelope: str | None = None
+    envelope: str | Pending | None = None
     # Whether JSON values that are not objects become the field `value`.
     wraps_values: bool = False
     csv_delimiter: str | None = None
@@ -72,8 +88,8 @@ class Reading:
     isolation_level: str | None = None
     # The table only has records from the first time up to the second, in ms.
     times: tuple[int | None, int | None] = (None, None)
-    # Whether the table has never had a record to recognize. The first ones then replace its formats and columns.
-    is_provisional: bool = False
+    # Whether the table has ever had a row; see `stage`.
+    has_had_rows: bool = True
 
     @staticmethod
     def of(options: ReadOptions, *, needs_registry: bool) -> Reading:
@@ -84,8 +100,15 @@ class Reading:
     def applied_to(self, options: ReadOptions) -> ReadOptions:
         """Returns the options of a run with the stored ones. The run keeps the schemas that a table cannot store."""
         stored = {name: getattr(self, name) for name in STORED_OPTIONS}
-        stored |= {"value_format": self.value_format or NO_FORMAT, "envelope": self.envelope or "auto"}
+        stored["value_format"] = self.value_format or NO_FORMAT
+        stored["envelope"] = self.envelope if isinstance(self.envelope, str) else "auto"
         return replace(options, **{name: value for name, value in stored.items() if value is not External.SCHEMA})
+
+    @property
+    def stage(self) -> Stage:
+        if not self.has_had_rows:
+            return Stage.EMPTY
+        return Stage.NO_VALUES if self.envelope is Pending.ENVELOPE else Stage.SETTLED
 
     @property
     def has_fields(self) -> bool:
@@ -125,7 +148,7 @@ class Reading:
 
     def continued(self, given: Reading) -> Reading:
         """Returns how a run with the `given` options reads the next records. Raises a `MisuseError` at a conflict."""
-        if not self.is_provisional:
+        if self.has_had_rows:
             self._check_formats(given)
         self._check_passed_again(given)
         for name in _FIXED:
@@ -145,7 +168,7 @@ class Reading:
         key_format = self.key_format or "bytes"
         check_unchanged("value_format", self.value_format or "bytes", given.value_format)
         check_unchanged("key_format", key_format, given.key_format)
-        if self.envelope not in (UNKNOWN_ENVELOPE, CHANGES):
+        if self.envelope not in (Pending.ENVELOPE, CHANGES):
             check_unchanged("envelope", self.envelope or ("auto" if self.has_fields else "none"), given.envelope)
         if not self.has_fields:
             check_unchanged("value_schema", None, given.value_schema)
@@ -180,7 +203,7 @@ class Reading:
             "isolation": self.isolation_level,
             "start_ms": self.times[0],
             "end_ms": self.times[1],
-            "provisional": self.is_provisional,
+            "provisional": not self.has_had_rows,
         }
 
     @staticmethod
@@ -206,7 +229,7 @@ class Reading:
             partitions=stored.optional_array("partitions", int),
             isolation_level=stored.optional("isolation", str),
             times=(stored.optional("start_ms", int), stored.optional("end_ms", int)),
-            is_provisional=stored.value("provisional", bool),
+            has_had_rows=not stored.value("provisional", bool),
         )
 
 

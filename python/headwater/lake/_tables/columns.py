@@ -109,7 +109,7 @@ def check_new_columns(stored: State | None, before: State, after: State) -> None
     _check_partitioning(after, is_new=stored is None)
     _warn_about_new_names(before, after)
     _warn_about_json(before, after)
-    if stored and not stored.reading.is_provisional:
+    if stored and stored.reading.has_had_rows:
         _warn_about_added_columns(stored, after)
 
 

@@ -141,7 +141,8 @@ class Commit:
         self._state = state
         self._scratch = scratch
         self._encoding = encoding
-        self._columns = table.begin(state, deletes_replaced=replaces_files).with_plain_types()
+        self._transaction = table.begin(state, deletes_replaced=replaces_files)
+        self._columns = self._transaction.columns.with_plain_types()
         self._open: dict[_FileKey, _OpenFile] = {}
 
     def rewrite(self, files: Sequence[DataFile]) -> None:
@@ -163,6 +164,11 @@ class Commit:
         if not (self.files or self._table.has_schema) and self._leaves_no_file():
             # Readers of a directory need at least one file, even if it has no rows. pyarrow also needs one day.
             self._finish((EPOCH if self._state.partitioning.source else None, ()))
+
+    def finish(self) -> None:
+        """Commits the files that were written."""
+        _check_replaceable(self._table, [*replaced_files(self.files), *self.removed])
+        self._transaction.commit(self.state_to_store(), self.files, self.removed)
 
     def state_to_store(self) -> State:
         """Returns the state with the flaws of the new rows."""
@@ -202,7 +208,8 @@ class Commit:
     def _write(self, day: date | None, batches: Iterable[TableRows], bytes_max: int | None = None) -> None:
         """Writes rows of one day. With `bytes_max`, they are new ones, so rows of other days can follow."""
         constant = (str(self._state.day_column), (day - EPOCH).days) if day else None
-        for partition, rows in self._table.split((rows.convert(self._columns, constant) for rows in batches), day):
+        converted = (rows.convert(self._columns, constant) for rows in batches)
+        for partition, rows in self._transaction.split(converted, day):
             file = self._file((day, partition))
             file.rows += len(rows)
             size = file.writer.write(rows.convert(self._columns))
@@ -230,8 +237,7 @@ def committing(
         commit = Commit(table, state, scratch, encoding, first_day, replaces_files=replaces_files)
         try:
             yield commit
-            _check_replaceable(table, [*replaced_files(commit.files), *commit.removed])
-            table.commit(commit.state_to_store(), commit.files, commit.removed)
+            commit.finish()
         except (OSError, StorageError):
             if scratch.path.exists():
                 raise

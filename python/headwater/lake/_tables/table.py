@@ -1,6 +1,6 @@
 """The interface between the exporter and the three table formats.
 
-    refresh ─► state ─► begin ─► the exporter writes local files ─► commit, or ConflictError
+    Table.refresh ─► Table.begin ─► the exporter writes local files ─► Transaction.commit, or ConflictError
 
 A commit is one conditional write of files and offsets, which fails if the table has changed since `refresh`. It is
 never repeated. So a crash, a lost response and a second exporter are all handled in the same way: load the table again.
@@ -79,6 +79,28 @@ def replaced_files(files: Iterable[NewFile]) -> list[DataFile]:
     return list(dict.fromkeys(old for file in files for old in file.replaces))
 
 
+class Transaction(ABC):
+    """One change of the loaded version of a table. It ends with `commit` or `remove`, or is dropped without effect."""
+
+    # The columns that its files must have.
+    columns: TableColumns
+
+    def split(self, batches: Iterable[TableRows], day: date | None) -> Iterator[tuple[Partition, TableRows]]:
+        """Divides the rows of a day by the table's partitioning, and checks them."""
+        return (((), rows) for rows in batches)
+
+    @abstractmethod
+    def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
+        """Stores the state and the new list of files durably and atomically, or raises `ConflictError`.
+
+        `state` only differs in its flaws from the one that began the transaction.
+        """
+
+    def remove(self, state: State, files: Sequence[DataFile]) -> None:
+        """Like `commit`, but only takes files from the list, and does not delete them."""
+        self.commit(state, [], files)
+
+
 class Table(ABC):
     """A table, which may not exist yet."""
 
@@ -116,21 +138,10 @@ class Table(ABC):
         """Opens a file for reading."""
 
     @abstractmethod
-    def begin(self, state: State, *, deletes_replaced: bool) -> TableColumns:
-        """Prepares a commit of `state`, and returns the columns that its files must have.
+    def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
+        """Begins a transaction that gives the table the columns of `state`.
 
-        With `deletes_replaced`, the commit also deletes the files that the table has not listed for `KEPT_SECONDS`.
-        """
-
-    @abstractmethod
-    def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
-        """Stores the state and the new list of files durably and atomically, or raises `ConflictError`."""
-
-    @abstractmethod
-    def remove(self, state: State, files: Sequence[DataFile], *, deletes_replaced: bool) -> None:
-        """Commits `state` and a list of files without these, or raises `ConflictError`.
-
-        It does not delete `files`. `begin` describes `deletes_replaced`.
+        With `deletes_replaced`, its commit also deletes the files that the table has not listed for `KEPT_SECONDS`.
         """
 
     def change_newest(self, change: Callable[[], object]) -> None:
@@ -144,7 +155,7 @@ class Table(ABC):
         raise ConflictError
 
     def hide(self, files: Sequence[DataFile]) -> None:
-        """Deletes files before `remove`, if readers would still see them afterwards."""
+        """Deletes files before `Transaction.remove`, if readers would still see them afterwards."""
         return
 
     def overwriting(self) -> AbstractContextManager[Table]:
@@ -171,10 +182,6 @@ class Table(ABC):
     def has_days(self, state: State) -> bool:
         """Returns whether each day of `partition_by` has separate files."""
         return state.partitioning.source is not None
-
-    def split(self, batches: Iterable[TableRows], day: date | None) -> Iterator[tuple[Partition, TableRows]]:
-        """Divides the rows of a day by the partitioning, and checks them. They have the columns from `begin`."""
-        return (((), rows) for rows in batches)
 
     def with_partition_values(self, file: DataFile, rows: TableRows) -> TableRows:
         """Adds the partition values, which the table stores outside a file, to the rows of that file."""
