@@ -48,8 +48,14 @@ class Fields:
 
     def needed_columns(self, read: ReadOptions) -> list[str]:
         """Returns the optional columns that the records need, so that a DataFrame has them by default."""
-        is_needed = {"__type": len(self.values.record_types) > 1, "__tombstone": self.values.has_tombstones}
-        return [name for name in is_needed if is_needed[name] and "value" in read.inferred_parts]
+        is_inferred = "value" in read.inferred_parts
+        # These options are meant for streams, whose first tombstone can come later.
+        may_be_stream = read.schema_inference or not read.infers_values
+        is_needed = {
+            "__type": is_inferred and len(self.values.record_types) > 1,
+            "__tombstone": may_be_stream or (is_inferred and self.values.has_tombstones),
+        }
+        return [name for name in is_needed if is_needed[name]]
 
 
 def find_fields(read: ReadOptions) -> Fields:

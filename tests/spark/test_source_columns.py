@@ -33,7 +33,7 @@ def test_only_inference_leaves_out_the_column_of_keys(
     if key is None and not types:
         assert frame.schema.names == ["n"]
         frame = Frame(bootstrap, subscribe=topic, includeColumns="__key", **JSON)
-    assert frame.schema.simpleString() == "struct<n:bigint,__key:binary>"
+    assert frame.schema.names == (["n", "__tombstone", "__key"] if types else ["n", "__key"])
     assert frame.rows("n", "__key") == [(1, key)]
 
 
@@ -42,9 +42,10 @@ def test_one_option_adds_all_metadata(bootstrap: str, topic: str, types: dict[st
     send(bootstrap, topic, {"n": 1}, key="a")
     options = {"subscribe": topic, **JSON, **types}
     frame = Frame(bootstrap, includeMetadata="true", includeHeaders="true", includeColumns="__offset", **options)
-    assert frame.schema.names == ["n", "__key", *METADATA, "__headers"]
+    default = ["n", "__tombstone", "__key"] if types else ["n", "__key"]
+    assert frame.schema.names == [*default, *METADATA, "__headers"]
     assert frame.rows(*METADATA) == [(topic, 1, 0, datetime.fromtimestamp(1, UTC), 0)]
-    assert Frame(bootstrap, includeMetadata="false", **options).schema.names == ["n", "__key"]
+    assert Frame(bootstrap, includeMetadata="false", **options).schema.names == default
 
 
 @pytest.mark.parametrize("spelling", ["__timestampType", "__timestamptype", "__TIMESTAMPTYPE"])
@@ -81,11 +82,11 @@ def test_a_batch_reports_the_keys_that_it_leaves_out(
 def test_the_first_key_of_a_stream_comes_later(bootstrap: str, topic: str, types: dict[str, str]) -> None:
     send(bootstrap, topic, {"n": 1})
     query = Query(bootstrap, subscribe=topic, includeHeaders="true", **JSON, **types)
-    assert query.run() == [{"n": 1, "__key": None, "__headers": None}]
+    assert query.run() == [{"n": 1, "__key": None, "__headers": None, "__tombstone": False}]
     send(bootstrap, topic, {"n": 2}, key="Oslo", headers={"h": "1"})
-    assert query.run() == [{"n": 2, "__key": b"Oslo", "__headers": HEADERS}]
+    assert query.run() == [{"n": 2, "__key": b"Oslo", "__headers": HEADERS, "__tombstone": False}]
     send(bootstrap, topic, {"n": 3}, key=b"\xff")
-    assert query.run() == [{"n": 3, "__key": b"\xff", "__headers": None}]
+    assert query.run() == [{"n": 3, "__key": b"\xff", "__headers": None, "__tombstone": False}]
 
 
 @pytest.mark.parametrize("has_metadata", [False, True])
@@ -94,7 +95,7 @@ def test_a_stream_passes_on_keys_headers_and_later_tombstones(
 ) -> None:
     admin.create_topic(copy := f"{topic}-copy", partitions=1, topic_config={"retention.ms": -1})
     send(bootstrap, topic, {"n": 1}, key="a", headers={"h": "1"})
-    included = {"includeHeaders": "true", "includeColumns": "__tombstone", "includeMetadata": str(has_metadata)}
+    included = {"includeHeaders": "true", "includeMetadata": str(has_metadata)}
     query = Query(bootstrap, subscribe=topic, valueSchema="n long", **included, **JSON)
     send(bootstrap, topic, {}, key="b")
     send(bootstrap, topic, None, key="a")

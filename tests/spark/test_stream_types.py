@@ -63,7 +63,7 @@ def test_plain_json_needs_types_and_the_error_has_them(
 def test_a_value_that_does_not_fit_stops_the_stream_and_its_restart(bootstrap: str, topic: str) -> None:
     send(bootstrap, topic, {"id": 1, "price": 20})
     query = Query(bootstrap, subscribe=topic, **INFERRED)
-    assert query.run() == [{"id": 1, "price": 20, "__key": None}]
+    assert query.run() == [{"id": 1, "price": 20, "__tombstone": False, "__key": None}]
     finished = query.end
     send(bootstrap, topic, {"id": 2, "price": 19.5})
 
@@ -79,7 +79,7 @@ def test_a_value_that_does_not_fit_stops_the_stream_and_its_restart(bootstrap: s
 
     for schema in ("id long, price double", "price double, ..."):
         changed = Query(bootstrap, subscribe=topic, valueSchema=schema, **INFERRED).after(finished)
-        assert changed.run() == [{"id": 2, "price": 19.5, "__key": None}]
+        assert changed.run() == [{"id": 2, "price": 19.5, "__tombstone": False, "__key": None}]
 
 
 def test_a_bad_record_at_load_hides_no_later_value(bootstrap: str, topic: str) -> None:
@@ -89,7 +89,7 @@ def test_a_bad_record_at_load_hides_no_later_value(bootstrap: str, topic: str) -
     assert [row["price"] for row in query.run()] == [20, 21, None, None]
     send(bootstrap, topic, {"price": 19.5})
     pasted = options_in(error_of(query))
-    assert pasted == {"valueSchema": "price double", "includeColumns": "__tombstone", "badRows": "column"}
+    assert pasted == {"valueSchema": "price double", "badRows": "column"}
     assert Query(bootstrap, subscribe=topic, **JSON, **pasted).schema.names == query.schema.names
     assert keeping.run()[-1]["__value_raw"] == b'{"price":19.5}'
 
@@ -113,8 +113,10 @@ def test_the_order_of_inferred_fields_does_not_depend_on_the_records(bootstrap: 
     send(bootstrap, topic, {"route": route, "legs": [route]}, key=route)
     query = Query(bootstrap, subscribe=topic, keyFormat="json", **INFERRED)
     struct = "struct<from:string,to:string>"
-    assert query.schema.simpleString() == f"struct<legs:array<{struct}>,route:{struct},__key:{struct}>"
-    assert query.run() == [{"legs": [route], "route": route, "__key": route}]
+    assert (
+        query.schema.simpleString() == f"struct<legs:array<{struct}>,route:{struct},__tombstone:boolean,__key:{struct}>"
+    )
+    assert query.run() == [{"legs": [route], "route": route, "__tombstone": False, "__key": route}]
 
 
 def test_a_registered_json_schema_needs_no_option() -> None:
