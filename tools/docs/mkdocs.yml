@@ -139,6 +139,7 @@ nav:
           - SQL and filter pushdown: guides/sql.md
           - Avro, Protobuf and Debezium: guides/formats.md
           - Export to Parquet, Iceberg or Delta: guides/export.md
+          - Keep everything: guides/keep-everything.md
           - Use cloud storage and hosted Kafka: guides/cloud.md
           - Query a backup: guides/read-backups.md
           - Move a Spark job: guides/move-spark-job.md
