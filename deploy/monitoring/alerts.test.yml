@@ -134,6 +134,15 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'headwater_retention_held_bytes{job="headwater", topic="orders", partition="0", group="lake"}', values: _x30 1000x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterRetentionHeld"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'headwater_mirror_stopped{job="headwater"}', values: 0x29 1x30}
     promql_expr_test:
       - *quiet

@@ -142,6 +142,18 @@ groups:
           summary: "The disk of {{ $labels.instance }} is full or almost full"
           description: "Free some space, lower the retention of large topics, or move replicas."
 
+      - alert: HeadwaterRetentionHeld
+        expr: |
+          sum without (topic, partition) (headwater_retention_held_bytes) > 0
+          or max without (alertname, alertstate, severity) (ALERTS{alertname="HeadwaterRetentionHeld", alertstate="firing"})
+            and on (job) job:metrics:missing
+            unless on (job, instance) up == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The group {{ $labels.group }} holds {{ $value | humanize }}B of expired records on {{ $labels.instance }}"
+          description: "Let the group catch up, or remove it from `retention.groups`. `headwater doctor` names the topics."
+
       - alert: HeadwaterSlowDisk
         expr: |
           max without (condition) (headwater_node_condition{condition="disk_slow"}) > 0

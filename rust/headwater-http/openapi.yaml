@@ -222,8 +222,15 @@ paths:
             application/json:
               schema:
                 type: object
-                required: [name, id, internal, partitions, mirror, warnings]
+                required: [name, id, internal, partitions, retention_holds, mirror, warnings]
                 properties:
+                  retention_holds:
+                    type: array
+                    description: The expired records that wait for the groups in `retention.groups`. Empty unless the user may describe the cluster.
+                    items:
+                      type: object
+                      required: [group, bytes]
+                      properties: {group: {type: string}, bytes: {type: integer}}
                   mirror: {$ref: "#/components/schemas/Mirror"}
                   name: {type: string}
                   id: {type: string}

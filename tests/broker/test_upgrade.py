@@ -45,7 +45,7 @@ def test_it_opens_and_gets_users_only_after_the_upgrade(old_data: Path) -> None:
         servers.headwater("cluster", "upgrade", "-b", broker.bootstrap_servers)
         admin.set_scram_credentials("alice", "secret")
     with headwater.Broker(old_data) as broker, headwater.Admin(broker) as admin:
-        assert admin.describe_features()[FEATURE].level == 3
+        assert admin.describe_features()[FEATURE].level == 4
         assert list(admin.describe_scram_credentials()) == ["alice"]
 
 
@@ -98,3 +98,19 @@ def test_a_clone_names_the_upgrade_and_works_after_it(old_data: Path) -> None:
             headwater.copies.clone("flights", broker, source=broker, prefix="new.")
         servers.headwater("cluster", "upgrade", "-b", broker.bootstrap_servers)
         assert headwater.copies.clone("flights", broker, source=broker, prefix="new.").records == 3
+
+
+@pytest.mark.parametrize("old_data", [2], indirect=True)
+def test_retention_groups_name_the_upgrade_and_work_after_it(old_data: Path) -> None:
+    with headwater.Broker(old_data) as broker, headwater.Admin(broker) as admin:
+        changes = [
+            lambda: admin.create_topic("new", topic_config={"retention.groups": "lake"}),
+            lambda: admin.alter_topic_config("flights", {"retention.groups": "lake"}),
+            lambda: admin.alter_broker_config({"log.retention.groups": "lake"}),
+        ]
+        for change in changes:
+            with pytest.raises(headwater.HeadwaterError, match="headwater cluster upgrade"):
+                change()
+        servers.headwater("cluster", "upgrade", "-b", broker.bootstrap_servers)
+        for change in changes:
+            change()

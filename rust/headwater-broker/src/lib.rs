@@ -7,6 +7,7 @@
 //!   server/          what connections share; the table passes parts of it to each handler
 //!   fetch_sessions/  the partitions of incremental fetches
 //!   share/           sessions and locks of share groups, on the leaders of partitions
+//!   retention.rs     deletes expired records once the groups in `retention.groups` have passed them
 //!   coordinator/     runs the group and transaction coordinators
 //!   request/         the context, memory and reply of one request
 //!   reconcile/       creates and deletes replicas, and changes their roles, to match the metadata
@@ -48,6 +49,7 @@ mod reconcile;
 mod repair;
 mod replication;
 mod request;
+mod retention;
 mod security;
 mod server;
 mod share;

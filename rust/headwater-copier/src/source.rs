@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use headwater_client::mirror::PointTopics;
 use headwater_client::{Admin, OffsetAndMetadata, Origin};
+use headwater_error::{Explain, Explanation};
 use headwater_record::{RecordId, TopicPartition, Uuid};
 use headwater_registry::Registry;
 
@@ -77,6 +78,12 @@ pub(crate) trait Source: Send + Sync {
     }
 }
 
+/// Returns the warning for a setting that names the groups for which retention waits.
+pub(crate) fn left_out(setting: &str, groups: &str) -> Explanation {
+    format!("`{setting}={groups}` is not copied, so retention in the target does not wait for these groups")
+        .with_hint("set it in the target once they read there")
+}
+
 #[derive(Default)]
 pub(crate) struct SourceGroup {
     /// Whether the offsets are the start offsets of a share group.
@@ -91,7 +98,7 @@ pub(crate) struct SourceTopic {
     pub(crate) id: Uuid,
     pub(crate) partitions: i32,
     pub(crate) replication_factor: i16,
-    /// The settings that a copy should have.
+    /// The settings that a backup stores. A copy gets all but `retention.groups`.
     pub(crate) settings: Settings,
 }
 

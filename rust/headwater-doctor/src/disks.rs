@@ -1,12 +1,14 @@
 //! Checks the free space of each data directory (KIP-827). Nodes of Headwater subtract their reserve, and warn
-//! of little space themselves.
+//! of little space themselves. They also report the expired records that wait for groups.
+
+use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use headwater_client::admin::{ClusterHealth, LogDirDescription};
+use headwater_client::admin::{ClusterHealth, LogDirDescription, RetentionHold};
 use headwater_client::{Admin, ClientError};
 
 use crate::Severity::{Error, Warning};
-use crate::{Findings, is_headwater, serving};
+use crate::{Findings, is_headwater, named, serving};
 
 /// A disk is almost full with less than this share left, and less than [`AMPLE_BYTES`].
 const LOW_PERCENT: i64 = 5;
@@ -19,12 +21,27 @@ pub(crate) async fn check(
     health: &ClusterHealth,
     findings: &mut Findings,
 ) -> Result<(), ClientError> {
-    let ask = |node| async move { (node, admin.describe_log_dirs(node, Some(&[])).await) };
+    // Holds are only reported for the requested partitions, and only by Headwater.
+    let partitions = if is_headwater(health) { None } else { Some(&[][..]) };
+    let ask = |node| async move { (node, admin.describe_log_dirs(node, partitions).await) };
     let mut outcome = Ok(());
+    let mut all = Vec::new();
     for (node, answer) in join_all(serving(health).map(ask)).await {
+        all.extend(answer.iter().flatten().cloned());
         outcome = outcome.and(answer.and_then(|directories| check_node(health, node, directories, findings)));
     }
+    check_holds(&all, findings);
     outcome
+}
+
+fn check_holds(directories: &[LogDirDescription], findings: &mut Findings) {
+    for total in RetentionHold::of_topics(directories, |_| true) {
+        let holds = directories.iter().flat_map(|directory| &directory.holds);
+        let of_group = holds.filter(|(_, hold)| hold.group == total.group);
+        let topics = BTreeSet::from_iter(of_group.map(|(partition, _)| &*partition.topic));
+        let problem = format!("{total} in {}", named(topics));
+        findings.push(Warning.finding("retention_held", problem, RetentionHold::REMEDY));
+    }
 }
 
 fn check_node(

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use headwater_client::IsolationLevel::ReadUncommitted;
-use headwater_client::admin::{ClusterHealth, ConfigResource, GroupListing, OffsetSpec};
+use headwater_client::admin::{ClusterHealth, ConfigResource, GroupListing, OffsetSpec, RETENTION_GROUPS};
 use headwater_client::{Admin, ClientError};
 use headwater_record::TopicPartition;
 
@@ -47,8 +47,22 @@ pub(crate) async fn check(
     let behind: Vec<_> =
         groups.into_iter().zip(&positions).filter_map(|(group, at)| is_behind(at).then_some(group)).collect();
     // Read again, because a group that keeps up may have passed these offsets meanwhile.
-    for (group, positions) in behind.iter().zip(committed(admin, &behind, &led).await?) {
+    let positions = committed(admin, &behind, &led).await?;
+    let topics =
+        BTreeSet::from_iter(positions.iter().flat_map(Offsets::keys).map(|partition| &*partition.topic));
+    let waits_for = match topics.is_empty() {
+        true => BTreeMap::new(),
+        false => admin.topic_setting(&Vec::from_iter(topics), RETENTION_GROUPS).await?,
+    };
+    for (group, positions) in behind.iter().zip(positions) {
         let id = &group.group_id;
+        // Records do not expire while their topic waits for the group.
+        let mut unprotected = positions.clone();
+        unprotected.retain(|partition, _| {
+            !waits_for
+                .get(&*partition.topic)
+                .is_some_and(|groups| groups.split(',').any(|named| named == id.as_str()))
+        });
         if let Some(records) = unread_before(&positions, &starts) {
             let (severity, remedy) = match group.state.as_str() {
                 "Empty" => (
@@ -64,7 +78,8 @@ pub(crate) async fn check(
                 format!("group {id} has missed {records}, deleted before it read them"),
                 format!("its consumers continue {next}. {remedy}"),
             ));
-        } else if let Some(records) = young.as_ref().ok().and_then(|young| unread_before(&positions, young)) {
+        } else if let Some(records) = young.as_ref().ok().and_then(|young| unread_before(&unprotected, young))
+        {
             findings.push(Warning.finding(
                 "behind_retention",
                 format!("group {id} has not read {records}, past {OLD_PERCENT} % of their `retention.ms`"),

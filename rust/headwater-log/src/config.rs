@@ -66,6 +66,9 @@ pub struct LogConfig {
     pub cleanup_policy: CleanupPolicy,
     /// `retention.ms`: segments whose newest record is older are deleted. -1 disables this. Default 7 days.
     pub retention_ms: i64,
+    /// Whether `retention.groups` names a group. Only [`LogDir::release`](crate::LogDir::release) then deletes records
+    /// by time. Default false.
+    pub waits_for_groups: bool,
     /// `retention.bytes`: the oldest segments are deleted as long as at least this many bytes would remain. -1 (the
     /// default) disables this.
     pub retention_bytes: i64,
@@ -125,6 +128,7 @@ impl Default for LogConfig {
             index_interval_bytes: 4096,
             cleanup_policy: CleanupPolicy::DELETE,
             retention_ms: 7 * DAY_MS,
+            waits_for_groups: false,
             retention_bytes: -1,
             min_cleanable_dirty_ratio: 0.5,
             min_compaction_lag_ms: 0,

@@ -65,7 +65,7 @@ pub use error::{
     AppendError, Damage, DeleteRecordsError, DirectoryFailure, OpenError, ReadError, StorageError,
 };
 pub use headwater_record::AbortedTransaction;
-pub use log::{CheckedCopy, Compacted, CopyEnd, Log};
+pub use log::{CheckedCopy, Compacted, CopyEnd, Expiring, Log};
 pub use log_dir::{
     FlushCounters, FoundLog, LIVENESS_MARK, LOCK_FILE, LoadFailure, LoadedLogs, LogDir, LogDirOptions,
     OpenDirError, Placement, ReadOnlyDir, ReadOnlyLog, compaction_keys_in, find_logs, lock_to_keep,

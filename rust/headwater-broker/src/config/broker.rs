@@ -142,6 +142,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::boolean("log.preallocate", "false", "The default for `preallocate`.").ignored().dynamic(),
     Key::long("log.retention.bytes", "-1", "The default for `retention.bytes`.").dynamic(),
     Key::long("log.retention.check.interval.ms", "300000", "How often the broker checks for segments to delete, in milliseconds.").at_least(1),
+    Key::list("log.retention.groups", "", "The default for `retention.groups`, except for internal topics, whose names start with `_`. It must be the same on all nodes.").valid(Valid::Groups).dynamic(),
     Key::int("log.retention.hours", "168", "The default for `retention.ms` in hours, unless minutes or milliseconds are given."),
     Key::int("log.retention.minutes", "", "The default for `retention.ms` in minutes, unless milliseconds are given.")
         .null()

@@ -1,8 +1,10 @@
 //! The settings in effect: the configuration that the broker was started with, and the overrides in the metadata.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use headwater_client::admin::RETENTION_GROUPS;
 use headwater_controller::{ConfigResourceKind, MetadataImage};
 
 use super::key::address_count;
@@ -41,6 +43,8 @@ impl BrokerConfig {
     pub(crate) fn topic_settings(&self, image: &MetadataImage, topic: &str) -> TopicSettings {
         let set = image.configs.of(ConfigResourceKind::Topic, topic);
         let mut settings = TopicSettings::resolve(self, &self.layers_in(image), set.map(AsRef::as_ref));
+        settings.retention_groups = self.retention_groups(image, topic);
+        settings.log.waits_for_groups = !settings.retention_groups.is_empty();
         let mirror = image.topics.by_name(topic).and_then(|topic| image.mirrors.get(topic.id));
         if mirror.is_some_and(|mirror| mirror.generation != 0) {
             // Batches that were copied while compaction was off have an unchecked size. The factor leaves room for
@@ -52,6 +56,15 @@ impl BrokerConfig {
             (settings.log.retention_ms, settings.log.retention_bytes) = (-1, -1);
         }
         settings
+    }
+
+    /// Returns the groups for which the retention of a topic waits.
+    pub(crate) fn retention_groups(&self, image: &MetadataImage, topic: &str) -> Vec<String> {
+        let Some(key) = topic_key(RETENTION_GROUPS) else { return Vec::new() };
+        let set = image.configs.of(ConfigResourceKind::Topic, topic).map(AsRef::as_ref);
+        let value = self.layers_in(image).named_topic_value(key, topic, set).value.unwrap_or_default();
+        let distinct = BTreeSet::from_iter(elements(&value));
+        distinct.into_iter().map(str::to_owned).collect()
     }
 
     /// Returns the layers in which the configs of this broker are looked up.

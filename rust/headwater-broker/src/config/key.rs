@@ -11,6 +11,11 @@ use std::time::Duration;
 use headwater_client::AutoOffsetReset;
 use headwater_error::{Explain, Explanation};
 
+/// The most groups that a topic can wait for. Each check of its retention asks all of them.
+pub(super) const GROUPS_MAX: usize = 32;
+/// The longest id of such a group, which appears in metrics and errors.
+pub(super) const GROUP_ID_BYTES_MAX: usize = 255;
+
 /// The type of a value, with the codes used by DescribeConfigs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i8)]
@@ -85,6 +90,8 @@ pub enum Valid {
     Replicas,
     /// A list of `address:count` with IP addresses.
     AddressCounts,
+    /// A short list of group ids.
+    Groups,
     /// `earliest`, `latest`, or `by_duration:` with an ISO 8601 duration.
     OffsetReset,
 }
@@ -334,6 +341,10 @@ impl Key {
             Valid::OneOf(words) => words.contains(&canonical),
             Valid::ListOf(words) => elements(canonical).all(|word| words.contains(&word)),
             Valid::Replicas => canonical == "*" || elements(canonical).all(|word| replica(word).is_some()),
+            Valid::Groups => {
+                elements(canonical).count() <= GROUPS_MAX
+                    && elements(canonical).all(|group| group.len() <= GROUP_ID_BYTES_MAX)
+            }
             Valid::OffsetReset => OffsetReset::parse(canonical).is_some(),
             Valid::AddressCounts => elements(canonical).all(|entry| address_count(entry).is_some()),
         }
@@ -367,6 +378,9 @@ impl Key {
             Valid::OneOf(words) => write!(text, ", one of {}", words.join(", ")),
             Valid::ListOf(words) => write!(text, " of {}", words.join(", ")),
             Valid::Replicas => write!(text, " of PARTITION:NODE such as 0:1,1:2, or * for all replicas"),
+            Valid::Groups => {
+                write!(text, " of up to {GROUPS_MAX} group ids, of up to {GROUP_ID_BYTES_MAX} bytes each")
+            }
             Valid::OffsetReset => write!(text, ", one of earliest, latest, or an age like by_duration:PT1H"),
             Valid::AddressCounts => write!(text, " like `10.0.0.7:100,[::1]:20`, without host names"),
         };

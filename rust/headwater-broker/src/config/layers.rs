@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use headwater_client::admin::RETENTION_GROUPS;
+
 use super::broker_key;
 use super::key::{Key, Unit};
 
@@ -82,6 +84,14 @@ impl Layers<'_> {
         self.overridden(key, topic, Source::Topic)
     }
 
+    /// Like [`topic_value`](Self::topic_value), for the topic `name`. Internal topics skip the default of
+    /// `retention.groups`, because those groups never read them.
+    pub fn named_topic_value(&self, key: &Key, name: &str, topic: Option<&Values>) -> Resolved {
+        let skips_default = key.name == RETENTION_GROUPS && name.starts_with('_');
+        let synonyms: &'static [(&str, Unit)] = if skips_default { &[] } else { key.synonyms };
+        self.topic_value(&Key { synonyms, ..*key }, topic)
+    }
+
     /// Resolves a group key; `group` contains the settings of the group. A value that was set before the broker got
     /// narrower bounds is moved into them.
     pub fn group_value(&self, key: &Key, group: Option<&Values>) -> Resolved {
@@ -115,10 +125,16 @@ impl Layers<'_> {
         self.choose(key, found)
     }
 
-    /// Like [`topic_value`](Self::topic_value), but with the effective `min.insync.replicas`, whose default depends on
-    /// the number of replicas.
-    pub fn value_in_topic(&self, key: &Key, topic: Option<&Values>, min_insync_replicas: i32) -> Resolved {
-        let mut resolved = self.topic_value(key, topic);
+    /// Like [`named_topic_value`](Self::named_topic_value), but with the effective `min.insync.replicas`, whose default
+    /// depends on the number of replicas.
+    pub fn value_in_topic(
+        &self,
+        key: &Key,
+        name: &str,
+        topic: Option<&Values>,
+        min_insync_replicas: i32,
+    ) -> Resolved {
+        let mut resolved = self.named_topic_value(key, name, topic);
         if key.name == "min.insync.replicas" && resolved.source == Source::Default {
             let value = min_insync_replicas.to_string();
             resolved.synonyms.iter_mut().for_each(|synonym| synonym.value.clone_from(&value));

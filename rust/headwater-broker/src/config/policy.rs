@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use headwater_client::admin::{RETENTION_GROUPS, RETENTION_GROUPS_DEFAULT};
 use headwater_controller::{
-    ConfigPolicy, ConfigResource, ConfigResourceKind, DRAINED_SETTING, MetadataImage, VOTERS_SETTING,
+    ConfigPolicy, ConfigResource, ConfigResourceKind, DRAINED_SETTING, METADATA_LEVEL_RETENTION_GROUPS,
+    MetadataImage, VOTERS_SETTING,
 };
 
 use super::group_config::check_group_configs;
@@ -23,6 +25,11 @@ impl TablePolicy {
     /// Creates a policy whose defaults come from `config`.
     pub(crate) fn new(config: BrokerConfig) -> TablePolicy {
         TablePolicy { config, ignores_case: false }
+    }
+
+    /// Returns the layers without the configs of a single broker: all brokers must compute the same value.
+    fn shared_layers<'a>(&'a self, image: &'a MetadataImage) -> Layers<'a> {
+        Layers { broker: None, ..self.config.layers_in(image) }
     }
 }
 
@@ -75,13 +82,16 @@ fn check_clients_can_connect(values: &BTreeMap<String, String>) -> Result<(), St
     Ok(())
 }
 
-/// Rejects settings that the controller only reads for a single broker, or only for all.
+/// Rejects settings that only apply to a single broker, or only to all.
 fn check_scope(resource: &ConfigResource, values: &BTreeMap<String, String>) -> Result<(), String> {
-    let (name, scope) = match resource.name.is_empty() {
-        true => (DRAINED_SETTING, "a single broker"),
-        false => (VOTERS_SETTING, "all brokers"),
+    let (names, scope) = match resource.name.is_empty() {
+        true => (&[DRAINED_SETTING][..], "a single broker"),
+        false => (&[VOTERS_SETTING, RETENTION_GROUPS_DEFAULT][..], "all brokers"),
     };
-    if values.contains_key(name) { Err(format!("`{name}` can only be set for {scope}")) } else { Ok(()) }
+    match names.iter().find(|name| values.contains_key(**name)) {
+        Some(name) => Err(format!("`{name}` can only be set for {scope}")),
+        None => Ok(()),
+    }
 }
 
 impl ConfigPolicy for TablePolicy {
@@ -91,10 +101,14 @@ impl ConfigPolicy for TablePolicy {
 
     fn validate(
         &self,
+        image: &MetadataImage,
         resource: &ConfigResource,
         values: &BTreeMap<String, String>,
         changed: &BTreeSet<String>,
     ) -> Result<(), String> {
+        if values.contains_key(RETENTION_GROUPS) || values.contains_key(RETENTION_GROUPS_DEFAULT) {
+            image.require_level(METADATA_LEVEL_RETENTION_GROUPS, "retention groups")?;
+        }
         match resource.kind {
             ConfigResourceKind::Topic => check_topic_configs(values, changed),
             ConfigResourceKind::Broker => {
@@ -114,20 +128,16 @@ impl ConfigPolicy for TablePolicy {
 
     fn configured(&self, image: &MetadataImage, topic: &str, name: &str) -> Option<String> {
         let key = topic_key(name)?;
-        let cluster = image.configs.of(ConfigResourceKind::Broker, "");
-        // Configs of a single broker are left out: all brokers must compute the same value.
-        let layers =
-            Layers { broker: None, cluster: cluster.map(AsRef::as_ref), fixed: self.config.values() };
         let set = image.configs.of(ConfigResourceKind::Topic, topic);
-        let resolved = layers.topic_value(key, set.map(AsRef::as_ref));
+        let resolved = self.shared_layers(image).named_topic_value(key, topic, set.map(AsRef::as_ref));
         resolved.value.filter(|_| resolved.source != Source::Default)
     }
 
-    fn default_value(&self, kind: ConfigResourceKind, name: &str) -> Option<String> {
-        let key = key(kind, name)?;
-        let layers = Layers { broker: None, cluster: None, fixed: self.config.values() };
-        match kind {
-            ConfigResourceKind::Topic => layers.topic_value(key, None).value,
+    fn default_value(&self, image: &MetadataImage, resource: &ConfigResource, name: &str) -> Option<String> {
+        let key = key(resource.kind, name)?;
+        let layers = self.shared_layers(image);
+        match resource.kind {
+            ConfigResourceKind::Topic => layers.named_topic_value(key, &resource.name, None).value,
             _ => layers.broker_value(key).value,
         }
     }

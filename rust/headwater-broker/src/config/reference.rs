@@ -2,13 +2,13 @@
 
 use std::fmt::Write as _;
 
-use super::key::{Effect, Key, Update, Valid};
+use super::key::{Effect, GROUP_ID_BYTES_MAX, GROUPS_MAX, Key, Update, Valid};
 use super::{broker_keys, group_keys, topic_keys};
 
 /// Returns the page as Markdown.
 pub fn reference_page() -> String {
     let mut page = String::from(
-        "# Configuration\n\nThe settings have the names and types of Apache Kafka 4.4, and its defaults unless the description says otherwise. Settings with the prefix `headwater.` only exist in Headwater. A value that promises something that Headwater does not do is [rejected](#settings-with-a-fixed-value). Settings that only tune Kafka's implementation are accepted, but [have no effect](#settings-without-effect). Elements of a list are separated by commas.\n\nSet topic settings with `headwater topic create -c` or `headwater config alter --topic`. Set group settings with `headwater config alter --group`; broker settings such as `group.share.max.delivery.count.limit` limit their values. Set broker settings with `headwater start --config-file FILE` or `-c`. The settings that start with `ssl.` or `sasl.`, and `connections.max.reauth.ms`, can also be set for one listener, with the prefix `listener.name.<listener>.`; see [Secure a cluster](../guides/security.md).\n\nWhen a setting has no value, the settings in the column *falls back to* apply in this order, and then the default.\n",
+        "# Configuration\n\nThe settings have the names and types of Apache Kafka 4.4, and its defaults unless the description says otherwise. Settings with the prefix `headwater.`, and `retention.groups`, only exist in Headwater. A value that promises something that Headwater does not do is [rejected](#settings-with-a-fixed-value). Settings that only tune Kafka's implementation are accepted, but [have no effect](#settings-without-effect). Elements of a list are separated by commas.\n\nSet topic settings with `headwater topic create -c` or `headwater config alter --topic`. Set group settings with `headwater config alter --group`; broker settings such as `group.share.max.delivery.count.limit` limit their values. Set broker settings with `headwater start --config-file FILE` or `-c`. The settings that start with `ssl.` or `sasl.`, and `connections.max.reauth.ms`, can also be set for one listener, with the prefix `listener.name.<listener>.`; see [Secure a cluster](../guides/security.md).\n\nWhen a setting has no value, the settings in the column *falls back to* apply in this order, and then the default.\n",
     );
     section(&mut page, "Topic settings", topic_keys());
     section(&mut page, "Group settings", group_keys());
@@ -73,6 +73,9 @@ fn limits(valid: Valid) -> Option<String> {
         Valid::ListOf(words) => format!("Elements: {}", code(words)),
         Valid::Replicas => "Elements: `PARTITION:NODE`, or `*` for all".to_owned(),
         Valid::OffsetReset => "One of `earliest`, `latest`, or an age like `by_duration:PT1H`".to_owned(),
+        Valid::Groups => {
+            format!("Elements: up to {GROUPS_MAX} group ids, of up to {GROUP_ID_BYTES_MAX} bytes each")
+        }
         Valid::AddressCounts => "Elements: IP address and count, such as `10.0.0.7:100`".to_owned(),
     })
 }

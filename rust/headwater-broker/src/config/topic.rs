@@ -92,6 +92,9 @@ pub(super) const TOPIC_KEYS: &[Key] = &[
         .only_default("there is no tiered storage, so use `false`"),
     Key::long("retention.bytes", "-1", "The size of a partition above which its oldest segments are deleted, in bytes; -1 for no limit.")
         .synonyms(&[("log.retention.bytes", Unit::Same)]),
+    Key::list("retention.groups", "", "The groups that retention by time waits for: a record only expires once all of them have committed an offset after it. Their offsets in the topic do not expire. `retention.bytes` and compaction do not wait.")
+        .valid(Valid::Groups)
+        .synonyms(&[("log.retention.groups", Unit::Same)]),
     Key::long("retention.ms", "604800000", "The age, by record timestamp, at which segments are deleted, in milliseconds; -1 for no limit.")
         .at_least(-1)
         .synonyms(&[

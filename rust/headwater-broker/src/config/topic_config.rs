@@ -46,6 +46,8 @@ impl Throttled {
 pub(crate) struct TopicSettings {
     /// Settings of the log.
     pub(crate) log: LogConfig,
+    /// `retention.groups`. It depends on the topic's name, so [`BrokerConfig::topic_settings`] sets it.
+    pub(crate) retention_groups: Vec<String>,
     /// `max.message.bytes`.
     pub(crate) max_message_bytes: usize,
     /// Rules for batches from producers.
@@ -128,6 +130,7 @@ impl TopicSettings {
             values.text("unclean.leader.election.enable").eq_ignore_ascii_case("true");
         TopicSettings {
             log,
+            retention_groups: Vec::new(),
             max_message_bytes,
             rules,
             compression: values.compression(),

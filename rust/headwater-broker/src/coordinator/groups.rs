@@ -100,6 +100,10 @@ impl Metadata for View {
     fn group_config(&self, group_id: &str, key: &str) -> Option<String> {
         self.config.group_value(&self.image, group_id, key)
     }
+
+    fn retention_waits_for(&self, topic: &str, group_id: &str) -> bool {
+        self.config.retention_groups(&self.image, topic).iter().any(|named| named == group_id)
+    }
 }
 
 fn to_topic(topic: &TopicImage) -> Topic {

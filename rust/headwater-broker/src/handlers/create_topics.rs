@@ -218,7 +218,7 @@ fn configs(
     topic_keys()
         .iter()
         .map(|key| {
-            let resolved = layers.value_in_topic(key, Some(&set), min_insync_replicas);
+            let resolved = layers.value_in_topic(key, &requested.name, Some(&set), min_insync_replicas);
             CreatableTopicConfigs {
                 name: Str::from(key.name),
                 value: resolved.value.map(Str::from),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use headwater_client::admin::RETENTION_GROUPS;
 use headwater_controller::{ConfigResourceKind, MetadataImage, check_topic_name};
 use headwater_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResponse,
@@ -80,8 +81,9 @@ fn describe(
             // rejects all configs of a topic if one is unknown.
             let is_mirror_maker = call.context.client_id().ends_with(MIRROR_MAKER_ROLE);
             lines(topic_keys(), |key| {
-                let read_only = is_mirror_maker && key.name.starts_with("headwater.");
-                Some((layers.value_in_topic(key, set, topic.min_insync_replicas), read_only))
+                let is_ours = key.name.starts_with("headwater.") || key.name == RETENTION_GROUPS;
+                let read_only = is_mirror_maker && is_ours;
+                Some((layers.value_in_topic(key, name, set, topic.min_insync_replicas), read_only))
             })
         }
         ConfigResourceKind::Group => {

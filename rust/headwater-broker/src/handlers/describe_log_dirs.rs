@@ -1,16 +1,19 @@
 //! DescribeLogDirs: the data directory with its partitions, their sizes, and the size of the disk (KIP-827).
+//!
+//! It also reports what the groups in `retention.groups` hold. Its permission already allows listing all groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use headwater_protocol::messages::describe_log_dirs::{
-    DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
-    DescribeLogDirsTopic,
+    DescribeLogDirsHold, DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
+    DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use headwater_protocol::{ErrorCode, Str};
+use headwater_record::TopicPartition;
 
 use super::HandlerResult;
-use crate::partition::{LocalPartitions, Partition};
+use crate::partition::LocalPartitions;
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 
@@ -35,10 +38,20 @@ pub(crate) async fn handle(
     let path = partitions.log_dir.path();
     let space = Some(partitions.log_dir.measure_space()).filter(|space| space.total_bytes > 0);
     let bytes = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
+    let requested: Option<BTreeSet<(&str, i32)>> = request.topics.as_ref().map(|topics| {
+        topics
+            .iter()
+            .flat_map(|topic| topic.partitions.iter().map(move |index| (&*topic.topic, *index)))
+            .collect()
+    });
+    let is_requested = |id: &TopicPartition| {
+        requested.as_ref().is_none_or(|requested| requested.contains(&(&*id.topic, id.partition)))
+    };
     response.results.push(DescribeLogDirsResult {
         error_code: code.code(),
         log_dir: Str::from(path.to_string_lossy().into_owned()),
-        topics: topics(partitions, &request),
+        topics: topics(partitions, is_requested),
+        holds: holds(partitions, is_requested),
         total_bytes: space.map_or(-1, |space| bytes(space.total_bytes)),
         usable_bytes: space.map_or(-1, |space| bytes(space.left_bytes)),
         ..DescribeLogDirsResult::default()
@@ -46,21 +59,30 @@ pub(crate) async fn handle(
     call.reply(&response)
 }
 
-fn topics(partitions: &LocalPartitions, request: &DescribeLogDirsRequest) -> Vec<DescribeLogDirsTopic> {
-    let requested: Option<BTreeSet<(&str, i32)>> = request.topics.as_ref().map(|topics| {
-        topics
-            .iter()
-            .flat_map(|topic| topic.partitions.iter().map(move |index| (&*topic.topic, *index)))
-            .collect()
-    });
-    let is_requested = |partition: &Partition| {
-        let id = partition.id();
-        requested.as_ref().is_none_or(|requested| requested.contains(&(&*id.topic, id.partition)))
-    };
+fn holds(
+    partitions: &LocalPartitions,
+    is_requested: impl Fn(&TopicPartition) -> bool,
+) -> Vec<DescribeLogDirsHold> {
+    let holds = partitions.holds();
+    let requested = holds.of_replicas.iter().filter(|(id, _)| is_requested(id));
+    requested
+        .map(|(id, hold)| DescribeLogDirsHold {
+            topic: Str::from(&*id.topic),
+            partition_index: id.partition,
+            group_id: Str::from(hold.group.clone()),
+            held_bytes: i64::try_from(hold.bytes).unwrap_or(i64::MAX),
+        })
+        .collect()
+}
+
+fn topics(
+    partitions: &LocalPartitions,
+    is_requested: impl Fn(&TopicPartition) -> bool,
+) -> Vec<DescribeLogDirsTopic> {
     let table = partitions.table();
     let mut topics: BTreeMap<Arc<str>, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for partition in
-        table.topics().flat_map(|topic| topic.online()).filter(|partition| is_requested(partition))
+        table.topics().flat_map(|topic| topic.online()).filter(|partition| is_requested(partition.id()))
     {
         topics.entry(partition.id().topic.clone()).or_default().push(DescribeLogDirsPartition {
             partition_index: partition.id().partition,

@@ -19,13 +19,14 @@ use super::HandlerResult;
 use crate::cluster::Cluster;
 use crate::cluster::addresses;
 use crate::config::BrokerConfig;
-use crate::coordinator::{RecoveryPoints, TransactionCoordinator};
+use crate::coordinator::{GroupCoordinator, RecoveryPoints, TransactionCoordinator};
 use crate::health::Health;
 use crate::partition::LocalPartitions;
 use crate::peers::{Hello, Kind, RecordsRequest, RecordsResponse, decode, denial, encode};
 use crate::replication::log_ends;
 use crate::request::call::Call;
 use crate::request::reply::HandlerError;
+use crate::retention;
 use crate::share::Shares;
 
 /// How long a new node may take to answer at its advertised address.
@@ -37,6 +38,7 @@ pub(crate) struct Parts<'a> {
     pub(super) config: &'a BrokerConfig,
     pub(super) cluster: &'a Cluster,
     pub(super) partitions: &'a LocalPartitions,
+    pub(super) groups: &'a GroupCoordinator,
     pub(super) transactions: &'a TransactionCoordinator,
     pub(super) shares: &'a Shares,
     pub(super) health: &'a Health,
@@ -45,7 +47,8 @@ pub(crate) struct Parts<'a> {
 
 /// Handles a message from another node.
 pub(crate) async fn handle(call: Call, request: PeerRequest, parts: &Parts<'_>) -> HandlerResult {
-    let &Parts { env, config, cluster, partitions, transactions, shares, health, recovery_points } = parts;
+    let &Parts { env, config, cluster, partitions, groups, transactions, shares, health, recovery_points } =
+        parts;
     if let Err(remedy) = call.context.connection.authorize_node(&call.context.access) {
         return call.reply(&denial(remedy));
     }
@@ -80,6 +83,11 @@ pub(crate) async fn handle(call: Call, request: PeerRequest, parts: &Parts<'_>) 
         Kind::Share => {
             let message = decode(&request.body).ok_or(HandlerError::Disconnect("malformed share request"))?;
             encode(&shares.answer(message).await)
+        }
+        Kind::Positions => {
+            let request =
+                decode(&request.body).ok_or(HandlerError::Disconnect("malformed request for positions"))?;
+            encode(&retention::positions(cluster, groups, &request).await)
         }
         Kind::RecoveryPoint => {
             let steps = decode(&request.body).ok_or(HandlerError::Disconnect("malformed recovery point"))?;

@@ -218,7 +218,7 @@ static ROWS: &[ApiRow] = rows! {
         => redrive_share_group { env, config, cluster, partitions, session_expiry, shares, quotas, metrics };
     // Only used between the nodes of a cluster, so not advertised.
     Peer 0..=0 [ClusterAction Cluster]
-        => peer { env, config, cluster, partitions, transactions, shares, health, recovery_points };
+        => peer { env, config, cluster, partitions, groups, transactions, shares, health, recovery_points };
     // Only advertised to Headwater's own clients, and only with an authorizer.
     SchemaRegistry 0..=0 [Read Topic, Write Topic, Delete Topic, AlterConfigs Topic]
         => schema_registry(cluster, registry);

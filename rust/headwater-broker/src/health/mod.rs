@@ -25,6 +25,7 @@ use std::time::Duration;
 use clock::ClockFault;
 pub(crate) use conditions::{Condition, Problem};
 use disk_speed::DiskSpeed;
+use headwater_client::admin::RetentionHold;
 use headwater_controller::{Demotion, NO_LEADER};
 use headwater_env::sync::Mutex;
 use headwater_env::{Env, TimeRange};
@@ -171,6 +172,15 @@ impl Health {
             let message = format!("{failure}; repair or replace the disk, then restart the node");
             return Some(Condition::DiskFailed.because(message));
         }
+        let mut problem = self.space_problem()?;
+        if let Some(hold) = &self.partitions.holds().largest {
+            problem.message = format!("{}; {hold} there: {}", problem.message, RetentionHold::REMEDY);
+        }
+        Some(problem)
+    }
+
+    fn space_problem(&self) -> Option<Problem> {
+        let log_dir = &self.partitions.log_dir;
         if let Some(error) = log_dir.lack_of_space_within(LACK_OF_SPACE_LASTS) {
             let message = format!("the data directory is full: {error}; free some space, or raise the limit");
             return Some(Condition::DiskFull.because(message));

@@ -67,6 +67,7 @@ use crate::partition::LocalReplica;
 use crate::reconcile::{CreatedPartitions, Reconciler, open_partitions};
 use crate::repair::Repairs;
 use crate::replication;
+use crate::retention::HeldRetention;
 use crate::security::identity::Authorizer;
 use crate::security::{Security, users};
 use crate::server::Server;
@@ -434,6 +435,13 @@ fn start_tasks(
         "follow-mirrors",
         crate::reconcile::follow_mirrors(env.clone(), cluster.clone(), partitions.clone()),
     );
+    let retention = HeldRetention {
+        env: env.clone(),
+        cluster: cluster.clone(),
+        partitions: partitions.clone(),
+        groups: server.groups.clone(),
+    };
+    tasks.spawn_until_stop("held-retention", retention.run());
     replication::start(node.replication_context(), &node.replication);
     tasks.spawn_until_stop("monitor-health", node.health.clone().monitor());
     tasks.spawn_until_stop("watch-for-pauses", watch_for_pauses(env.clone(), cluster.controller.clone()));

@@ -112,6 +112,11 @@ fn replicas(node: &Node, out: &mut Exposition) {
     let online = table.topics().flat_map(|topic| topic.online());
     let sizes = online.map(|replica| (replica_labels(replica), replica.log().size()));
     out.family("kafka_log_log_size", "Bytes in the segments of a replica", sizes);
+    let holds = node.partitions.holds();
+    let held = holds.of_replicas.iter().map(|(id, hold)| {
+        (format!("{},{}", partition_labels(&id.topic, id.partition), label("group", &hold.group)), hold.bytes)
+    });
+    out.family("headwater_retention_held_bytes", "Expired bytes of a replica that wait for a group", held);
     let has_failed = log_dir.failure().is_some();
     let offline = table.topics().flat_map(|topic| &topic.slots).filter(|slot| match slot {
         Slot::Online(_) => has_failed,

@@ -13,7 +13,7 @@ use headwater_record::{TopicPartition, Uuid};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::{Partition, PartitionTable, Unavailable};
+use super::{Holds, Partition, PartitionTable, Unavailable};
 use crate::metrics::TopicMetrics;
 
 /// The data directory and the current table of its partitions.
@@ -21,6 +21,7 @@ pub(crate) struct LocalPartitions {
     controller: Controller,
     pub(crate) log_dir: LogDir,
     table: ArcSwap<PartitionTable>,
+    holds: ArcSwap<Holds>,
     applied: watch::Sender<u64>,
     is_demoted: watch::Sender<bool>,
     /// The damaged replicas of which no intact copy was found.
@@ -37,6 +38,7 @@ impl LocalPartitions {
         LocalPartitions {
             log_dir,
             table: ArcSwap::default(),
+            holds: ArcSwap::default(),
             applied: watch::Sender::new(0),
             is_demoted: watch::Sender::new(false),
             beyond_repair: Mutex::default(),
@@ -60,6 +62,16 @@ impl LocalPartitions {
     pub(crate) fn replace_table(&self, table: Arc<PartitionTable>) {
         self.table.store(table);
         self.topic_metrics.lock().retain(|_, metrics| Arc::strong_count(metrics) > 1);
+    }
+
+    /// Returns the expired records that wait for groups.
+    pub(crate) fn holds(&self) -> Arc<Holds> {
+        self.holds.load_full()
+    }
+
+    /// Makes `holds` the current ones.
+    pub(crate) fn set_holds(&self, holds: Holds) {
+        self.holds.store(Arc::new(holds));
     }
 
     /// Returns the counters for a new replica of a topic.

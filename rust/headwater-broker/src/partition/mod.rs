@@ -15,6 +15,7 @@
 //! epoch, because the same offset may contain another record in the next one.
 
 mod follower;
+mod holds;
 mod local_partitions;
 mod mirror;
 mod pending_partitions;
@@ -35,6 +36,7 @@ use headwater_log::{
     AppendError, Appended, Isolation, Log, LogListener, Origin, ReadError, Slice, StorageError, Writer,
 };
 use headwater_record::{TopicPartition, Uuid};
+pub(crate) use holds::Holds;
 pub(crate) use local_partitions::LocalPartitions;
 pub(crate) use pending_partitions::PendingPartitions;
 use pending_partitions::Watchers;

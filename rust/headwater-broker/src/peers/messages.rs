@@ -43,10 +43,12 @@ pub(crate) enum Kind {
     RecoveryPoint,
     /// Any bytes, answered with the same.
     Echo,
+    /// A `PositionsRequest`, answered with the known positions of the group.
+    Positions,
 }
 
 impl Kind {
-    const ALL: [Kind; 14] = [
+    const ALL: [Kind; 15] = [
         Kind::Controller,
         Kind::Hello,
         Kind::Join,
@@ -61,6 +63,7 @@ impl Kind {
         Kind::Vitals,
         Kind::RecoveryPoint,
         Kind::Echo,
+        Kind::Positions,
     ];
 
     pub(crate) fn code(self) -> i8 {
@@ -79,6 +82,7 @@ impl Kind {
             Kind::Vitals => 20,
             Kind::RecoveryPoint => 21,
             Kind::Echo => 22,
+            Kind::Positions => 23,
         }
     }
 

@@ -84,6 +84,8 @@ pub(crate) enum Purpose {
     Echo,
     /// The steps of a recovery point, for which commits wait.
     RecoveryPoint,
+    /// The positions of the groups for which retention waits.
+    Positions,
 }
 
 /// The sender of a message, included in every message.

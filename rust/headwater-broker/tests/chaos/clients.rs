@@ -8,6 +8,7 @@ mod arbitrary;
 mod bursts;
 mod connection;
 mod consumers;
+mod holds;
 mod members;
 mod old_versions;
 mod producers;
@@ -25,6 +26,7 @@ use headwater_env::TaskHandle;
 use headwater_env::sim::SimEnv;
 use headwater_env::sync::Mutex;
 use headwater_record::TopicPartition;
+pub(super) use holds::HOLDING_GROUPS;
 pub(super) use members::{MEMBER_TOPICS, Ownership};
 pub(super) use producers::key_of;
 pub(super) use queues::{DELIVERIES_MAX, QueueEvent};
@@ -45,6 +47,8 @@ pub(super) const PAYMENTS: &str = "payments";
 pub(super) const COMPACTED: &str = "compacted";
 /// Keeps records for a few seconds. Written with `acks=1`, so its logs diverge more often.
 const EXPIRING: &str = "expiring";
+/// Keeps records for a few seconds, and until two groups have passed them.
+pub(super) const HELD: &str = "held";
 /// The output of the exactly-once job, which reads [`EVENTS`].
 pub(super) const COPIES: &str = "copies";
 /// Has large and compressed batches.
@@ -82,10 +86,11 @@ enum Workload {
     OldVersions,
     /// Consumers name a rack. If the nodes have racks, they then read from followers.
     Racks,
+    Holds,
 }
 
 /// The workloads, with the percentage of the runs that have them.
-const WORKLOADS: [(Workload, u64); 18] = [
+const WORKLOADS: [(Workload, u64); 19] = [
     (Workload::Pairs, 40),
     (Workload::Compaction, 50),
     (Workload::OneAck, 50),
@@ -104,6 +109,7 @@ const WORKLOADS: [(Workload, u64); 18] = [
     (Workload::OldVersions, 30),
     (Workload::Racks, 50),
     (Workload::Queue, 30),
+    (Workload::Holds, 40),
 ];
 
 /// A record with its partition and offset. The value is the name of the writer and an increasing number.
@@ -145,6 +151,12 @@ pub(super) enum Event {
     OffsetFetched {
         group: &'static str,
         offset: Option<i64>,
+    },
+    /// A group for which retention waits requests the commit of an offset in the log.
+    Passing {
+        group: &'static str,
+        partition: TopicPartition,
+        offset: i64,
     },
     /// An administrator requests the deletion of records.
     Deleting {
@@ -268,6 +280,7 @@ impl Client {
                 env.spawn("share group", new().run_queue());
                 Vec::new()
             }
+            Workload::Holds => vec![env.spawn("holder of records", new().hold_records())],
             Workload::Probes => vec![env.spawn("sender of probes", new().send_probes())],
             Workload::Schemas => {
                 (0..3).map(|writer| env.spawn("schema registry", new().register_schemas(writer))).collect()
@@ -300,6 +313,12 @@ impl Client {
             Workload::Changes => Some(self.topic(CHANGING, &[segment_ms()])),
             Workload::Queue => {
                 Some(self.topic(DEAD_LETTERS, &[("errors.deadletterqueue.group.enable", "true")]))
+            }
+            Workload::Holds => {
+                let groups = HOLDING_GROUPS.join(",");
+                let configs =
+                    [("segment.ms", "1000"), ("retention.ms", "2000"), ("retention.groups", groups.as_str())];
+                Some(self.topic(HELD, &configs))
             }
             Workload::Schemas => Some(self.schemas_topic()),
             Workload::LargeBatches => {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_env::sync::Mutex;
 
 use super::History;
-use super::clients::{BULK, Event};
+use super::clients::{BULK, Event, HELD};
 use super::nodes::Nodes;
 
 /// With this many seeds, every milestone must be reached.
@@ -38,6 +38,7 @@ milestones! {
     SettingChanged,
     PartitionAdded,
     RecordsDeleted,
+    HeldRecordsReleased,
     OffsetsRewritten,
     TransactionsRewritten,
     ArbitraryStaticMemberSynced,
@@ -58,6 +59,7 @@ impl Milestone {
             match &*log.identity().topic {
                 "__consumer_offsets" if log.log_start() > 0 => Some(Milestone::OffsetsRewritten),
                 "__transaction_state" if log.log_start() > 0 => Some(Milestone::TransactionsRewritten),
+                HELD if log.log_start() > 0 => Some(Milestone::HeldRecordsReleased),
                 BULK if log.size() > u64::from(log.config().segment_bytes) => Some(Milestone::SegmentFilled),
                 _ => None,
             }

@@ -22,6 +22,7 @@ mod queues;
 mod recovery;
 mod replaced_disks;
 mod restored_backups;
+mod retention_groups;
 mod security;
 mod settings;
 mod silent_brokers;

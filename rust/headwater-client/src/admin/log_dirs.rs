@@ -8,7 +8,7 @@ use headwater_protocol::messages::describe_log_dirs::{
 };
 use headwater_record::TopicPartition;
 
-use super::Admin;
+use super::{Admin, RetentionHold};
 use crate::client::Destination;
 use crate::error::ClientError;
 use crate::offsets::by_topic;
@@ -26,6 +26,8 @@ pub struct LogDirDescription {
     pub usable_bytes: Option<i64>,
     /// The size of each replica in bytes, without those that are still being copied from another directory.
     pub sizes: BTreeMap<TopicPartition, i64>,
+    /// The expired records of these replicas that wait for a group. Only Headwater reports them.
+    pub holds: Vec<(TopicPartition, RetentionHold)>,
 }
 
 impl Admin {
@@ -58,6 +60,11 @@ fn description(node: i32, directory: &DescribeLogDirsResult) -> LogDirDescriptio
             sizes.insert(TopicPartition::new(&*topic.name, replica.partition_index), replica.partition_size);
         }
     }
+    let holds = directory.holds.iter().map(|hold| {
+        let partition = TopicPartition::new(&*hold.topic, hold.partition_index);
+        let bytes = u64::try_from(hold.held_bytes).unwrap_or(0);
+        (partition, RetentionHold { group: hold.group_id.to_string(), bytes })
+    });
     let subject = || format!("the data directory {} of node {node}", directory.log_dir);
     let known = |bytes: i64| (bytes >= 0).then_some(bytes);
     LogDirDescription {
@@ -66,5 +73,6 @@ fn description(node: i32, directory: &DescribeLogDirsResult) -> LogDirDescriptio
         total_bytes: known(directory.total_bytes),
         usable_bytes: known(directory.usable_bytes),
         sizes,
+        holds: holds.collect(),
     }
 }

@@ -13,7 +13,7 @@ use headwater_error::Explanation;
 use headwater_record::BatchHeader;
 use tokio_util::task::TaskTracker;
 
-use crate::admin::{Admin, ConfigResource, Configs};
+use crate::admin::{Admin, ConfigResource, Configs, RETENTION_GROUPS};
 use crate::client::{Client, Destination};
 use crate::config::AdminConfig;
 use crate::error::ClientError;
@@ -43,6 +43,14 @@ enum Topic {
     Checking { age_ms: i64 },
     /// Only an older batch needs another check.
     Checked { age_ms_max: i64 },
+}
+
+/// When a topic deletes records.
+struct Retention {
+    /// Their age; `i64::MAX` if their timestamps never cause that.
+    ms: i64,
+    /// Whether they also wait for the groups in `retention.groups`.
+    waits_for_groups: bool,
 }
 
 impl RetentionCheck {
@@ -75,8 +83,9 @@ impl RetentionCheck {
     /// Returns the warning about one timestamp, regardless of earlier warnings.
     pub(crate) async fn warning_about(&self, topic: &str, timestamp: i64) -> Option<Explanation> {
         let age_ms = self.age_to_check(timestamp)?;
-        let retention_ms = self.retention_ms(topic).await.ok();
-        (age_ms > retention_ms.unwrap_or(UNKNOWN_RETENTION_MS)).then(|| warning(topic, age_ms, retention_ms))
+        let retention = self.retention(topic).await.ok();
+        let age_ms_max = retention.as_ref().map_or(UNKNOWN_RETENTION_MS, |retention| retention.ms);
+        (age_ms > age_ms_max).then(|| warning(topic, age_ms, retention))
     }
 
     /// Returns the age of a timestamp in milliseconds, if it is old enough for a check.
@@ -86,12 +95,12 @@ impl RetentionCheck {
     }
 
     async fn check(self: Arc<Self>, name: Arc<str>) {
-        let retention_ms = self.retention_ms(&name).await;
+        let retention = self.retention(&name).await.ok();
         let mut topics = self.topics.lock();
         let Some(&Topic::Checking { age_ms }) = topics.get(&name) else { return };
-        let mut age_ms_max = *retention_ms.as_ref().unwrap_or(&UNKNOWN_RETENTION_MS);
+        let mut age_ms_max = retention.as_ref().map_or(UNKNOWN_RETENTION_MS, |retention| retention.ms);
         if age_ms > age_ms_max {
-            let warning = warning(&name, age_ms, retention_ms.ok());
+            let warning = warning(&name, age_ms, retention);
             tracing::warn!("{warning}");
             self.warnings.lock().push(warning);
             self.has_warnings.store(true, Ordering::Release);
@@ -100,14 +109,16 @@ impl RetentionCheck {
         topics.insert(name, Topic::Checked { age_ms_max });
     }
 
-    /// Returns the age at which a topic deletes records; `i64::MAX` if their timestamps never cause that.
-    async fn retention_ms(&self, topic: &str) -> Result<i64, ClientError> {
+    async fn retention(&self, topic: &str) -> Result<Retention, ClientError> {
         let resource = ConfigResource::Topic(topic.to_owned());
         let configs = Configs::read(&self.admin, Destination::Any, &resource).await?;
         let deletes = configs.value("cleanup.policy").is_some_and(|policy| policy.contains("delete"));
         let keeps_timestamps = configs.value("message.timestamp.type") != Some("LogAppendTime");
         let retention_ms = configs.value("retention.ms").and_then(|text| text.parse::<i64>().ok());
-        Ok(retention_ms.filter(|ms| deletes && keeps_timestamps && *ms >= 0).unwrap_or(i64::MAX))
+        Ok(Retention {
+            ms: retention_ms.filter(|ms| deletes && keeps_timestamps && *ms >= 0).unwrap_or(i64::MAX),
+            waits_for_groups: configs.value(RETENTION_GROUPS).is_some_and(|groups| !groups.is_empty()),
+        })
     }
 
     /// Returns whether no check is running.
@@ -132,15 +143,21 @@ impl RetentionCheck {
     }
 }
 
-fn warning(topic: &str, age_ms: i64, retention_ms: Option<i64>) -> Explanation {
-    let retention = match retention_ms {
-        Some(ms) => format!("the topic only keeps records for {}", rounded(ms)),
+fn warning(topic: &str, age_ms: i64, retention: Option<Retention>) -> Explanation {
+    let when = match retention {
+        Some(Retention { waits_for_groups: true, .. }) => {
+            "as soon as the groups in `retention.groups` have read them,"
+        }
+        _ => "within minutes",
+    };
+    let retention = match retention {
+        Some(Retention { ms, .. }) => format!("the topic only keeps records for {}", rounded(ms)),
         None => "this client cannot read the topic's retention, which counts from these times".to_owned(),
     };
     let age = rounded(age_ms);
     format!(
         "records sent to `{topic}` have timestamps from {age} ago, and {retention}, so the broker may delete them \
-         within minutes unless the topic has `retention.ms=-1`"
+         {when} unless the topic has `retention.ms=-1`"
     )
     .into()
 }

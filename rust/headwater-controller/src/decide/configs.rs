@@ -30,6 +30,7 @@ pub trait ConfigPolicy: Send + Sync + 'static {
     /// A message for the user. The policy decides whether unknown keys are allowed.
     fn validate(
         &self,
+        image: &MetadataImage,
         resource: &ConfigResource,
         values: &BTreeMap<String, String>,
         changed: &BTreeSet<String>,
@@ -39,7 +40,7 @@ pub trait ConfigPolicy: Send + Sync + 'static {
     fn is_list(&self, kind: ConfigResourceKind, key: &str) -> bool;
 
     /// Returns the default of `key`, to which append and subtract apply if nothing is set.
-    fn default_value(&self, kind: ConfigResourceKind, key: &str) -> Option<String>;
+    fn default_value(&self, image: &MetadataImage, resource: &ConfigResource, key: &str) -> Option<String>;
 
     /// Returns the configured value of a topic's `key`, from any level; `None` if only the built-in default applies.
     fn configured(&self, image: &MetadataImage, topic: &str, key: &str) -> Option<String> {
@@ -94,6 +95,7 @@ pub struct AcceptAnyConfig;
 impl ConfigPolicy for AcceptAnyConfig {
     fn validate(
         &self,
+        _: &MetadataImage,
         _: &ConfigResource,
         _: &BTreeMap<String, String>,
         _: &BTreeSet<String>,
@@ -105,7 +107,7 @@ impl ConfigPolicy for AcceptAnyConfig {
         true
     }
 
-    fn default_value(&self, _: ConfigResourceKind, _: &str) -> Option<String> {
+    fn default_value(&self, _: &MetadataImage, _: &ConfigResource, _: &str) -> Option<String> {
         None
     }
 }
@@ -169,12 +171,12 @@ pub(crate) fn alter(
         if !changed.insert(operation.key.clone()) {
             return Err(ConfigError::InvalidRequest(format!("key `{}` occurs twice", operation.key)));
         }
-        match target(policy, kind, &values, operation)? {
+        match target(image, policy, &request.resource, &values, operation)? {
             Some(value) => values.insert(operation.key.clone(), value),
             None => values.remove(&operation.key),
         };
     }
-    policy.validate(&request.resource, &values, &changed).map_err(ConfigError::Invalid)?;
+    policy.validate(image, &request.resource, &values, &changed).map_err(ConfigError::Invalid)?;
     let before = |key: &String| current.and_then(|current| current.get(key));
     Ok(changed
         .into_iter()
@@ -208,8 +210,9 @@ fn check_resource(image: &MetadataImage, resource: &ConfigResource) -> Result<()
 
 /// Returns the value of the key after the operation; `None` if it is reset to its default.
 fn target(
+    image: &MetadataImage,
     policy: &dyn ConfigPolicy,
-    kind: ConfigResourceKind,
+    resource: &ConfigResource,
     values: &BTreeMap<String, String>,
     operation: &ConfigOperation,
 ) -> Result<Option<String>, ConfigError> {
@@ -223,12 +226,13 @@ fn target(
     if operation.kind == ConfigOperationKind::Set {
         return Ok(Some(value.clone()));
     }
-    if !policy.is_list(kind, key) {
+    if !policy.is_list(resource.kind, key) {
         return Err(ConfigError::Invalid(format!(
             "`{key}` is not a list and does not support append or subtract"
         )));
     }
-    let start = values.get(key).cloned().or_else(|| policy.default_value(kind, key)).unwrap_or_default();
+    let start =
+        values.get(key).cloned().or_else(|| policy.default_value(image, resource, key)).unwrap_or_default();
     let mut elements: Vec<&str> = split(&start).collect();
     if operation.kind == ConfigOperationKind::Append {
         let mut known: BTreeSet<&str> = elements.iter().copied().collect();
@@ -257,6 +261,7 @@ mod tests {
     impl ConfigPolicy for Policy {
         fn validate(
             &self,
+            _: &MetadataImage,
             _: &ConfigResource,
             values: &BTreeMap<String, String>,
             changed: &BTreeSet<String>,
@@ -271,7 +276,7 @@ mod tests {
             key == "cleanup.policy"
         }
 
-        fn default_value(&self, _: ConfigResourceKind, _: &str) -> Option<String> {
+        fn default_value(&self, _: &MetadataImage, _: &ConfigResource, _: &str) -> Option<String> {
             Some("delete".into())
         }
     }

@@ -128,7 +128,7 @@ pub(crate) fn create(
         true => place_replicas(image, request, id)?,
         false => check_assignments(image, request)?,
     };
-    let configs = configs(policy, request)?;
+    let configs = configs(image, policy, request)?;
     let own = request.configs.iter().find(|(key, _)| key == MIN_INSYNC_REPLICAS);
     let configured = own
         .and_then(|(_, value)| value.clone())
@@ -231,7 +231,11 @@ pub(super) fn check_assignment(
     Err(TopicError::InvalidAssignment(format!("partition {index}: {problem}")))
 }
 
-fn configs(policy: &dyn ConfigPolicy, request: &NewTopic) -> Result<Vec<MetadataRecord>, TopicError> {
+fn configs(
+    image: &MetadataImage,
+    policy: &dyn ConfigPolicy,
+    request: &NewTopic,
+) -> Result<Vec<MetadataRecord>, TopicError> {
     let resource = ConfigResource::topic(request.name.clone());
     let mut values = BTreeMap::new();
     for (key, value) in &request.configs {
@@ -243,7 +247,7 @@ fn configs(policy: &dyn ConfigPolicy, request: &NewTopic) -> Result<Vec<Metadata
         }
     }
     let changed: BTreeSet<String> = values.keys().cloned().collect();
-    policy.validate(&resource, &values, &changed).map_err(TopicError::InvalidConfig)?;
+    policy.validate(image, &resource, &values, &changed).map_err(TopicError::InvalidConfig)?;
     Ok(values
         .into_iter()
         .map(|(key, value)| {

@@ -15,8 +15,10 @@ pub(crate) const METADATA_LEVEL_ACCESS: i16 = 2;
 pub const METADATA_LEVEL_GROUPS: i16 = 3;
 /// The level that adds mirrored topics.
 pub const METADATA_LEVEL_MIRRORS: i16 = 3;
+/// The level that adds `retention.groups`. An older node would ignore the setting, and delete the records.
+pub const METADATA_LEVEL_RETENTION_GROUPS: i16 = 4;
 /// The newest level that this version supports.
-pub const METADATA_LEVEL_MAX: i16 = METADATA_LEVEL_GROUPS;
+pub const METADATA_LEVEL_MAX: i16 = METADATA_LEVEL_RETENTION_GROUPS;
 
 /// Feature levels by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

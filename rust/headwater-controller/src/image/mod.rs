@@ -22,7 +22,7 @@ pub use configs::ConfigsImage;
 pub(crate) use features::METADATA_LEVEL_ACCESS;
 pub use features::{
     FeaturesImage, METADATA_FEATURE, METADATA_LEVEL_FIRST, METADATA_LEVEL_GROUPS, METADATA_LEVEL_MAX,
-    METADATA_LEVEL_MIRRORS,
+    METADATA_LEVEL_MIRRORS, METADATA_LEVEL_RETENTION_GROUPS,
 };
 use headwater_access::Access;
 use headwater_record::{Uuid, crc32c};

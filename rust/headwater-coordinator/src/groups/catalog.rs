@@ -49,6 +49,11 @@ pub trait Metadata: Send + Sync {
 
     /// Returns the effective value of a group config: that of the group, or else the broker's default.
     fn group_config(&self, group_id: &str, key: &str) -> Option<String>;
+
+    /// Returns whether the `retention.groups` of a topic names the group.
+    fn retention_waits_for(&self, _topic: &str, _group_id: &str) -> bool {
+        false
+    }
 }
 
 /// A shared version of the [`Metadata`]. The default has no topics and no configs.

@@ -4,6 +4,8 @@
 //! without group membership, and for topics that a consumer group no longer subscribes to, it starts at the commit.
 //! Other offsets of a group with members never expire. Old clients can set an expiry for each offset.
 //!
+//! A topic's retention cannot continue without the offsets of the groups that it waits for, so these never expire.
+//!
 //! The offsets of a share group never expire, because its next worker would repeat or skip tasks. Such a group is
 //! removed once it has neither members nor topics.
 
@@ -70,6 +72,7 @@ impl GroupShard {
             if matches!(retention, Retention::Kept)
                 || classic.is_some_and(|group| group.is_subscribed_to(topic))
                 || consumer.is_some_and(|group| group.is_subscribed_to(topic))
+                || self.config.catalog.retention_waits_for(topic, group_id)
             {
                 all_expired = false;
                 continue;

@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use headwater_bucket::{Acl as StoredAcl, Cluster, Quotas, State};
-use headwater_client::admin::{Acl, AclFilter, ConfigChange, ConfigEntry, ConfigResource, QuotaEntity};
+use headwater_client::admin::{
+    Acl, AclFilter, ConfigChange, ConfigEntry, ConfigResource, QuotaEntity, RETENTION_GROUPS_DEFAULT,
+};
 use headwater_client::{Admin, ClientError, ErrorCode, counted};
 use headwater_error::Explain;
 use headwater_registry::{Registry, Request};
@@ -15,7 +17,7 @@ use serde_json::{Value, json};
 
 use crate::error::{Error, Result};
 use crate::job::Job;
-use crate::source::Settings;
+use crate::source::{Settings, left_out};
 
 /// Kafka's numbers for settings that were set for all brokers, and for a group.
 const DYNAMIC_SOURCES: [i8; 2] = [3, 8];
@@ -117,6 +119,10 @@ pub(crate) async fn restore(admin: &Admin, state: &State, job: &Job) -> Result<A
     }
     // One by one, because the target may not know each setting of another kind of broker.
     for (resource, name, value) in read_settings(state) {
+        if name == RETENTION_GROUPS_DEFAULT {
+            job.warn(left_out(&name, &value));
+            continue;
+        }
         let what = format!("`{name}` of {resource}");
         let reply =
             admin.alter_configs(&[(resource, vec![ConfigChange::Set(name, value)])].into(), false).await;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headwater_client::admin::{ConfigChange, ConfigResource, NewTopic};
+use headwater_client::admin::{ConfigChange, ConfigResource, NewTopic, RETENTION_GROUPS};
 use headwater_client::mirror::{Change, Mirror, MirrorDescription, MirrorState, Notes, Source, Start};
 use headwater_client::{Admin, ClientError, ErrorCode};
 use headwater_error::{Explain, Explanation};
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{Context, Role};
 use crate::error::{Error, Result};
-use crate::source::{Settings, SourceTopic};
+use crate::source::{Settings, SourceTopic, left_out};
 
 const MIN_ISR: &str = "min.insync.replicas";
 
@@ -63,7 +63,7 @@ impl Topic {
                         .settings
                         .clone()
                         .into_iter()
-                        .filter(|(key, _)| key != MIN_ISR)
+                        .filter(|(key, _)| key != MIN_ISR && key != RETENTION_GROUPS)
                         .chain(options.topic_config.clone())
                         .collect(),
                     ..NewTopic::default()
@@ -93,6 +93,13 @@ impl Topic {
             self.alter(context, Change::Grow { count: self.source.partitions }).await?;
         }
         let mut wanted = self.source.settings.clone();
+        // These groups may never read the copy, whose records would then never expire.
+        if let Some(groups) = wanted.remove(RETENTION_GROUPS)
+            && !groups.is_empty()
+            && !self.notes.overrides.contains_key(RETENTION_GROUPS)
+        {
+            context.job.warn(left_out(RETENTION_GROUPS, &groups));
+        }
         wanted.extend(self.notes.overrides.clone());
         if wanted != self.notes.settings {
             self.copy_settings(context, &wanted).await.map_err(Error::Target)?;

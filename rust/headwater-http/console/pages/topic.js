@@ -7,7 +7,7 @@ import { Figures, Page, Tabs } from "../components/layout.js";
 import { Mirror, isWritable, mirrorBadge } from "../components/mirror.js";
 import { Replica, RoleLegend, TopicHealth, roleOf, useCompactedBadge } from "../components/partitions.js";
 import { Settings } from "../components/settings.js";
-import { Loaded } from "../components/status.js";
+import { Loaded, Notice } from "../components/status.js";
 import { Table } from "../components/table.js";
 import { bytes, counted, number, total } from "../format.js";
 import { RecordBrowser } from "../records/browser.js";
@@ -50,6 +50,13 @@ function Partitions({ name, partitions, nodes }) {
       tools=${html`<${RoleLegend} /><${AddPartitions} name=${name} count=${partitions.length} />`} />`;
 }
 
+const RetentionHolds = ({ holds }) => holds.length > 0 && html`
+  <${Notice} tone="warn">
+    ${holds.map((hold) => html`
+      <p>Group <a href=${link("groups", hold.group)}>${hold.group}</a> holds ${bytes(hold.bytes)} of expired records.</p>`)}
+    <p>To release them, let the group catch up, or remove it from <code>retention.groups</code> in the settings.</p>
+  <//>`;
+
 export function TopicPage({ name, tab, cluster }) {
   const topic = useResource(path("topics", name));
   const health = !cluster.error && cluster.data?.topics.find((topic) => topic.name === name);
@@ -61,9 +68,10 @@ export function TopicPage({ name, tab, cluster }) {
     <//>
     ${isWritable(mirror) && html`
       <${Produce} topic=${name} formats=${route().query} label="Produce record" kind="primary" />`}`;
-  function details({ partitions }) {
+  function details({ partitions, retention_holds }) {
     const [start, end] = [total(partitions, "start_offset"), total(partitions, "end_offset")];
     return html`
+      <${RetentionHolds} holds=${retention_holds} />
       <${Figures} values=${{
         Partitions: number(partitions.length),
         "Replication factor": number(partitions[0]?.replicas.length),

@@ -8,7 +8,7 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::NoContent;
 use futures_util::future::join_all;
-use headwater_client::admin::NewTopic;
+use headwater_client::admin::{NewTopic, RetentionHold};
 use headwater_client::mirror::MirrorDescription;
 use headwater_client::{ClientError, PartitionMetadata};
 use headwater_record::TopicPartition;
@@ -26,6 +26,8 @@ use crate::request::JsonBody;
 struct Logs {
     ranges: LogRanges,
     sizes: BTreeMap<TopicPartition, i64>,
+    /// What each group holds in all these logs.
+    holds: Vec<RetentionHold>,
     mirrors: BTreeMap<String, MirrorDescription>,
     warnings: Warnings,
 }
@@ -50,8 +52,10 @@ impl Logs {
         directories.retain(|outcome| !outcome.as_ref().is_err_and(ClientError::is_authorization));
         let directories =
             directories.into_iter().filter_map(|outcome| warnings.known("sizes", outcome)).flatten();
+        let directories = Vec::from_iter(directories);
         Ok(Self {
-            sizes: directories.flat_map(|directory| directory.sizes).collect(),
+            holds: RetentionHold::of_topics(&directories, |_| true),
+            sizes: directories.into_iter().flat_map(|directory| directory.sizes).collect(),
             ranges: ranges?,
             mirrors: warnings.known("mirrors", mirrors).unwrap_or_default(),
             warnings,
@@ -75,7 +79,7 @@ fn replicas(PartitionMetadata { partition, leader, replicas, isr, .. }: &Partiti
 pub(crate) async fn list(call: AdminCall) -> Answer {
     let metadata = call.metadata().await?;
     let all = metadata.topics.values().flatten().map(|topic| (&topic.name, &topic.partitions[..])).collect();
-    let Logs { ranges, sizes, mirrors, warnings } = Logs::read(&call, all).await?;
+    let Logs { ranges, sizes, mirrors, warnings, .. } = Logs::read(&call, all).await?;
     let topics = metadata.topics.values().flatten().map(|topic| {
         let sum = |of: &dyn Fn(&TopicPartition) -> Option<i64>| -> Option<i64> {
             named(&topic.name, &topic.partitions).map(|(name, _)| of(&name)).sum()
@@ -115,7 +119,7 @@ pub(crate) async fn cleanup_policies(call: AdminCall) -> Answer {
 
 pub(crate) async fn describe(call: AdminCall, Path(name): Path<String>) -> Answer {
     let (topic, name) = (call.topic(&name).await?, name.into());
-    let Logs { ranges, sizes, mirrors, warnings } =
+    let Logs { ranges, sizes, holds, mirrors, warnings } =
         Logs::read(&call, vec![(&name, &topic.partitions)]).await?;
     let partitions = named(&name, &topic.partitions).map(|(name, partition)| {
         let mut row = replicas(partition);
@@ -129,6 +133,7 @@ pub(crate) async fn describe(call: AdminCall, Path(name): Path<String>) -> Answe
         "id": topic.topic_id.to_string(),
         "internal": topic.internal,
         "partitions": Value::from_iter(partitions),
+        "retention_holds": holds,
         "mirror": mirrors.get(&topic.name).map(MirrorDescription::status),
         "warnings": warnings,
     })))

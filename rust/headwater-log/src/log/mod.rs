@@ -43,6 +43,8 @@ use headwater_env::sync::{Mutex, MutexGuard};
 pub(crate) use load::{LoadedLog, load};
 use preallocate::Preallocation;
 pub(crate) use preallocate::TRIM_DELAY;
+pub use retain::Expiring;
+pub(crate) use retain::Limits;
 pub(crate) use scrub::Scrub;
 use tokio::sync::watch;
 use tokio::time::Instant;

@@ -76,7 +76,7 @@ fn a_record_is_appended_while_retention_deletes_the_whole_log() {
     let folder = tempfile::tempdir().unwrap();
     let log = opened(folder.path());
     append(&log, &batch(10, false), Origin::Client);
-    let expired = log.expired_segments(i64::MAX.into(), i64::MAX);
+    let expired = log.expired_segments(i64::MAX.into(), super::Limits::REGULAR);
     assert_eq!((expired.count, expired.log_end), (1, Some(1)));
     append(&log, &batch(10, false), Origin::Client);
     assert!(log.move_log_start(expired).expect("nothing to do").is_empty());

@@ -29,14 +29,29 @@ pub(super) struct ExpiredSegments {
     pub(super) log_end: Option<i64>,
 }
 
-/// A segment that has expired if the clock is right.
+/// What one pass of retention may delete.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Expiring {
+pub(crate) struct Limits {
+    /// Segments with records at or above this offset stay.
+    pub(crate) end: i64,
+    /// If the log waits for groups, they have passed the records below this offset. Only those can expire by time.
+    pub(crate) passed: i64,
+}
+
+impl Limits {
+    /// The limits of a regular pass, which does not know the positions of groups.
+    pub(crate) const REGULAR: Limits = Limits { end: i64::MAX, passed: 0 };
+}
+
+/// A segment that has expired, but is not deleted yet.
+#[derive(Debug, Clone, Copy)]
+pub struct Expiring {
     /// The newest timestamp in this segment and those before it, which must be deleted first.
     pub(crate) newest_ms: i64,
-    pub(crate) bytes: u64,
+    /// Its size.
+    pub bytes: u64,
     /// The offset after its last record.
-    pub(crate) end: i64,
+    pub end: i64,
 }
 
 impl Log {
@@ -101,18 +116,25 @@ impl Log {
     /// # Errors
     /// [`StorageError`].
     pub fn apply_retention(&self, now: impl Into<TimeRange>) -> Result<Retired, StorageError> {
-        self.apply_retention_below(now.into(), i64::MAX)
+        self.apply_retention_within(now.into(), Limits::REGULAR)
     }
 
     /// Returns whether retention would delete more if the time were certain.
     pub fn awaits_expiry(&self, now: TimeRange) -> bool {
-        self.expired_segments(now.latest_ms.into(), i64::MAX).count
-            > self.expired_segments(now, i64::MAX).count
+        self.expired_segments(now.latest_ms.into(), Limits::REGULAR).count
+            > self.expired_segments(now, Limits::REGULAR).count
     }
 
-    /// Returns the segments that retention would delete if the time were `now_ms`, oldest first.
-    pub(crate) fn expiring(&self, now_ms: i64) -> Vec<Expiring> {
-        let count = self.expired_segments(now_ms.into(), i64::MAX).count;
+    /// Returns the segments that retention only keeps because it waits for groups, oldest first.
+    pub fn held_segments(&self, now: TimeRange) -> Vec<Expiring> {
+        let unheld = self.expired_segments(now, Limits::REGULAR).count;
+        let expiring = self.expiring(now, Limits { passed: i64::MAX, ..Limits::REGULAR });
+        expiring.into_iter().skip(unheld).collect()
+    }
+
+    /// Returns the segments that retention would delete, oldest first.
+    pub(crate) fn expiring(&self, now: TimeRange, limits: Limits) -> Vec<Expiring> {
+        let count = self.expired_segments(now, limits).count;
         let segments = self.0.segments.load();
         let (mut expiring, mut newest_ms) = (Vec::new(), i64::MIN);
         for (index, segment) in segments.iter().enumerate().take(count) {
@@ -123,8 +145,12 @@ impl Log {
         expiring
     }
 
-    /// Like [`Log::apply_retention`], but keeps the segments with records at or above `end`.
-    pub(crate) fn apply_retention_below(&self, now: TimeRange, end: i64) -> Result<Retired, StorageError> {
+    /// Like [`Log::apply_retention`], with other limits.
+    pub(crate) fn apply_retention_within(
+        &self,
+        now: TimeRange,
+        limits: Limits,
+    ) -> Result<Retired, StorageError> {
         let flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
         let config = self.0.config.load();
@@ -134,7 +160,7 @@ impl Log {
         self.finish_replacement()?;
         let mut retired = Retired::default();
         let outcome = loop {
-            let expired = self.expired_segments(now, end);
+            let expired = self.expired_segments(now, limits);
             if expired.count == 0 {
                 break Ok(());
             }
@@ -266,8 +292,8 @@ impl Log {
         Ok(())
     }
 
-    /// Returns the segments below `end` that can be deleted.
-    pub(super) fn expired_segments(&self, now: TimeRange, end: i64) -> ExpiredSegments {
+    /// Returns the segments that can be deleted.
+    pub(super) fn expired_segments(&self, now: TimeRange, limits: Limits) -> ExpiredSegments {
         let config = self.0.config.load();
         let segments = self.0.segments.load();
         let published = self.0.published();
@@ -280,7 +306,7 @@ impl Log {
         for (index, segment) in segments.iter().enumerate() {
             let next_base = segments.get(index + 1).map_or(published.log_end, |next| next.base_offset());
             let is_empty_active = index + 1 == segments.len() && segment.size() == 0;
-            if is_empty_active || published.high_watermark.min(end) < next_base {
+            if is_empty_active || published.high_watermark.min(limits.end) < next_base {
                 break;
             }
             let indexes = segment.indexes();
@@ -290,7 +316,9 @@ impl Log {
             } else {
                 segment.age_ms(&self.0.context, indexes.newest_ms(), now)
             };
-            let too_old = config.deletes_by_time() && age_ms > config.retention_ms;
+            // Nobody can read below the log start. This also frees the active segment of a follower.
+            let is_held = config.waits_for_groups && next_base > limits.passed.max(published.log_start);
+            let too_old = config.deletes_by_time() && age_ms > config.retention_ms && !is_held;
             let too_large = excess > 0 && excess >= segment.size();
             let below_start = index + 1 < segments.len() && next_base <= published.log_start;
             excess = excess.saturating_sub(segment.size());

@@ -12,9 +12,9 @@ use headwater_env::{Env, TimeRange};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, sleep_until};
 
-use super::{Shared, scrubbing};
+use super::{LogDir, Shared, scrubbing};
 use crate::error::StorageError;
-use crate::log::{Log, TRIM_DELAY};
+use crate::log::{Limits, Log, TRIM_DELAY};
 use crate::reserve::{FULL_RETENTION_INTERVAL, Reserve};
 use crate::types::Retired;
 
@@ -210,7 +210,9 @@ impl Shared {
         let logs: Vec<_> = self.logs().values().cloned().collect();
         let mut expiring = Vec::new();
         for (index, log) in logs.iter().enumerate() {
-            expiring.extend(log.expiring(now_ms).into_iter().map(|segment| (index, segment)));
+            expiring.extend(
+                log.expiring(now_ms.into(), Limits::REGULAR).into_iter().map(|segment| (index, segment)),
+            );
         }
         expiring.sort_by_key(|(_, segment)| segment.newest_ms);
         let (mut ends, mut chosen_bytes) = (BTreeMap::new(), 0);
@@ -222,7 +224,8 @@ impl Shared {
             ends.insert(index, segment.end);
         }
         let delete = |(index, end): (usize, i64)| {
-            log_retention(&logs[index], logs[index].apply_retention_below(now_ms.into(), end))
+            let limits = Limits { end, ..Limits::REGULAR };
+            log_retention(&logs[index], logs[index].apply_retention_within(now_ms.into(), limits))
         };
         let freed = ends.into_iter().map(delete).sum();
         if freed > 0 {
@@ -232,6 +235,13 @@ impl Shared {
             );
         }
         freed
+    }
+}
+
+impl LogDir {
+    /// Applies retention to a log that waits for groups, all of which have passed the records below `passed`. Blocking.
+    pub fn release(&self, log: &Log, now: TimeRange, passed: i64) {
+        log_retention(log, log.apply_retention_within(now, Limits { passed, ..Limits::REGULAR }));
     }
 }
 

@@ -35,6 +35,22 @@ fn by_time_and_only_below_the_high_watermark() {
 }
 
 #[test]
+fn a_log_that_waits_for_groups_only_deletes_by_size() {
+    let folder = tempfile::tempdir().unwrap();
+    let cleanup_policy = CleanupPolicy::COMPACT_DELETE;
+    let config = LogConfig { retention_ms: 1, waits_for_groups: true, cleanup_policy, ..small() };
+    let log = filled(folder.path(), config.clone());
+    log.set_high_watermark(400);
+    assert_eq!(log.apply_retention(2_000_000).unwrap().segments, 0);
+    let held = log.held_segments(2_000_000.into());
+    assert_eq!(held.iter().map(|segment| segment.bytes).sum::<u64>(), log.size());
+    assert!(log.held_segments(1_000_000.into()).is_empty(), "young records are not held");
+    log.set_config(LogConfig { retention_bytes: 10_000, ..config });
+    log.apply_retention(2_000_000).unwrap();
+    assert!((10_000..14_096).contains(&log.size()), "{}", log.size());
+}
+
+#[test]
 fn by_size() {
     let folder = tempfile::tempdir().unwrap();
     let log = filled(folder.path(), LogConfig { retention_bytes: 10_000, ..small() });

@@ -136,6 +136,10 @@ pub struct DescribeLogDirsResult {
     pub usable_bytes: i64,
     /// Version 5.
     pub is_cordoned: bool,
+    /// Headwater only: expired records that wait for a group in `retention.groups`.
+    ///
+    /// Versions 2-5.
+    pub holds: Vec<DescribeLogDirsHold>,
 }
 
 impl Default for DescribeLogDirsResult {
@@ -147,6 +151,7 @@ impl Default for DescribeLogDirsResult {
             total_bytes: -1,
             usable_bytes: -1,
             is_cordoned: false,
+            holds: Vec::new(),
         }
     }
 }
@@ -156,16 +161,24 @@ impl Part for DescribeLogDirsResult {
 
     fn decode(reader: &mut Reader, version: i16) -> Result<Self, DecodeError> {
         let flexible = version >= 2;
-        let value = Self {
+        let mut value = Self {
             error_code: reader.int16()?,
             log_dir: reader.string(flexible)?,
             topics: reader.structs(flexible, version)?,
             total_bytes: if version >= 4 { reader.int64()? } else { -1 },
             usable_bytes: if version >= 4 { reader.int64()? } else { -1 },
             is_cordoned: if version >= 5 { reader.bool()? } else { false },
+            holds: Vec::new(),
         };
         if flexible {
-            reader.skip_tags()?;
+            for _ in 0..reader.tags()? {
+                let tag = reader.begin_tag()?;
+                match tag.number {
+                    9092 => value.holds = reader.structs(true, version)?,
+                    _ => reader.skip_tag(),
+                }
+                reader.end_tag(&tag)?;
+            }
         }
         Ok(value)
     }
@@ -185,7 +198,12 @@ impl Part for DescribeLogDirsResult {
             writer.put_bool(self.is_cordoned);
         }
         if flexible {
-            writer.put_unsigned_varint(0);
+            writer.put_unsigned_varint(u32::from(!self.holds.is_empty()));
+            if !self.holds.is_empty() {
+                let mut content = Writer::new();
+                content.put_structs(true, version, &self.holds)?;
+                writer.put_tag(9092, content)?;
+            }
         }
         Ok(())
     }
@@ -256,6 +274,39 @@ impl Part for DescribeLogDirsPartition {
         if flexible {
             writer.put_unsigned_varint(0);
         }
+        Ok(())
+    }
+}
+
+/// Part of `DescribeLogDirsResponse`, versions 2-5.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct DescribeLogDirsHold {
+    pub topic: Str,
+    pub partition_index: i32,
+    pub group_id: Str,
+    pub held_bytes: i64,
+}
+
+impl Part for DescribeLogDirsHold {
+    const MIN_SIZE: usize = 15;
+
+    fn decode(reader: &mut Reader, _version: i16) -> Result<Self, DecodeError> {
+        let value = Self {
+            topic: reader.string(true)?,
+            partition_index: reader.int32()?,
+            group_id: reader.string(true)?,
+            held_bytes: reader.int64()?,
+        };
+        reader.skip_tags()?;
+        Ok(value)
+    }
+
+    fn encode(&self, writer: &mut Writer, _version: i16) -> Result<(), EncodeError> {
+        writer.put_string(true, &self.topic)?;
+        writer.put_int32(self.partition_index);
+        writer.put_string(true, &self.group_id)?;
+        writer.put_int64(self.held_bytes);
+        writer.put_unsigned_varint(0);
         Ok(())
     }
 }

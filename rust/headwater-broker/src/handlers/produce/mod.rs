@@ -304,7 +304,8 @@ async fn append(
                 let confirmation = transaction::confirm(call, parts, id, producer, partition.id()).await?;
                 origin = Origin::ClientInTransaction(Some(confirmation));
             }
-            (outcome, _) => break (epoch, outcome?),
+            (Err(error), _) => return Err(Rejection::of_append(error, &call.context, parts.partitions)),
+            (Ok(appended), _) => break (epoch, appended),
         }
     };
     if appended.is_new_producer {

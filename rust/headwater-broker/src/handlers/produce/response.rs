@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use headwater_client::admin::RetentionHold;
 use headwater_log::{AppendError, Appended, StorageError};
 use headwater_protocol::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceResponse,
@@ -13,8 +14,10 @@ use headwater_record::{ProduceError, Uuid};
 use crate::cluster::Cluster;
 use crate::handlers::error_codes;
 use crate::handlers::leader_hints::{Leader, LeaderEndpoint, LeaderHints};
-use crate::partition::WriteError;
+use crate::partition::{LocalPartitions, WriteError};
+use crate::request::authorize::{Operation, Resource, is_allowed};
 use crate::request::call::Call;
+use crate::request::context::RequestContext;
 
 /// From this version on errors can name the actual leader.
 const LEADER_HINTS_SINCE: i16 = 10;
@@ -40,6 +43,29 @@ pub(super) struct Rejection {
 impl Rejection {
     pub(super) fn new(code: ErrorCode, message: impl Into<Cow<'static, str>>) -> Rejection {
         Rejection { code, message: message.into(), records: Vec::new() }
+    }
+
+    /// Describes a failed append. If the disk is full, this names the group that holds the most expired records, unless
+    /// the producer may not describe that group.
+    pub(super) fn of_append(
+        error: WriteError,
+        context: &RequestContext,
+        partitions: &LocalPartitions,
+    ) -> Rejection {
+        let is_temporary =
+            matches!(error, WriteError::Append(AppendError::Storage(StorageError::Temporary { .. })));
+        let mut rejection = Rejection::from(error);
+        if is_temporary
+            && partitions.log_dir.space().is_low()
+            && let Some(hold) = &partitions.holds().largest
+        {
+            let held = match is_allowed(context, Operation::Describe, Resource::Group(&hold.group)) {
+                true => format!("{hold} there: {}", RetentionHold::REMEDY),
+                false => "a group holds expired records there, and `headwater doctor` names it".to_owned(),
+            };
+            rejection.message = format!("{}; {held}", rejection.message).into();
+        }
+        rejection
     }
 
     /// Estimates the memory of its messages.

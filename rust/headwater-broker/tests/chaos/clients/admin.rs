@@ -10,7 +10,7 @@ use headwater_protocol::messages::alter_partition_reassignments::{
 };
 use headwater_record::TopicPartition;
 
-use super::{BULK, CHANGING, COMPACTED, COPIES, Client, EVENTS, EXPIRING, Event, PAYMENTS, TEMPORARY};
+use super::{BULK, CHANGING, COMPACTED, COPIES, Client, EVENTS, EXPIRING, Event, HELD, PAYMENTS, TEMPORARY};
 use crate::milestones::Milestone;
 use crate::{one_in, pick};
 
@@ -42,7 +42,9 @@ impl Client {
             vec![EVENTS, PAYMENTS, COMPACTED, EXPIRING, "__consumer_offsets", "__transaction_state"];
         let existing = admin.list_topics(false).await.unwrap_or_default();
         topics.extend(
-            [BULK, CHANGING, COPIES].iter().filter(|name| existing.iter().any(|topic| topic.name == **name)),
+            [BULK, CHANGING, COPIES, HELD]
+                .iter()
+                .filter(|name| existing.iter().any(|topic| topic.name == **name)),
         );
         while !self.pause(8000).await {
             match env.random_below(4) {
@@ -125,7 +127,7 @@ impl Client {
     }
 }
 
-fn succeeded<K, T>(
+pub(super) fn succeeded<K, T>(
     outcome: Result<impl IntoIterator<Item = (K, Result<T, ClientError>)>, ClientError>,
 ) -> bool {
     outcome.is_ok_and(|items| items.into_iter().all(|(_, item)| item.is_ok()))

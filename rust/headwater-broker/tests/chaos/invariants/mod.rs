@@ -18,6 +18,7 @@ mod queued_records_are_finished;
 mod records_are_copied_once;
 mod replicas_are_identical;
 mod requests_are_answered;
+mod retention_waits_for_groups;
 mod schemas_keep_their_ids;
 mod settings_take_effect;
 mod the_cluster_comes_to_rest;
@@ -74,6 +75,7 @@ pub(super) fn all(env: &SimEnv, plan: RunSettings) -> Vec<Box<dyn Invariant>> {
         Box::<records_are_copied_once::RecordsAreCopiedOnce>::default(),
         Box::<positions_never_move_back::PositionsNeverMoveBack>::default(),
         Box::<deleted_records_stay_deleted::DeletedRecordsStayDeleted>::default(),
+        Box::<retention_waits_for_groups::RetentionWaitsForGroups>::default(),
         Box::<schemas_keep_their_ids::SchemasKeepTheirIds>::default(),
         Box::new(settings_take_effect::SettingsTakeEffect),
     ]

@@ -101,6 +101,23 @@ fn a_lower_retention_frees_space() {
 }
 
 #[test]
+fn a_full_disk_keeps_held_records_and_names_the_group_until_it_has_passed_them() {
+    frees_space("delete", async |it| {
+        it.clients.set(ConfigResource::Topic(TOPIC.into()), "retention.groups", "lake").await;
+        it.lower_retention().await;
+        sleep(Duration::from_secs(30)).await;
+        let producer =
+            it.clients.producer(&[("request.timeout.ms", "2000"), ("delivery.timeout.ms", "3000")]);
+        let error = write(&producer, TOPIC, "key", Some(&VALUE)).await.unwrap_err();
+        assert!(error.contains("group `lake` holds 2") && error.contains("`retention.groups`"), "{error}");
+        let log = it.cluster.broker(it.cluster.wait_for_leader(0).await).local_log(TOPIC, 0).unwrap();
+        assert_eq!(log.log_start(), 0);
+        let offsets = BTreeMap::from([(TopicPartition::new(TOPIC, 0), log.high_watermark().into())]);
+        all_ok(it.clients.admin().alter_group_offsets("lake", &offsets).await);
+    });
+}
+
+#[test]
 fn deleting_records_frees_space() {
     let before = BTreeMap::from([(TopicPartition::new(TOPIC, 0), -1)]);
     frees_space("delete", async |it| all_ok(it.clients.admin().delete_records(&before).await));

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use clap::Args;
-use headwater_client::admin::{ConfigResource, OffsetSpec, TopicDescription};
+use headwater_client::admin::{
+    ConfigResource, LogDirDescription, OffsetSpec, RetentionHold, TopicDescription,
+};
 use headwater_client::mirror::{MirrorDescription, MirrorState, MirrorStatus};
 use headwater_client::{Admin, IsolationLevel};
 use headwater_record::TopicPartition;
@@ -42,6 +44,9 @@ struct Described {
     internal: bool,
     configs: BTreeMap<String, Option<String>>,
     partitions: Vec<Row>,
+    /// The expired records that wait for the groups in `retention.groups`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    retention_holds: Vec<RetentionHold>,
     #[serde(skip_serializing_if = "Option::is_none")]
     mirror: Option<MirrorStatus>,
 }
@@ -73,11 +78,17 @@ impl Describe {
         let mirrors = mirrors
             .inspect_err(|error| tracing::warn!(%error, "could not describe mirrors"))
             .unwrap_or_default();
+        let directories = leader_directories(&admin, &found).await;
         let mut topics = Vec::with_capacity(found.len());
         for topic in found {
             let configs = changed_configs(&admin, &topic.name).await?;
             let mirror = mirrors.get(&topic.name).map(MirrorDescription::status);
-            topics.push(Described { mirror, ..Described::new(topic, configs, &starts, &ends) });
+            let retention_holds = RetentionHold::of_topics(&directories, |name| name == topic.name);
+            topics.push(Described {
+                mirror,
+                retention_holds,
+                ..Described::new(topic, configs, &starts, &ends)
+            });
         }
         let text = if self.json { table::json(&topics) } else { show(&topics) };
         session.print(text).await
@@ -107,6 +118,29 @@ async fn offsets(
         }
     });
     Ok(known.collect())
+}
+
+/// Describes the partitions in the data directories of their leaders, if the user may describe the cluster.
+async fn leader_directories(admin: &Admin, topics: &[TopicDescription]) -> Vec<LogDirDescription> {
+    let mut by_leader: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
+    for topic in topics {
+        for partition in &topic.partitions {
+            let Some(leader) = partition.leader else { continue };
+            by_leader
+                .entry(leader)
+                .or_default()
+                .push(TopicPartition::new(topic.name.as_str(), partition.partition));
+        }
+    }
+    let mut directories = Vec::new();
+    for (leader, partitions) in by_leader {
+        match admin.describe_log_dirs(leader, Some(&partitions)).await {
+            Ok(found) => directories.extend(found),
+            Err(error) if error.is_authorization() => break,
+            Err(error) => tracing::warn!(%error, "could not find out what groups hold"),
+        }
+    }
+    directories
 }
 
 async fn changed_configs(admin: &Admin, topic: &str) -> Result<BTreeMap<String, Option<String>>, Failure> {
@@ -151,6 +185,7 @@ impl Described {
             configs,
             partitions,
             name: topic.name,
+            retention_holds: Vec::new(),
             mirror: None,
         }
     }
@@ -191,6 +226,9 @@ fn show(topics: &[Described]) -> String {
         text.extend(topic.mirror.as_ref().map(show_mirror));
         for (key, value) in &topic.configs {
             let _ = writeln!(text, "{key}={}", value.as_deref().unwrap_or_default());
+        }
+        for hold in &topic.retention_holds {
+            let _ = writeln!(text, "{hold}; {}", RetentionHold::REMEDY);
         }
         let mut table = Table::new(&["PARTITION", "LEADER", "REPLICAS", "ISR", "START", "END"]);
         for row in &topic.partitions {
