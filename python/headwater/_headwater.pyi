@@ -64,6 +64,7 @@ __all__ = [
     "RecordMetadata",
     "Retyping",
     "RowDecoder",
+    "RowGroups",
     "SchemaCache",
     "ShareConsumer",
     "TableColumns",
@@ -1712,8 +1713,10 @@ class TableColumns:
     def to_text(self) -> str: ...
     def widen(self, records: object) -> TableColumns:
         """Returns the columns of a table that also holds records with this Arrow schema."""
-    def distinct(self, earlier: TableColumns | None = None, taken: str | None = None) -> TableColumns:
-        """Numbers the names that differ only in case, or equal `taken`. The names of an `earlier` result stay."""
+    def distinct(self, earlier: TableColumns | None = None, taken: Sequence[str] | None = None) -> TableColumns:
+        """Numbers the names that differ only in case, or are `taken`. The names of an `earlier` result stay."""
+    def with_level(self, column: str, source: str, unit: str | None) -> TableColumns:
+        """Adds the column that `TableRows.with_level` computes."""
     def with_metadata(self, metadata: dict[str, str]) -> TableColumns: ...
     def with_plain_types(self) -> TableColumns:
         """Returns the columns with strings instead of JSON, and numbers instead of stored durations."""
@@ -1733,8 +1736,8 @@ class TableRows:
     def __new__(cls, rows: object) -> Self: ...
     @property
     def nbytes(self) -> int: ...
-    def convert(self, columns: TableColumns, constant: tuple[str, int | str] | None = None) -> TableRows:
-        """Returns the rows with these columns. `constant` fills the column that it names with a day or a text."""
+    def convert(self, columns: TableColumns, constant: tuple[str, str] | None = None) -> TableRows:
+        """Returns the rows with these columns. `constant` fills the column that it names with a text."""
     def renamed(self, columns: TableColumns) -> TableRows:
         """Returns the rows with the names of these columns, which match by position."""
     def count_bad(self) -> int: ...
@@ -1742,10 +1745,23 @@ class TableRows:
         """Returns whether a `variant` has a string such as "80", which a file cannot tell from another value."""
     def split_bad(self) -> tuple[TableRows, list[_BadRecord]]:
         """Returns the good rows, and the partition, offset, key, value, headers and error of each other one."""
-    @staticmethod
-    def split_by_day(batches: Sequence[TableRows], column: str) -> list[tuple[int | None, TableRows]]: ...
+    def with_level(self, column: str, source: str, unit: str | None) -> TableRows:
+        """Adds a column with the hour, day, month or year of `source`; without a unit, a copy of it."""
+    def with_constants(self, columns: TableColumns, values: Sequence[bool | int | str]) -> TableRows:
+        """Adds or replaces these columns, with one value for each. A date is text."""
+    def since(self, column: str, first_day: int) -> TableRows:
+        """Leaves out the rows whose time is before this day."""
     def __len__(self) -> int: ...
     def __arrow_c_array__(self, _requested_schema: object = None, /) -> tuple[object, object]: ...
+
+@final
+class RowGroups:
+    """Rows, grouped by their values in some columns. Groups are numbered from 0. Internal, for `headwater.lake`."""
+    def __new__(cls, batches: Sequence[TableRows], columns: Sequence[str]) -> Self: ...
+    def values(self, group: int) -> list[bool | int | str | None]:
+        """Returns the value of a group in each of the columns. A date is text."""
+    def rows(self, group: int) -> TableRows: ...
+    def __len__(self) -> int: ...
 
 def canonical_keys(keys: object, *, has_schemas: bool) -> TableRows:
     """Returns the column `key` for a table with one column: bytes that are equal for the keys of one row. Internal."""

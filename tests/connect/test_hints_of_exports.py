@@ -58,7 +58,7 @@ EXPORT = ANY_READER | {
         "has the type long",
         "`timestamp` with `value_schema`",
         {"value_schema": "at timestamp, ..."},
-        {"partition_by": "at"},
+        {"partition_by": "day(at)"},
         ALL_THREE,
         has_first_run=False,
     ),

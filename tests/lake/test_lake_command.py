@@ -112,8 +112,16 @@ def test_a_missing_package_names_its_extra(directory: Lake, monkeypatch: pytest.
         directory.export(format="iceberg")
 
 
-def test_days_widening_merging_and_dead_letters_need_no_extra(directory: Lake) -> None:
-    options = ["--value-format", "json", "--partition-by", "__timestamp", "--merge", "--dead-letters", "dead"]
+def test_folders_widening_merging_and_dead_letters_need_no_extra(directory: Lake) -> None:
+    options = [
+        "--value-format",
+        "json",
+        "--partition-by",
+        "__partition,day(__timestamp)",
+        "--merge",
+        "--dead-letters",
+        "dead",
+    ]
     for amount in (1, 0.5):
         directory.send([{"amount": amount}] * 2, days=[0, 1])
         with headwater.Producer(directory.target) as producer:

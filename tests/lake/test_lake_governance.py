@@ -152,7 +152,7 @@ def test_a_type_that_cannot_hold_the_values(owner: Owner) -> None:
 def test_a_table_that_is_partitioned_by_a_field(owner: Owner) -> None:
     owner.create(pa.schema([("n", pa.int64()), ("region", pa.string())]), "region")
     values = [{"region": "a/b"}, {"region": "eu"}, {}]
-    with pytest.raises(MisuseError, match="is not partitioned by the days of `__timestamp`"):
+    with pytest.raises(MisuseError, match=r"is not partitioned by `day\(__timestamp\)`"):
         owner.add(*values, partition_by="__timestamp")
     owner.add()
     owner.add(*values)
@@ -194,7 +194,7 @@ def test_iceberg_transforms_and_their_evolution(iceberg: IcebergOwner) -> None:
     iceberg.add(merge=True)
     assert iceberg.where("__partition = 1") == [3, 7, 9, 11]
     assert iceberg.where("at < '2026-04-01T00:00:00+00:00'") == [7, 8, 10, 11]
-    with pytest.raises(MisuseError, match="not partitioned by day"):
+    with pytest.raises(MisuseError, match="not partitioned by a time"):
         iceberg.add(retention="1d")
 
 

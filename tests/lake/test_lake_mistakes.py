@@ -13,7 +13,7 @@ import pytest
         ({"follow": True}, r"unknown option `follow`\nhint: .*\.run\(\)"),
         ({"partiton_by": "time"}, "did you mean `partition_by`"),
         ({"xyz": None}, "unknown option `xyz`"),
-        ({"partition_by": ["time"]}, "the name of one column"),
+        ({"partition_by": [1]}, "a list of names"),
         ({"partition_by": "time", "value_format": "bytes"}, "set `value_format`"),
     ],
 )

@@ -84,7 +84,7 @@ def test_late_records_and_an_empty_table(local: Lake) -> None:
 def test_mistakes_delete_nothing(new_lake: Callable[..., Lake]) -> None:
     table = new_lake("delta")
     table.send(2)
-    with pytest.raises(MisuseError, match="not partitioned by day"):
+    with pytest.raises(MisuseError, match="not partitioned by a time"):
         table.export(retention="1d")
     table.export(partition_by="__timestamp")
     with pytest.raises(MisuseError, match="must be at least"):

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import headwater
 import pytest
 from headwater.errors import StorageError
-from support.lakes import Lake, today
+from support.lakes import AWKWARD_TEXTS, Lake, today
 
 if TYPE_CHECKING:
     from pyspark.sql import SparkSession
@@ -100,6 +100,27 @@ def test_spark_reads_a_table_that_has_changed(spark: SparkSession, new_lake: Cal
     expected = [(0, 20, None, first), (1, 20, None, second), (2, 0.5, None, first), (3, None, ["new"], first)]
     assert sorted(map(tuple, rows)) == [(*row, "h") for row in expected]
     assert [row.n for row in table.where("__timestamp = '2026-03-02' AND amount > 1").collect()] == [1]
+
+
+@pytest.mark.parametrize("format", ["parquet", "delta"])
+def test_spark_reads_folders(spark: SparkSession, new_lake: Callable[..., Lake], format: str) -> None:
+    local = new_lake(format)
+    cities = [*AWKWARD_TEXTS, None]
+    for _ in range(2):
+        local.send({"city": city} for city in cities)
+        local.export(partition_by=["city", "month(__timestamp)", "hour(__timestamp)"], merge=True)
+    table = spark.read.format(format).load(local.to)
+    rows = table.orderBy("n").select("city", "record_timestamp_month", "record_timestamp_hour").collect()
+    assert list(map(tuple, rows)) == [(city, "2026-03", "2026-03-01-00") for city in cities * 2]
+    assert table.where("city = 'a/b'").count() == 2
+
+
+def test_spark_keeps_leading_zeros_with_a_schema(spark: SparkSession, new_lake: Callable[..., Lake]) -> None:
+    local = new_lake("parquet")
+    local.send([{"code": "007"}, {}])
+    local.export(partition_by="code")
+    rows = spark.read.schema("n long, code string").parquet(local.to).orderBy("n").collect()
+    assert [row.code for row in rows] == ["007", None]
 
 
 def test_spark_restores_and_compacts_a_delta_table(spark: SparkSession, new_lake: Callable[..., Lake]) -> None:

@@ -272,11 +272,11 @@ def test_the_day_of_a_nested_field(directory: Lake) -> None:
 
 
 def test_the_day_of_a_field(local: Lake) -> None:
-    local.export(partition_by="paid at")
+    local.export(partition_by="day(paid at)")
     texts = ["2026-03-01T23:30:00-02:00", "1969-12-31 23:59:59", None, "../soon", "2026-03-02"]
     local.send({"paid at": text} for text in texts)
     with pytest.warns(RuntimeWarning, match="not valid times"):
-        local.export(partition_by="paid at", commit_records=3, merge=True)
+        local.export(partition_by="day(paid at)", commit_records=3, merge=True)
     days = local.column("paid_at_day")
     if version("duckdb").startswith("1."):
         # Early versions of DuckDB 1.5 read all days as text if a folder has none.
@@ -336,8 +336,8 @@ def test_bytes_a_start_and_selected_partitions(directory: Lake) -> None:
 
 def test_mistakes_change_nothing(directory: Lake, tmp_path: Path) -> None:
     directory.send(1)
-    with pytest.raises(MisuseError, match="cannot partition by `n`"):
-        directory.export(partition_by="n")
+    with pytest.raises(MisuseError, match="`n` has the type long"):
+        directory.export(partition_by="day(n)")
     directory.export(value_schema=pa.schema({"n": pa.int64()}), config={"client.id": "secret"})
     assert b"secret" not in next(Path(directory.to).rglob("table.parquet")).read_bytes()
     for options, message in [
@@ -412,7 +412,7 @@ def test_duckdb_reads_the_files_that_a_table_lists(new_lake: Callable[..., Lake]
 
 def test_files_without_columns_would_lose_their_rows(directory: Lake) -> None:
     directory.send([{}])
-    with pytest.raises(headwater.errors.MisuseError, match="a column besides `topic`"):
+    with pytest.raises(headwater.errors.MisuseError, match="a column besides those of its folders"):
         directory.export(columns=["topic"], value_format="bytes")
 
 

@@ -15,8 +15,9 @@ import pytest
 from headwater._headwater import TableColumns
 from headwater._sources.order import Truncation
 from headwater.errors import StorageError
+from headwater.lake._state.partitioning import Level, Partitioning
 from headwater.lake._state.reading import External, Reading
-from headwater.lake._state.state import FORMAT_VERSION, Current, Flaw, Partitioning, Position, Schema, State
+from headwater.lake._state.state import FORMAT_VERSION, Current, Flaw, Position, Schema, State
 from pyiceberg.table import StaticTable
 from support import REPOSITORY
 
@@ -44,7 +45,7 @@ STATE = State(
         times=(1, 2),
         has_had_rows=False,
     ),
-    partitioning=Partitioning("at", "at_day"),
+    partitioning=Partitioning((Level("city"), Level("at", "day", "at_day"))),
     schema=Schema(
         columns=TableColumns(pa.schema({"n_1": pa.int64()})),
         original_columns=TableColumns(pa.schema({"n": pa.int64()})),
@@ -119,7 +120,7 @@ def test_the_page_says_where_each_format_keeps_the_state(broker: Any, topic: str
     "state",
     [
         STATE,
-        State("orders", Position(), Reading(), Partitioning(None, "topic")),
+        State("orders", Position(), Reading(), Partitioning((), "topic")),
         replace(STATE, reading=Reading(value_schema={"b": "long", "a": "long"}, key_schema=External.SCHEMA)),
     ],
     ids=["full", "empty", "other schemas"],
@@ -151,7 +152,7 @@ def test_each_missing_or_invalid_field_is_named(group: str | None) -> None:
 @pytest.mark.parametrize(
     ("old", "new", "path"),
     [
-        ('"unit":"day"', '"unit":"week"', "state.partitioning.levels"),
+        ('"unit":"day"', '"unit":"week"', "state.partitioning.levels.unit"),
         ('"debezium"', '"other"', "state.reading.envelope"),
         ('"pair"', '"other"', "state.reading.values.schema.kind"),
         ('"deleted_rows"', '"other"', "state.flaws"),

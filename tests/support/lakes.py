@@ -30,6 +30,21 @@ FORMATS = ["parquet", "iceberg", "delta"]
 S3_SERVER = REPOSITORY / ".cache" / "minio" / "bin" / "minio"
 DAY_MS = 86_400_000
 MARCH_1_MS = 1_772_323_200_000
+# Values that need care in the name of a folder.
+AWKWARD_TEXTS = [
+    "a/b",
+    "..",
+    "../../x",
+    "a=b",
+    "50%",
+    "%2F",
+    "a b+c ",
+    'C:\\*?"<>|#[]',
+    "x\n",
+    "NULL",
+    "Zürich 東京",
+    "007",
+]
 
 
 def today() -> int:

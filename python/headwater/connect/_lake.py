@@ -43,7 +43,7 @@ class LakeSink(Connector):
     topic: str
     to: str | os.PathLike[str]
     format: Format | None = None
-    partition_by: str | None = None
+    partition_by: str | list[str] | None = None
     commit_interval: Duration = "1m"
     commit_records: int | None = None
     merge: bool = False

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Unpack
@@ -25,6 +25,7 @@ from headwater.lake._commits.retention import DAY_SECONDS
 from headwater.lake._commits.transfer import Settings, Transfer
 from headwater.lake._formats.detection import Location
 from headwater.lake._progress import Progress
+from headwater.lake._state.partitioning import parse_partition_by
 from headwater.lake._stores.store import storage_errors
 from headwater.lake._tables.data_files import Encoding
 from headwater.lake._tables.table import Format, log
@@ -57,7 +58,7 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         to: Location,
         *,
         format: Format | None = None,
-        partition_by: str | None = None,
+        partition_by: str | Sequence[str] | None = None,
         overwrite: bool = False,
         retype: bool = False,
         dead_letters: str | None = None,
@@ -83,7 +84,6 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         is_offline = isinstance(cluster, os.PathLike) or is_backup(cluster)
         for name, is_wrong, problem in [
             ("commit_records", commit_records is not None and not commit_records >= 1, "must be at least 1"),
-            ("partition_by", not isinstance(partition_by, str | None), "must be the name of one column with times"),
             ("zstd_level", zstd_level not in range(1, 23), "must be a number from 1 to 22"),
             ("retype", retype and overwrite, "does not apply together with `overwrite`"),
             ("bad_rows", dead_letters and read.bad_rows, "does not apply together with `dead_letters`"),
@@ -106,7 +106,7 @@ class Exporter(Runnable["_ExportWorker", Progress]):
             format=format,
             options=replace(read, config=self._clients.for_scans),
             schemas=SchemaCache(read.schema_registry, keeps_own=False),
-            partition_by=partition_by,
+            partition_by=parse_partition_by(partition_by),
             overwrite=overwrite,
             retype=retype,
             commit_records=commit_records,
@@ -206,7 +206,7 @@ def export(
     to: Location,
     *,
     format: Format | None = None,
-    partition_by: str | None = None,
+    partition_by: str | Sequence[str] | None = None,
     overwrite: bool = False,
     retype: bool = False,
     dead_letters: str | None = None,
@@ -237,9 +237,9 @@ def export(
         cluster: as in `scan`.
         to: a directory, a URL with `s3://`, `gs://`, `az://` or `abfss://`, or `NAMESPACE.TABLE` in a `catalog`.
         format: "parquet", "iceberg" or "delta"; default: that of the existing table, or "parquet".
-        partition_by: a column with timestamps, dates or ISO 8601 text, or with milliseconds since 1970 if its name ends
-            in `_ms`; the time of the record is "__timestamp". The table is partitioned by a new column `NAME_day` with
-            the day in UTC, which begins with `record_` instead of `__`.
+        partition_by: one or more columns whose values become folders, such as `["origin", "month(time)"]`. A column has
+            text, integers or booleans, and at most 1,000 values. A time takes the unit `hour`, `day`, `month` or `year`
+            in UTC, by default `day`, and adds a column such as `time_month`. The time of the record is "__timestamp".
         overwrite: replace a local Parquet export instead of continuing it.
         retype: first give the table the types that hold all its values, or those of `value_schema`, and repair its bad
             rows. This rewrites its files in one commit, and also works if the topic no longer has their records.
@@ -247,8 +247,8 @@ def export(
             out of the table. It gets each of them at least once, and is created if needed. Replaces `bad_rows`.
         commit_records: the maximum number of records in one commit; default: 2,000,000, or all for a new local table.
         merge: merge small files into large ones.
-        retention: delete each day of `partition_by` this long after its end, and leave out records of such days. At
-            least "1d"; default: keep all days.
+        retention: delete each period of `partition_by` this long after its last day, and leave out records of such
+            periods. At least "1d"; default: keep all.
         zstd_level: compression level, from 1 to 22.
         timeout: how long to wait; default: no limit.
         progress: True shows the progress in terminals and notebooks. A function is called with it instead.

@@ -92,7 +92,8 @@ mod _headwater {
     use super::tables::engine::forget_inferences;
     #[pymodule_export]
     use super::tables::export::{
-        Migration, Retyping, TableColumns, TableFile, TableReader, TableRows, manifest_file, manifest_text,
+        Migration, Retyping, RowGroups, TableColumns, TableFile, TableReader, TableRows, manifest_file,
+        manifest_text,
     };
     #[pymodule_export]
     use super::tables::export_plan::ExportPlan;

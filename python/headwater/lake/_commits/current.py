@@ -1,7 +1,7 @@
 """Applies the changes of one commit to a table that has one row for each key. Needs pyarrow.
 
 The changes are in memory, and the table is not. The keys of every file are read, and a file that has a changed key is
-written again without it. This is copy-on-write, so readers need no delete files, and a row can move to another day.
+written again without it. This is copy-on-write, so readers need no delete files, and a row can move to another folder.
 
 Undecoded keys are stored in their canonical form, so that a commit compares them without parsing them.
 """

@@ -73,14 +73,14 @@ def plan_retyping(
     conversion to these types.
     """
     kind = kind_of(state)
-    # These only change as in any export. A column of another type might have no days, and a wider one would round the
-    # fixed numbers.
-    kept = [*filter(None, [state.partitioning.source]), *state.schema.fixed_columns]
+    # These only change as in any export. A column of another type might have no folders, and a wider one would round
+    # the fixed numbers.
+    kept = [*state.partitioning.sources, *state.schema.fixed_columns]
     if kind.has_keys:
         # A converted key, such as "1.5" from `1.50`, might differ from the key of its next change.
         kept.append(state.record.key)
     records = feed.next_records(state, ends, bad_rows="column", on_data_loss="warn")
-    records = records.for_table(state.schema.inference, state.fields, kept, state.schema.fixed_columns)
+    records = records.for_table(state.schema.inference, state.fields, kept, state.fixed_fields)
     with waiting("the inference of the columns, which reads all bad rows", after=6 * SLOW_SECONDS):
         records = kind.with_ordering_columns(records.with_bad_rows(bad_rows))
         after = state.with_schema(inference=_inference_after(state, records))

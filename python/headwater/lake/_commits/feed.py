@@ -17,8 +17,9 @@ from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._commits.kinds import CommitKind, chosen_kind, kind_of
 from headwater.lake._errors import warn
+from headwater.lake._state.partitioning import Level, Partitioning
 from headwater.lake._state.reading import Pending, Reading, Stage, check_unchanged
-from headwater.lake._state.state import Flaw, Partitioning, Position, State
+from headwater.lake._state.state import Flaw, Position, State
 from headwater.lake._stores.store import SLOW_SECONDS
 from headwater.lake._tables.table import Table, log, quoted
 
@@ -105,7 +106,7 @@ class Feed:
             return "deleted"
         return self._options.on_data_loss
 
-    def begin(self, table: Table, partition_by: str | None, *, is_following: bool) -> tuple[State, dict[int, int]]:
+    def begin(self, table: Table, partition_by: Partitioning, *, is_following: bool) -> tuple[State, dict[int, int]]:
         """Resolves the positions of a run. Returns the state of a new table, and the offsets at which the run ends."""
         options = self._options
         stored = table.state
@@ -122,7 +123,8 @@ class Feed:
             if plan.offset_limits[0] is not None:
                 log.warning("ignoring the start, because the table continues from its own offsets")
             plan = self._plan(reading, end=options.end)
-            partition_by = partition_by or stored.partitioning.source
+            if not partition_by.levels:
+                partition_by = Partitioning(tuple(Level(each.source, each.unit) for each in stored.partitioning.levels))
 
         starts = self._pin(plan)
         position = Position(dict(starts), starts.topic_id)
@@ -131,7 +133,7 @@ class Feed:
         if not is_following:
             for shortfall in plan.shortfalls:
                 user_warnings.warn(shortfall)
-        partitioning = Partitioning(reading.column_name(partition_by))
+        partitioning = partition_by.for_record(reading.record)
         return State(self._topic, position, reading, partitioning, current=kind.first_current), ends_of(plan)
 
     def _recognized(self, reading: Reading, kind: CommitKind, start: Any, end: Any) -> Reading:
@@ -255,7 +257,7 @@ class Feed:
         has_new_records = any(offsets[at] < end for at, end in ends.items())
         if has_new_records or self._given.names_formats:
             reading = self._with_known_formats(reading, kind, offsets)
-        partitioning = replace(state.partitioning, source=reading.column_name(state.partitioning.source))
+        partitioning = state.partitioning.for_record(reading.record)
         return replace(state, position=Position.of(offsets), reading=reading, partitioning=partitioning), ends
 
     def _with_known_formats(self, reading: Reading, kind: CommitKind, start: Offsets) -> Reading:
@@ -293,7 +295,7 @@ class Feed:
             bad_rows = "column"
         records = self.next_records(state, ends, bad_rows, self._on_data_loss(state))
         stored = state.fields if state.reading.has_had_rows else TableColumns()
-        records = records.for_table(state.schema.inference, stored, state.fields.names, state.schema.fixed_columns)
+        records = records.for_table(state.schema.inference, stored, state.fields.names, state.fixed_fields)
         if self._pin(records).topic_id != state.position.topic_id:
             raise OffsetError(f"the topic `{self._topic}` was recreated while it was read", retriable=True)
         self.accept(records.losses, state)

@@ -171,9 +171,9 @@ class KeepCurrent(CommitKind):
     def check_table(self, table: Table, state: State, *, has_retention: bool) -> None:
         if has_retention:
             raise MisuseError("`retention` would delete rows that are still current", arguments={"retention": None})
-        if state.partitioning.source and not table.lists_files:
+        if state.partitioning.levels and not table.lists_files:
             raise MisuseError(
-                "a row of the current state can move to another day, and a query of a Parquet directory could then "
+                "a row of the current state can move to another folder, and a query of a Parquet directory could then "
                 "count it twice or not at all",
                 hint='export to a new table without `partition_by`, or with `format="delta"` or `format="iceberg"`',
                 arguments={"partition_by": None, "format": "delta"},

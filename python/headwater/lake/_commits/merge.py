@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
-from datetime import date
 from itertools import accumulate
 from typing import Any
 
@@ -13,6 +12,7 @@ from headwater.lake._commits.kinds import kind_of
 from headwater.lake._commits.retention import prune
 from headwater.lake._errors import ConflictError, MissingFileError
 from headwater.lake._formats.detection import Location, open_existing
+from headwater.lake._state.partitioning import Folder
 from headwater.lake._tables.data_files import FILE_BYTES_MAX, SMALL_BYTES_MAX, Encoding, committing
 from headwater.lake._tables.table import CONFLICTS_MAX, DataFile, Partition, Table, log, replaced_files
 
@@ -30,7 +30,7 @@ _REPEATED_IN_STREAMS = (
 def merge(
     table: Location, *, catalog: Any = None, storage_options: Mapping[str, Any] | None = None, zstd_level: int = 1
 ) -> int:
-    """Merges the files under 64 MiB of each day into files of up to 256 MiB, and returns how many it has replaced.
+    """Merges the files under 64 MiB of each folder into files of up to 256 MiB, and returns how many it has replaced.
 
     Needs no broker, and may run beside an exporter. Iceberg and Delta keep the old files for earlier versions.
 
@@ -84,11 +84,11 @@ def merge_files(table: Table, encoding: Encoding, *, only_similar: bool, has_war
 
 def _groups(table: Table, only_similar: bool) -> Iterator[list[DataFile]]:
     """Yields the groups of files that each become one file."""
-    candidates: dict[tuple[date | None, Partition, int], list[DataFile]] = defaultdict(list)
+    candidates: dict[tuple[Folder, Partition, int], list[DataFile]] = defaultdict(list)
     for file in sorted(table.entries(), key=lambda file: file.path):
         if file.size < SMALL_BYTES_MAX:
             magnitude = len(str(file.rows)) if only_similar else 0
-            candidates[file.day, file.partition, magnitude].append(file)
+            candidates[file.folder, file.partition, magnitude].append(file)
     files_min = SIMILAR_FILES_MIN if only_similar else 2
     for small in candidates.values():
         if len(small) < files_min:

@@ -1,4 +1,4 @@
-"""Removes files from a table: those of expired days, and those that someone else has deleted.
+"""Removes files from a table: those of expired periods, and those that someone else has deleted.
 
 Iceberg and Delta commit first, because their readers fail at a listed file that is gone. A Parquet directory deletes
 first, because its readers would still see a file that is no longer listed. After a crash between the two steps, the
@@ -14,13 +14,14 @@ from datetime import date, timedelta
 from time import time
 
 from headwater._runtime.checkpoints import warn_of_loss
+from headwater.errors import MisuseError
 from headwater.lake._commits.kinds import kind_of
 from headwater.lake._errors import warn
-from headwater.lake._state.state import Flaw
+from headwater.lake._state.state import Flaw, State
 from headwater.lake._tables.table import EPOCH, DataFile, Table, listed, log
 
 DAY_SECONDS = 86_400
-# Iceberg and Delta keep the files of an expired day for this long, so that running queries can finish.
+# Iceberg and Delta keep the files of an expired period for this long, so that running queries can finish.
 GRACE = timedelta(days=1)
 # A larger difference between the clocks is reported.
 DIFFERENCE_SECONDS_MAX = 3600
@@ -48,18 +49,41 @@ class Expiry:
         self.first_day = EPOCH + timedelta(limit // DAY_SECONDS) if has_expired_days else None
 
 
+def check_has_periods(table: Table, state: State) -> None:
+    """Raises a `MisuseError` unless the folders of a table have one time by which they can expire."""
+    arguments = {"retention": None, "partition_by": None}
+    times = sorted({level.source for level in state.partitioning.levels if level.unit})
+    if len(times) > 1:
+        raise MisuseError(
+            f"`retention` needs one time, but the table is partitioned by `{times[0]}` and `{times[1]}`",
+            hint="export to a new table with only one of them in `partition_by`",
+            arguments=arguments,
+        )
+    if not (table.has_periods(state) if table.state else times):
+        raise MisuseError(
+            "`retention` deletes whole folders, but the table is not partitioned by a time",
+            hint="export to a new table with a time in `partition_by`",
+            arguments=arguments,
+        )
+
+
 def prune(table: Table, first_day: date | None = None, *, accepted_gap: str | None = None) -> None:
-    """Removes the files before `first_day` and the missing ones from the newest version of a table."""
+    """Removes the periods that end before `first_day`, and the missing files, from the newest version of a table."""
     table.change_newest(lambda: _prune_loaded(table, first_day, accepted_gap))
 
 
 def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None) -> None:
     if table.state is None:
         return
-    files = table.entries()
-    first_kept = first_day or date.min
-    expired = [file for file in files if file.day and file.day < first_kept]
-    missing = table.missing([file for file in files if not file.day or file.day >= first_kept])
+    expired = []
+    kept = []
+    for file in table.entries():
+        days = table.state.partitioning.days_of(file.folder) if first_day else None
+        if first_day and days and days.last < first_day:
+            expired.append(file)
+        else:
+            kept.append(file)
+    missing = table.missing(kept)
     table.hide(expired)
     if expired or missing:
         if table.gap != accepted_gap:
@@ -68,27 +92,35 @@ def _prune_loaded(table: Table, first_day: date | None, accepted_gap: str | None
         transaction = table.begin(state, deletes_replaced=kind_of(state).replaces_files)
         transaction.remove(state, expired + missing)
     if expired:
-        log.info("the retention has removed %s from `%s`", _contents(expired), table.name)
+        log.info("the retention has removed %s from `%s`", _contents(table, expired), table.name)
     if missing:
         report_missing(table, missing)
     if first_day:
-        _delete_days(table, first_day - GRACE)
+        _delete_periods(table, first_day - GRACE)
 
 
-def _delete_days(table: Table, first_day: date) -> None:
-    """Deletes our data files before a day, which only earlier versions list."""
-    if table.state is None or (stored := table.stored_files()) is None:
+def _delete_periods(table: Table, first_day: date) -> None:
+    """Deletes our data files of the periods that end before a day, which only earlier versions list."""
+    level = table.state.partitioning.time_level if table.state else None
+    if level is None or (stored := table.stored_files()) is None:
         return
     store, paths = stored
-    day = re.compile(rf"{table.state.day_column}=(\d{{4}}-\d\d-\d\d)/")
-    store.delete_all(path for path in paths if (found := day.search(path)) and found[1] < first_day.isoformat())
+    period = re.compile(rf"(?:^|/){level.added_column}=([0-9-]+)/")
+
+    def has_expired(path: str) -> bool:
+        found = period.search(path)
+        days = level.days_of(found[1]) if found else None
+        return days is not None and days.last < first_day
+
+    store.delete_all(filter(has_expired, paths))
 
 
 def report_missing(table: Table, files: Sequence[DataFile]) -> None:
-    warn_of_loss(f"files of the table `{table.name}` were deleted; continuing without {_contents(files)}")
+    warn_of_loss(f"files of the table `{table.name}` were deleted; continuing without {_contents(table, files)}")
 
 
-def _contents(files: Sequence[DataFile]) -> str:
+def _contents(table: Table, files: Sequence[DataFile]) -> str:
     rows = sum(file.rows for file in files)
-    places = sorted({str(file.day or file.path) for file in files})
+    assert table.state is not None
+    places = sorted({table.state.folder_path(file.folder).removesuffix("/") or file.path for file in files})
     return f"{rows:,} row{'' if rows == 1 else 's'} ({listed(places)})"

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
-from datetime import date
 
 from headwater._headwater import Migration, TableRows
 from headwater._runtime.waits import sleep
@@ -30,7 +29,7 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
             hint="export to a new table with `value_format`",
             arguments={"retype": None, "value_format": None},
         )
-    files = sorted(table.files(), key=lambda file: (file.day or date.min, file.path))
+    files = sorted(table.files(), key=lambda file: (state.folder_path(file.folder), file.path))
     bad_files = [file for file in files if _has_bad_rows(table, file, state)]
     record_columns = [*KEY_ERRORS, *VALUE_ERRORS, state.record.headers]
     records = (rows for file in bad_files for rows in _read(table, file, state, record_columns))

@@ -25,11 +25,12 @@ from headwater.lake._commits.evolution import read_next
 from headwater.lake._commits.feed import Feed
 from headwater.lake._commits.kinds import NewRecords, kind_of
 from headwater.lake._commits.merge import merge_files
-from headwater.lake._commits.retention import Expiry, prune
+from headwater.lake._commits.retention import Expiry, check_has_periods, prune
 from headwater.lake._commits.retype import retype
 from headwater.lake._errors import ConflictError, MissingFileError, TooManyChangesError, warn
 from headwater.lake._formats.detection import Location, open_table
 from headwater.lake._progress import Progress
+from headwater.lake._state.partitioning import Partitioning
 from headwater.lake._state.reading import check_unchanged
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import SLOW_SECONDS
@@ -51,7 +52,7 @@ class Settings:
     options: ReadOptions
     # Without this cache, each commit would connect to the registry, and fetch the same schemas again.
     schemas: SchemaCache
-    partition_by: str | None
+    partition_by: Partitioning
     overwrite: bool
     retype: bool
     commit_records: int | None
@@ -146,7 +147,7 @@ class Transfer:
         table.refresh()
 
     def _maintain(self, table: Table, is_following: bool) -> None:
-        """Removes the expired days, and merges small files."""
+        """Removes the expired periods, and merges small files."""
         settings = self._settings
         if (day := self._expiry.first_day or date.today()) != self._pruned_for:
             prune(table, self._expiry.first_day)
@@ -210,7 +211,9 @@ class Transfer:
         state = self._state
         kind_of(state).check_table(table, state, has_retention=settings.retention_seconds is not None)
         if settings.retention_seconds is not None:
-            _check_has_days(table, state)
+            # The units of a new table depend on the types of its first records.
+            if table.state or not state.partitioning.levels:
+                check_has_periods(table, state)
             self._expiry.update(settings.retention_seconds, self._feed.time_of_source(state))
         return loaded
 
@@ -259,6 +262,8 @@ class Transfer:
         records, after = read_next(self._feed, table, before, step.ends)
         check_new_columns(table.state, before, after)
         if not table.state:
+            if self._settings.retention_seconds is not None:
+                check_has_periods(table, after)
             self._feed.warn_of_late_start(before)
         elif table.state.reading.has_had_rows:
             self._feed.warn_if_decodable(before, step.ends)
@@ -288,7 +293,8 @@ class Transfer:
         warn_about_misfits(after, records, commit.bad_rows, has_keys=kind.has_keys)
         if changed and self._table and not self._table.lists_files:
             warn_about_hidden_columns(self._table.name, after)
-        if commit.expired_rows:
+        if commit.expired_rows and (level := after.partitioning.time_level):
+            first_day = level.start_of_period(first_day)
             warn(
                 f"`retention` only keeps the days from {first_day}; older records left out: {commit.expired_rows:,}",
                 arguments={"retention": None},
@@ -330,9 +336,10 @@ class Transfer:
                 yield rows
 
 
-def _check_same_rows(state: State, initial: State, partition_by: str | None) -> None:
+def _check_same_rows(state: State, initial: State, partition_by: Partitioning) -> None:
     """Raises a `MisuseError` if a run asks for other folders or another period than those of the table."""
-    check_unchanged("partition_by", state.partitioning.source, state.reading.column_name(partition_by))
+    if partition_by.levels and not state.partitioning.satisfies(partition_by.for_record(state.record)):
+        check_unchanged("partition_by", str(state.partitioning) or None, str(partition_by))
     start_ms, end_ms = state.reading.times
     given_start_ms, given_end_ms = initial.reading.times
     check_unchanged("start", start_ms, given_start_ms)
@@ -345,21 +352,12 @@ def _check_same_rows(state: State, initial: State, partition_by: str | None) -> 
         )
 
 
-def _check_has_days(table: Table, state: State) -> None:
-    if not (table.has_days(state) if table.state else state.partitioning.source):
-        raise MisuseError(
-            "`retention` deletes whole days, but the table is not partitioned by day",
-            hint="export to a new table with `partition_by`",
-            arguments={"retention": None, "partition_by": None},
-        )
-
-
 def _needs_commit(table: Table, state: State) -> bool:
     """Returns whether a table needs a commit even if it gets no records."""
     if table.state:
         return bool(table.gap) or table.state.position != state.position
     # If the options name inferred fields, the table can only be created when a record has them.
-    names_fields = state.reading.columns is not None or state.partitioning.source not in (None, state.record.timestamp)
+    names_fields = state.reading.columns is not None or bool({*state.partitioning.sources} - {state.record.timestamp})
     return not (names_fields and state.reading.infers_fields)
 
 

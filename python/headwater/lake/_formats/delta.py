@@ -23,20 +23,20 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from dataclasses import replace
 from datetime import date, timedelta
+from functools import partial
 from itertools import count
 from pathlib import Path
 from posixpath import dirname
 from typing import IO, Any
-from urllib.parse import unquote
+from urllib.parse import quote, unquote
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from headwater._headwater import TableColumns, TableRows, __version__
+from headwater._headwater import TableColumns, __version__
 from headwater._process.extras import require
 from headwater._runtime.waits import waiting
 from headwater.errors import MisuseError, StorageError
-from headwater.lake._errors import warn
 from headwater.lake._formats.delta_actions import (
     STATISTICS_PROPERTY,
     Action,
@@ -46,18 +46,20 @@ from headwater.lake._formats.delta_actions import (
     packed_record,
     unpacked_record,
 )
-from headwater.lake._formats.layout import HAS_DELETES, PartitionField, SharedTable
+from headwater.lake._formats.layout import HAS_DELETES, PartitionField, SharedPartitioner, SharedTable
+from headwater.lake._state.partitioning import value_text
 from headwater.lake._state.state import State
 from headwater.lake._stores.file_names import is_own_data_path, new_data_path
 from headwater.lake._stores.local import LocalStore, scratch_directory
 from headwater.lake._stores.store import SLOW_SECONDS, Store
+from headwater.lake._tables.folders import warn_of_empty_text
 from headwater.lake._tables.table import (
     EPOCH,
     KEPT_SECONDS,
     STATE_PROPERTY,
     DataFile,
     NewFile,
-    Partition,
+    PartitionValues,
     Transaction,
     replaced_files,
 )
@@ -302,34 +304,28 @@ class DeltaTable(SharedTable):
         self.vectors = {path: vector for path, vector in vectors if vector and vector["pathOrInlineDv"]}
         self._unreadable = dict.fromkeys(self.vectors, HAS_DELETES)
         names = self.metadata["partitionColumns"]
-        day = self._day_finder(self._partition_fields)
+        folder_of = self.folder_finder(self.state, self._partition_fields)
         files = []
         for row, row_count in zip(rows, self._row_counts(added), strict=True):
-            values = {name: _number(row["partition"][name]) for name in names}
-            others = tuple(value for name, value in values.items() if name != self.state.day_column)
-            files.append(DataFile(row["path"], day((*values.values(),)), row_count, row["size_bytes"], others))
+            partition = tuple(_number(row["partition"][name]) for name in names)
+            files.append(DataFile(row["path"], folder_of(partition), row_count, row["size_bytes"], partition))
         return files
 
-    def other_partition_columns(self, day_column: str | None) -> list[str]:
-        return [name for name in self.metadata.get("partitionColumns", ()) if name != day_column]
+    def _known_values(self, file: DataFile) -> dict[str, bool | int | str]:
+        """Returns the values of a file's partition that are not null, with dates as text."""
+        pairs = zip(self.metadata["partitionColumns"], file.partition, strict=True)
+        return {name: _plain(value, self.stored_columns.field(name).type) for name, value in pairs if value is not None}
 
     def why_not_replaceable(self, file: DataFile) -> str | None:
         assert self.state is not None
-        for name, value in zip(self.other_partition_columns(self.state.day_column), file.partition, strict=True):
-            if value is not None and name not in self.state.columns.names:
-                return f"another program has given it a value of the partition column `{name}`"
+        if foreign := self._known_values(file).keys() - self.state.all_columns.names:
+            return f"another program has given it a value of the partition column `{min(foreign)}`"
         return super().why_not_replaceable(file)
 
-    def with_partition_values(self, file: DataFile, rows: TableRows) -> TableRows:
-        """The files of other programs lack the columns by which the table is partitioned."""
-        if not (file.partition and self.state):
-            return rows
-        batch = pa.record_batch(rows)
-        names = self.other_partition_columns(self.state.day_column)
-        columns = {name: batch[name] for name in batch.column_names}
-        for name, value in zip(names, file.partition, strict=True):
-            columns[name] = pa.repeat(pa.scalar(value, self.stored_columns.field(name).type), len(rows))
-        return TableRows(pa.record_batch(columns))
+    def partition_values(self, file: DataFile, state: State) -> PartitionValues:
+        """The files of other programs lack all columns by which the table is partitioned."""
+        values = self._known_values(file)
+        return PartitionValues(TableColumns(pa.schema([self.stored_columns.field(name) for name in values])), values)
 
     def open(self, file: DataFile) -> IO[bytes]:
         return self.store.open(unquote(file.path))
@@ -361,7 +357,8 @@ class DeltaTable(SharedTable):
             # A full vacuum would list the directory, and fail at a file name that deltalake cannot encode.
             removed = table.vacuum(retention_hours=0, dry_run=True, enforce_retention_duration=False)
             recent = set(removed) - set(table.vacuum(dry_run=True))
-        used = set(map(unquote, [*recent, *(file.path for file in self.entries())]))
+        # Whether `vacuum` decodes the paths of the log depends on its version.
+        used = recent | set(map(unquote, [*recent, *(file.path for file in self.entries())]))
         return [path for path in self.stored_files()[1] if path not in used]
 
     def append_entry(self, actions: list[Action], state: State, metadata: Action, protocol: Action, rows: int) -> None:
@@ -396,14 +393,14 @@ class _DeltaTransaction(Transaction):
         self._table = table
         self._deletes_replaced = deletes_replaced
         self._layout = table.layout(state)
-        is_by_day = state.day_column in (self._layout.new_partition, *table.metadata.get("partitionColumns", ()))
-        self._day_column = state.day_column if is_by_day else None
-        self._file_schema = pa.schema([each for each in self._layout.columns if each.name != self._day_column])
-        self.columns = TableColumns(self._file_schema)
-
-    def split(self, batches: Iterable[TableRows], day: date | None) -> Iterator[tuple[Partition, TableRows]]:
-        fields = _fields(self._table.other_partition_columns(self._day_column))
-        return self._table.split(batches, fields, self._day_column if day else None)
+        self._partition_columns = self._layout.new_partitioning or table.metadata.get("partitionColumns", [])
+        self._has_folders = bool({*self._partition_columns} & {*state.folder_columns})
+        # A field stays in the files, because its partition cannot tell empty text from null.
+        left_out = {*self._partition_columns} & {*state.partitioning.added_columns}
+        self._file_schema = pa.schema([each for each in self._layout.columns if each.name not in left_out])
+        self.columns = TableColumns(self._layout.columns)
+        self.file_columns = TableColumns(self._file_schema)
+        self.partitioner = SharedPartitioner(table, state, _fields(self._partition_columns))
 
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
         if removed and self._table.metadata["configuration"].get("delta.appendOnly", "").lower() == "true":
@@ -442,8 +439,10 @@ class _DeltaTransaction(Transaction):
         rows = self._table.rows + sum(file.rows for file in files) - sum(old.rows for old, _ in removals)
         actions.append({"txn": {"appId": ROWS_APPLICATION, "version": rows}})
         for file in files:
-            path = new_data_path(metadata["id"], state.partitioning.folder(file.day) if self._day_column else "")
-            added = {"path": path, "size": file.size, "stats": file_statistics(file, self._file_schema, metadata)}
+            path = new_data_path(metadata["id"], state.folder_path(file.folder) if self._has_folders else "")
+            statistics = file_statistics(file, self._file_schema, metadata)
+            # The log has URLs.
+            added = {"path": quote(path, safe="/="), "size": file.size, "stats": statistics}
             # Streams skip the files that change no data.
             added |= {"partitionValues": self._partition_values(file), "dataChange": not file.replaces}
             actions.append({"add": {**added, "modificationTime": now_ms}})
@@ -475,20 +474,12 @@ class _DeltaTransaction(Transaction):
         old = json.loads(metadata.get("schemaString", "null"))
         if (schema := layout.merged(old, json.loads(deltalake.Schema.from_arrow(layout.columns).to_json()))) != old:
             metadata["schemaString"] = json.dumps(schema, separators=(",", ":"))
-        partition_columns = [layout.new_partition] if layout.new_partition else metadata.get("partitionColumns", [])
-        return metadata | {"partitionColumns": partition_columns}
+        return metadata | {"partitionColumns": self._partition_columns}
 
     def _partition_values(self, file: DataFile | NewFile) -> dict[str, str | None]:
-        values = {self._day_column: file.day.isoformat() if file.day else None} if self._day_column else {}
-        for name, value in zip(self._table.other_partition_columns(self._day_column), file.partition, strict=True):
-            if value == "":
-                warn(f"Delta stores empty text in the partition column `{name}` as null")
-            if isinstance(value, str | None):
-                values[name] = value or None
-            else:
-                is_date = self._table.stored_columns.field(name).type == pa.date32()
-                values[name] = (EPOCH + timedelta(value)).isoformat() if is_date else json.dumps(value)
-        return values
+        types = {each.name: each.type for each in [*self._table.stored_columns, *self._layout.columns]}
+        pairs = zip(self._partition_columns, file.partition, strict=True)
+        return {name: None if value is None else value_text(_plain(value, types[name])) for name, value in pairs}
 
 
 def _since_checkpoint(names: list[str], version: int | None) -> list[str]:
@@ -506,7 +497,20 @@ def _since_checkpoint(names: list[str], version: int | None) -> list[str]:
 
 
 def _fields(partition_columns: Iterable[str]) -> list[PartitionField]:
-    return [PartitionField((name,), "identity", lambda value: value) for name in partition_columns]
+    return [PartitionField((name,), "identity", partial(_stored_value, name)) for name in partition_columns]
+
+
+def _stored_value(column: str, value: Any) -> Any:
+    """Returns the value of a partition. In the log, empty text means null."""
+    if value == "":
+        warn_of_empty_text(column)
+        return None
+    return value
+
+
+def _plain(value: bool | int | str, type: pa.DataType) -> bool | int | str:
+    """Returns the number of a date as text, and any other value unchanged."""
+    return (EPOCH + timedelta(int(value))).isoformat() if type == pa.date32() else value
 
 
 def _number(value: object) -> Any:

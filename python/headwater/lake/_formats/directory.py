@@ -7,7 +7,9 @@
 Replacing the manifest is the commit. Only then do the files get their names, so readers never see an uncommitted
 record. Any writer completes this step before it makes the next commit, and repeating it does no harm.
 
-A table without days has the single folder `topic=NAME`, so that a merge can exchange a whole folder atomically. In a
+With `partition_by`, each level is a folder, and the files lack its column. The manifest has their exact values.
+
+A table without levels has the single folder `topic=NAME`, so that a merge can exchange a whole folder atomically. In a
 decoded table, `topic` may be a field, so the folder is `record_topic=NAME`.
 
 `overwrite` is a commit that replaces all files. If the new table has other folders, the manifest then moves.
@@ -30,7 +32,6 @@ import shutil
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
-from datetime import date
 from pathlib import Path
 from posixpath import basename, dirname
 from stat import S_ISREG
@@ -41,18 +42,23 @@ from headwater._process.platforms import CAN_EXCHANGE_PATHS
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import ConflictError
 from headwater.lake._formats.manifest import Manifest, manifest_from_text, manifest_to_text
+from headwater.lake._state.partitioning import Folder, folder_name
 from headwater.lake._state.state import State
 from headwater.lake._stores.file_names import is_own_name, new_data_path, new_name
 from headwater.lake._stores.local import LocalStore, remove_unfinished, rename, scratch_directory, sync
 from headwater.lake._stores.store import OWN_FOLDER, Store
-from headwater.lake._tables.table import EPOCH, DataFile, NewFile, Table, Transaction, log
+from headwater.lake._tables.data_files import example_folder
+from headwater.lake._tables.folders import warn_of_empty_text
+from headwater.lake._tables.table import DataFile, NewFile, Partitioner, Table, Transaction, log
 
 MANIFEST = "table.parquet"
 # An empty file that shows which folder the manifest has or will have.
 RESERVED = "reserved"
 STAGED = f"{OWN_FOLDER}/staged"
-BARRIER = re.compile(r"[^/]+=[^/]+/unfinished-commit-([0-9]+)\.parquet")
+BARRIER = re.compile(r"(?:[^/]+=[^/]+/)+unfinished-commit-([0-9]+)\.parquet")
 BARRIER_TEXT = b"An export is replacing the files of this folder. If it was killed, run it again.\n"
+# The types of pandas for the columns of folders.
+PANDAS_TYPES = {"string": "utf8", "int": "int32", "long": "int64", "boolean": "bool", "date": "date32[day]"}
 
 
 class _Found(NamedTuple):
@@ -79,12 +85,13 @@ class ParquetDirectory(Table):
         # A killed writer may have left barrier files.
         self._may_have_barriers = True
 
-    def _folders_with(self, name: str) -> Iterator[tuple[str, bytes]]:
-        """Yields the folders of `OWN_FOLDER` that have this file, and its content."""
-        for folder in [f"{OWN_FOLDER}/{each}/" for each in self.store.names(OWN_FOLDER) if "=" in each]:
+    def _folders_with(self, name: str, parent: str = OWN_FOLDER) -> Iterator[tuple[str, bytes]]:
+        """Yields the folders at any level below `parent` that have this file, and its content."""
+        for folder in [f"{parent}/{each}" for each in self.store.names(parent) if "=" in each]:
             with suppress(NotADirectoryError):
-                if (content := self.store.read(folder + name)) is not None:
-                    yield folder, content
+                if (content := self.store.read(f"{folder}/{name}")) is not None:
+                    yield f"{folder}/", content
+                yield from self._folders_with(name, folder)
 
     def refresh(self) -> None:
         self.state = None
@@ -121,25 +128,26 @@ class ParquetDirectory(Table):
         return self.store.open(file.path)
 
     def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
-        return _DirectoryTransaction(self, self._file_columns(state))
+        return _DirectoryTransaction(self, state)
 
-    def _file_columns(self, state: State) -> TableColumns:
-        if not state.columns.without([state.partitioning.folder_column]).names:
-            raise self.unsupported("its files need a column besides `topic`")
-        if not state.day_column:
-            # pyarrow rejects a column that is both in a file and in the name of its folder.
-            return state.columns.without([state.partitioning.folder_column])
-        # Without this type, pandas makes categories of the folder names, and fails if one of them is null.
-        day = dict.fromkeys(("name", "field_name"), state.day_column)
-        column = {**day, "pandas_type": "date", "numpy_type": "date32[day][pyarrow]", "metadata": None}
-        return state.columns.with_metadata({"pandas": json.dumps({"index_columns": [], "columns": [column]})})
+    def file_columns(self, state: State) -> TableColumns:
+        # pyarrow rejects a column that is both in a file and in the name of its folder.
+        columns = state.columns.without(state.folder_columns or [state.partitioning.topic_column])
+        if not columns.names:
+            raise self.unsupported("its files need a column besides those of its folders")
+        return columns.with_metadata({"pandas": _pandas_metadata(state)}) if state.partitioning.levels else columns
 
     def _possibly_missing(self, files: Sequence[DataFile]) -> list[DataFile]:
         paths = self.store.paths()
         return [file for file in files if file.path not in paths]
 
     def hide(self, files: Sequence[DataFile]) -> None:
-        self.store.delete_all(file.path for file in files)
+        if not files:
+            return
+        assert self._folder is not None
+        # Another writer may be moving a file into a folder that becomes empty here.
+        with self.store.locked(self._folder):
+            self.store.delete_all(file.path for file in files)
 
     def replace_manifest(
         self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile], *, deletes_removed: bool
@@ -151,17 +159,21 @@ class ParquetDirectory(Table):
         replaced = {old.path for file in files for old in file.replaces}
         dropped = replaced | {file.path for file in removed}
         listed = {path: entry for path, entry in self._manifest.files.items() if path not in dropped}
-        staged = {}
+        staged: dict[str, str] = {}
+        moves_rows = deletes_removed and bool(removed)
         with self.store.locked(folder):
             if isinstance(self.store, LocalStore) and self.store.read(folder + MANIFEST) != self._stored:
                 # The caller still has its files.
                 raise ConflictError
             for file in files:
-                path = new_data_path(self.format, _folder(state, file.day))
+                path = new_data_path(self.format, _path_of(state, file.folder))
+                if any(old.folder != file.folder for old in file.replaces):
+                    # A new version of the schema has given old rows a value.
+                    moves_rows = True
                 # A file that only gets other columns keeps its name, which replaces it atomically in a bucket too.
-                if len(file.replaces) == 1:
+                elif len(file.replaces) == 1 and file.replaces[0].path not in staged:
                     path = file.replaces[0].path
-                listed[path] = DataFile(path, file.day, file.rows, file.size)
+                listed[path] = DataFile(path, file.folder, file.rows, file.size)
                 staged[path] = f"{STAGED}/{number}-{new_name(f'{STAGED}/{number}')}"
                 self.store.upload(file.local, staged[path])
             manifest = Manifest(
@@ -169,10 +181,10 @@ class ParquetDirectory(Table):
                 files=listed,
                 staged=staged,
                 replaced=tuple(sorted(dropped if deletes_removed else replaced)),
-                moves_rows=deletes_removed and bool(removed),
+                moves_rows=moves_rows,
                 first_folder=folder,
             )
-            content = manifest_file(self._file_columns(state), manifest_to_text(manifest, state))
+            content = manifest_file(self.file_columns(state), manifest_to_text(manifest, state))
             self.store.write_if(folder + MANIFEST, content, self._stored)
         self.refresh()
         self.recover()
@@ -194,7 +206,7 @@ class ParquetDirectory(Table):
                     f"cannot replace `{self.name}`, because the new columns need a record or a value schema",
                     hint="export again when the topic has records",
                 )
-            files = [NewFile(root / file.path, file.day, file.rows, file.size) for file in new.files()]
+            files = [NewFile(root / file.path, file.folder, file.rows, file.size) for file in new.files()]
             self.change_newest(lambda: self.replace_manifest(state, files, self.files(), deletes_removed=True))
 
     def _reserve(self, folder: str) -> str:
@@ -309,27 +321,41 @@ class ParquetDirectory(Table):
 
 
 class _DirectoryTransaction(Transaction):
-    def __init__(self, table: ParquetDirectory, columns: TableColumns) -> None:
+    def __init__(self, table: ParquetDirectory, state: State) -> None:
         self._table = table
-        self.columns = columns
+        self.file_columns = table.file_columns(state)
+        self.columns = state.all_columns if state.partitioning.levels else self.file_columns
+        self.partitioner = Partitioner(state.folder_columns)
 
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
+        for at, column in enumerate(state.folder_columns):
+            if any(file.folder[at] == "" for file in files):
+                warn_of_empty_text(column)
         self._table.replace_manifest(state, files, removed, deletes_removed=True)
 
     def remove(self, state: State, files: Sequence[DataFile]) -> None:
         self._table.replace_manifest(state, [], files, deletes_removed=False)
 
 
-def _folder(state: State, day: date | None) -> str:
-    # Windows drops a dot at the end of a name. Readers decode the escape.
-    return (
-        state.partitioning.folder(day) or f"{state.partitioning.folder_column}={re.sub(r'[.]$', '%2E', state.topic)}/"
-    )
+def _path_of(state: State, folder: Folder) -> str:
+    return state.folder_path(folder) or f"{folder_name(state.partitioning.topic_column, state.topic)}/"
 
 
 def _manifest_folder(state: State) -> str:
-    # DuckDB 1.5 reads all days as text if a folder has none.
-    return f"{OWN_FOLDER}/{_folder(state, EPOCH)}"
+    # Not the folder for null, because DuckDB 1.5 would then read all days as text.
+    return f"{OWN_FOLDER}/{_path_of(state, example_folder(state))}"
+
+
+def _pandas_metadata(state: State) -> str:
+    """Returns the types of the folders. Without them, pandas makes categories, and fails if one of them is null."""
+    types = state.all_columns.types()
+    columns = []
+    for name in state.folder_columns:
+        dtype = f"{PANDAS_TYPES[types[name,]]}[pyarrow]"
+        columns.append(
+            {"name": name, "field_name": name, "pandas_type": "object", "numpy_type": dtype, "metadata": None}
+        )
+    return json.dumps({"index_columns": [], "columns": columns})
 
 
 def _exchange_folder(store: LocalStore, folder: str, staged: dict[str, str], removed: set[str]) -> bool:
@@ -356,5 +382,5 @@ def _exchange_folder(store: LocalStore, folder: str, staged: dict[str, str], rem
             if known is None or not os.path.samestat(known, file.lstat()):
                 rename(file, live / file.name)
                 sync(live)
-        sync(store.root)
+        sync(live.parent)
     return True

@@ -16,10 +16,9 @@ from __future__ import annotations
 import json
 import shutil
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
-from datetime import date
 from itertools import count
 from typing import IO, Any, cast
 
@@ -37,7 +36,7 @@ from pyiceberg.table.snapshots import Operation, ancestors_of
 from pyiceberg.table.sorting import SortOrder
 from pyiceberg.utils.concurrent import ExecutorFactory
 
-from headwater._headwater import TableColumns, TableRows
+from headwater._headwater import TableColumns
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import ConflictError, warn
 from headwater.lake._formats.iceberg_catalogs import catalog_errors, create_table, open_catalog
@@ -55,21 +54,21 @@ from headwater.lake._formats.layout import (
     HAS_DELETES,
     JsonType,
     PartitionField,
+    SharedPartitioner,
     SharedTable,
     with_distinct_paths,
 )
 from headwater.lake._state.document import Document, to_text
+from headwater.lake._state.partitioning import UNITS
 from headwater.lake._state.state import Position, State
 from headwater.lake._stores.file_names import is_own_data_path, new_data_path
 from headwater.lake._stores.store import StorageOptions, Store
 from headwater.lake._tables.arrow import table_schema
 from headwater.lake._tables.table import (
-    EPOCH,
     KEPT_SECONDS,
     STATE_PROPERTY,
     DataFile,
     NewFile,
-    Partition,
     Transaction,
     replaced_files,
 )
@@ -78,13 +77,9 @@ from headwater.lake._tables.table import (
 FORMAT_VERSION_MAX = 2
 # Credentials from a REST catalog expire, often without a stated time. Older ones are renewed before each file.
 CREDENTIALS_SECONDS = 5.0
-TRANSFORM_KINDS: dict[str, Any] = {
-    "identity": "identity",
-    "hour": "hour",
-    "day": "day",
-    "month": "longer",
-    "year": "longer",
-}
+TRANSFORM_KINDS: dict[str, Any] = {kind: kind for kind in ("identity", *UNITS)}
+# Iceberg numbers the fields of a partitioning from here.
+FIRST_PARTITION_ID = 1000
 
 
 class IcebergTable(SharedTable):
@@ -177,7 +172,7 @@ class IcebergTable(SharedTable):
             self.catalog.update_hint()
 
     def entries(self) -> list[DataFile]:
-        if not (self._table and (snapshot := self._table.current_snapshot())):
+        if not (self.state and self._table and (snapshot := self._table.current_snapshot())):
             return []
         table = self._table
         io = self.io()
@@ -193,7 +188,8 @@ class IcebergTable(SharedTable):
                 tasks = table.scan().plan_files() if len(found) > len(self.listed_files) else ()
                 with_deletes = [task.file.file_path for task in tasks if task.delete_files]
         self._unreadable = dict.fromkeys(with_deletes, HAS_DELETES)
-        days = {id: self._day_finder(_partition_fields(spec, table.schema())) for id, spec in table.specs().items()}
+        fields = {id: _partition_fields(spec, table.schema()) for id, spec in table.specs().items()}
+        folders = {id: self.folder_finder(self.state, each) for id, each in fields.items()}
         files = []
         for path, file in self.listed_files.items():
             if file.file_format != manifest.FileFormat.PARQUET:
@@ -202,7 +198,7 @@ class IcebergTable(SharedTable):
             # A file of an earlier partitioning must not be merged with a current one that has the same values.
             partition = values if file.spec_id == table.metadata.default_spec_id else (*values, f"spec {file.spec_id}")
             files.append(
-                DataFile(path, days[file.spec_id](values), file.record_count, file.file_size_in_bytes, partition)
+                DataFile(path, folders[file.spec_id](values), file.record_count, file.file_size_in_bytes, partition)
             )
         return files
 
@@ -252,12 +248,12 @@ class IcebergTable(SharedTable):
     def _create(self, state: State, *, deletes_replaced: bool) -> PyIcebergTable:
         with _column_errors():
             schema = assign_fresh_schema_ids(Catalog._convert_schema_if_needed(table_schema(state)))
-        spec = partitioning.PartitionSpec()
-        if day := state.day_column:
-            by_day = partitioning.PartitionField(
-                schema.find_field(day).field_id, 1000, transforms.IdentityTransform(), day
-            )
-            spec = partitioning.PartitionSpec(by_day)
+        identity: Any = transforms.IdentityTransform()
+        fields = [
+            partitioning.PartitionField(schema.find_field(name).field_id, id, identity, name)
+            for id, name in enumerate(state.folder_columns, FIRST_PARTITION_ID)
+        ]
+        spec = partitioning.PartitionSpec(*fields)
         properties = {STATE_PROPERTY: state.to_text()}
         if isinstance(self.catalog, DirectoryCatalog):
             self._use(self.catalog.stage(schema=schema, partition_spec=spec, properties=properties))
@@ -291,7 +287,6 @@ class _IcebergTransaction(Transaction):
         self._loaded = loaded
         self._transaction = loaded.transaction()
         self._deletes_replaced = deletes_replaced
-        self._day_column = state.day_column
         # The number of rows after the last snapshot.
         self._rows = 0
         self._layout = table.layout(state)
@@ -301,13 +296,16 @@ class _IcebergTransaction(Transaction):
         table.check_not_retyped(self._layout, [each.source for fields in earlier for each in fields if each.source])
         with _column_errors():
             self._change_columns(loaded.metadata)
-            if day := self._layout.new_partition:
-                self._transaction.update_spec().add_identity(day).commit()
+            if self._layout.new_partitioning:
+                with self._transaction.update_spec() as spec:
+                    for name in self._layout.new_partitioning:
+                        spec.add_identity(name)
             metadata = self._transaction.table_metadata
-        self._partition_fields = _partition_fields(metadata.spec(), metadata.schema())
+        self.partitioner = SharedPartitioner(table, state, _partition_fields(metadata.spec(), metadata.schema()))
         # From a struct instead of a list, pyarrow 18 would drop the ids inside maps.
         fields = list(_with_ids(pa.struct(self._layout.columns), metadata.schema().as_struct()))
         self.columns = TableColumns(pa.schema(fields))
+        self.file_columns = self.columns
 
     def _change_columns(self, metadata: TableMetadata) -> None:
         layout = self._layout
@@ -343,13 +341,6 @@ class _IcebergTransaction(Transaction):
             update.AssertLastAssignedFieldId.model_validate({"last-assigned-field-id": metadata.last_column_id}),
         )
         self._transaction._apply(tuple(updates), requirements)
-
-    def split(self, batches: Iterable[TableRows], day: date | None) -> Iterator[tuple[Partition, TableRows]]:
-        fields = self._partition_fields
-        if day and [each[:2] for each in fields] == [((self._day_column,), "identity")]:
-            partition = ((day - EPOCH).days,)
-            return ((partition, rows) for _, rows in self._table.split(batches, ()))
-        return self._table.split(batches, fields)
 
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
         rewritten = [file for file in files if file.replaces]
@@ -452,7 +443,7 @@ class _IcebergTransaction(Transaction):
 
     def _uploaded(self, file: NewFile, state: State, metadata: TableMetadata) -> manifest.DataFile:
         """Stores a file, and returns its entry."""
-        path = new_data_path(str(metadata.table_uuid), f"data/{state.partitioning.folder(file.day)}")
+        path = new_data_path(str(metadata.table_uuid), f"data/{state.folder_path(file.folder)}")
         if isinstance(self._catalog, DirectoryCatalog):
             entry = manifest_entry(file, f"{metadata.location}/{path}", self._layout.columns, metadata)
             self._catalog.store.upload(file.local, path)

@@ -14,8 +14,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from datetime import date, timedelta
-from typing import Any, Literal, NamedTuple
+from datetime import datetime, timedelta
+from typing import Any, Literal, NamedTuple, cast
+from uuid import uuid4
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -39,10 +40,10 @@ from headwater.lake._formats.nested_types import (
     with_children,
     with_stored_spelling,
 )
+from headwater.lake._state.partitioning import UNITS, Folder, FolderValue, Level, Unit
 from headwater.lake._state.state import Schema, State
 from headwater.lake._tables.arrow import table_schema
-from headwater.lake._tables.data_files import collected
-from headwater.lake._tables.table import EPOCH, DataFile, Partition, Table, listed
+from headwater.lake._tables.table import DataFile, Partition, Partitioner, Place, Table, listed
 
 # A type as both formats write it in JSON.
 JsonType = Any
@@ -56,7 +57,7 @@ class PartitionField(NamedTuple):
     """`transform` turns a value of `source` into that of the partition. It gets dates and times as integers."""
 
     source: FieldPath
-    kind: Literal["identity", "hour", "day", "longer", "other"]
+    kind: Literal["identity", "other"] | Unit
     transform: Callable[[Any], Any]
 
 
@@ -72,8 +73,8 @@ class Layout:
     dropped: set[FieldPath] = field(default_factory=set)
     # Whether no other program has added or moved a column.
     has_own_order: bool = True
-    # The column by which the table is partitioned from now on.
-    new_partition: str | None = None
+    # The columns by which a table without a partitioning is partitioned from now on.
+    new_partitioning: list[str] = field(default_factory=list)
 
     def merged(self, stored: JsonType, wanted: JsonType, path: FieldPath = ()) -> JsonType:
         """Returns a stored type with the fields and types of `wanted`. All else stays, such as comments."""
@@ -145,24 +146,30 @@ class SharedTable(Table):
 
     def _with_partitioning(self, state: State) -> State:
         """Returns the first state of a table that already has a partitioning."""
-        planned = self._last_state and self._last_state.partitioning.source
-        if planned not in (None, state.partitioning.source):
+        planned = self._last_state and self._last_state.partitioning
+        if planned and planned.levels and str(planned) != str(state.partitioning):
             raise MisuseError(
                 f"an unfinished export has partitioned the table `{self.name}` by `{planned}`",
                 hint="pass the same `partition_by`, or drop the empty table",
                 arguments={"partition_by": None},
             )
-        if not state.partitioning.source or self.has_days(state):
-            return state
+        levels = tuple(self._in_partitioning(state, level) for level in state.partitioning.levels)
+        return replace(state, partitioning=replace(state.partitioning, levels=levels))
+
+    def _in_partitioning(self, state: State, level: Level) -> Level:
+        """Returns a level that the partitioning of the table has. Days can go to a spare column of dates."""
+        if self._field_of(state, level, self._partition_fields) is not None:
+            return level
+        taken = state.all_columns.names
         free = [each.source[0] for each in self._partition_fields if self._is_by_date(each)]
-        free = [name for name in free if name not in state.columns.names and name.isascii() and name.isidentifier()]
-        if len(free) != 1:
+        free = [name for name in free if name not in taken and name.isascii() and name.isidentifier()]
+        if level.unit != "day" or len(free) != 1:
             raise MisuseError(
-                f"the table `{self.name}` is not partitioned by the days of `{state.partitioning.source}`",
+                f"the table `{self.name}` is not partitioned by `{level}`",
                 hint="leave out `partition_by` to use the partitioning that the table has",
                 arguments={"partition_by": None},
             )
-        return replace(state, partitioning=replace(state.partitioning, folder_column=free[0]))
+        return replace(level, added_column=free[0])
 
     def declared_types(self, state: State) -> dict[str, str]:
         known = self._last_state.columns.names if self._last_state else []
@@ -171,8 +178,9 @@ class SharedTable(Table):
     def retyped(self, state: State) -> list[str]:
         return sorted(self.layout(state).retyped)
 
-    def has_days(self, state: State) -> bool:
-        return self._day_field(state, self._partition_fields) is not None
+    def has_periods(self, state: State) -> bool:
+        level = state.partitioning.time_level
+        return level is not None and self._field_of(state, level, self._partition_fields) is not None
 
     def _is_by_date(self, by: PartitionField) -> bool:
         is_column = len(by.source) == 1 and by.source[0] in self.stored_columns.names
@@ -180,30 +188,48 @@ class SharedTable(Table):
             is_column and by.kind in ("identity", "day") and self.stored_columns.field(by.source[0]).type == pa.date32()
         )
 
-    def _day_field(self, state: State, fields: Sequence[PartitionField]) -> int | None:
-        """Returns the position of the field that gives each day of `partition_by` separate files."""
-        time = dict(zip(state.fields.names, state.columns.names, strict=True)).get(str(state.partitioning.source))
-        for at, each in enumerate(fields):
-            if each.source in ((state.day_column,), (time,)) and (
-                each.kind in ("hour", "day") or self._is_by_date(each)
-            ):
+    def _field_of(self, state: State, level: Level, fields: Sequence[PartitionField]) -> int | None:
+        """Returns the position of the field that gives each value of a level separate files."""
+        source = (state.column_of(level.source),)
+        added = (level.added_column,)
+        for at, by in enumerate(fields):
+            if by.kind == "identity" and by.source == added:
                 return at
+            if level.unit is None:
+                if by.kind == "identity" and by.source == source:
+                    return at
+            elif by.source in (source, added):
+                unit = "day" if self._is_by_date(by) else by.kind
+                if unit in UNITS[: UNITS.index(level.unit) + 1]:
+                    return at
         return None
 
-    def _day_finder(self, fields: Sequence[PartitionField]) -> Callable[[Partition], date | None]:
-        """Returns the function that gives the day of a file from its values of these fields."""
-        if self.state is None or (at := self._day_field(self.state, fields)) is None:
-            return lambda _: None
-        per_day = 24 if fields[at].kind == "hour" else 1
-        return lambda values: None if values[at] is None else EPOCH + timedelta(values[at] // per_day)
+    def folder_finder(self, state: State, fields: Sequence[PartitionField]) -> Callable[[Partition], Folder]:
+        """Returns the function that gives the folder of a file from its values of these fields."""
+        levels = state.partitioning.levels
+        positions = [self._field_of(state, level, fields) for level in levels]
+
+        def value(level: Level, at: int | None, partition: Partition) -> FolderValue:
+            if at is None or partition[at] is None:
+                return None
+            by = fields[at]
+            # The added column of any other unit already has the value of the folder.
+            is_stored_form = by.kind == "identity" and by.source == (level.added_column,) and level.unit != "day"
+            if level.unit is None or is_stored_form:
+                return cast("FolderValue", partition[at])
+            start = _start_of("day" if by.kind == "identity" else by.kind, partition[at])
+            return level.period_of(start) if start else None
+
+        return lambda partition: tuple(value(level, at, partition) for level, at in zip(levels, positions, strict=True))
 
     def layout(self, state: State) -> Layout:
         own = table_schema(state)
         layout = Layout()
-        if state.day_column and not (self.state or self._partition_fields):
-            layout.new_partition = state.day_column
-        elif state.day_column and state.day_column not in self.stored_columns.names:
-            own = own.remove(len(own) - 1)
+        if self.state or self._partition_fields:
+            lacking = set(state.partitioning.added_columns) - set(self.stored_columns.names)
+            own = pa.schema([each for each in own if each.name not in lacking])
+        else:
+            layout.new_partitioning = state.folder_columns
         earlier = table_schema(self._last_state) if self._last_state else pa.schema([])
         layout.has_own_order = earlier.names == self.stored_columns.names
         layout.columns = pa.schema(
@@ -266,38 +292,6 @@ class SharedTable(Table):
             arguments={"columns": None},
         )
 
-    def split(
-        self, batches: Iterable[TableRows], fields: Sequence[PartitionField], filled: str | None = None
-    ) -> Iterator[tuple[Partition, TableRows]]:
-        """Divides rows by these fields. The column `filled` has a value, although the rows lack it."""
-        required = [each for each in self.stored_columns if each.name != filled and has_required(each)]
-        for group in collected(batches) if fields else ([rows] for rows in batches):
-            for rows in group if required else ():
-                self._check_required((), pa.record_batch(rows).to_struct_array(), pa.struct(required))
-            if not fields:
-                yield (), group[0]
-                continue
-            table = pa.Table.from_batches(map(pa.record_batch, group))
-            if unfilled := [each.source for each in fields if each.source[0] not in table.column_names]:
-                warn(
-                    f"the table `{self.name}` is partitioned by `{unfilled[0][0]}`, which is null in the new rows",
-                    hint="`partition_by` fills such a column of dates in an empty table",
-                    arguments={"partition_by": None},
-                )
-            yield from _partitions(table, fields)
-
-    def _check_required(self, path: FieldPath, values: pa.Array, stored: pa.DataType) -> None:
-        values = values.drop_null()
-        for name, each in children_of(stored).items() if len(values) else ():
-            child = child_values(values, name)
-            if child.null_count and not each.nullable:
-                raise MisuseError(
-                    f"the table `{self.name}` requires a value in `{'.'.join((*path, name))}`, but a record has none",
-                    hint="allow nulls in this column, with `ALTER TABLE … ALTER COLUMN … DROP NOT NULL`",
-                )
-            if has_required(each):
-                self._check_required((*path, name), child, each.type)
-
     def why_not_replaceable(self, file: DataFile) -> str | None:
         if file.path in self._unreadable:
             return self._unreadable[file.path]
@@ -313,18 +307,103 @@ class SharedTable(Table):
         assert self.state is not None
         own = {path for path, _ in leaves(as_struct(table_schema(self.state)))}
         stored = dict(leaves(as_struct(self.stored_columns)))
+        added = self.state.partitioning.added_columns
         by_id = {id: path for path, id in stored.items() if id}
         found = []
         for at, (path, id) in enumerate(leaves(as_struct(footer.schema.to_arrow_schema()))):
             # Iceberg finds a field by its id, and Delta by its path.
             by_path = path if path in stored else None
             in_table = by_id.get(id) if id and by_id else by_path
-            if in_table == (path if path in own else None) or (in_table is None and path == (self.state.day_column,)):
+            if in_table == (path if path in own else None) or (in_table is None and path[0] in added):
                 continue
             chunks = (footer.row_group(group).column(at) for group in range(footer.num_row_groups))
             if not all(chunk.is_stats_set and chunk.statistics.null_count == chunk.num_values for chunk in chunks):
                 found.append(".".join(in_table or path))
         return listed(found) or None
+
+
+class SharedPartitioner(Partitioner):
+    """Divides rows by the fields of a table. A key is the number of a field's value, which can have any type."""
+
+    def __init__(self, table: SharedTable, state: State, fields: Sequence[PartitionField]) -> None:
+        # No field of a record has such a name.
+        super().__init__([uuid4().hex for _ in fields])
+        self._table_name = table.name
+        self._fields = fields
+        self._required = [each for each in table.stored_columns if has_required(each)]
+        self._folder_of = table.folder_finder(state, fields)
+        # For each field, its values by their numbers, and the reverse.
+        self._values: list[list[Any]] = [[] for _ in fields]
+        self._numbers: list[dict[Any, int]] = [{} for _ in fields]
+
+    def prepared(self, rows: TableRows) -> TableRows:
+        if not (self._fields or self._required):
+            return rows
+        batch = pa.record_batch(rows)
+        if self._required:
+            self._check_required((), batch.to_struct_array(), pa.struct(self._required))
+        for at, by in enumerate(self._fields):
+            encoded = pc.dictionary_encode(self._source_values(batch, by), null_encoding="encode")
+            values = [None if each is None else by.transform(each) for each in encoded.dictionary.to_pylist()]
+            numbers = pa.array([self._number(at, value) for value in values], pa.int64())
+            batch = batch.append_column(self.key_columns[at], numbers.take(encoded.indices))
+        return TableRows(batch)
+
+    def place(self, keys: Sequence[FolderValue]) -> Place:
+        partition = tuple(values[cast("int", key)] for values, key in zip(self._values, keys, strict=True))
+        return Place(self._folder_of(partition), partition)
+
+    def _number(self, at: int, value: Any) -> int:
+        number = self._numbers[at].setdefault(value, len(self._values[at]))
+        if number == len(self._values[at]):
+            self._values[at].append(value)
+        return number
+
+    def _source_values(self, rows: pa.RecordBatch, by: PartitionField) -> pa.Array:
+        """Returns what `by.transform` takes for each row."""
+        if not by.source or by.source[0] not in rows.column_names:
+            if by.source:
+                warn(
+                    f"the table `{self._table_name}` is partitioned by `{by.source[0]}`, which is null in the new rows",
+                    hint="`partition_by` fills such a column of dates in an empty table",
+                    arguments={"partition_by": None},
+                )
+            return pa.nulls(len(rows), pa.int64())
+        column = rows[by.source[0]]
+        for name in by.source[1:]:
+            column = child_values(column, name)
+        if pa.types.is_timestamp(column.type):
+            column = column.view(pa.timestamp("us"))
+            # Python transforms each distinct value, and the minutes do not matter for these.
+            if by.kind in UNITS:
+                column = pc.floor_temporal(column, unit="hour")
+        if pa.types.is_temporal(column.type) or pa.types.is_null(column.type):
+            return column.cast(pa.int32() if column.type == pa.date32() else pa.int64())
+        return column
+
+    def _check_required(self, path: FieldPath, values: pa.Array, stored: pa.DataType) -> None:
+        values = values.drop_null()
+        for name, each in children_of(stored).items() if len(values) else ():
+            child = child_values(values, name)
+            if child.null_count and not each.nullable:
+                column = ".".join((*path, name))
+                raise MisuseError(
+                    f"the table `{self._table_name}` requires a value in `{column}`, but a record has none",
+                    hint="allow nulls in this column, with `ALTER TABLE … ALTER COLUMN … DROP NOT NULL`",
+                )
+            if has_required(each):
+                self._check_required((*path, name), child, each.type)
+
+
+def _start_of(unit: str, count: int) -> datetime | None:
+    """Returns the time `count` units after the start of 1970; None if it is not in the years 1 to 9999."""
+    epoch = datetime(1970, 1, 1)
+    with suppress(ValueError, OverflowError):
+        if unit in ("hour", "day"):
+            return epoch + (timedelta(hours=count) if unit == "hour" else timedelta(days=count))
+        years, months = divmod(count, 12) if unit == "month" else (count, 0)
+        return datetime(epoch.year + years, epoch.month + months, 1)
+    return None
 
 
 def _reconciled(state: State, stored: pa.Schema) -> State:
@@ -399,30 +478,3 @@ def _with_names(state: State, own: pa.DataType, named: pa.DataType) -> State:
         return state
     columns = state.fields.distinct(TableColumns(pa.schema(list(named))))
     return state.with_schema(columns=columns, original_columns=state.fields)
-
-
-def _partitions(rows: pa.Table, fields: Sequence[PartitionField]) -> Iterator[tuple[Partition, TableRows]]:
-    distinct = []
-    codes = {}
-    for at, by in enumerate(fields):
-        column = rows[by.source[0]].combine_chunks() if by.source[0] in rows.column_names else pa.nulls(len(rows))
-        for name in by.source[1:]:
-            column = child_values(column, name)
-        if pa.types.is_timestamp(column.type):
-            column = column.view(pa.timestamp("us"))
-            # Python transforms each distinct value, and the minutes do not matter for these.
-            if by.kind in ("hour", "day", "longer"):
-                column = pc.floor_temporal(column, unit="hour")
-        if pa.types.is_temporal(column.type) or pa.types.is_null(column.type):
-            column = column.cast(pa.int32() if column.type == pa.date32() else pa.int64())
-        encoded = pc.dictionary_encode(column, null_encoding="encode")
-        numbers: dict[Any, int] = {}
-        values = (None if value is None else by.transform(value) for value in encoded.dictionary.to_pylist())
-        codes[str(at)] = pa.array([numbers.setdefault(each, len(numbers)) for each in values]).take(encoded.indices)
-        distinct.append(list(numbers))
-    numbered = pa.table(codes | {"row": pc.indices_nonzero(pa.repeat(True, len(rows)))})
-    groups = numbered.group_by(list(codes), use_threads=False).aggregate([("row", "list")])
-    (whole,) = rows.combine_chunks().to_batches()
-    for at, members in enumerate(groups["row_list"]):
-        partition = tuple(each[groups[key][at].as_py()] for key, each in zip(codes, distinct, strict=True))
-        yield partition, TableRows(whole if len(groups) == 1 else whole.take(members.values))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from datetime import date
 
 from headwater.lake._state.document import Document, JsonObject, to_text
 from headwater.lake._state.state import State
@@ -32,7 +31,7 @@ def manifest_to_text(manifest: Manifest, state: State) -> str:
         {
             "commit": manifest.commit,
             "state": state.to_json(),
-            "files": [_file_to_json(file, state) for file in manifest.files.values()],
+            "files": [_file_to_json(file) for file in manifest.files.values()],
             "staged": manifest.staged,
             "replaced": manifest.replaced,
             "moves_rows": manifest.moves_rows,
@@ -48,7 +47,7 @@ def manifest_from_text(text: str) -> tuple[Manifest, State]:
         state = State.from_text(stored.value("state", str))
     else:
         state = State.from_json(stored.group("state"))
-    files = map(_file_from_json, stored.groups("files"))
+    files = [_file_from_json(file, state) for file in stored.groups("files")]
     manifest = Manifest(
         commit=stored.value("commit", int),
         files={file.path: file for file in files},
@@ -60,15 +59,13 @@ def manifest_from_text(text: str) -> tuple[Manifest, State]:
     return manifest, state
 
 
-def _file_to_json(file: DataFile, state: State) -> JsonObject:
-    partition = [file.day and file.day.isoformat()] if state.day_column else []
-    return {"path": file.path, "partition": partition, "rows": file.rows, "size": file.size}
+def _file_to_json(file: DataFile) -> JsonObject:
+    return {"path": file.path, "partition": file.folder, "rows": file.rows, "size": file.size}
 
 
-def _file_from_json(stored: Document) -> DataFile:
-    partition = stored.value("partition", list)
-    try:
-        day = date.fromisoformat(partition[0]) if any(partition) else None
-    except (TypeError, ValueError):
-        raise stored.invalid("partition") from None
-    return DataFile(stored.value("path", str), day, stored.value("rows", int), stored.value("size", int))
+def _file_from_json(stored: Document, state: State) -> DataFile:
+    folder = tuple(stored.value("partition", list))
+    has_plain_values = all(isinstance(value, bool | int | str | None) for value in folder)
+    if len(folder) != len(state.partitioning.levels) or not has_plain_values:
+        raise stored.invalid("partition")
+    return DataFile(stored.value("path", str), folder, stored.value("rows", int), stored.value("size", int))

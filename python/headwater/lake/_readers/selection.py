@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from datetime import date
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -13,6 +12,7 @@ import pyarrow.compute as pc
 from headwater._sources.names import RecordColumns
 from headwater._sources.pushdown import Where, intersect
 from headwater.lake._commits.feed import overlap
+from headwater.lake._state.partitioning import Days
 from headwater.lake._tables.table import EPOCH
 
 LONG_MAX = 2**63 - 1
@@ -82,9 +82,10 @@ class Selection:
         }
         return [name for name, is_needed in needs.items() if is_needed]
 
-    def has_day(self, day: date) -> bool:
-        first = (day - EPOCH).days * DAY_MS * 1000
-        return bool(overlap(self.microseconds, range(first, first + DAY_MS * 1000)))
+    def overlaps(self, days: Days) -> bool:
+        first_ms = (days.first - EPOCH).days * DAY_MS
+        end_ms = ((days.last - EPOCH).days + 1) * DAY_MS
+        return bool(overlap(self.microseconds, range(first_ms * 1000, end_ms * 1000)))
 
     def apply(self, rows: pa.RecordBatch) -> pa.RecordBatch:
         if self.partitions is not None:

@@ -30,6 +30,7 @@ from headwater.lake._commits.retention import report_missing
 from headwater.lake._errors import warn
 from headwater.lake._formats.detection import open_existing
 from headwater.lake._readers.selection import DAY_MS, Bound, Selection
+from headwater.lake._state.partitioning import Days
 from headwater.lake._state.state import Flaw, State
 from headwater.lake._tables.columns import warn_about_bad_rows
 from headwater.lake._tables.data_files import read
@@ -337,16 +338,21 @@ def _with_tombstones(rows: pa.RecordBatch) -> pa.RecordBatch:
     return rows.append_column(TOMBSTONE, pc.equal(rows[ACTION], IS_TOMBSTONE).fill_null(False))
 
 
+def _record_days(state: State, file: DataFile) -> Days | None:
+    """Returns the days of a file's records, if the table is partitioned by their time."""
+    level = state.partitioning.time_level
+    return state.partitioning.days_of(file.folder) if level and level.source == state.record.timestamp else None
+
+
 def _may_match(state: State, selection: Selection, file: DataFile) -> bool:
-    return state.partitioning.source != state.record.timestamp or not file.day or selection.has_day(file.day)
+    days = _record_days(state, file)
+    return days is None or selection.overlaps(days)
 
 
 def _begins_in_table(state: State, selection: Selection, files: list[DataFile]) -> bool:
     """Returns whether a scan starts no earlier than the first day that the table still has."""
-    days = [file.day for file in files if file.day]
-    if state.partitioning.source != state.record.timestamp or not days:
-        return False
-    return selection.microseconds.start >= (min(days) - EPOCH).days * DAY_MS * 1000
+    starts = [days.first for file in files if (days := _record_days(state, file))]
+    return bool(starts) and selection.microseconds.start >= (min(starts) - EPOCH).days * DAY_MS * 1000
 
 
 def _fields(columns: TableColumns, names: Sequence[str]) -> TableColumns:

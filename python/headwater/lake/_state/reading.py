@@ -132,10 +132,6 @@ class Reading:
     def record(self) -> RecordColumns:
         return DECODED if self.is_decoded else RAW
 
-    def column_name(self, partition_by: str | None) -> str | None:
-        """Returns the column that `partition_by` names. `__timestamp` is always the time of the record."""
-        return self.record.timestamp if partition_by == DECODED.timestamp else partition_by
-
     def _taking(self, given: Reading, names: Iterable[str]) -> Reading:
         chosen = {name: getattr(given, name) for name in names}
         return replace(self, **{name: value for name, value in chosen.items() if value is not None})

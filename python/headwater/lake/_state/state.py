@@ -6,10 +6,8 @@ Each group writes and reads its JSON by hand, so that renaming something in Pyth
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
-from datetime import date
 from enum import Enum
 from typing import Any, TypeVar
 
@@ -19,14 +17,13 @@ from headwater._sources.names import RecordColumns
 from headwater._sources.order import Truncation
 from headwater.errors import HeadwaterError, StorageError
 from headwater.lake._state.document import Document, JsonObject, to_text
+from headwater.lake._state.partitioning import Folder, Partitioning, folder_name, free_folder_column
 from headwater.lake._state.reading import Reading
 
 _T = TypeVar("_T")
 
 # Increased by every change that an earlier version would misread, or drop when it stores the state again.
 FORMAT_VERSION = 4
-# Readers turn this name of a folder into null.
-NO_DAY = "__HIVE_DEFAULT_PARTITION__"
 
 
 @dataclass(frozen=True)
@@ -65,7 +62,7 @@ class Position:
 class Schema:
     """The columns of a table, and what decides how they may change."""
 
-    # Without the column of the day.
+    # Without the columns that are added for folders.
     columns: TableColumns = field(default_factory=TableColumns)
     # `fields`, if they differ from `columns`.
     original_columns: TableColumns | None = None
@@ -143,38 +140,6 @@ class Schema:
         )
 
 
-@dataclass(frozen=True)
-class Partitioning:
-    """How an export divides its rows into folders."""
-
-    # The field whose day decides; None if the table has one folder.
-    source: str | None = None
-    # The column that readers make of the names of folders. It has the day, or else the topic.
-    folder_column: str = ""
-
-    @property
-    def day_column(self) -> str | None:
-        return self.folder_column if self.source else None
-
-    def folder(self, day: date | None) -> str:
-        """Returns the folder of a day with a final slash; nothing if the table is not partitioned."""
-        return f"{self.day_column}={day or NO_DAY}/" if self.day_column else ""
-
-    def to_json(self) -> JsonObject:
-        if self.source is None:
-            return {"levels": [], "topic_column": self.folder_column}
-        return {"levels": [{"source": self.source, "unit": "day", "column": self.folder_column}], "topic_column": None}
-
-    @staticmethod
-    def from_json(stored: Document) -> Partitioning:
-        match stored.groups("levels"):
-            case []:
-                return Partitioning(None, stored.value("topic_column", str))
-            case [level] if level.value("unit", str) == "day":
-                return Partitioning(level.value("source", str), level.value("column", str))
-        raise stored.invalid("levels")
-
-
 class Flaw(Enum):
     """A way in which the rows of a table differ from its topic. A scan with `lake=` reports it."""
 
@@ -248,8 +213,35 @@ class State:
         return self.reading.record
 
     @property
-    def day_column(self) -> str | None:
-        return self.partitioning.day_column
+    def all_columns(self) -> TableColumns:
+        """`columns`, and then those that are added for folders."""
+        columns = self.columns
+        for level in self.partitioning.levels:
+            if level.added_column:
+                columns = columns.with_level(level.added_column, self.column_of(level.source), level.unit)
+        return columns
+
+    @property
+    def folder_columns(self) -> list[str]:
+        """The column of each level of folders."""
+        return [level.added_column or self.column_of(level.source) for level in self.partitioning.levels]
+
+    @property
+    def fixed_fields(self) -> list[str]:
+        """The fields whose numbers do not widen. That includes integers with folders, which cannot have fractions."""
+        by_value = [level.source for level in self.partitioning.levels if not level.unit]
+        types = self.fields.types() if by_value else {}
+        return [*self.schema.fixed_columns, *(name for name in by_value if types.get((name,)) == "long")]
+
+    def column_of(self, name: str) -> str:
+        """Returns the name that a field has in the table."""
+        if self.schema.original_columns is None:
+            return name
+        return dict(zip(self.fields.names, self.columns.names, strict=True)).get(name, name)
+
+    def folder_path(self, folder: Folder) -> str:
+        """Returns the path of a folder with a final slash; nothing if the table is not partitioned."""
+        return "".join(f"{name}/" for name in map(folder_name, self.folder_columns, folder))
 
     def with_schema(self, **changes: Any) -> State:
         return replace(self, schema=replace(self.schema, **changes))
@@ -262,19 +254,17 @@ class State:
 
     def with_fields(self, fields: TableColumns) -> State:
         """Returns the state with wider `fields`. Existing columns keep their names."""
-        folder = self.partitioning.folder_column or self._free_folder_column(fields)
-        columns = fields.distinct(self.columns, folder if self.reading.is_decoded else None)
+        partitioning = self.partitioning.for_fields(fields, self.fields)
+        reserved = partitioning.added_columns
+        if not partitioning.levels:
+            # In a table without decoded fields, the folder stands for the column of the topic.
+            taken = fields.names if self.reading.is_decoded else []
+            name = partitioning.topic_column or free_folder_column(self.record.topic, taken)
+            partitioning = replace(partitioning, topic_column=name)
+            reserved = [name] if self.reading.is_decoded else []
+        columns = fields.distinct(self.columns, reserved)
         schema = replace(self.schema, columns=columns, original_columns=None if fields == columns else fields)
-        return replace(self, schema=schema, partitioning=replace(self.partitioning, folder_column=folder))
-
-    def _free_folder_column(self, fields: TableColumns) -> str:
-        source = self.partitioning.source
-        name = f"{source}_day" if source else self.record.topic
-        # Readers skip a folder that begins with an underscore.
-        name = re.sub(r"[^A-Za-z0-9]", "_", re.sub("^__", "record_", name)).lstrip("_")
-        while self.reading.is_decoded and name.lower() in map(str.lower, fields.names):
-            name += "_"
-        return name
+        return replace(self, schema=schema, partitioning=partitioning)
 
     def __reduce__(self) -> tuple[Any, ...]:
         return State.from_text, (self.to_text(),)

@@ -325,8 +325,14 @@ class LocalStore(Store):
             sync((self.root / path).parent)
 
     def delete_if_empty(self, folder: str) -> None:
+        if not folder:
+            return
         with suppress(OSError):
-            (self.root / folder).rmdir()
+            path = self.root / folder
+            path.rmdir()
+            while "=" in path.parent.name and path.parent != self.root:
+                path = path.parent
+                path.rmdir()
 
     @contextmanager
     def locked(self, folder: str) -> Iterator[None]:

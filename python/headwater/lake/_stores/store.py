@@ -63,7 +63,7 @@ class Store(ABC):
         """Deletes a file, unless it is gone."""
 
     def delete_if_empty(self, folder: str) -> None:
-        """Deletes a folder, unless it has files or is gone. Readers of a bucket see no empty folders."""
+        """Deletes a folder and its outer levels, unless they have files or are gone. A bucket has no empty folders."""
         return
 
     def locked(self, folder: str) -> AbstractContextManager[object]:

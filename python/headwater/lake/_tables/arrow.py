@@ -7,23 +7,13 @@ from collections.abc import Iterator
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from headwater._headwater import TableColumns, TableRows
 from headwater.lake._state.state import State
 from headwater.lake._tables.table import NewFile
 
 
 def table_schema(state: State) -> pa.Schema:
-    """Returns the columns including the day. Neither format has a type for JSON text."""
-    schema = pa.schema(state.columns.with_plain_types())
-    return schema.append(pa.field(state.day_column, pa.date32())) if state.day_column else schema
-
-
-def with_day_column(columns: TableColumns, name: str) -> TableColumns:
-    return TableColumns(pa.schema(columns).append(pa.field(name, pa.date32())))
-
-
-def with_column_of(rows: TableRows, other: TableRows, name: str) -> TableRows:
-    return TableRows(pa.record_batch(rows).append_column(name, pa.record_batch(other)[name]))
+    """Returns the columns including those for folders. Neither format has a type for JSON text."""
+    return pa.schema(state.all_columns.with_plain_types())
 
 
 def bounds(file: NewFile, schema: pa.Schema) -> Iterator[tuple[pa.Field, int, int, int]]:

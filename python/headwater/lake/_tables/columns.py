@@ -8,6 +8,7 @@ from headwater._sources.names import KEY_ERRORS, VALUE_ERRORS, renamings
 from headwater.errors import MisuseError
 from headwater.lake._errors import warn
 from headwater.lake._state.state import State
+from headwater.lake._tables.folders import check_levels
 from headwater.lake._tables.table import listed
 
 _RETYPE_HINT = (
@@ -106,7 +107,7 @@ def warn_about_misfits(state: State, records: Plan, rows: int, *, has_keys: bool
 
 def check_new_columns(stored: State | None, before: State, after: State) -> None:
     """Checks a commit from `before` to `after`. Unlike `before`, `stored` still has the options of the last export."""
-    _check_partitioning(after, is_new=stored is None)
+    check_levels(after, is_new=stored is None)
     _warn_about_new_names(before, after)
     _warn_about_json(before, after)
     if stored and stored.reading.has_had_rows:
@@ -131,34 +132,6 @@ def _warn_about_added_columns(stored: State, after: State) -> None:
         warn(
             f"the earlier rows were exported without {listed(names)}, so they have null even if their records do not",
             hint="to fill these columns, export to a new table while the topic has the records",
-        )
-
-
-def _check_partitioning(state: State, *, is_new: bool) -> None:
-    name = state.partitioning.source
-    names = state.fields.names
-    if name is None:
-        return
-    if name not in names:
-        hint = f"choose a column with times from {', '.join(names)}"
-        if tuple(name.split(".")) in state.fields.types():
-            hint = f"make this nested field a column: name `__fields` and `{name}` in `columns`"
-        elif not state.reading.has_fields:
-            hint += ", or set `value_format` to make the fields of the values columns"
-        raise MisuseError(
-            f"cannot partition by the unknown column `{name}`",
-            hint=hint,
-            arguments={"value_format": None, "columns": None},
-        )
-    if state.schema.is_from_records and not is_new:
-        # A new version must not stop the export. Values that are no longer times get no day, with a warning.
-        return
-    type = state.fields.types()[name,]
-    if type not in ("timestamp", "timestamp_ntz", "date", "string") and not (type == "long" and name.endswith("_ms")):
-        raise MisuseError(
-            f"cannot partition by `{name}`, which has the type {type}",
-            hint="make it a `timestamp` with `value_schema`",
-            arguments={"value_schema": None},
         )
 
 

@@ -7,26 +7,32 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
-from datetime import date, timedelta
-from itertools import groupby
+from datetime import date, datetime, time
+from functools import cached_property
 from pathlib import Path
 from typing import NamedTuple
 
-from headwater._headwater import Migration, TableColumns, TableFile, TableReader, TableRows
+from headwater._headwater import Migration, RowGroups, TableColumns, TableFile, TableReader, TableRows
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._errors import ConflictError, MissingFileError
+from headwater.lake._state.partitioning import Folder, FolderValue
 from headwater.lake._state.state import Flaw, State
 from headwater.lake._stores.local import Scratch, scratch_directory
 from headwater.lake._tables.columns import with_wider_numbers
-from headwater.lake._tables.table import EPOCH, DataFile, NewFile, Partition, Table, replaced_files
+from headwater.lake._tables.folders import FolderValues
+from headwater.lake._tables.table import EPOCH, DataFile, NewFile, Place, Table, replaced_files
 
 FILE_BYTES_MAX = 256 << 20
 # Smaller files are merged. The current state has files of this size, because one changed row replaces its file.
 SMALL_BYTES_MAX = FILE_BYTES_MAX // 4
-# Rows are collected up to this size and then sorted by day, so that only one file at a time has an open row group.
+# Rows are collected up to this size and then sorted by folder, so that only one file at a time has an open row group.
 SORT_BYTES_MAX = 64 << 20
-# Limits the memory of their footers. A `TableFile` needs no descriptor between its row groups.
-UNFINISHED_FILES_MAX = 400
+# These two limit the memory of unfinished files, whose footers describe each column of each row group. A `TableFile`
+# needs no descriptor between its row groups.
+UNFINISHED_FILES_MAX = 1000
+UNFINISHED_CHUNKS_MAX = 100_000
+# The most files by which a commit enlarges a table.
+NEW_FILES_MAX = 50_000
 READ_ROWS_MAX = 65_536
 # Limits the memory of the nulls in a batch. They take no space in a file, but up to 16 bytes each in memory.
 NULL_BYTES_MAX = 64 << 20
@@ -40,29 +46,24 @@ def read(table: Table, file: DataFile, columns: TableColumns, before: State, aft
         return source.read(end - start)
 
     def migrated(rows: TableRows) -> TableRows:
-        fields = rows
-        if before.schema.original_columns or day_column:
-            fields = fields.convert(before.columns)
+        if before.schema.original_columns or before.partitioning.levels:
+            rows = rows.convert(before.columns)
         if before.schema.original_columns:
-            fields = fields.renamed(before.fields)
-        changed = _named_for_table(migration.rows(fields), after)
-        return with_column_of(changed, rows, day_column) if day_column else changed
+            rows = rows.renamed(before.fields)
+        return _for_table(migration.rows(rows), after, columns)
 
     migration = Migration(before.schema.inference, after.schema.inference)
     is_outdated = migration.affects(after.fields)
     stored = before.columns if is_outdated else columns
-    # A migration only knows the fields. If the table has lost its partitioning, only the file has the day.
-    day_column = before.day_column if is_outdated and before.day_column in columns.names else None
-    if day_column:
-        from headwater.lake._tables.arrow import with_column_of, with_day_column
-
-        stored = with_day_column(stored, day_column)
+    known = table.partition_values(file, before)
+    constant_columns = known.columns.without([name for name in known.values if name not in stored.names])
+    constants = [known.values[name] for name in constant_columns.names]
     field_count = max(len(columns.types()), len(stored.types()), 1)
     rows_max = min(READ_ROWS_MAX, 1 + NULL_BYTES_MAX // (16 * field_count))
     with table.open(file) as source:
         try:
             reader = TableReader(source.seek(0, os.SEEK_END), read_range, stored, rows_max)
-            batches = (table.with_partition_values(file, rows) for rows in reader)
+            batches = (rows.with_constants(constant_columns, constants) for rows in reader)
             for rows in map(migrated, batches) if is_outdated else batches:
                 yield rows.convert(columns, (before.record.topic, before.topic))
         except StorageError as error:
@@ -99,8 +100,25 @@ def inexact_columns(table: Table, before: State, after: State) -> list[str]:
     return changed_names
 
 
-def _named_for_table(rows: TableRows, state: State) -> TableRows:
-    return rows.convert(state.fields).renamed(state.columns) if state.schema.original_columns else rows
+def _for_table(rows: TableRows, state: State, wanted: TableColumns) -> TableRows:
+    """Gives fields the names of their columns, and computes the `wanted` ones of the columns for folders."""
+    if state.schema.original_columns:
+        rows = rows.convert(state.fields).renamed(state.columns)
+    for level in state.partitioning.levels:
+        if level.added_column and level.added_column in wanted.names:
+            rows = rows.with_level(level.added_column, state.column_of(level.source), level.unit)
+    return rows
+
+
+def example_folder(state: State) -> Folder:
+    """Returns a folder for a file without rows. Its values lead readers to the type of each level."""
+    examples: dict[str, FolderValue] = {"string": "_", "boolean": False}
+    types = state.fields.types()
+    start = datetime.combine(EPOCH, time())
+    return tuple(
+        level.period_of(start) if level.unit else examples.get(types[level.source,], 0)
+        for level in state.partitioning.levels
+    )
 
 
 class Encoding(NamedTuple):
@@ -110,15 +128,13 @@ class Encoding(NamedTuple):
     threads: int | None = None
 
 
-# The day and the partition of a file.
-_FileKey = tuple[date | None, Partition]
-
-
 @dataclass
 class _OpenFile:
     path: Path
     writer: TableFile
     rows: int = 0
+    # The number of column chunks that count towards `UNFINISHED_CHUNKS_MAX`.
+    chunks: int = 0
 
 
 class Commit:
@@ -130,7 +146,7 @@ class Commit:
         self.files: list[NewFile] = []
         # The files with rows that were changed or deleted.
         self.removed: list[DataFile] = []
-        # The number of new rows that were left out, because their day is before `first_day`.
+        # The number of new rows that were left out, because their period ends before `first_day`.
         self.expired_rows = 0
         # The number of new rows with a bad key or value.
         self.bad_rows = 0
@@ -143,27 +159,30 @@ class Commit:
         self._encoding = encoding
         self._transaction = table.begin(state, deletes_replaced=replaces_files)
         self._columns = self._transaction.columns.with_plain_types()
-        self._open: dict[_FileKey, _OpenFile] = {}
+        self._file_columns = self._transaction.file_columns.with_plain_types()
+        self._chunks_per_group = len(self._file_columns.types())
+        self._open: dict[Place, _OpenFile] = {}
+        # The sum of their chunks.
+        self._open_chunks = 0
+        # The number of files that `rewrite` has written.
+        self._rewritten = 0
 
     def rewrite(self, files: Sequence[DataFile]) -> None:
-        """Replaces files of the same partition with a single one that has the current columns."""
-        day = files[0].day
+        """Replaces files of the same place with a single one that has the current columns."""
         first = len(self.files)
         batches = (rows for file in files for rows in read_listed(self._table, file, self._columns, self._state))
-        self._write(day, batches)
-        self._finish_all()
+        self._write(batches, are_new=False)
         if len(self.files) == first:
-            self._finish((day, files[0].partition))
+            self._finish(Place(files[0].folder, files[0].partition))
         self.files[first:] = [replace(file, replaces=files) for file in self.files[first:]]
+        self._rewritten += len(self.files) - first
 
     def append(self, batches: Iterable[TableRows]) -> None:
-        """Writes new rows to the files of their days."""
-        for day, group in groupby(self._unexpired(batches), key=lambda pair: pair[0]):
-            self._write(day, (rows for _, rows in group), self._file_bytes_max)
-        self._finish_all()
+        """Writes new rows to the files of their folders."""
+        self._write(self._unexpired(batches), are_new=True)
         if not (self.files or self._table.has_schema) and self._leaves_no_file():
-            # Readers of a directory need at least one file, even if it has no rows. pyarrow also needs one day.
-            self._finish((EPOCH if self._state.partitioning.source else None, ()))
+            # Readers of a directory need at least one file, even if it has no rows.
+            self._finish(Place(example_folder(self._state)))
 
     def finish(self) -> None:
         """Commits the files that were written."""
@@ -181,51 +200,91 @@ class Commit:
             state = state.with_flaw(Flaw.LOOKALIKES)
         return state
 
-    def _unexpired(self, batches: Iterable[TableRows]) -> Iterator[tuple[date | None, TableRows]]:
-        """Counts new rows, and yields those that have not expired, with their day."""
-        column = self._state.partitioning.source
-        for day, rows in _by_day(batches, column) if column else ((None, rows) for rows in batches):
-            if day and day < self._first_day:
-                self.expired_rows += len(rows)
-                continue
-            self.bad_rows += rows.count_bad()
-            self._has_lookalikes = self._has_lookalikes or rows.has_lookalikes()
-            yield day, _named_for_table(rows, self._state)
+    def _unexpired(self, batches: Iterable[TableRows]) -> Iterator[TableRows]:
+        """Counts new rows, and yields those that have not expired, with the columns for their folders."""
+        level = self._state.partitioning.time_level
+        for rows in batches:
+            kept = rows
+            if level and self._first_day > date.min:
+                kept = rows.since(level.source, (level.start_of_period(self._first_day) - EPOCH).days)
+                self.expired_rows += len(rows) - len(kept)
+            self.bad_rows += kept.count_bad()
+            self._has_lookalikes = self._has_lookalikes or kept.has_lookalikes()
+            if kept:
+                yield _for_table(kept, self._state, self._columns)
 
     def _leaves_no_file(self) -> bool:
         if self.removed:
             return len(self.removed) == len(self._table.files())
-        return not (self._table.state or self._state.partitioning.source)
+        return not (self._table.state or self._state.partitioning.levels)
 
-    def _file(self, key: _FileKey) -> _OpenFile:
-        if key not in self._open:
+    @cached_property
+    def _folder_values(self) -> FolderValues:
+        def existing() -> Iterator[Folder]:
+            yield from (file.folder for file in self._table.entries() if file.rows)
+
+        return FolderValues(self._state, existing())
+
+    def _by_place(self, batches: Iterable[TableRows]) -> Iterator[tuple[Place, TableRows]]:
+        """Sorts the rows in portions. All places of a portion are checked before any of its rows is yielded."""
+        partitioner = self._transaction.partitioner
+        prepared = (partitioner.prepared(rows.convert(self._columns)) for rows in batches)
+        if not partitioner.key_columns:
+            yield from ((partitioner.place([]), rows) for rows in prepared)
+            return
+        for portion in _collected(prepared):
+            groups = RowGroups(portion, partitioner.key_columns)
+            places = []
+            new_files = len(self.files) + len(self._open) - self._rewritten - len(self.removed)
+            for group in range(len(groups)):
+                place = partitioner.place(groups.values(group))
+                self._folder_values.add(place.folder)
+                new_files += place not in self._open
+                if new_files > NEW_FILES_MAX:
+                    raise _too_many_files_error(self._table)
+                places.append(place)
+            for group, place in enumerate(places):
+                yield place, groups.rows(group)
+
+    def _write(self, batches: Iterable[TableRows], *, are_new: bool) -> None:
+        """Writes rows, and finishes their files."""
+        # Rewritten rows usually have one place, so their row groups can stay open.
+        expects_others = are_new and self._transaction.partitioner.key_columns
+        for place, rows in self._by_place(batches):
+            file = self._file(place)
+            file.rows += len(rows)
+            size = file.writer.write(rows.convert(self._file_columns))
+            if expects_others or len(self._open) > 1:
+                file.writer.end_row_group()
+                file.chunks += self._chunks_per_group
+                self._open_chunks += self._chunks_per_group
+            if (are_new and size >= self._file_bytes_max) or self._open_chunks > UNFINISHED_CHUNKS_MAX:
+                self._finish(place)
+        for place in list(self._open):
+            self._finish(place)
+
+    def _file(self, place: Place) -> _OpenFile:
+        if place not in self._open:
             if len(self._open) >= UNFINISHED_FILES_MAX:
                 self._finish(next(reversed(self._open)))
             path = self._scratch.new_path()
-            self._open[key] = _OpenFile(path, TableFile(path, self._columns, *self._encoding))
-        return self._open[key]
+            self._open[place] = _OpenFile(path, TableFile(path, self._file_columns, *self._encoding))
+        return self._open[place]
 
-    def _write(self, day: date | None, batches: Iterable[TableRows], bytes_max: int | None = None) -> None:
-        """Writes rows of one day. With `bytes_max`, they are new ones, so rows of other days can follow."""
-        constant = (str(self._state.day_column), (day - EPOCH).days) if day else None
-        converted = (rows.convert(self._columns, constant) for rows in batches)
-        for partition, rows in self._transaction.split(converted, day):
-            file = self._file((day, partition))
-            file.rows += len(rows)
-            size = file.writer.write(rows.convert(self._columns))
-            if bytes_max and size >= bytes_max:
-                self._finish((day, partition))
-            elif len(self._open) > 1 or (bytes_max and self._state.partitioning.source):
-                file.writer.end_row_group()
+    def _finish(self, place: Place) -> None:
+        file = self._file(place)
+        del self._open[place]
+        self._open_chunks -= file.chunks
+        self.files.append(NewFile(file.path, place.folder, file.rows, file.writer.finish(), partition=place.partition))
 
-    def _finish(self, key: _FileKey) -> None:
-        file = self._file(key)
-        del self._open[key]
-        self.files.append(NewFile(file.path, key[0], file.rows, file.writer.finish(), partition=key[1]))
 
-    def _finish_all(self) -> None:
-        for key in list(self._open):
-            self._finish(key)
+def _too_many_files_error(table: Table) -> MisuseError:
+    return MisuseError(
+        f"the folders of `{table.name}` would get more than {NEW_FILES_MAX:,} new files in one commit",
+        hint="choose fewer columns or a longer unit in `partition_by`; if the records are in the order of their "
+        "folders, a lower `commit_records` also helps",
+        arguments={"partition_by": None, "commit_records": None},
+    )
 
 
 @contextmanager
@@ -256,8 +315,8 @@ def _check_replaceable(table: Table, files: Sequence[DataFile]) -> None:
             )
 
 
-def collected(batches: Iterable[TableRows]) -> Iterator[list[TableRows]]:
-    """Yields the batches in groups of about `SORT_BYTES_MAX`."""
+def _collected(batches: Iterable[TableRows]) -> Iterator[list[TableRows]]:
+    """Yields the batches in portions of about `SORT_BYTES_MAX`."""
     remaining = iter(batches)
     for first in remaining:
         group = [first]
@@ -266,9 +325,3 @@ def collected(batches: Iterable[TableRows]) -> Iterator[list[TableRows]]:
             group.append(rows)
             size += rows.nbytes
         yield group
-
-
-def _by_day(batches: Iterable[TableRows], column: str) -> Iterator[tuple[date | None, TableRows]]:
-    for group in collected(batches):
-        for days, rows in TableRows.split_by_day(group, column):
-            yield None if days is None else EPOCH + timedelta(days), rows

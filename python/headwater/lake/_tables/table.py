@@ -10,16 +10,17 @@ from __future__ import annotations
 
 import logging
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from datetime import date
 from pathlib import Path
-from typing import IO, Any, ClassVar, Literal
+from typing import IO, Any, ClassVar, Literal, NamedTuple
 
 from headwater._headwater import TableColumns, TableRows
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._errors import ConflictError
+from headwater.lake._state.partitioning import Folder, FolderValue
 from headwater.lake._state.state import State
 from headwater.lake._stores.store import Store
 
@@ -51,10 +52,14 @@ def quoted(name: str) -> str:
 
 @dataclass(frozen=True)
 class DataFile:
-    """A file of a table. Only the table interprets `path`."""
+    """A file of a table. Only the table interprets `path`.
+
+    `folder` has the exact value of its rows in each of `State.folder_columns`. For None, the file itself has the
+    values, and they are null if it lacks the column.
+    """
 
     path: str
-    day: date | None
+    folder: Folder
     rows: int
     size: int
     partition: Partition = ()
@@ -68,7 +73,7 @@ class NewFile:
     """
 
     local: Path
-    day: date | None
+    folder: Folder
     rows: int
     size: int
     replaces: Sequence[DataFile] = ()
@@ -79,15 +84,45 @@ def replaced_files(files: Iterable[NewFile]) -> list[DataFile]:
     return list(dict.fromkeys(old for file in files for old in file.replaces))
 
 
+class PartitionValues(NamedTuple):
+    """The columns in which all rows of a file have the same value, which is not null. The file may lack them."""
+
+    columns: TableColumns
+    # The exact values by column. A date is text.
+    values: dict[str, bool | int | str]
+
+
+class Place(NamedTuple):
+    """Rows can only share a file if they have the same place."""
+
+    folder: Folder = ()
+    partition: Partition = ()
+
+
+class Partitioner:
+    """Decides the place of rows. This one takes the values of some columns as their folder."""
+
+    def __init__(self, key_columns: list[str]) -> None:
+        # Rows have the same place if they are equal in these columns. Without any, the table is not partitioned.
+        self.key_columns = key_columns
+
+    def prepared(self, rows: TableRows) -> TableRows:
+        """Checks that the table accepts the rows, and returns them with `key_columns`."""
+        return rows
+
+    def place(self, keys: Sequence[FolderValue]) -> Place:
+        """Returns the place of the rows that have these values in `key_columns`."""
+        return Place(tuple(keys))
+
+
 class Transaction(ABC):
     """One change of the loaded version of a table. It ends with `commit` or `remove`, or is dropped without effect."""
 
-    # The columns that its files must have.
+    # The columns of its rows.
     columns: TableColumns
-
-    def split(self, batches: Iterable[TableRows], day: date | None) -> Iterator[tuple[Partition, TableRows]]:
-        """Divides the rows of a day by the table's partitioning, and checks them."""
-        return (((), rows) for rows in batches)
+    # Those that its files must have. The others are known from the place of a file.
+    file_columns: TableColumns
+    partitioner: Partitioner
 
     @abstractmethod
     def commit(self, state: State, files: Sequence[NewFile], removed: Sequence[DataFile] = ()) -> None:
@@ -177,15 +212,20 @@ class Table(ABC):
 
     def column_names(self) -> list[str]:
         assert self.state is not None
-        return self.state.columns.names + ([self.state.day_column] if self.state.day_column else [])
+        return self.state.all_columns.names
 
-    def has_days(self, state: State) -> bool:
-        """Returns whether each day of `partition_by` has separate files."""
-        return state.partitioning.source is not None
+    def has_periods(self, state: State) -> bool:
+        """Returns whether each period of `Partitioning.time_level` has separate files."""
+        return state.partitioning.time_level is not None
 
-    def with_partition_values(self, file: DataFile, rows: TableRows) -> TableRows:
-        """Adds the partition values, which the table stores outside a file, to the rows of that file."""
-        return rows
+    def partition_values(self, file: DataFile, state: State) -> PartitionValues:
+        """Returns the values that the table stores outside a file of `state`."""
+        pairs = zip(state.folder_columns, file.folder, strict=True)
+        values = {name: value for name, value in pairs if value is not None}
+        if not values:
+            return PartitionValues(TableColumns(), {})
+        columns = state.all_columns
+        return PartitionValues(columns.without([name for name in columns.names if name not in values]), values)
 
     def why_not_replaceable(self, file: DataFile) -> str | None:
         """Returns why a file from `entries` cannot be replaced without changing what other programs have written."""

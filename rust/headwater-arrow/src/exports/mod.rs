@@ -1,7 +1,7 @@
 //! The rows and files of an exported table.
 //!
 //! ```text
-//!  Scan ─► split_bad ─► split_by_day ─────────────┬─► TableColumns::convert ─► TableFile
+//!  Scan ─► split_bad ─────────────────────────────┬─► Level ─► TableColumns::convert ─► RowGroups ─► TableFile
 //!  FileRows ─► Migration::rows ─► Retyping::rows ─┘
 //! ```
 //!
@@ -13,6 +13,7 @@ mod columns;
 mod convert;
 pub(crate) mod download;
 mod file;
+mod folders;
 mod footer;
 mod migration;
 mod read;
@@ -25,11 +26,12 @@ use std::path::PathBuf;
 pub use bare::has_lookalikes;
 pub use columns::TableColumns;
 pub use file::{TableFile, manifest_file};
+pub use folders::{FolderValue, Level, Period, RowGroups, rows_since, with_constants};
 use headwater_error::{Explain, Explanation};
 pub use migration::Migration;
 pub use read::{FileRows, manifest_text};
 pub use retyping::{Retyping, infer_bad_rows};
-pub use split::{BadRecord, count_bad, split_bad, split_by_day};
+pub use split::{BadRecord, count_bad, split_bad};
 
 use crate::tables::error::DecodeError;
 

@@ -30,6 +30,7 @@ use crate::values::TableFlags;
     "headwater export flights --to flights --retype",
     "headwater export flights --to flights --data ./data --overwrite",
     "headwater export flights --to lake/flights --follow --partition-by __timestamp",
+    "headwater export flights --to lake/flights --partition-by 'origin,month(time)'",
     "headwater export shop.public.orders --to lake/orders --follow --current-state --format delta",
     "headwater export flights --to s3://lake/flights --format iceberg --merge",
 ))]
@@ -45,10 +46,10 @@ pub(crate) struct Export {
     /// Iceberg catalog from `.pyiceberg.yaml`; `--to` is then `NAMESPACE.TABLE`
     #[arg(long, value_name = "NAME", help_heading = "Target table")]
     catalog: Option<String>,
-    /// Write a folder for each day (UTC) of this column; the time of the record is `__timestamp`, or `timestamp` in a
-    /// raw table
-    #[arg(long, value_name = "COLUMN", help_heading = "Target table")]
-    partition_by: Option<String>,
+    /// Write a folder for each value of these columns, such as `origin,month(time)`. A time takes the unit `hour`,
+    /// `day`, `month` or `year` in UTC, by default `day`; that of the record is `__timestamp`
+    #[arg(long, value_name = "COLUMNS", value_delimiter = ',', help_heading = "Target table")]
+    partition_by: Option<Vec<String>>,
     /// Replace an existing local Parquet export instead of continuing it
     #[arg(long, help_heading = "Target table")]
     overwrite: bool,
@@ -68,7 +69,7 @@ pub(crate) struct Export {
     /// Merge small files into large ones; a file stream on a Parquet directory then repeats their rows
     #[arg(long, help_heading = "Commits and maintenance")]
     merge: bool,
-    /// Delete a day of `--partition-by` from the table when all of it is older than this [default: never]
+    /// Delete a period of `--partition-by`, such as a day, when all of it is older than this [default: never]
     #[arg(long, value_name = "DURATION", conflicts_with = "current_state", value_parser = parse_duration, help_heading = "Commits and maintenance")]
     #[serde(serialize_with = "crate::python::seconds")]
     retention: Option<Duration>,

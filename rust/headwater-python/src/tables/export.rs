@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use arrow_array::{ArrayRef, Date32Array, RecordBatch, StringArray};
-use headwater_arrow::exports::{self, BadRecord, ExportError, FileRows};
+use arrow_array::{RecordBatch, StringArray};
+use headwater_arrow::exports::{self, BadRecord, ExportError, FileRows, FolderValue, Level, Period};
 use headwater_env::Disk;
 use headwater_env::sync::Mutex;
 use pyo3::prelude::*;
@@ -72,9 +72,20 @@ impl TableColumns {
     }
 
     #[pyo3(signature = (earlier=None, taken=None))]
-    fn distinct(&self, earlier: Option<&TableColumns>, taken: Option<String>) -> Self {
+    fn distinct(&self, earlier: Option<&TableColumns>, taken: Option<Vec<String>>) -> Self {
         let earlier = earlier.map(|columns| columns.0.0.fields().clone()).unwrap_or_default();
-        Self(self.0.distinct(&earlier, taken.as_slice()))
+        Self(self.0.distinct(&earlier, &taken.unwrap_or_default()))
+    }
+
+    fn with_level(
+        &self,
+        py: Python<'_>,
+        column: String,
+        source: String,
+        unit: Option<&str>,
+    ) -> PyResult<Self> {
+        let level = Level { column, source, period: period(py, unit)? };
+        Ok(Self(level.add_to_columns(&self.0)))
     }
 
     /// Returns the same columns with metadata for the footer of a file.
@@ -108,11 +119,43 @@ impl TableColumns {
 #[pyclass(frozen, module = "headwater._headwater")]
 pub(crate) struct TableRows(pub(super) RecordBatch);
 
-/// The value of a column that is stored in the name of a folder.
-#[derive(FromPyObject)]
+/// A [`FolderValue`] in Python. A boolean comes first, because it is also an integer there.
+#[derive(FromPyObject, IntoPyObject)]
 enum Constant {
-    Day(i32),
+    Boolean(bool),
+    Integer(i64),
     Text(String),
+}
+
+impl From<Constant> for FolderValue {
+    fn from(value: Constant) -> Self {
+        match value {
+            Constant::Boolean(value) => Self::Boolean(value),
+            Constant::Integer(value) => Self::Integer(value),
+            Constant::Text(value) => Self::Text(value),
+        }
+    }
+}
+
+impl From<FolderValue> for Constant {
+    fn from(value: FolderValue) -> Self {
+        match value {
+            FolderValue::Boolean(value) => Self::Boolean(value),
+            FolderValue::Integer(value) => Self::Integer(value),
+            FolderValue::Text(value) => Self::Text(value),
+        }
+    }
+}
+
+fn period(py: Python<'_>, unit: Option<&str>) -> PyResult<Option<Period>> {
+    match unit {
+        None => Ok(None),
+        Some("hour") => Ok(Some(Period::Hour)),
+        Some("day") => Ok(Some(Period::Day)),
+        Some("month") => Ok(Some(Period::Month)),
+        Some("year") => Ok(Some(Period::Year)),
+        Some(other) => Err(misuse(py, &format!("unknown unit `{other}`"))),
+    }
 }
 
 #[pymethods]
@@ -146,17 +189,14 @@ impl TableRows {
         &self,
         py: Python<'_>,
         columns: &TableColumns,
-        constant: Option<(String, Constant)>,
+        constant: Option<(String, String)>,
     ) -> PyResult<Self> {
         run(py, |warnings| {
             let rows = columns.0.convert(&self.0, warnings)?;
             let Some((name, value)) = constant else { return Ok(Self(rows)) };
             let Some((index, _)) = columns.0.0.fields().find(&name) else { return Ok(Self(rows)) };
             let (schema, mut arrays, count) = rows.into_parts();
-            arrays[index] = match value {
-                Constant::Day(day) => Arc::new(Date32Array::from_value(day, count)) as ArrayRef,
-                Constant::Text(text) => Arc::new(StringArray::new_repeated(text, count)),
-            };
+            arrays[index] = Arc::new(StringArray::new_repeated(value, count));
             Ok(Self(RecordBatch::try_new(schema, arrays)?))
         })
     }
@@ -169,15 +209,29 @@ impl TableRows {
         run(py, |_| exports::split_bad(&self.0)).map(|(good, bad)| (Self(good), bad))
     }
 
-    #[staticmethod]
-    fn split_by_day(
+    fn with_level(
+        &self,
         py: Python<'_>,
-        batches: Vec<Py<Self>>,
-        column: &str,
-    ) -> PyResult<Vec<(Option<i64>, Self)>> {
-        let batches: Vec<_> = batches.iter().map(|rows| &rows.get().0).collect();
-        let days = run(py, |warnings| exports::split_by_day(&batches, column, warnings))?;
-        Ok(days.into_iter().map(|(day, rows)| (day, Self(rows))).collect())
+        column: String,
+        source: String,
+        unit: Option<&str>,
+    ) -> PyResult<Self> {
+        let level = Level { column, source, period: period(py, unit)? };
+        run(py, |warnings| level.add_to_rows(&self.0, warnings)).map(Self)
+    }
+
+    fn with_constants(
+        &self,
+        py: Python<'_>,
+        columns: &TableColumns,
+        values: Vec<Constant>,
+    ) -> PyResult<Self> {
+        let values: Vec<_> = values.into_iter().map(FolderValue::from).collect();
+        run(py, |_| exports::with_constants(&self.0, &columns.0, &values)).map(Self)
+    }
+
+    fn since(&self, py: Python<'_>, column: &str, first_day: i64) -> PyResult<Self> {
+        run(py, |_| exports::rows_since(&self.0, column, first_day)).map(Self)
     }
 
     #[pyo3(signature = (_requested_schema=None, /))]
@@ -187,6 +241,32 @@ impl TableRows {
         _requested_schema: Option<Py<PyAny>>,
     ) -> PyResult<Bound<'py, PyTuple>> {
         capsule::array(py, &self.0)
+    }
+}
+
+/// Rows, grouped by their values in some columns.
+#[pyclass(frozen, module = "headwater._headwater")]
+pub(crate) struct RowGroups(exports::RowGroups);
+
+#[pymethods]
+impl RowGroups {
+    #[new]
+    fn new(py: Python<'_>, batches: Vec<Py<TableRows>>, columns: Vec<String>) -> PyResult<Self> {
+        let batches: Vec<_> = batches.iter().map(|rows| rows.get().0.clone()).collect();
+        run(py, |_| exports::RowGroups::new(batches, &columns)).map(Self)
+    }
+
+    fn __len__(&self) -> usize {
+        self.0.count()
+    }
+
+    fn values(&self, py: Python<'_>, group: usize) -> PyResult<Vec<Option<Constant>>> {
+        let values = self.0.values(group).map_err(|error| error.into_py_err(py))?;
+        Ok(values.into_iter().map(|value| value.map(Constant::from)).collect())
+    }
+
+    fn rows(&self, py: Python<'_>, group: usize) -> PyResult<TableRows> {
+        run(py, |_| self.0.rows(group)).map(TableRows)
     }
 }
 
