@@ -33,6 +33,15 @@ with SparkSession.builder.master("local[1]").config(map=settings).getOrCreate() 
     table = spark.read.format("iceberg").load(sys.argv[2]).where("record_timestamp_day = '2026-03-01'")
     print(*table.select("n", "amount", "tags").sort("n").toJSON().collect())
 """
+READ_ICEBERG_FOLDERS = """
+import json, sys
+from pyspark.sql import SparkSession
+
+settings = {"spark.driver.extraClassPath": sys.argv[1], "spark.driver.host": "127.0.0.1", "spark.ui.enabled": "false"}
+with SparkSession.builder.master("local[1]").config(map=settings).getOrCreate() as spark:
+    table = spark.read.format("iceberg").load(sys.argv[2]).where("record_timestamp_month = '2026-03'")
+    print(json.dumps(table.sort("n").select("`städte`").collect()))
+"""
 # Continues a stream for each line of its input, and prints the new rows.
 STREAM_ICEBERG = """
 import json, sys
@@ -144,6 +153,15 @@ def test_spark_reads_an_iceberg_table(new_lake: Callable[..., Lake], tmp_path: P
     output = subprocess.check_output(**iceberg_spark(READ_ICEBERG, with_changes(new_lake("iceberg")), tmp_path))
     rows = map(json.loads, output.split())
     assert list(rows) == [{"n": 0, "amount": 20}, {"n": 2, "amount": 0.5}, {"n": 3, "tags": ["new"]}]
+
+
+def test_spark_reads_the_folders_of_an_iceberg_table(new_lake: Callable[..., Lake], tmp_path: Path) -> None:
+    table = new_lake("iceberg")
+    cities = [*AWKWARD_TEXTS, "", None]
+    table.send({"städte": city} for city in cities)
+    table.export(partition_by=["städte", "month(__timestamp)"])
+    output = subprocess.check_output(**iceberg_spark(READ_ICEBERG_FOLDERS, table.to, tmp_path))
+    assert json.loads(output) == [[city] for city in cities]
 
 
 def test_spark_streams_from_an_iceberg_table(new_lake: Callable[..., Lake], tmp_path: Path) -> None:
