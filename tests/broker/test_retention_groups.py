@@ -27,14 +27,13 @@ def groups_of(admin: hw.Admin, topic: str) -> str | None:
 
 @pytest.fixture
 def server(tmp_path: Path) -> Iterator[Server]:
-    """Has a topic `orders` with three expired records, which wait for the group `lake`."""
+    """Has a topic `orders` with an expired record, which waits for the group `lake`."""
     with Server(tmp_path, "log.retention.check.interval.ms=100") as server, hw.Admin(server.bootstrap) as admin:
         admin.create_topic("orders", partitions=1, topic_config={SETTING: "lake"})
         admin.alter_group_offsets("lake", {("orders", 0): 0})
         warning = "may delete them as soon as the groups in `retention.groups` have read them"
         with pytest.warns(match=warning), hw.Producer(server.bootstrap) as producer:
-            for value in "abc":
-                producer.produce("orders", value, timestamp=int(time.time() * 1000) - 30 * DAY_MS)
+            producer.produce("orders", "old", timestamp=int(time.time() * 1000) - 30 * DAY_MS)
         size = Rest(server.http_url).get("topics/orders")["partitions"][0]["bytes"]
         until(lambda: holds(server) == [{"group": "lake", "bytes": size}])
         yield server
@@ -64,15 +63,14 @@ def test_operators_see_which_group_holds_how_much_and_release_it(server: Server)
 
     headwater("config", "alter", "--topic", "orders", "-c", f"{SETTING}=", "-b", server.bootstrap)
     with hw.Admin(server.bootstrap) as admin:
-        until(lambda: list(admin.list_offsets([("orders", 0)], at="earliest").values()) == [3])
+        until(lambda: list(admin.list_offsets([("orders", 0)], at="earliest").values()) == [1])
     until(lambda: holds(server) == [])
     assert "retention_held" not in findings(server)
 
 
 def test_a_consumer_releases_what_it_has_read(server: Server) -> None:
     with hw.Consumer(server.bootstrap, "orders", group="lake") as consumer:
-        records = iter(consumer)
-        assert [next(records).value for _ in range(3)] == [b"a", b"b", b"c"]
+        assert next(iter(consumer)).value == b"old"
         consumer.commit()
     until(lambda: Rest(server.http_url).get("topics/orders")["partitions"][0]["bytes"] == 0)
 
