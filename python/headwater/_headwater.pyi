@@ -1603,6 +1603,32 @@ class Connections:
     def __new__(cls, address: str | Sequence[str]) -> Self: ...
 
 @final
+class ReaderGroup:
+    """The group in which a reader with its own checkpoint shows its position. Internal.
+
+    Its calls return warnings instead of raising errors, and skip what they have done already.
+    """
+    def __new__(cls, name: str, cluster: Any, config: Mapping[str, Any] | None) -> Self: ...
+    @staticmethod
+    def default_name(reader: str, location: str) -> str:
+        """Returns a name that only depends on the kind of reader, and on the absolute location of its target."""
+    @staticmethod
+    def check_name(name: str, holds_retention: bool) -> None:
+        """Raises a `MisuseError` if a group cannot have this name."""
+    def commit(self, stored: dict[str, tuple[str | None, dict[int, int]]], is_last: bool) -> list[str]:
+        """Commits the offsets of each topic that still has this id. Only the last call ends a pause after a failure."""
+    def hold_retention(self, topics: dict[str, str | None], expects_more: bool) -> list[str]:
+        """Adds the group to `retention.groups` of all topics of the reader, which are given with their ids."""
+
+def selected_topics(existing: list[str], include: list[str], exclude: list[str]) -> list[str]:
+    """Returns the topics that a backup with these names and patterns selects. A name need not exist. Internal."""
+
+def topic_ends(
+    topics: list[str], cluster: Any, config: Mapping[str, Any] | None, isolation_level: str | None
+) -> dict[str, tuple[str | None, dict[int, int]] | Exception]:
+    """Returns the id of each topic and the ends of its partitions, or why they are unknown. Internal."""
+
+@final
 class ClusterSnapshot:
     """Several topics that were looked up together. Internal.
 

@@ -26,6 +26,9 @@ benchmark-tables: .venv/release.stamp .venv/benches.stamp ## compare SQL, scans 
 benchmark-changes: .venv/release.stamp ## measure an export of the current state and a join of tables under random changes
 	@$(PY) tools/benches/current_tables.py $(BENCH_ARGS)
 
+benchmark-topics: .venv/release.stamp ## measure an export that follows 200 quiet topics
+	@$(PY) tools/benches/many_topics.py $(BENCH_ARGS)
+
 benchmark-report: .venv/release.stamp .venv/benches.stamp .venv/spark.stamp kafka-jars spark-jars ## measure the performance page and the README's chart, and update both
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
 	@$(PY) tools/benches/report.py $(BENCH_ARGS)

@@ -206,6 +206,8 @@ class Sink(Connector, ABC):
         start: where the first run starts once the topic exists, as in `headwater.scan`: "earliest", "latest", an
             offset, -5 for five before the end, or a time. Later runs continue at the stored position.
         on_data_loss: the losses after which the sink warns and continues, as in `headwater.scan`.
+        group: a consumer group that gets the stored offsets, so that lag monitors show the sink and retention can wait
+            for it. The sink never reads them, and a failed commit is only a warning.
     """
 
     # The size of what `parse` has made of compressed records, since the runner has last reset it.
@@ -214,6 +216,7 @@ class Sink(Connector, ABC):
     topic: str
     start: Position = "earliest"
     on_data_loss: str = "fail"
+    group: str | None = None
 
     def open(self, context: Context) -> Mapping[str, Any] | None:
         """Connects, and returns the position that `write` stored last, or `{}` at first.

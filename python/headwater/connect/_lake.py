@@ -37,6 +37,7 @@ class LakeSink(Connector):
         to: the directory, URL or name of the table.
         start: where a new table starts, as in `headwater.scan`; default: the oldest record.
         on_data_loss: the losses after which the sink warns and continues, as in `headwater.scan`.
+        group: a consumer group that gets the offsets of the table, as in `Sink`.
         commit_interval: the time between commits once the sink has caught up.
     """
 
@@ -44,6 +45,7 @@ class LakeSink(Connector):
     to: str | os.PathLike[str]
     format: Format | None = None
     partition_by: str | list[str] | None = None
+    group: str | None = None
     commit_interval: Duration = "1m"
     commit_records: int | None = None
     merge: bool = False
@@ -128,7 +130,7 @@ def _export(
         progress = transfer.progress
         worker.count_bad_rows(progress.bad_rows - counted.bad_rows)
         worker.progress(progress.records - counted.records)
-        worker.update(offsets={str(partition): offset for partition, offset in progress.end_offsets.items()})
+        worker.note_stored(transfer.stored_offsets)
         counted = progress
 
     settings = lake.Exporter(cluster=clients.cluster, config=clients.for_scans, **sink._exporter_arguments())._settings

@@ -149,6 +149,8 @@ def backup(
     topics: str | Collection[str] = "*",
     exclude: str | Collection[str] = (),
     retention: Duration | None = None,
+    group: str | None = None,
+    hold_retention: bool = False,
     schema_registry: str | Mapping[str, Any] | None = None,
     throttle: int | str | None = None,
     on_data_loss: Literal["fail", "warn"] = "fail",
@@ -168,11 +170,16 @@ def backup(
     credentials. After an interruption, the next call continues where this one stopped.
 
     Args:
-        cluster: the cluster to back up, which can also be Apache Kafka. It is never changed.
+        cluster: the cluster to back up, which can also be Apache Kafka. Only `group` and `hold_retention` change it.
         to: a directory, or a URL with `s3://`, `gs://`, `az://` or `abfss://`.
         topics: names, or patterns in which `*` stands for any text.
         exclude: names or patterns of topics to leave out.
         retention: how long records stay after their upload; default: forever. Compacted topics keep all keys.
+        group: a consumer group that gets the offsets of each manifest, so that lag monitors show the backup. A failed
+            commit to it is only a warning.
+        hold_retention: add the group to `retention.groups` of each topic, so that records only expire in the cluster
+            once they are backed up. This stays in effect when the backup ends. The default group is named after `to`.
+            Warns if the user may not change a topic, and on Apache Kafka, which lacks the setting.
         schema_registry: the cluster's registry, as in `scan`; default: its topic `_schemas`.
         throttle: the limit in bytes per second, such as `"50MB"`; default: none.
         on_data_loss: if the cluster has removed records before their backup, "fail" stops the partition, and "warn"
@@ -210,6 +217,8 @@ class Backup(Copier):
         exclude: str | Collection[str] = (),
         interval: Duration = "1m",
         retention: Duration | None = None,
+        group: str | None = None,
+        hold_retention: bool = False,
         schema_registry: str | Mapping[str, Any] | None = None,
         throttle: int | str | None = None,
         on_data_loss: Literal["fail", "warn"] = "fail",

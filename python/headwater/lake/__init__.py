@@ -5,6 +5,7 @@
 
     headwater.export("flights", broker, "lake/flights")     # the records that exist now
     lake.Exporter("flights", broker, "lake/flights").run()  # all later ones, until Ctrl-C
+    lake.Exporter("shop.*", broker, "lake").run()           # a table for each topic, also for new ones
 
 A table stores its offsets in the same commit as its files, so each record is added exactly once. A local Parquet
 directory needs no other package.

@@ -9,7 +9,7 @@ from json import dumps
 from typing import Any
 
 from headwater._process.commands import cluster_to_read, with_flags
-from headwater.errors import BrokerError
+from headwater.errors import BrokerError, HeadwaterError
 from headwater.lake._exporter import Exporter
 from headwater.lake._progress import Progress
 from headwater.lake._tables.table import log
@@ -25,11 +25,14 @@ class _Notes(logging.Handler):
         self.warnings: list[str] = []
 
     def emit(self, record: logging.LogRecord) -> None:
+        # The error of one of many topics is an argument of its message.
+        arguments = tuple(with_flags(each) if isinstance(each, HeadwaterError) else each for each in record.args or ())
+        text = str(record.msg) % arguments if arguments else str(record.msg)
         if record.levelno > logging.INFO:
-            self.warnings = [*self.warnings, record.getMessage()][-WARNINGS_MAX:]
+            self.warnings = [*self.warnings, text][-WARNINGS_MAX:]
         # Erases the line of progress.
         erase = "\x1b[K" if sys.stderr.isatty() else ""
-        print(f"{erase}{'warning: ' if record.levelno > logging.INFO else ''}{record.getMessage()}", file=sys.stderr)
+        print(f"{erase}{'warning: ' if record.levelno > logging.INFO else ''}{text}", file=sys.stderr)
 
 
 class _CommitLines:
@@ -45,6 +48,7 @@ class _CommitLines:
 
 def main(
     *,
+    topics: list[str],
     cluster: str,
     config: dict[str, Any],
     follow: bool,
@@ -60,20 +64,36 @@ def main(
     log.setLevel(logging.WARNING if quiet else logging.INFO)
     # Kafka's default of one minute is too long at a terminal.
     config = {"default.api.timeout.ms": 15_000} | config
-    exporter = Exporter(cluster=cluster_to_read(cluster, data, backup, at, options), config=config, **options)
+    topic = topics[0] if len(topics) == 1 else topics
+    exporter = Exporter(topic, cluster_to_read(cluster, data, backup, at, options), config=config, **options)
+
+    def summarize(progress: Progress) -> None:
+        if json:
+            print(dumps({"to": options["to"], **_summary(progress), "warnings": notes.warnings}, indent=2))
+            return
+        for name, each in progress.topics.items():
+            log.info("%s: %s", name, "failed" if each.state == "failed" else each)
+        log.info("%s; the next export to `%s` continues from here", progress, options["to"])
+
     try:
         if follow:
-            progress = exporter.run(progress=not quiet if sys.stderr.isatty() else _CommitLines())
+            summarize(exporter.run(progress=not quiet if sys.stderr.isatty() else _CommitLines()))
         else:
-            progress = exporter.catch_up(progress=not quiet)
-    except BrokerError as error:
-        if error.code == "UNKNOWN_TOPIC_OR_PARTITION":
+            summarize(exporter.catch_up(progress=not quiet))
+    except HeadwaterError as error:
+        if exporter.progress.topics:
+            summarize(exporter.progress)
+        if isinstance(error, BrokerError) and error.code == "UNKNOWN_TOPIC_OR_PARTITION":
             raise BrokerError(error.message, hint="`headwater topic list` shows the topics") from None
         raise
-    if json:
-        summary = {"to": options["to"], **vars(progress), "end_offsets": progress.end_offsets.text}
-        del summary["uncommitted"], summary["state"], summary["blocked_by"]
-        print(dumps(summary | {"warnings": notes.warnings}, indent=2))
-    else:
-        log.info("%s; the next export to `%s` continues from here", progress, options["to"])
     return 0
+
+
+def _summary(progress: Progress) -> dict[str, Any]:
+    counts = ("records", "commits", "files", "bytes_written", "lag", "dead_letters", "bad_rows")
+    summary = {name: getattr(progress, name) for name in counts}
+    if progress.end_offsets:
+        summary["end_offsets"] = progress.end_offsets.text
+    if progress.topics:
+        summary["topics"] = {name: _summary(each) | {"error": each.error} for name, each in progress.topics.items()}
+    return summary

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from headwater._clients.types import Offsets
@@ -25,6 +26,9 @@ class Progress:
         bad_rows: the committed records that have nulls for bad values, and their bytes in `__value_raw` or `__key_raw`.
         state: "starting", "running", "retrying", "stopped" or "failed".
         blocked_by: what it has been waiting for unusually long, or None.
+        topics: in an export of many topics, the progress of each. The counts above are then their sums, and
+            `end_offsets` is empty.
+        error: why one of these topics is retrying or has failed, or None.
     """
 
     records: int = 0
@@ -38,14 +42,20 @@ class Progress:
     bad_rows: int = 0
     state: str = "stopped"
     blocked_by: str | None = None
+    topics: dict[str, Progress] = field(default_factory=dict)
+    error: str | None = None
 
     def __str__(self) -> str:
         lag = "unknown" if self.lag is None else f"{self.lag:,}"
         rest = f", writing {self.uncommitted:,}" if self.uncommitted else ""
         rest += f", dead letters {self.dead_letters:,}" if self.dead_letters else ""
         rest += f", bad rows {self.bad_rows:,}" if self.bad_rows else ""
-        plural = "" if self.records == 1 else "s"
-        return f"exported {self.records:,} record{plural}, {self.bytes_written / 1e6:.1f} MB, lag {lag}{rest}"
+        for state in ("retrying", "failed"):
+            count = sum(topic.state == state for topic in self.topics.values())
+            rest += f", {html.counted(count, 'topic')} {state}" if count else ""
+        records = html.counted(self.records, "record")
+        records += f" of {html.counted(len(self.topics), 'topic')}" if self.topics else ""
+        return f"exported {records}, {self.bytes_written / 1e6:.1f} MB, lag {lag}{rest}"
 
     def _line(self) -> str:
         return f"waiting for {self.blocked_by}, {self}" if self.blocked_by else str(self)
@@ -58,4 +68,22 @@ class Progress:
         note = f"wrote {html.size(self.bytes_written)} in {html.counted(self.files, 'file')}"
         note += f", and {html.counted(self.dead_letters, 'dead letter')}" if self.dead_letters else ""
         note += f", with {html.counted(self.bad_rows, 'bad row')}" if self.bad_rows else ""
+        if self.topics:
+            rows = [(name, each.records, each.lag, each.error or each.state) for name, each in self.topics.items()]
+            return html.table(title, ["topic", "records", "lag", "state"], rows, note)
         return html.table(title, ["partition", "end offset"], sorted(self.end_offsets.items()), note)
+
+
+def total(parts: Sequence[Progress]) -> Progress:
+    """Returns the sums of the counts and of the known lags, and the first long wait."""
+    return Progress(
+        records=sum(part.records for part in parts),
+        commits=sum(part.commits for part in parts),
+        files=sum(part.files for part in parts),
+        bytes_written=sum(part.bytes_written for part in parts),
+        lag=sum(part.lag or 0 for part in parts),
+        uncommitted=sum(part.uncommitted for part in parts),
+        dead_letters=sum(part.dead_letters for part in parts),
+        bad_rows=sum(part.bad_rows for part in parts),
+        blocked_by=next((part.blocked_by for part in parts if part.blocked_by), None),
+    )

@@ -1,5 +1,7 @@
 //! Selects topics, groups or subjects by names and patterns.
 
+use std::collections::BTreeSet;
+
 /// Names, and patterns in which `*` stands for any text. The default selects nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
@@ -19,6 +21,15 @@ impl Selection {
     pub fn matches(&self, name: &str) -> bool {
         let any = |patterns: &[String]| patterns.iter().any(|pattern| matches(pattern, name));
         any(&self.include) && !any(&self.exclude)
+    }
+
+    /// Returns the topics that are selected by their exact name, and those of `existing` that match a pattern. The topic
+    /// of the schema registry is never selected.
+    pub fn topics(&self, existing: impl IntoIterator<Item = String>) -> BTreeSet<String> {
+        let mut names = BTreeSet::from_iter(self.names().map(str::to_owned));
+        names.extend(existing.into_iter().filter(|name| self.matches(name)));
+        names.remove(headwater_registry::TOPIC);
+        names
     }
 
     /// Returns what is selected by its exact name.

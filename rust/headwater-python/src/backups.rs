@@ -36,6 +36,11 @@ pub(crate) fn start_backup(arguments: &Bound<'_, PyDict>, follows: bool) -> PyRe
         rate,
         accepts_loss,
         recopies,
+        group: given(arguments, "group")?
+            .map(|name| name.extract())
+            .transpose()
+            .map_err(|_: PyErr| invalid_argument(arguments.py(), "group", "expects the name of a group"))?,
+        holds_retention: arguments.as_any().get_item("hold_retention")?.is_truthy()?,
     };
     let (bucket, admin, job) =
         (bucket(arguments)?, admin_in(arguments, "cluster", "config")?, Job::new(&env()?, follows));

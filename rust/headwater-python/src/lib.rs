@@ -112,6 +112,8 @@ mod _headwater {
     #[pymodule_export]
     use super::tables::preview::first_rows;
     #[pymodule_export]
+    use super::tables::readers::{ReaderGroup, selected_topics, topic_ends};
+    #[pymodule_export]
     use super::tables::remote::{BucketClient, is_bucket_url};
     #[pymodule_export]
     use super::tables::schema_registry::SchemaCache;

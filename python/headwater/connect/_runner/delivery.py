@@ -133,10 +133,14 @@ class _Delivery:
             # Stored at once: after a restart, "earliest" and "latest" would mean other offsets.
             self._origin = {"cluster": self._cluster_id, "topic": sink.topic, "topic id": resumed.topic_id}
             self._write([], {str(partition): offset for partition, offset in resumed.items()})
-        worker.update(offsets=self._offsets)
+        self._note_stored()
         with waiting(CLUSTER):
             self._merge = Merge(worker.cluster.admin, self._consumer, self._history)
         return has_changed
+
+    def _note_stored(self) -> None:
+        offsets = {int(partition): offset for partition, offset in self._offsets.items()}
+        self._worker.note_stored(Offsets(offsets, self._origin.get("topic id")))
 
     def round(self) -> None:
         """Delivers at least the records that exist now."""
@@ -195,6 +199,6 @@ class _Delivery:
             self._output.send((), position)
             self._output.commit()
         self._offsets = offsets
-        self._worker.update(offsets=offsets)
+        self._note_stored()
         self._last_records = lasts
         self._worker.progress(len(parsed))

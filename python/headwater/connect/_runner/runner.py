@@ -53,6 +53,8 @@ def _validated(pipelines: Mapping[str, Connector]) -> dict[str, Connector]:
         if not isinstance(connector, Source | Sink | LakeSink):
             raise ConfigError(f"pipeline `{name}` must be a `Source` or a `Sink`")
         validate(connector)
+        if not isinstance(connector, Source) and connector.group is not None and not connector.group.strip():
+            raise ConfigError(f"pipeline `{name}`: `group` must not be empty")
         if connector.dead_letters == getattr(connector, "topic", ""):
             raise ConfigError(f"pipeline `{name}`: `dead_letters` must differ from `topic`")
     copies = {name: copy.copy(connector) for name, connector in pipelines.items()}

@@ -18,11 +18,13 @@ from contextlib import closing, suppress
 from dataclasses import asdict, replace
 from typing import Any
 
+from headwater._clients.types import Offsets
 from headwater._headwater import Producer
+from headwater._runtime.groups import Group
 from headwater._runtime.redaction import Redactor
 from headwater._runtime.waits import interruptible
 from headwater._runtime.worker import Goal, Worker
-from headwater.connect._connector import Connector, PipelineError
+from headwater.connect._connector import Connector, PipelineError, Source
 from headwater.connect._runner.identity import IDENTITY, Identity
 from headwater.connect._runner.status import HEARTBEAT_SECONDS, Status, log
 from headwater.connect._runner.topics import CLOSE_SECONDS_MAX, Cluster, put, status_topic
@@ -34,7 +36,7 @@ TEXT_LENGTH_MAX = 2000
 
 
 class PipelineWorker(Worker):
-    """Calls `transfer` for each attempt. A second thread publishes the status.
+    """Calls `transfer` for each attempt. A second thread publishes the status, and commits to the group of a sink.
 
     Attributes:
         rounds: how often the pipeline has caught up.
@@ -61,6 +63,11 @@ class PipelineWorker(Worker):
         self._checked_offset = 0
         self._published: Status | None = None
         self._published_identity: object = None
+        # By topic, the offsets that a sink has stored durably.
+        self._stored: dict[str, Offsets] = {}
+        name_of_group = getattr(connector, "group", None) if not isinstance(connector, Source) else None
+        clients = cluster.clients
+        self._group = Group(name_of_group, clients.cluster, clients.for_scans, self.warn) if name_of_group else None
         self._closing = threading.Event()
         self._reporter = threading.Thread(target=self._report, name=f"headwater-{name}-status", daemon=True)
 
@@ -111,6 +118,11 @@ class PipelineWorker(Worker):
         """Changes fields of the status. Both threads call this."""
         with self._updating:
             self.status = replace(self.status, **fields)
+
+    def note_stored(self, offsets: Offsets) -> None:
+        """Takes the offsets that a sink has stored durably."""
+        self._stored = {getattr(self.connector, "topic", ""): offsets}
+        self.update(offsets={str(partition): offset for partition, offset in offsets.items()})
 
     def progress(self, records: int) -> None:
         if self.status.state != "running":
@@ -177,10 +189,13 @@ class PipelineWorker(Worker):
             is_last = self._closing.wait(REPORT_SECONDS)
             try:
                 if self._claim and self._owns():
+                    if self._group:
+                        self._group.commit(self._stored, is_last=is_last)
                     self._publish(producer)
             except HeadwaterError as error:
                 log.warning("%s: cannot publish the status: %s", self.name, self.describe(error))
                 self._closing.wait(HEARTBEAT_SECONDS)
+        self._group = None
         with closing(self.cluster), suppress(HeadwaterError):
             producer.close(CLOSE_SECONDS_MAX)
 

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, assert_never
 
 from headwater._clients.read_options import ReadOptions
-from headwater._clients.types import ClusterOrFiles
+from headwater._clients.types import ClusterOrFiles, Offsets
 from headwater._headwater import ExportPlan, Migration, SchemaCache, TableRows
 from headwater._runtime.checkpoints import warn_of_loss
 from headwater._runtime.dead_letters import BadRecord
@@ -113,21 +113,41 @@ class Transfer:
         """Returns the settings of the exporter's next run, which must not overwrite or retype the table again."""
         return replace(self._settings, overwrite=self._must_overwrite, retype=self._course.must_retype)
 
+    @property
+    def records_max(self) -> int:
+        """The most records in one commit."""
+        return self._course.records_max
+
+    @property
+    def stored_offsets(self) -> Offsets:
+        """The offsets below which the table needs no record. Empty if they are unknown."""
+        # During an overwrite, the progress is that of a table which a crash would discard.
+        return Offsets() if self._must_overwrite else self.progress.end_offsets
+
+    def open(self) -> Table:
+        """Returns the table, which may not exist yet."""
+        settings = self._settings
+        options = settings.options
+        if self._table is None:
+            with interruptible():
+                self._table = open_table(settings.to, settings.format, options.catalog, options.storage_options)
+        return self._table
+
+    def close(self) -> None:
+        """Frees the memory and the connections of the table. The next `catch_up` opens it again."""
+        self._table = None
+
     def has_full_commit(self) -> bool:
         """Updates the lag, and returns whether it has reached `commit_records`."""
         assert self._table is not None
         with interruptible():
             self._load(self._table)
-        return (self.progress.lag or 0) >= self._course.records_max
+        return (self.progress.lag or 0) >= self.records_max
 
     def catch_up(self, *, is_following: bool) -> None:
         """Commits the records that exist now."""
-        settings = self._settings
-        options = settings.options
+        table = self.open()
         with interruptible():
-            if self._table is None:
-                self._table = open_table(settings.to, settings.format, options.catalog, options.storage_options)
-            table = self._table
             if self._must_overwrite and table.state:
                 self._overwrite(table, is_following)
             else:

@@ -18,7 +18,7 @@ from headwater.errors import MisuseError
 from headwater.lake._formats.directory import ParquetDirectory
 from headwater.lake._state.state import State
 from headwater.lake._stores.bucket import BucketStore
-from headwater.lake._stores.local import LocalStore
+from headwater.lake._stores.local import LocalStore, make_directory
 from headwater.lake._stores.store import OWN_FOLDER, StorageOptions, Store
 from headwater.lake._tables.table import Format, Table
 
@@ -68,9 +68,7 @@ def open_table(
 ) -> Table:
     """Returns the loaded table, which may not exist yet."""
     name = os.fspath(location)
-    if format not in (None, *get_args(Format)):
-        *first, last = (f"`{each}`" for each in get_args(Format))
-        raise MisuseError(f"`format` expects {', '.join(first)} or {last}, got {format!r}", arguments={"format": None})
+    _check_format(format)
     if catalog is not None and (format not in (None, "iceberg") or "." not in name or "/" in name):
         # A URL may contain credentials.
         shown = "a URL" if "://" in name else f"`{name}`"
@@ -81,6 +79,45 @@ def open_table(
         table = _iceberg(name, catalog, storage_options)
     table.refresh()
     return table
+
+
+def open_lake(
+    location: Location, format: Format | None, catalog: Any, storage_options: StorageOptions
+) -> tuple[str, Any]:
+    """Checks a folder or a namespace for many tables. Returns its absolute location, and their catalog."""
+    name = os.fspath(location)
+    _check_format(format)
+    if catalog is None:
+        store = store_at(name, storage_options)
+        if OWN_FOLDER in store.names(""):
+            raise MisuseError(
+                f"`{store.location}` is a table, but many topics need a folder for their tables",
+                hint="choose its parent, or a new directory",
+            )
+        if isinstance(store, LocalStore):
+            # Otherwise a table would create it, and remove it after a failure while another table needs it.
+            make_directory(store.root)
+        return store.location, None
+    if format not in (None, "iceberg") or not name or "/" in name:
+        raise MisuseError("with many topics, a catalog needs the format iceberg and the name of a namespace")
+    require("pyarrow", "iceberg")
+    require("pyiceberg", "iceberg")
+    from headwater.lake._formats.iceberg_catalogs import open_catalog
+
+    return name, open_catalog(catalog, storage_options)
+
+
+def absolute_location(location: Location, catalog: Any, storage_options: StorageOptions) -> str:
+    """Returns a text that is the same for all spellings of a location, and in every working directory."""
+    if catalog is None:
+        return store_at(os.fspath(location), storage_options).location
+    return f"{getattr(catalog, 'name', catalog)}/{location}"
+
+
+def _check_format(format: Format | None) -> None:
+    if format not in (None, *get_args(Format)):
+        *first, last = (f"`{each}`" for each in get_args(Format))
+        raise MisuseError(f"`format` expects {', '.join(first)} or {last}, got {format!r}", arguments={"format": None})
 
 
 def store_at(location: str, storage_options: StorageOptions = None) -> Store:

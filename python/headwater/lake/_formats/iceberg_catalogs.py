@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import copy
 import re
+import threading
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any
@@ -49,6 +50,9 @@ LOGIN_ERRORS = (exceptions.UnauthorizedError, exceptions.AuthorizationExpiredErr
 # Signatures in the URL of a file, and logins in a quoted header.
 SECRETS_IN_TEXT = re.compile(r"((?:sig|Signature|Credential|Token)=|Bearer |Basic )[^&\s'\"]+")
 SECRET_PART_LENGTH_MIN = 4
+
+# The tables of many topics would create their namespace at the same time, which a SQL catalog reports as an error.
+_creating = threading.Lock()
 
 
 @contextmanager
@@ -120,7 +124,8 @@ def open_catalog(given: object, storage_options: StorageOptions) -> Catalog:
             arguments={"catalog": None},
         )
     catalog.properties = with_own_files(catalog.properties, storage_options)
-    if hasattr(catalog, "_update_glue_table"):
+    # The tables of many topics get a catalog that is adjusted already.
+    if hasattr(catalog, "_update_glue_table") and "_update_glue_table" not in vars(catalog):
         _adjust_glue(catalog)
     return catalog
 
@@ -167,6 +172,7 @@ def create_table(catalog: Catalog, name: str, **definition: Any) -> None:
     namespace = Catalog.namespace_from(name)
     hint = "ask for the right to create tables in this namespace, or let its owner create the empty table"
     with (
+        _creating,
         catalog_errors(f"create the table `{name}`", catalog.properties, denied=hint),
         suppress(exceptions.TableAlreadyExistsError),
     ):

@@ -65,6 +65,13 @@ pub(crate) struct Backup {
     /// Delete records from the backup this long after their upload; compacted topics keep all keys [default: never]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, help_heading = "Schedule and retention")]
     retention: Option<Duration>,
+    /// Commit the offsets of the backup to this group, so that lag monitors show it
+    #[arg(long, value_name = "GROUP", help_heading = "Schedule and retention")]
+    group: Option<String>,
+    /// Keep the records in the cluster until they are backed up: add the group to `retention.groups` of each topic.
+    /// Without `--group`, the group is named after the location
+    #[arg(long, help_heading = "Schedule and retention")]
+    hold_retention: bool,
     /// Serve metrics for Prometheus at `http://HOST:PORT/metrics`, without TLS or a login
     #[arg(long, value_name = "HOST:PORT", requires = "follow")]
     metrics: Option<String>,
@@ -123,6 +130,8 @@ impl Backup {
             rate: self.throttle,
             accepts_loss: self.on_data_loss.accepts(LossKind::Deleted),
             recopies: self.recopy,
+            group: self.group.clone(),
+            holds_retention: self.hold_retention,
         };
         let (bucket, job) = (open(session, location, &self.storage)?, Job::new(&session.env, self.follow));
         let _metrics = match &self.metrics {

@@ -12,10 +12,13 @@ use crate::options::examples;
 use crate::python::PythonCommand;
 use crate::values::TableFlags;
 
-/// Write a topic to Parquet files, an Iceberg table or a Delta table
+/// Write topics to Parquet files, Iceberg tables or Delta tables
 ///
 /// Exports the committed records that exist when the command starts. The target stores its offsets and options, so the
 /// next export to it adds only the new records, each exactly once, also after a crash.
+///
+/// With a pattern or several topics, `--to` is a folder or a namespace, and each topic gets a table in it. `--follow`
+/// picks up new topics. A topic that fails is reported, and the others continue.
 ///
 /// Each field of the values becomes a column, and the record's own columns begin with `__`. The format is recognized as
 /// in `headwater sql`, and `--value-format bytes` leaves the values as they are. DuckDB, Polars, pandas and Spark read
@@ -25,6 +28,7 @@ use crate::values::TableFlags;
 #[derive(Debug, Args, Serialize)]
 #[command(after_help = examples!(
     "headwater export flights --to flights",
+    "headwater export 'shop.*' --to lake --follow --hold-retention",
     "headwater export flights --to july --start 2013-07-01 --end 2013-08-01",
     "headwater export flights --to flights --value-schema 'carrier string, delay long'",
     "headwater export flights --to flights --retype",
@@ -35,15 +39,19 @@ use crate::values::TableFlags;
     "headwater export flights --to s3://lake/flights --format iceberg --merge",
 ))]
 pub(crate) struct Export {
-    /// Name of the topic
-    topic: String,
+    /// Names of the topics, or patterns in which `*` stands for any text
+    #[arg(value_name = "TOPIC", required = true)]
+    topics: Vec<String>,
+    /// Topics to leave out, as names or patterns
+    #[arg(long, value_name = "TOPIC[,…]", value_delimiter = ',')]
+    exclude: Vec<String>,
     /// Directory to write, or a URL with `s3://`, `gs://`, `az://` or `abfss://`
     #[arg(short = 'o', long, value_name = "DIR", help_heading = "Target table")]
     to: String,
     /// `parquet`, `iceberg` or `delta` [default: that of the existing table, or `parquet`]
     #[arg(long, value_name = "FORMAT", help_heading = "Target table")]
     format: Option<String>,
-    /// Iceberg catalog from `.pyiceberg.yaml`; `--to` is then `NAMESPACE.TABLE`
+    /// Iceberg catalog from `.pyiceberg.yaml`; `--to` is then `NAMESPACE.TABLE`, or `NAMESPACE` for many topics
     #[arg(long, value_name = "NAME", help_heading = "Target table")]
     catalog: Option<String>,
     /// Write a folder for each value of these columns, such as `origin,month(time)`. A time takes the unit `hour`,
@@ -73,6 +81,13 @@ pub(crate) struct Export {
     #[arg(long, value_name = "DURATION", conflicts_with = "current_state", value_parser = parse_duration, help_heading = "Commits and maintenance")]
     #[serde(serialize_with = "crate::python::seconds")]
     retention: Option<Duration>,
+    /// Commit the offsets of the export to this group, so that lag monitors show it
+    #[arg(long, value_name = "GROUP", help_heading = "Commits and maintenance")]
+    group: Option<String>,
+    /// Keep the records in the cluster until they are exported: add the group to `retention.groups` of each topic.
+    /// Without `--group`, the group is named after `--to`
+    #[arg(long, help_heading = "Commits and maintenance")]
+    hold_retention: bool,
     /// Send the records that cannot be decoded to this topic, instead of the table
     #[arg(long, value_name = "TOPIC", help_heading = "Typed values")]
     dead_letters: Option<String>,

@@ -12,6 +12,7 @@
 pub(crate) mod administration;
 mod compare;
 pub(crate) mod entries;
+mod group;
 mod inspect;
 mod point;
 mod records;
@@ -28,6 +29,7 @@ use futures_util::future::join_all;
 use headwater_bucket::{
     At, Bucket, Damage, Error as BucketError, LogId, Object, Partition, Round, State, Writer,
 };
+use headwater_client::admin::ReaderGroup;
 use headwater_client::mirror::PointTopics;
 use headwater_client::{Admin, Origin, counted};
 use headwater_error::{Explain, Explanation};
@@ -68,12 +70,24 @@ pub struct BackupOptions {
     pub accepts_loss: bool,
     /// Whether to copy a topic again if one of its partitions has stopped, or one of its objects is missing.
     pub recopies: bool,
+    /// The group to which the offsets of each manifest are committed.
+    pub group: Option<String>,
+    /// Whether the retention of the topics waits for that group. Its default name then comes from the location.
+    pub holds_retention: bool,
 }
 
 impl Default for BackupOptions {
     fn default() -> Self {
-        let (topics, interval) = (Selection::of(&["*"]), Duration::from_secs(60));
-        Self { topics, interval, retention: None, rate: None, accepts_loss: false, recopies: false }
+        Self {
+            topics: Selection::of(&["*"]),
+            interval: Duration::from_secs(60),
+            retention: None,
+            rate: None,
+            accepts_loss: false,
+            recopies: false,
+            group: None,
+            holds_retention: false,
+        }
     }
 }
 
@@ -124,6 +138,7 @@ struct Run<'a> {
     job: &'a Job,
     cluster_id: String,
     writer: Writer,
+    group: Option<ReaderGroup>,
     schemas: Schemas,
     /// The last damaged records of each partition, as found at the start or by a merge.
     damaged: BTreeMap<LogId, Damage>,
@@ -160,6 +175,7 @@ impl<'a> Run<'a> {
         options: &'a BackupOptions,
         job: &'a Job,
     ) -> Result<Self> {
+        let group = group::open(admin, bucket.location(), options, job)?;
         let (cluster_id, found) = loop {
             let answers = tokio::try_join!(source.cluster_id(), source.topics(&options.topics));
             match job.attempted("topics", answers)? {
@@ -192,6 +208,7 @@ impl<'a> Run<'a> {
             job,
             cluster_id,
             writer,
+            group,
             schemas,
             damaged: BTreeMap::new(),
             failed_recopies,
@@ -322,6 +339,7 @@ impl<'a> Run<'a> {
         let mut point = self.unless_unavailable("recovery point", point)?.flatten();
         let found = self.source.topics(&self.options.topics).await;
         let Some(found) = self.unless_unavailable("topics", found)? else { return Ok(None) };
+        self.hold_retention(&found).await;
         let times = self.check_time(&found).await;
         let Some(Times { now_ms: time_ms, expiry_ms }) = self.unless_unavailable("time", times)? else {
             return Ok(None);
@@ -440,6 +458,7 @@ impl<'a> Run<'a> {
             None => Round::Unfinished,
         };
         self.writer.commit(self.next.clone(), std::mem::take(&mut self.uploaded)).await?;
+        self.commit_to_group(ended.is_some()).await;
         self.merge().await
     }
 

@@ -75,13 +75,11 @@ impl ClusterSource {
     }
 
     async fn topic_names(&self, selection: &Selection) -> Result<BTreeSet<String>> {
-        let mut names = BTreeSet::from_iter(selection.names().map(str::to_owned));
+        let mut existing = Vec::new();
         if selection.has_patterns() {
-            let all = self.admin.list_topics(false).await.map_err(Error::Source)?;
-            names.extend(all.into_iter().map(|topic| topic.name).filter(|name| selection.matches(name)));
+            existing = self.admin.list_topics(false).await.map_err(Error::Source)?;
         }
-        names.remove(headwater_registry::TOPIC);
-        Ok(names)
+        Ok(selection.topics(existing.into_iter().map(|topic| topic.name)))
     }
 
     async fn find_topics(&self, selection: &Selection) -> Result<Vec<SourceTopic>> {

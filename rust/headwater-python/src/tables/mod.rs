@@ -16,6 +16,7 @@ pub(crate) mod ordering;
 pub(crate) mod plan;
 pub(crate) mod preview;
 pub(crate) mod read_options;
+pub(crate) mod readers;
 pub(crate) mod remote;
 pub(crate) mod scan;
 pub(crate) mod schema_registry;

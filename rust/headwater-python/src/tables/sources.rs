@@ -62,6 +62,10 @@ impl Origin {
         self.config.client.security.registry_settings().get("url").is_some()
     }
 
+    pub(crate) fn isolation(&self) -> IsolationLevel {
+        self.config.isolation_level
+    }
+
     pub(crate) fn limit(&self) -> DecodeLimit {
         DecodeLimit::of(&self.config.client)
     }
@@ -92,6 +96,14 @@ impl Origin {
     /// Returns those of the connections that have these settings.
     pub(crate) fn connection(&self, py: Python<'_>, among: &Connections) -> PyResult<Arc<Owned<Connection>>> {
         among.with(self.given.bind(py), &self.config)
+    }
+
+    /// Returns connections to a running cluster, for a caller that keeps them.
+    pub(crate) fn lasting_connection(&self, py: Python<'_>) -> PyResult<Arc<Owned<Connection>>> {
+        match self.shared(py)? {
+            Some(shared) => Ok(shared),
+            None => Ok(Arc::new(Owned::new(Connection::new(self.cluster.bind(py), &self.config)?))),
+        }
     }
 
     /// Calls `work` with the connections to a running cluster.

@@ -1,0 +1,172 @@
+"""One of the many topics of an export: when it is due, and the thread that brings its table up to date."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from dataclasses import replace
+
+from headwater._clients.types import Offsets
+from headwater._runtime.worker import BACKOFF_SECONDS_MAX, BACKOFF_SECONDS_MIN, Goal, Worker, is_temporary
+from headwater.errors import HeadwaterError
+from headwater.lake._commits.transfer import Transfer
+from headwater.lake._errors import name_topic_in_messages
+from headwater.lake._progress import Progress
+from headwater.lake._stores.store import storage_errors
+from headwater.lake._tables.table import log
+
+# How often a table without new records is loaded, so that its `retention` applies.
+MAINTENANCE_SECONDS = 3600.0
+# How often a topic that has failed is tried again, because the user may have fixed the cause.
+FAILED_RETRY_SECONDS = 60.0
+
+
+def is_missing_topic(error: object) -> bool:
+    return isinstance(error, HeadwaterError) and error.code == "UNKNOWN_TOPIC_OR_PARTITION"
+
+
+class Round(Worker):
+    """Commits the records that a topic has now, and ends. The `Topic` decides about retries."""
+
+    def __init__(self, topic: Topic, on_end: Callable[[], object]) -> None:
+        super().__init__(topic.name, log, retries=0)
+        self.is_watched = True
+        self.goals = list(topic.goals)
+        self.ends = topic.ends
+        self.is_complete = False
+        self.is_over = False
+        self._transfer = topic.transfer
+        self._on_end = on_end
+
+    def attempt(self) -> None:
+        name_topic_in_messages(self.name)
+        with storage_errors():
+            self._transfer.catch_up(is_following=self.is_following)
+        self.is_complete = True
+        self.stop()
+
+    def close(self) -> None:
+        self.is_over = True
+        self._on_end()
+
+
+class Topic:
+    """Only the thread of the `ManyTopicsWorker` uses it.
+
+    Attributes:
+        topic_id: its id, once that is known.
+        ends: its ends at the last lookup; None if they are unknown.
+        goals: the requests to catch up that still wait for it.
+        error: why its last attempt has failed.
+        has_failed: whether waiting is unlikely to fix `error`.
+    """
+
+    def __init__(self, name: str, transfer: Transfer, retries: int | None) -> None:
+        self.name = name
+        self.transfer = transfer
+        self.topic_id: str | None = None
+        self.ends: Offsets | None = None
+        self.goals: set[Goal] = set()
+        self.round: Round | None = None
+        self.began_at = -math.inf
+        self.error: BaseException | None = None
+        self.has_failed = False
+        self._retries = retries
+        self._lookup_error: Exception | None = None
+        # What `ends` was before the last complete round.
+        self._exported_ends: Offsets | None = None
+        self._failures = 0
+        self._retry_at = -math.inf
+
+    def note_ends(self, found: Offsets | Exception) -> None:
+        """Takes the result of a lookup."""
+        if isinstance(found, Exception):
+            self.ends = None
+            self._lookup_error = found
+            return
+        if self.error and self._lookup_error:
+            self._retry_at = -math.inf
+        self.topic_id = found.topic_id
+        self.ends = found
+        self._lookup_error = None
+
+    def add_goals(self, goals: list[Goal]) -> None:
+        self.goals.update(goals)
+        self._retry_at = -math.inf
+
+    def due_at(self, *, is_following: bool, commit_seconds: float) -> float:
+        """Returns when the next round should begin."""
+        if self.round or not (self.goals or is_following):
+            return math.inf
+        if self.goals or self.error:
+            return self._retry_at
+        if self.ends is not None and self.ends == self._exported_ends:
+            return self.began_at + MAINTENANCE_SECONDS
+        if (self._lag() or 0) >= self.transfer.records_max:
+            return self.began_at
+        return self.began_at + commit_seconds
+
+    def begin_round(self, *, is_following: bool, on_end: Callable[[], object]) -> None:
+        self.began_at = time.monotonic()
+        if self._lookup_error:
+            # A round would wait for the same answer, and keep its thread from the other topics.
+            self._fail(self._lookup_error)
+            return
+        self.round = Round(self, on_end)
+        self.round.is_following = is_following
+        self.round.start()
+
+    def end_round(self) -> None:
+        """Takes the result of a round that is over."""
+        ended = self.round
+        assert ended is not None
+        self.round = None
+        if ended.error:
+            self._fail(ended.error)
+        elif ended.is_complete:
+            if self.error:
+                log.info("%s: running again", self.name)
+            self.error = None
+            self.has_failed = False
+            self.goals.difference_update(ended.goals)
+            self._exported_ends = ended.ends
+            self._failures = 0
+
+    def _fail(self, error: BaseException) -> None:
+        has_retries_left = self._retries is None or self._failures < self._retries
+        has_failed = not is_temporary(error) or is_missing_topic(error) or not has_retries_left
+        if has_failed:
+            if not self.has_failed or str(error) != str(self.error):
+                log.error("%s: failed: %s", self.name, error)
+            self.goals.clear()
+            pause = FAILED_RETRY_SECONDS
+        else:
+            if not self.error:
+                log.warning("%s: retrying: %s", self.name, error)
+            pause = min(BACKOFF_SECONDS_MIN * 2 ** min(self._failures, 16), BACKOFF_SECONDS_MAX)
+        # The frames of the error would keep the rows of the failed commit in memory.
+        self.error = error.with_traceback(None)
+        self.has_failed = has_failed
+        self._failures += 1
+        self._retry_at = time.monotonic() + pause
+
+    def _lag(self) -> int | None:
+        done = self.transfer.progress
+        if self.ends is None or self._exported_ends is None or self.round:
+            return done.lag
+        # The table may be ahead of the last lookup, and it may leave out partitions.
+        return sum(max(self.ends.get(partition, 0) - offset, 0) for partition, offset in done.end_offsets.items())
+
+    def progress(self) -> Progress:
+        if self.error:
+            state = "failed" if self.has_failed else "retrying"
+        else:
+            state = "starting" if self.transfer.progress.lag is None else "running"
+        return replace(
+            self.transfer.progress,
+            lag=self._lag(),
+            state=state,
+            blocked_by=self.round.waits.describe() if self.round else None,
+            error=str(self.error) if self.error else None,
+        )
