@@ -206,6 +206,13 @@ impl Shared {
                 offsets::commit(&self.client, self.group()?, &committer, &guard, view.is_automatic, limit);
             let error = match sent.await {
                 Err(error) if error.is(ErrorCode::StaleMemberEpoch) => error,
+                Err(error)
+                    if error.is(ErrorCode::UnknownMemberId) || error.is(ErrorCode::IllegalGeneration) =>
+                {
+                    self.state().is_heartbeat_due = true;
+                    self.wake_member.notify_one();
+                    return Err(error);
+                }
                 outcome => return outcome,
             };
             let next = self.until(|| {

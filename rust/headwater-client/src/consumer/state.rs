@@ -92,6 +92,8 @@ pub(super) struct State {
     pub(super) subscription: Subscription,
     /// Counts changes of the subscription.
     pub(super) subscription_version: u64,
+    /// Whether a commit has shown that the group has moved on, so that the next heartbeat must not wait for its time.
+    pub(super) is_heartbeat_due: bool,
     pub(super) partitions: BTreeMap<TopicPartition, PartitionState>,
     /// Assigned partitions in which the group had no committed offset.
     pub(super) without_offset: BTreeSet<TopicPartition>,

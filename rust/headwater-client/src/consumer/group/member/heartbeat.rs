@@ -46,7 +46,8 @@ impl Member {
                 return Change::PolledTooLate;
             }
             self.commit_if_due();
-            if next_heartbeat <= now {
+            let is_due = std::mem::take(&mut shared.state().is_heartbeat_due);
+            if is_due || next_heartbeat <= now {
                 match self.heartbeat().await {
                     Ok(()) => {
                         backoff.reset();

@@ -89,7 +89,8 @@ impl Member {
             }
             self.reconcile(&mut session);
             self.commit_if_due();
-            if std::mem::take(&mut session.has_news) || next_heartbeat <= self.now() {
+            let is_due = std::mem::take(&mut shared.state().is_heartbeat_due);
+            if std::mem::take(&mut session.has_news) || is_due || next_heartbeat <= self.now() {
                 let pause = match self.send_heartbeat(&mut session).await {
                     Ok(interval) => {
                         backoff.reset();
