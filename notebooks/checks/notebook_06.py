@@ -16,7 +16,7 @@ def exercise_1(doubled, lost, acknowledged, in_the_log):
     )
 
 
-def exercise_2(payments, network):
+def exercise_2(payments, faults):
     check(
         "it is a list of payments",
         isinstance(payments, list),
@@ -24,7 +24,7 @@ def exercise_2(payments, network):
     )
     check(
         "an answer was lost",
-        network.lost >= 2,
+        len(faults.happened) >= 2,
         "use send_with_a_lost_answer; a payment over a good network proves nothing",
     )
     check(

@@ -14,13 +14,14 @@ from typing import Any
 from headwater._arguments.durations import Duration, seconds
 from headwater._arguments.mistakes import explained
 from headwater._clients.types import ClusterLike, Records
+from headwater._faults.faults import OBSERVER_ID, Faults
 from headwater._headwater import Admin, Consumer, Record
 from headwater._process.platforms import real_clock
 from headwater._runtime.clients import Clients
 from headwater._scans.scan import check_topic_name
 from headwater.errors import BrokerError, ClosedError, MisuseError, TimedOutError
 
-__all__ = ["fresh_topic", "wait_for_records"]
+__all__ = ["Faults", "fresh_topic", "wait_for_records"]
 
 _RECORDS_SHOWN = 3
 _POLL_SECONDS = 0.01
@@ -76,7 +77,7 @@ def wait_for_records(
     [0, 1, 2]
 
     So a comparison with the expected records also finds duplicates. Reads from the beginning, without a group, and
-    leaves out the records of open and aborted transactions.
+    leaves out the records of open and aborted transactions. It gets no `Faults`.
 
     Args:
         topic: it need not exist yet.
@@ -103,7 +104,7 @@ def wait_for_records(
     limit = seconds("timeout", timeout)
     deadline = real_clock() + limit
     request_ms = round(1000 * max(limit, _REQUEST_SECONDS_MIN))
-    clients = Clients(cluster, {"default_api_timeout_ms": request_ms, **(config or {})})
+    clients = Clients(cluster, {"default_api_timeout_ms": request_ms, **(config or {}), "client_id": OBSERVER_ID})
     found: list[Record] = []
     last: deque[Record] = deque(maxlen=_RECORDS_SHOWN)
     read = 0

@@ -1,6 +1,6 @@
-"""The fixtures that pytest finds when Headwater is installed.
+"""The fixtures and the marker that pytest finds when Headwater is installed.
 
-pytest imports this module in every run. So it is outside the package `headwater`, which only the fixtures import.
+pytest imports this module in every run. So it is outside the package `headwater`, which only they import.
 Each xdist worker starts its own brokers, with their own ports and directories.
 """
 
@@ -14,6 +14,11 @@ import pytest
 
 if TYPE_CHECKING:
     import headwater
+
+MARKER = "headwater_faults"
+# The property of a report that says which faults were tried.
+SUMMARY = "headwater_faults_summary"
+TIMEOUT = pytest.StashKey[Any]()
 
 _FAST_FAILOVER = {
     # Tests of failures need the real durability.
@@ -37,6 +42,47 @@ def _fast() -> dict[str, Any]:
 def pytest_addoption(parser: pytest.Parser) -> None:
     description = "which tests share one headwater_broker: session, module, class or function"
     parser.addini("headwater_broker_scope", description, default="session")
+    description = f"run the tests with the marker {MARKER} once, with only this fault from the report of a failure"
+    parser.getgroup("headwater").addoption("--headwater-fault", metavar="FAULT", help=description)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    description = "run the test again with each Kafka fault that applies to it (experimental)"
+    config.addinivalue_line("markers", f"{MARKER}(skip=[]): {description}")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:
+    if not isinstance(item, pytest.Function) or item.get_closest_marker(MARKER) is None:
+        return None
+    from pytest_headwater._marker import run_with_faults
+
+    run_with_faults(item, nextitem)
+    return True
+
+
+@pytest.hookimpl(optionalhook=True, tryfirst=True)
+def pytest_timeout_set_timer(item: pytest.Item, settings: Any) -> None:
+    """Notes the settings of pytest-timeout, so that each run of a test gets the whole time."""
+    if not settings.func_only and item.get_closest_marker(MARKER):
+        item.stash[TIMEOUT] = settings
+
+
+def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:
+    """Shows the number of runs of each test with the marker, and with `-v` each fault."""
+    reports = [report for reports in terminalreporter.stats.values() for report in reports]
+    summaries = [
+        (report.nodeid, text)
+        for report in reports
+        for name, text in getattr(report, "user_properties", [])
+        if name == SUMMARY
+    ]
+    if summaries:
+        terminalreporter.section("Headwater's faults")
+    for test, text in summaries:
+        headline, *faults = text.splitlines()
+        shown = faults if config.getoption("verbose") > 0 else []
+        terminalreporter.line("\n  ".join([f"{test}: {headline}", *shown]))
 
 
 def _broker_scope(fixture_name: str, config: pytest.Config) -> Any:

@@ -186,9 +186,16 @@ def errors(response: Message) -> list[str]:
     return [error for error in values(response, "error_code") if error != "NONE"]
 
 
-def batch(value: bytes = b"value", producer_id: int = -1, epoch: int = -1, *, is_transactional: bool = False) -> bytes:
-    """Returns a record batch with one record. It is the first batch of its producer, if it has one."""
-    sequence = -1 if producer_id == -1 else 0
+def batch(
+    value: bytes = b"value",
+    producer_id: int = -1,
+    epoch: int = -1,
+    *,
+    is_transactional: bool = False,
+    sequence: int = 0,
+) -> bytes:
+    """Returns a record batch with one record. By default it is the first batch of its producer, if it has one."""
+    sequence = -1 if producer_id == -1 else sequence
     builder = DefaultRecordBatchBuilder(2, 0, is_transactional, producer_id, epoch, sequence, batch_size=1 << 20)
     builder.append(0, timestamp=None, key=None, value=value, headers=[])
     return bytes(builder.build())

@@ -245,6 +245,9 @@ class Cluster:
         """Undoes `isolate` and `slow_disk`. Does nothing if the node has neither failure."""
         self._nodes.send("heal", [self._id(node)])
 
+    def _set_fault_owner(self, address: str | None) -> None:
+        self._nodes.set_fault_owner(address)
+
     def _id(self, node: int) -> int:
         count = len(self._nodes.addresses)
         # Checking for `__index__` also accepts NumPy's integers.

@@ -43,6 +43,8 @@ from headwater.errors import (
 _OWN_FOLDER = "_headwater_cluster"
 # An empty file in that folder, which proves that we have created it.
 _MARKER = "created-by-headwater"
+# Tells the nodes where to ask about faults, while there are any.
+_FAULT_FILE = "faults"
 _HOST = "127.0.0.1"
 # Below Linux's range of ephemeral ports, so that a port is still free after a restart.
 _PORTS = range(20_000, 32_768)
@@ -112,6 +114,7 @@ class Nodes:
         self._own_folder = _claim(directory / _OWN_FOLDER)
         self._resources.callback(FileLock(self._own_folder / ".lock").release)
         self._lock_file = (self._own_folder / ".lock").stat()
+        self.set_fault_owner(None)
         self.secrets = Secrets(directory / ".headwater-security", _HOST) if secure else None
         self._ports = _choose_ports(self._own_folder, count)
         self.addresses = [f"{_HOST}:{ports.clients}" for ports in self._ports]
@@ -142,6 +145,7 @@ class Nodes:
                 "arguments": [*start, "--data", self._data(node), "--config-file", self._file(node, ".properties")],
                 "log_file": self._file(node, ".log"),
                 "delay_file": self._file(node, ".delay"),
+                "fault_file": self._own_folder / _FAULT_FILE,
                 "relay_port": ports.relay,
                 "listener_port": ports.listener,
             }
@@ -204,6 +208,16 @@ class Nodes:
     def delay_syncs(self, node: int, milliseconds: int) -> None:
         """Delays each fsync of a node, until the supervisor heals it."""
         self._file(node, ".delay").write_text(str(milliseconds))
+
+    def set_fault_owner(self, address: str | None) -> None:
+        """Makes all nodes ask `address` which requests fail, also after a restart. None ends that."""
+        if self.is_closed:
+            raise ClosedError("the cluster is stopped", hint="create a new Cluster on the same directory")
+        file = self._own_folder / _FAULT_FILE
+        file.unlink(missing_ok=True)
+        if address is not None:
+            file.touch(0o600)
+            file.write_text(address)
 
     def status(self) -> list[NodeStatus]:
         """Returns the state of each process."""

@@ -38,6 +38,7 @@ class Node:
     arguments: list[str]
     log_file: str
     delay_file: str
+    fault_file: str
     relay_port: int
     listener_port: int
     process: subprocess.Popen[bytes] | None = None
@@ -93,7 +94,7 @@ class Supervisor:
         with Path(node.log_file).open("ab") as log:
             node.process = process = platforms.start_python(
                 node.arguments,
-                {"HEADWATER_SYNC_DELAY_FILE": node.delay_file},
+                {"HEADWATER_SYNC_DELAY_FILE": node.delay_file, "HEADWATER_FAULT_FILE": node.fault_file},
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=log,

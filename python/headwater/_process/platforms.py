@@ -62,6 +62,14 @@ def use_utf8() -> None:
             stream.reconfigure(encoding="utf-8", errors=stream.errors, newline=None if stream is sys.stdin else "\n")
 
 
+def interrupt_main_thread() -> None:
+    """Acts like Ctrl-C. On Windows, a call that blocks only notices it when it returns."""
+    if sys.platform == "win32":
+        signal.raise_signal(signal.SIGINT)
+    else:
+        signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+
+
 def read_in_loop(
     loop: asyncio.AbstractEventLoop, source: _Readable, read: Callable[[], bytes], receive: Callable[[bytes], None]
 ) -> None:

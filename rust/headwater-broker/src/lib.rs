@@ -63,5 +63,6 @@ pub use headwater_controller::METADATA_DIRECTORY;
 pub use lifecycle::{Broker, BrokerHandle, Recovery, RecoveryError};
 pub use metrics::Metrics;
 pub use partition::LocalReplica;
+pub use server::fault_hook::FaultSource;
 pub use start_error::{JoinFailure, StartError};
 pub use tasks::BrokerFailure;

@@ -61,7 +61,7 @@ pub(crate) use api_versions::{response as versions_response, unsupported_version
 use headwater_controller::MetadataImage;
 use headwater_protocol::ErrorCode;
 pub(crate) use produce::reject as reject_produce;
-pub(crate) use table::{advertised, is_rejected_produce, row};
+pub(crate) use table::{ApiRow, HandlerFuture, advertised, is_rejected_produce, row};
 
 use crate::cluster::Cluster;
 use crate::config::is_internal;

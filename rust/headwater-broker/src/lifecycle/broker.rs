@@ -71,6 +71,7 @@ use crate::retention::HeldRetention;
 use crate::security::identity::Authorizer;
 use crate::security::{Security, users};
 use crate::server::Server;
+use crate::server::fault_hook::FaultSource;
 use crate::start_error::StartError;
 use crate::tasks::BrokerFailure;
 
@@ -589,6 +590,11 @@ impl BrokerHandle {
     /// Returns the metadata of the cluster, as far as this node has applied it.
     pub fn metadata(&self) -> Arc<MetadataImage> {
         self.inner.node.cluster.controller.image()
+    }
+
+    /// Lets the process at `source` cause faults in the requests of clients, for tests. `None` ends that.
+    pub fn set_fault_source(&self, source: Option<FaultSource>) {
+        self.inner.node.faults.set_source(source);
     }
 
     /// Returns the settings with which the broker has started.

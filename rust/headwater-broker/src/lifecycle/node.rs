@@ -51,6 +51,7 @@ use crate::reconcile::{ReconcileContext, RoleChanges};
 use crate::replication::{Replication, ReplicationContext, Throttle};
 use crate::security::SecuredListener;
 use crate::server::Server;
+use crate::server::fault_hook::FaultHook;
 use crate::server::quotas::QuotaUsage;
 use crate::server::tcp_clients::TcpClients;
 use crate::share::Shares;
@@ -72,6 +73,7 @@ pub(crate) struct Node {
     pub(crate) audit: Arc<Audit>,
     pub(crate) session_expiry: Arc<SessionExpiry>,
     pub(crate) budgets: Arc<Budgets>,
+    pub(crate) faults: Arc<FaultHook>,
     limits: Limits,
     quotas: Arc<QuotaUsage>,
     failed_brokers: Arc<FailedBrokers>,
@@ -131,6 +133,7 @@ impl Node {
             listeners: gate.security.listeners.clone(),
             audit: gate.security.audit.clone(),
             budgets: gate.budgets.clone(),
+            faults: Arc::default(),
             limits: gate.limits.clone(),
             quotas: gate.quotas.clone(),
             startup: gate.startup.clone(),
@@ -196,6 +199,7 @@ impl Node {
             local_name,
             registry,
             tcp_clients: TcpClients::new(self.tasks.stop.clone()),
+            faults: self.faults.clone(),
             is_ready: AtomicBool::new(false),
         }
     }

@@ -13,7 +13,7 @@ use headwater_protocol::frame::decode_request;
 use headwater_protocol::messages::api_versions::ApiVersionsRequest;
 use headwater_protocol::{ApiKey, Reader, RequestHeader, Str};
 
-use super::{ConnectionError, Frame};
+use super::{ConnectionError, Frame, faults};
 use crate::budgets::{Lease, OverBudget, Share, Usage, User};
 use crate::handlers;
 use crate::request::call::Call;
@@ -100,7 +100,7 @@ async fn handle(
         call.keep((reader.remaining() * KEPT_PER_BYTE).min(4 * server.limits.lists_bytes_max))?;
     }
     let started = server.env.now();
-    let run = |call| (row.handle)(server.clone(), call, reader);
+    let run = |call| faults::handle(&server, row, call, reader);
     let outcome = match call.context.quota(QuotaKind::Requests).is_none() || is_exempt(&call.context) {
         true => run(call).await,
         false => server.quotas.time(call, run).await,

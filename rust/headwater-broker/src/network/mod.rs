@@ -16,6 +16,7 @@ mod connection;
 mod counts;
 mod disconnect;
 mod dispatch;
+mod faults;
 mod frame;
 mod listener;
 mod local;

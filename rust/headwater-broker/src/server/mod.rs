@@ -1,5 +1,6 @@
 //! The state that all connections share. Handlers do not see it: `handlers/table.rs` passes them single parts.
 
+pub(crate) mod fault_hook;
 pub(crate) mod quotas;
 pub(crate) mod tcp_clients;
 
@@ -23,6 +24,7 @@ use crate::health::Health;
 use crate::metrics::Metrics;
 use crate::partition::LocalPartitions;
 use crate::replication::Throttle;
+use crate::server::fault_hook::FaultHook;
 use crate::server::quotas::QuotaUsage;
 use crate::server::tcp_clients::TcpClients;
 use crate::share::Shares;
@@ -63,6 +65,7 @@ pub(crate) struct Server {
     /// The name of the socket for clients on the same machine, if there is one.
     pub(crate) local_name: Option<Arc<str>>,
     pub(crate) tcp_clients: TcpClients,
+    pub(crate) faults: Arc<FaultHook>,
     /// The schema registry, if the node has ACLs.
     pub(crate) registry: Option<headwater_registry::Service>,
     /// Whether client requests are served. Requests of other nodes are served earlier.

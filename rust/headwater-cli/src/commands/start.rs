@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use headwater_broker::config::{PLAINTEXT, settings_without_file};
-use headwater_broker::{Broker, BrokerConfig, BrokerFailure, Listener, StartError};
+use headwater_broker::{Broker, BrokerConfig, BrokerFailure, FaultSource, Listener, StartError};
 use headwater_client::config::properties;
 use headwater_env::real::private;
 use headwater_env::{Disk, crashsafe};
@@ -219,6 +219,9 @@ impl Server {
         };
         let broker = started.map_err(|error| start_failure(&error, &data))?;
         tracing::info!(node_id = broker.node_id(), data = %data.display(), cluster_id = %broker.cluster_id(), memory_bytes, "started");
+        // `headwater.Cluster` sets this variable for its nodes.
+        let fault_file = std::env::var_os("HEADWATER_FAULT_FILE");
+        broker.set_fault_source(fault_file.map(|path| FaultSource::File(path.into())));
         let http = http.map(|http| http.attach(&broker));
         crate::address_file::write_address(
             &data,

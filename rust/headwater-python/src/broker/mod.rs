@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use headwater_broker::config::{broker_keys, embedded_settings, nearest_key};
-use headwater_broker::{BrokerConfig, ConfigError, Listener, StartError};
+use headwater_broker::{BrokerConfig, ConfigError, FaultSource, Listener, StartError};
 use headwater_client::Bootstrap;
 use headwater_env::net::MemoryNetwork;
 use headwater_env::sync::Mutex;
@@ -281,6 +281,11 @@ impl Broker {
         self.inner.owner.check("Broker")?;
         self.release();
         embedded::stop(py, &self.inner)
+    }
+
+    fn _set_fault_owner(&self, py: Python<'_>, address: Option<String>) -> PyResult<()> {
+        self.running(py)?.set_fault_source(address.map(FaultSource::Address));
+        Ok(())
     }
 
     /// Returns the object itself, so that settings and topics that refer to a broker can be copied.

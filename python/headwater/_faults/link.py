@@ -1,0 +1,82 @@
+"""Answers the questions of brokers about their requests. The other end is `server/fault_hook.rs` of the broker.
+
+Each broker connects to a loopback port of this process, and proves with a secret that this process has invited it.
+A connection can only ask, so even with the secret, it cannot cause a fault.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import secrets
+import socket
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+_HOST = "127.0.0.1"
+_SECRET_SECONDS_MAX = 10
+
+Verdict = dict[str, Any]
+
+
+@dataclass(frozen=True)
+class Question:
+    """A request of a client. The broker asks before it starts, and again when it has succeeded.
+
+    It asks about a fetch only once, when that has found records.
+    """
+
+    request: str
+    is_done: bool
+    client_id: str
+    topics: list[str]
+    group: str | None
+    member_id: str
+    transactional_id: str | None
+    batches: list[dict[str, Any]]
+
+
+class Link:
+    """Calls `decide` for each question, on one thread per connection."""
+
+    def __init__(self, decide: Callable[[Question], Verdict]) -> None:
+        self._decide = decide
+        self._secret = secrets.token_hex(16)
+        self._listener = socket.create_server((_HOST, 0))
+        self._port = self._listener.getsockname()[1]
+        self._connections: set[socket.socket] = set()
+        self._is_closed = False
+        self.address = f"{self._port} {self._secret}"
+        self._acceptor = threading.Thread(target=self._accept, name="headwater-faults", daemon=True)
+        self._acceptor.start()
+
+    def _accept(self) -> None:
+        with self._listener:
+            while not self._is_closed:
+                with contextlib.suppress(ConnectionError):
+                    connection, _ = self._listener.accept()
+                    self._connections.add(connection)
+                    threading.Thread(target=self._serve, args=[connection], daemon=True).start()
+
+    def _serve(self, connection: socket.socket) -> None:
+        expected = f"{self._secret}\n".encode()
+        with contextlib.suppress(OSError), connection, connection.makefile("rb") as lines:
+            connection.settimeout(_SECRET_SECONDS_MAX)
+            if secrets.compare_digest(lines.readline(len(expected)), expected):
+                connection.settimeout(None)
+                while (line := lines.readline()).endswith(b"\n"):
+                    verdict = self._decide(Question(**json.loads(line)))
+                    connection.sendall(json.dumps(verdict).encode() + b"\n")
+        self._connections.discard(connection)
+
+    def close(self) -> None:
+        self._is_closed = True
+        # Only a connection wakes `accept` on every system.
+        with contextlib.suppress(OSError):
+            socket.create_connection((_HOST, self._port)).close()
+        self._acceptor.join()
+        for connection in list(self._connections):
+            with contextlib.suppress(OSError):
+                connection.shutdown(socket.SHUT_RDWR)
