@@ -23,6 +23,9 @@ benchmark-tables: .venv/release.stamp .venv/benches.stamp ## compare SQL, scans 
 	@$(PY) tools/benches/binary_formats.py $(BENCH_ARGS)
 	@$(PY) tools/benches/tpch_json.py
 
+benchmark-lake: .venv/release.stamp ## compare queries of a topic and its exported table with DuckDB on the files
+	@$(PY) tools/benches/lake_queries.py $(BENCH_ARGS)
+
 benchmark-changes: .venv/release.stamp ## measure an export of the current state and a join of tables under random changes
 	@$(PY) tools/benches/current_tables.py $(BENCH_ARGS)
 

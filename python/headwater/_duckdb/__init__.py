@@ -8,6 +8,7 @@
     reader     selects these records; `bounds` turns its conditions into offsets, times and keys
     executor   runs the statement, and repeats it if it turns out to need more
     views      makes topics known to DuckDB, and `rows` hands it their Arrow batches
+    files      lets DuckDB read the local files of an exported table by itself
 
 DuckDB always runs the statement as it was written. A plan only leaves out what cannot matter, so a statement that we
 do not understand has no plan, and reads its topics in full.

@@ -6,7 +6,7 @@ Before a long read, DuckDB checks the statement against a sample. Then the state
     it fails with the given columns and types     once, with all columns, and with the types of all records
     too few rows meet the conditions of a limit   with more records
 
-So a plan never makes a statement fail.
+So a plan never makes a statement fail. If an export replaces a file of `lake` meanwhile, the session starts again.
 """
 
 from __future__ import annotations
@@ -19,17 +19,19 @@ import duckdb
 
 from headwater._dataframes.variants import has_json
 from headwater._display.notebook import note
-from headwater._duckdb import advice, mistakes
+from headwater._duckdb import advice, files, mistakes
 from headwater._duckdb.bounds import Bounds
 from headwater._duckdb.planner import Effort, Need, repeated_columns
 from headwater._duckdb.query import RESULT, Query
 from headwater._duckdb.reader import Part, Reader
 from headwater._duckdb.rows import Rows
 from headwater._duckdb.script import COMPARISONS, keyword, quoted, split_query, tokens
-from headwater._duckdb.views import View, Views, unfiltered
+from headwater._duckdb.views import View, Views
 from headwater._process.user_warnings import warn
 from headwater._sources.source import Source
 from headwater.errors import CorruptRecordError
+from headwater.lake._errors import FileChangedError
+from headwater.lake._readers.local_files import LocalFiles
 
 Result = duckdb.DuckDBPyRelation | None
 
@@ -40,14 +42,23 @@ class Executor:
     Args:
         open_view: returns the source of a view, and the same one each time.
         watch: lets Ctrl-C end a read of the calling thread.
+        expects_merges: whether an export has replaced a file during an earlier run of this statement.
 
     Attributes:
         has_json: whether DuckDB has got a `variant`.
     """
 
     def __init__(
-        self, views: Views, text: str, params: Any, open_view: Callable[[View], Source], watch: Callable[[], None]
+        self,
+        views: Views,
+        text: str,
+        params: Any,
+        open_view: Callable[[View], Source],
+        watch: Callable[[], None],
+        *,
+        expects_merges: bool,
     ) -> None:
+        self._expects_merges = expects_merges
         self._connection, self._views = views.connection, views
         self._text, self._params = text, params
         self._open_view, self._watch = open_view, watch
@@ -56,6 +67,8 @@ class Executor:
         self._names = views.used_names(text)
         # The columns that topics have only because the statement names them.
         self._added: set[str] = set()
+        # The files that DuckDB reads by itself in the running attempt.
+        self._files: list[LocalFiles] = []
         self.has_json = False
 
     def run(self, query: Query | None, plan: Mapping[str, Need]) -> Result:
@@ -68,10 +81,16 @@ class Executor:
         except duckdb.Error:
             if self._failures:
                 raise self._failures[0] from None
+            self._check_files()
             raise
         finally:
             # A traceback refers to the connection, which the garbage collector cannot look into.
             self._failures.clear()
+
+    def _check_files(self) -> None:
+        """Raises a `FileChangedError` if that can be the reason why DuckDB has failed."""
+        if any(stored.was_deleted() or stored.was_replaced() for stored in self._files):
+            raise _file_changed() from None
 
     def _check(self, reader: Reader, needs: Mapping[View, Need]) -> None:
         """Reports the errors of the statement before a long read, instead of after it."""
@@ -106,6 +125,7 @@ class Executor:
             except duckdb.Error as error:
                 if self._failures:
                     raise
+                self._check_files()
                 if view := self._unplanned_view(needs, error):
                     needs = {**needs, view: Need()}
                 elif hint := advice.hint_for_types(str(error), sources, self._names):
@@ -133,21 +153,32 @@ class Executor:
     def _read(self, reader: Reader, needs: Mapping[View, Need], effort: Effort) -> list[Part]:
         """Begins an attempt, and gives each view its rows."""
         self._views.reset()
+        self._files = []
         self._connection.execute(f"DROP TABLE IF EXISTS {RESULT}")
         # Within a transaction, `now()` is the same for the bounds and for the statement.
-        if any(need.has_conditions for need in needs.values()):
+        has_conditions = any(need.has_conditions for need in needs.values())
+        if has_conditions:
             self._connection.begin()
         parts = {view: reader.read(view, need, effort) for view, need in needs.items()}
         for view, part in parts.items():
             self._show(view.table, part.source, part.columns)
+        # The statement must be undone if it turns out to have read a replaced file.
+        if self._files and not has_conditions:
+            self._connection.begin()
         return list(parts.values())
 
     def _show(self, table: str, source: Source, columns: list[str] | None) -> str:
         rows = Rows(source, columns, self._names, self._watch, self._failures)
         self._added.update(rows.added)
         self.has_json |= any(map(has_json, rows.schema))
-        self._views.register(table, rows)
-        return unfiltered(table)
+        stored = rows.local_files()
+        if stored and files.can_read(self._connection, stored, rows.schema.names):
+            stored = stored.smallest_first() if self._expects_merges else stored
+            self._files.append(stored)
+            self._views.register(table, rows.tail_of(stored), stored)
+        else:
+            self._views.register(table, rows)
+        return quoted(table)
 
     def _show_keys(self, keys: Source) -> str:
         return self._show("keys of a topic", keys, None)
@@ -164,6 +195,9 @@ class Executor:
         has_rows = result is not None and not self._is_status(result)
         if has_rows:
             self._without_repeats(query, result).create(RESULT)
+        # A file that is gone now was still there when DuckDB read it.
+        if any(stored.was_replaced() for stored in self._files):
+            raise _file_changed()
         self._connection.commit()
         return self._connection.table(RESULT) if has_rows else None
 
@@ -188,6 +222,10 @@ class Executor:
         for name, text in self._connection.sql("SELECT name, statement FROM duckdb_prepared_statements()").fetchall():
             if given.startswith(quoted(name.lower())) or keyword(given) == name.lower():
                 self._connection.execute(f"PREPARE {quoted(name)} AS {text}")
+
+
+def _file_changed() -> FileChangedError:
+    return FileChangedError("a file of `lake` was merged, rewritten or deleted during the query", hint="run it again")
 
 
 def _has_enough_rows(parts: list[Part], result: Result) -> bool:

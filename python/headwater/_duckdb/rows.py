@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable, Collection, Iterator
 from typing import Any
 
@@ -10,7 +11,9 @@ import pyarrow as pa
 from headwater._dataframes.variants import converted, with_leaves
 from headwater._headwater import TableColumns
 from headwater._process.user_warnings import warn
+from headwater._scans import shortcuts
 from headwater._sources.source import Source
+from headwater.lake._readers.local_files import LocalFiles
 
 
 class Rows:
@@ -50,6 +53,17 @@ class Rows:
         )
         # The columns that have lost nanoseconds.
         self._cut: set[str] = set()
+
+    def local_files(self) -> LocalFiles | None:
+        """Returns the files that have these rows, except for their `tail`, under the names and types of `schema`."""
+        is_unchanged = not self._renamed or pa.schema(self._source) == self.schema
+        return shortcuts.local_files(self._source) if is_unchanged else None
+
+    def tail_of(self, stored: LocalFiles) -> Rows:
+        """Returns the rows that a result of `local_files` lacks."""
+        tail = copy.copy(self)
+        tail._source = stored.tail
+        return tail
 
     def __arrow_c_schema__(self) -> object:
         return self.schema.__arrow_c_schema__()

@@ -27,7 +27,8 @@ from headwater._scans.scan import Scan, open_scan, source_of
 from headwater._sources.source import Source
 from headwater._topic import Topic
 from headwater.errors import MisuseError, QueryError
-from headwater.lake._formats.detection import open_existing
+from headwater.lake._errors import FileChangedError
+from headwater.lake._readers.lakes import Lake
 
 if TYPE_CHECKING:
     import duckdb
@@ -37,6 +38,8 @@ if TYPE_CHECKING:
 # DuckDB ends a read by not asking for more batches. So a statement with a limit gets small batches.
 SMALL_BATCH_ROWS = 8192
 THREADS_MAX = 256
+# How often a statement is run if an export keeps replacing the files that it reads.
+RUNS_MAX = 10
 
 
 @accepts(TableOptions)
@@ -68,7 +71,8 @@ def sql(
         tables: more tables by name, which hide topics of that name: DataFrames, Arrow tables, a `Topic` of any
             cluster, or a `Scan` with its own options.
         params: the values of `?` or `$name` in the last statement.
-        lake: one or more exported tables. Each adds the history of its topic, as in `scan`.
+        lake: an exported table, a folder or a namespace of such tables, or a list of these. Each table adds the history
+            of its topic, as in `scan`. A statement starts again if an export merges files that it has yet to read.
         grace: how late a record can be, such as "5m". A condition on the latest `__timestamp` then ends the read.
         options: those of `scan`, such as `start`, `value_format="bytes"` and `config`. `threads` also sets the threads
             of DuckDB.
@@ -133,11 +137,10 @@ class Session:
         self._options = replace(options, catalog=None) if lakes else options
         self._scans = {name: table for name, table in tables.items() if isinstance(table, Scan | Topic)}
         self.topic_options: dict[str, dict[str, Any]] = {}
-        for location in lakes:
-            _, state = open_existing(location, options.catalog, options.storage_options)
-            if state.topic in self.topic_options:
-                raise MisuseError(f"`lake` has two tables of the topic `{state.topic}`", arguments={"lake": None})
-            self.topic_options[state.topic] = {"lake": location, "catalog": options.catalog}
+        self._lakes = lakes
+        self._catalog = options.catalog
+        # The lake that may have the table of a topic, as of the last call of `topics`.
+        self._lake_of: dict[str, Lake] = {}
         self.has_read_json = False
         self.connection = _connect(self.engine, options.threads)
         self._views = Views(self.connection, tables)
@@ -149,7 +152,19 @@ class Session:
                 raise MisuseError(f"the table `{name}` is a {kind}", hint="pass a DataFrame or a `Scan`") from error
 
     def topics(self) -> list[str]:
-        """Returns the names of the topics. The scans of the next statement share the connections of this lookup."""
+        """Returns the names of the topics, and of the deleted ones that have a table in a lake."""
+        existing = self._existing_topics()
+        self._lake_of = {}
+        for location in self._lakes:
+            lake = Lake(location, self._catalog, self._options.storage_options)
+            for topic in lake.topics(existing):
+                if topic in self._lake_of:
+                    raise MisuseError(f"`lake` has two tables of the topic `{topic}`", arguments={"lake": None})
+                self._lake_of[topic] = lake
+        return [*existing, *sorted(self._lake_of.keys() - existing)]
+
+    def _existing_topics(self) -> list[str]:
+        """The scans of the next statement share the connections of this lookup."""
         if isinstance(self._cluster, BackupSnapshot):
             return self._cluster.topics
         self._shared = pinned(self._cluster)
@@ -160,16 +175,26 @@ class Session:
         if keyword(text) in ("begin", "start"):
             # Each attempt to run a statement has its own transaction.
             raise QueryError("transactions are not supported", hint="run the statements without `BEGIN`")
+        for earlier_runs in range(RUNS_MAX - 1):
+            with suppress(FileChangedError):
+                return self._run_once(text, params, expects_merges=earlier_runs > 0)
+        return self._run_once(text, params, expects_merges=True)
+
+    def _run_once(self, text: str, params: Any, *, expects_merges: bool) -> duckdb.DuckDBPyRelation | None:
         topics, interruption = self.topics(), Interruption()
         try:
-            return interruption.run(lambda: self._run(text, params, topics, interruption), self.connection)
+            return interruption.run(
+                lambda: self._run(text, params, topics, interruption, expects_merges=expects_merges), self.connection
+            )
         except self.engine.Error as error:
             raise explained(str(error), text, topics) from error.with_traceback(None)
         finally:
             # Not a part of `_run`: if this were interrupted, a view would stay and hide its topic.
             self._views.drop()
 
-    def _run(self, text: str, params: Any, topics: list[str], stop: Interruption) -> duckdb.DuckDBPyRelation | None:
+    def _run(
+        self, text: str, params: Any, topics: list[str], stop: Interruption, *, expects_merges: bool
+    ) -> duckdb.DuckDBPyRelation | None:
         from headwater._duckdb.executor import Executor
         from headwater._scans.state import current_state
 
@@ -184,7 +209,7 @@ class Session:
 
         query = self._views.parser(text).parse(text)
         self._views.create(text, params, topics, self._scans)
-        executor = Executor(self._views, text, params, open_view, stop.watch)
+        executor = Executor(self._views, text, params, open_view, stop.watch, expects_merges=expects_merges)
         result = executor.run(query, plan(query) if query else {})
         self.has_read_json |= executor.has_json
         return result
@@ -198,6 +223,8 @@ class Session:
                 hint=f'use one in its exact spelling, or rename one in Python: `tables={{"a": Topic("{name}", …)}}`',
             )
         table, own, options = self._scans.get(name), self.topic_options.get(name, {}), self._options
+        if name in self._lake_of and (location := self._lake_of[name].table_of(name)):
+            own = {**own, "lake": location, "catalog": self._catalog}
         if has_limit and options.batch_size is None:
             options = replace(options, batch_size=SMALL_BATCH_ROWS)
         decodes_keys = own.get("key_format", options.key_format) not in (None, "bytes")

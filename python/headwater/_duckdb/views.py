@@ -14,9 +14,11 @@ from typing import Any, NamedTuple
 import duckdb
 import pyarrow as pa
 
+from headwater._duckdb import files
 from headwater._duckdb.query import PLACEHOLDER, STATE
 from headwater._duckdb.script import defined_name, keyword, names, quoted, words
 from headwater._duckdb.syntax import Parser
+from headwater.lake._readers.local_files import LocalFiles
 
 if duckdb.__version__.startswith("1."):
     from headwater._duckdb import duckdb1
@@ -46,7 +48,9 @@ class Views:
         self.connection, self._frames = connection, set(map(str.lower, frames))
         # The views of the running statement.
         self.current: list[View] = []
+        # The Arrow streams of the running attempt, and the views over them.
         self._registered: list[str] = []
+        self._created: list[str] = []
         # Earlier statements that may have defined a table, a view or a macro.
         self._definitions = ""
         # The names that each view, macro and prepared statement uses.
@@ -78,7 +82,7 @@ class Views:
             self.current.append(view)
             # DuckDB wants some columns now, and looks them up again each time that it uses the view.
             self.register(view.table, pa.table({PLACEHOLDER: pa.nulls(0)}))
-            self.connection.execute(f"CREATE TEMP VIEW {quoted(view.name)} AS FROM {unfiltered(view.table)}")
+            self.connection.execute(f"CREATE TEMP VIEW {quoted(view.name)} AS FROM {quoted(view.table)}")
         self._unregister()
         if keyword(text) not in ("select", "from", "describe", "show", "summarize"):
             self._definitions += f"{text}\n"
@@ -94,9 +98,24 @@ class Views:
             new = {inner for name in new for inner in self._names_in.get(name, ())} - found
         return found
 
-    def register(self, table: str, rows: Any) -> None:
-        self._registered.append(table)
-        self.connection.register(table, duckdb1.Dataset(rows) if duckdb1 else rows)
+    def register(self, table: str, rows: Any, stored: LocalFiles | None = None) -> None:
+        """Makes a table of Arrow rows. The rows of the `stored` files come before them."""
+        if not (duckdb1 or stored):
+            self._register(table, rows)
+            return
+        stream = f"stream of {table}"
+        self._register(stream, rows)
+        query = f"FROM (FROM {quoted(stream)} {duckdb1.BARRIER})" if duckdb1 else f"FROM {quoted(stream)}"
+        if stored:
+            described = self.connection.sql(query)
+            types = dict(zip(described.columns, map(str, described.types), strict=True))
+            query = f"{files.select(stored, types)} UNION ALL {query}"
+        self._created.append(table)
+        self.connection.execute(f"CREATE OR REPLACE TEMP VIEW {quoted(table)} AS {query}")
+
+    def _register(self, name: str, rows: Any) -> None:
+        self._registered.append(name)
+        self.connection.register(name, duckdb1.Dataset(rows) if duckdb1 else rows)
 
     def reset(self) -> None:
         """Ends an attempt to run a statement: rolls back its transaction, and removes all rows."""
@@ -111,6 +130,8 @@ class Views:
             self.connection.execute(f"DROP VIEW IF EXISTS temp.{quoted(self.current.pop().name)}")
 
     def _unregister(self) -> None:
+        while self._created:
+            self.connection.execute(f"DROP VIEW IF EXISTS temp.{quoted(self._created.pop())}")
         while self._registered:
             self.connection.unregister(self._registered.pop())
 
@@ -129,11 +150,6 @@ class Views:
     def _look_up(self, query: str) -> list[Any]:
         """Queries DuckDB's catalog for what earlier statements have created. That is slow even if it is empty."""
         return self.connection.execute(query).fetchall() if self._definitions else []
-
-
-def unfiltered(table: str) -> str:
-    """Returns the SQL for all rows of a registered table."""
-    return f"(FROM {quoted(table)} {duckdb1.BARRIER})" if duckdb1 else quoted(table)
 
 
 def _shows_tables(text: str) -> bool:

@@ -203,7 +203,7 @@ class Scan:
 
 @accepts(ScanOptions)
 def scan(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOptions]) -> Scan:
-    """Returns a topic, or a part of it, as a table. Nothing is read until you use the scan.
+    """Returns a topic, or a part of it, as a table. No record is read until you use the scan.
 
     >>> headwater.scan("orders", broker).to_pandas()["id"].tolist()
     [1, 2, 3]
@@ -266,8 +266,10 @@ def scan(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOptions]) ->
             the times of their records do not tell it. "fail" raises an error, and "warn" continues.
         isolation_level: "read_uncommitted" includes records of open and aborted transactions; default:
             "read_committed", unless `config` sets it. A warning says if an open transaction holds back records.
-        lake: an exported table of this topic, as `to` of `headwater.export`. The scan reads its rows, in no particular
-            order, and then the records that it lacks, with the formats and types of the table. Experimental.
+        lake: the `to` of `headwater.export`: the table of this topic, or a folder or a namespace with the tables of
+            many topics. The scan reads the table's rows, in no particular order, and then the records that it lacks,
+            with the formats and types of the table. A topic without a table there is read as usual. If the topic has
+            been deleted, the scan warns and reads only the table.
         catalog: the Iceberg catalog of `lake`, or its name.
         storage_options: the settings of the object store of `lake` or of a backup, with the names that Polars and
             deltalake use, such as `{"profile": "work"}`; default: the variables and the login of its cloud.
@@ -276,7 +278,7 @@ def scan(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOptions]) ->
         config: consumer settings by their Kafka names, such as those for TLS and SASL, or `config_file`.
 
     Raises:
-        MisuseError: an argument is invalid, or on first use: the format is ambiguous.
+        MisuseError: an argument is invalid, `lake` has no table at all, or on first use: the format is ambiguous.
         DataLossError: on first use: the topic does not hold an offset of `start` or `end`.
         CorruptRecordError: while reading: a value is bad, see `bad_rows`.
     """
@@ -340,11 +342,14 @@ def _open(topic: str, cluster: Any, options: ReadOptions) -> Source:
         return CurrentState(history, options.columns, options)
     if options.lake is not None:
         require("pyarrow", "lake")
+        from headwater.lake._readers.lakes import Lake
         from headwater.lake._readers.table_source import TableSource
 
-        return TableSource(topic, cluster, options)
+        if table := Lake(options.lake, options.catalog, options.storage_options).table_of(topic):
+            return TableSource(topic, cluster, replace(options, lake=table))
+        options = replace(options, lake=None, catalog=None)
     if options.catalog is not None:
-        raise MisuseError('catalog needs the name of a table, as in lake="NAMESPACE.TABLE"')
+        raise MisuseError('catalog needs a namespace or a table, as in lake="NAMESPACE"')
     return open_topic(topic, cluster, options)
 
 

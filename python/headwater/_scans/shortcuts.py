@@ -13,6 +13,8 @@ from headwater._scans.state import CurrentState
 from headwater._sources.names import DECODED
 from headwater._sources.pushdown import ALL, Where
 from headwater._sources.source import Source, TopicSource
+from headwater.lake._readers.local_files import LocalFiles
+from headwater.lake._readers.table_source import TableSource
 
 
 def restrict(source: Source, where: Where) -> Source:
@@ -73,6 +75,11 @@ def sample(source: Source) -> Source | None:
     with notebook.quiet():
         plan = source.plan.sample()
     return None if plan is None else TopicSource(plan)
+
+
+def local_files(source: Source) -> LocalFiles | None:
+    """Returns the files of an exported table, if they are local and have the values of the source as they are."""
+    return source.local_files() if isinstance(source, TableSource) else None
 
 
 def without_values(source: Source, columns: Collection[str]) -> Source:

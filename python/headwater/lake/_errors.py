@@ -51,6 +51,10 @@ class MissingFileError(StorageError):
     """The newest version of the table lists a file that does not exist."""
 
 
+class FileChangedError(StorageError):
+    """An export has merged, rewritten or deleted a file after a scan has listed it."""
+
+
 class TooManyChangesError(Exception):
     """The changes of a commit need too much memory. Those of the first `records` records would fit."""
 

@@ -330,6 +330,9 @@ class DeltaTable(SharedTable):
     def open(self, file: DataFile) -> IO[bytes]:
         return self.store.open(unquote(file.path))
 
+    def local_path(self, file: DataFile) -> Path | None:
+        return self.store.local_path(unquote(file.path))
+
     def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
         self._check_writable()
         return _DeltaTransaction(self, state, deletes_replaced=deletes_replaced)

@@ -142,6 +142,11 @@ def store_at(location: str, storage_options: StorageOptions = None) -> Store:
     return store
 
 
+def has_table(store: Store) -> bool:
+    """Returns whether a table has been begun at this location. It may have no commit yet."""
+    return store.format() is not None or bool(store.names("", "_delta_log"))
+
+
 def _in_store(store: Store, format: Format | None, storage_options: StorageOptions) -> Table:
     # List the files before reading the format, because an exporter that creates the table writes the format first.
     others = sorted(name for name in store.names("") if name != OWN_FOLDER and not is_litter(name))

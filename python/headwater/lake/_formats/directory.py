@@ -127,6 +127,11 @@ class ParquetDirectory(Table):
             return self.store.open(self._manifest.staged[file.path])
         return self.store.open(file.path)
 
+    def local_path(self, file: DataFile) -> Path | None:
+        staged = self._manifest.staged.get(file.path)
+        path = self.store.local_path(staged) if staged else None
+        return path if path and path.exists() else self.store.local_path(file.path)
+
     def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
         return _DirectoryTransaction(self, state)
 

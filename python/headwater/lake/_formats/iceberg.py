@@ -20,6 +20,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
 from itertools import count
+from pathlib import Path
 from typing import IO, Any, cast
 
 import pyarrow as pa
@@ -206,6 +207,10 @@ class IcebergTable(SharedTable):
         with self.errors(), suppress(FileNotFoundError):
             return cast("IO[bytes]", self.io().new_input(file.path).open())
         raise FileNotFoundError(file.path)
+
+    def local_path(self, file: DataFile) -> Path | None:
+        path = Path(file.path.removeprefix("file://"))
+        return path if path.is_absolute() else None
 
     def why_not_replaceable(self, file: DataFile) -> str | None:
         assert self._table is not None

@@ -167,6 +167,19 @@ def _adjust_glue(catalog: Any) -> None:
     catalog._is_s3tables_database = is_known_as_s3_tables
 
 
+def table_names(catalog: Catalog, namespace: str) -> list[str]:
+    """Returns the tables of a namespace, without its name. A missing namespace has none."""
+    if "/" in namespace:
+        raise MisuseError("with a catalog, `lake` expects `NAMESPACE` or `NAMESPACE.TABLE`", arguments={"lake": None})
+    hint = "ask for the right to list them, or name one table"
+    with (
+        catalog_errors(f"list the tables of `{namespace}`", catalog.properties, denied=hint),
+        suppress(exceptions.NoSuchNamespaceError),
+    ):
+        return [Catalog.table_name_from(identifier) for identifier in catalog.list_tables(namespace)]
+    return []
+
+
 def create_table(catalog: Catalog, name: str, **definition: Any) -> None:
     """Creates an empty table, unless the name is taken."""
     namespace = Catalog.namespace_from(name)

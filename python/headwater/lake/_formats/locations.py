@@ -36,6 +36,13 @@ def table_of_topic(lake: str | os.PathLike[str], topic: str, *, in_catalog: bool
     return f"{parent.removesuffix('/')}/{name}"
 
 
+def topic_of_table(name: str, *, in_catalog: bool) -> str | None:
+    """Returns the only topic that this name within a folder or a namespace can stand for; None if it has a hash."""
+    if _ENDS_LIKE_HASH.fullmatch(name):
+        return None
+    return name.replace("___", "-").replace("__", ".") if in_catalog else name
+
+
 def _is_plain(topic: str, name: str) -> bool:
     is_reserved = _DEVICE.fullmatch(topic) or _ENDS_LIKE_HASH.fullmatch(topic)
     return bool(_PLAIN.fullmatch(topic)) and not is_reserved and len(name) <= _LENGTH_MAX

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import closing
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import chain
 from typing import Any, NamedTuple
@@ -23,12 +23,13 @@ from headwater._sources.names import ACTION, IS_TOMBSTONE, MARKERS, OPTIONAL_COL
 from headwater._sources.projection import ProjectedSource, Projection, selected
 from headwater._sources.pushdown import ALL, Where, intersect
 from headwater._sources.source import BATCH_ROWS_MAX, TopicSource
-from headwater.errors import MisuseError, StorageError
+from headwater.errors import BrokerError, MisuseError, StorageError
 from headwater.lake._commits.evolution import read_next
 from headwater.lake._commits.feed import ERROR_COLUMNS, Feed
 from headwater.lake._commits.retention import report_missing
-from headwater.lake._errors import warn
+from headwater.lake._errors import FileChangedError, warn
 from headwater.lake._formats.detection import open_existing
+from headwater.lake._readers.local_files import LocalFiles, local_files, needs_conversion
 from headwater.lake._readers.selection import DAY_MS, Bound, Selection
 from headwater.lake._state.partitioning import Days
 from headwater.lake._state.state import Flaw, State
@@ -47,6 +48,13 @@ class _Snapshot(NamedTuple):
     stored: State
 
 
+@dataclass(frozen=True, kw_only=True, repr=False)
+class DeletedTopicOptions(ReadOptions):
+    """Makes a plan read a topic without records that ends at `table_end`. See `deleted_topic.rs` in the bindings."""
+
+    table_end: Offsets
+
+
 class TableSource(ProjectedSource):
     def __init__(self, topic: str, cluster: Any, options: ReadOptions) -> None:
         if options.sample is not None:
@@ -63,9 +71,26 @@ class TableSource(ProjectedSource):
             # The table is searched by its days, so the result is exact without it.
             seconds("grace", options.grace)
         shared = replace(options, columns=None, include_metadata=None, partitions=None, current_state=None, grace=None)
-        self._feed = Feed(topic, cluster, shared)
+        self._shared_options = shared
+        self._cluster = cluster
+        self._use_feed(Feed(topic, cluster, shared))
+
+    def _use_feed(self, feed: Feed) -> None:
+        self._feed = feed
         # The table may have what the topic has deleted, so this plan must not fail at a loss.
-        self._bounds = self._feed.bounds()
+        self._bounds = feed.bounds()
+
+    def _check_topic(self) -> None:
+        """Pins the topic. If it does not exist, continues with the table alone."""
+        table, state = self._table
+        try:
+            _ = self._bounds.ranges
+        except (BrokerError, StorageError) as error:
+            if error.code != "UNKNOWN_TOPIC_OR_PARTITION" or state.topic != self._bounds.topic:
+                raise
+            warn(f"the topic `{state.topic}` does not exist, so this only has the rows of its table `{table.name}`")
+            options = DeletedTopicOptions(**vars(self._shared_options), table_end=state.position.checkpoint)
+            self._use_feed(Feed(state.topic, self._cluster, options))
 
     @cached_property
     def _table(self) -> tuple[Table, State]:
@@ -80,6 +105,7 @@ class TableSource(ProjectedSource):
 
     @cached_property
     def _selection(self) -> Selection:
+        self._check_topic()
         self._feed.accept([loss for loss in self._bounds.losses if loss.kind != "deleted"])
         ends = self._feed.ends(self._table[1])
         bounds = self._bounds
@@ -253,7 +279,7 @@ class TableSource(ProjectedSource):
                         meter.update(done, total)
                         yield selection.apply(pa.record_batch(rows.renamed(fields)))
                 except FileNotFoundError:
-                    raise StorageError(
+                    raise FileChangedError(
                         f"`{file.path}` was merged or deleted after the scan began", hint="scan again"
                     ) from None
 
@@ -267,6 +293,47 @@ class TableSource(ProjectedSource):
             rows = _with_header_lists(rows, whole.record.headers)
             rows = self.projection.apply(_with_tombstones(rows) if derives_tombstones else rows)
             yield from (rows.slice(first, self._batch_size) for first in range(0, len(rows), self._batch_size))
+
+    def local_files(self) -> LocalFiles | None:
+        """Returns the same rows with files in place of the table; None if it is remote, or the rows need conversion."""
+        table, _ = self._table
+        files, _, whole, stored = self._rows
+        has_nested_columns = self.projection.sources != self.columns
+        if has_nested_columns or needs_conversion(_fields(self._fields, self._source_columns), stored, whole):
+            return None
+        selection = self._selection
+        files = [file for file in files if file.rows and _may_match(whole, selection, file)]
+        found = local_files(table, files, stored)
+        if not found:
+            return None
+        tail = self._with_rows(self._rows._replace(files=[]))
+        return LocalFiles(found, selection, tail, whole.topic, derives_tombstones=bool(self._derived_columns))
+
+    def pieces(self, bytes_max: int) -> list[TableSource]:
+        """Divides the rows into groups of files of about this size, followed by the partitions of the tail."""
+        files, tail, whole, _ = self._rows
+        groups: list[list[DataFile]] = []
+        room = 0
+        for file in files:
+            if not _may_match(whole, self._selection, file):
+                continue
+            if file.size > room:
+                groups.append([])
+                room = bytes_max
+            groups[-1].append(file)
+            room -= file.size
+        no_records = tail.narrow(where=Where(partitions=[]))
+        snapshots = [self._rows._replace(files=group, tail=no_records) for group in groups]
+        for partition, (first, end) in tail.plan.ranges.items():
+            if first < end:
+                snapshots.append(self._rows._replace(files=[], tail=tail.narrow(where=Where([partition]))))
+        return list(map(self._with_rows, snapshots))
+
+    def _with_rows(self, rows: _Snapshot) -> TableSource:
+        part = self._copy()
+        part.projection = self.projection
+        part._rows = rows
+        return part
 
     @property
     def _source_columns(self) -> list[str]:

@@ -258,6 +258,9 @@ class LocalStore(Store):
             return io.BytesIO(unfinished[1])
         return when_closed(lambda: platforms.open_shared(self.root / path), self.root / path)
 
+    def local_path(self, path: str) -> Path:
+        return self.root / path
+
     def names(self, folder: str, prefix: str = "") -> list[str]:
         with suppress(FileNotFoundError), os.scandir(self.root / folder) as entries:
             return [entry.name for entry in entries if entry.name.startswith(prefix)]

@@ -34,6 +34,10 @@ class Store(ABC):
     def open(self, path: str) -> IO[bytes]:
         """Opens a file for reading, or raises `FileNotFoundError`."""
 
+    def local_path(self, path: str) -> Path | None:
+        """Returns where a file is on this machine; None in a bucket."""
+        return None
+
     @abstractmethod
     def names(self, folder: str, prefix: str = "") -> list[str]:
         """Returns the files and folders in `folder` whose names start with `prefix`."""

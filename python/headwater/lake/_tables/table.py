@@ -173,6 +173,10 @@ class Table(ABC):
         """Opens a file for reading."""
 
     @abstractmethod
+    def local_path(self, file: DataFile) -> Path | None:
+        """Returns the file that `open` would open; None if it is not on this machine."""
+
+    @abstractmethod
     def begin(self, state: State, *, deletes_replaced: bool) -> Transaction:
         """Begins a transaction that gives the table the columns of `state`.
 

@@ -23,7 +23,7 @@ use crate::values::TableFlags;
     "headwater sql \"SELECT carrier, avg(dep_delay) FROM flights GROUP BY 1\"",
     "headwater sql \"FROM flights WHERE __timestamp > now() - INTERVAL 1 MINUTE\" --json",
     "headwater sql \"FROM flights JOIN 'airlines.csv' USING (carrier)\" --to flights.parquet",
-    "headwater sql \"FROM current_state('shop.public.orders')\" --lake lake/orders",
+    "headwater sql \"FROM current_state('shop.public.orders')\" --lake lake",
 ))]
 pub(crate) struct Sql {
     /// Statements in DuckDB's SQL, separated by `;` [default: a prompt, or the statements from stdin]
@@ -38,10 +38,10 @@ pub(crate) struct Sql {
     /// Write the result of the last statement to this file, replacing it
     #[arg(short = 'o', long, value_name = "FILE", help_heading = "Output")]
     to: Option<PathBuf>,
-    /// An exported table that holds the history of its topic; may be repeated (experimental)
+    /// An exported table, or a folder of them, with the history of topics; may be repeated
     #[arg(long, value_name = "DIR", help_heading = "Records to read")]
     lake: Vec<String>,
-    /// Iceberg catalog from `.pyiceberg.yaml`; `--lake` is then `NAMESPACE.TABLE`
+    /// Iceberg catalog from `.pyiceberg.yaml`; `--lake` is then `NAMESPACE` or `NAMESPACE.TABLE`
     #[arg(long, value_name = "NAME", requires = "lake", help_heading = "Records to read")]
     catalog: Option<String>,
     /// Stop reading this long after the end of a time range, such as `5m` [default: never]

@@ -13,6 +13,7 @@ use pyo3::prelude::*;
 
 use crate::runtime::{Owned, env};
 use crate::signals;
+use crate::tables::deleted_topic::DeletedTopic;
 use crate::tables::sources::Origin;
 use crate::tables::{engine, values};
 
@@ -22,6 +23,8 @@ const PROGRESS_DELAY: Duration = Duration::from_millis(200);
 /// The host of a `Plan`, and of those that are derived from it.
 pub(crate) struct PythonHost {
     pub(crate) origin: Origin,
+    /// Replaces the topic of the origin.
+    deleted: Option<DeletedTopic>,
     /// The argument `schema_registry`.
     registry: Option<Py<PyAny>>,
     /// Decided when the plan is created, because the threads of another library may read it.
@@ -29,10 +32,15 @@ pub(crate) struct PythonHost {
 }
 
 impl PythonHost {
-    pub(crate) fn new(py: Python<'_>, origin: Origin, registry: Option<Py<PyAny>>) -> PyResult<PythonHost> {
+    pub(crate) fn new(
+        py: Python<'_>,
+        origin: Origin,
+        deleted: Option<DeletedTopic>,
+        registry: Option<Py<PyAny>>,
+    ) -> PyResult<PythonHost> {
         let hides_progress =
             py.import("headwater._display.status_line")?.call_method0("is_hidden")?.is_truthy()?;
-        Ok(PythonHost { origin, registry, hides_progress })
+        Ok(PythonHost { origin, deleted, registry, hides_progress })
     }
 }
 
@@ -43,7 +51,10 @@ fn with_gil<T>(work: impl FnOnce(Python<'_>) -> PyResult<T>) -> Result<T, ScanEr
 
 impl Host for PythonHost {
     fn open(&self, topic: &str, metadata: Metadata) -> Result<Source, ScanError> {
-        with_gil(|py| self.origin.open(py, topic, metadata))
+        match &self.deleted {
+            Some(deleted) => Ok(Box::new(deleted.clone())),
+            None => with_gil(|py| self.origin.open(py, topic, metadata)),
+        }
     }
 
     fn inference_cache(&self) -> Result<(InferenceCache, SourceId), ScanError> {

@@ -4,6 +4,7 @@ pub(crate) mod capsule;
 pub(crate) mod changes;
 pub(crate) mod cluster_snapshot;
 pub(crate) mod connections;
+pub(crate) mod deleted_topic;
 pub(crate) mod engine;
 pub(crate) mod export;
 pub(crate) mod export_plan;

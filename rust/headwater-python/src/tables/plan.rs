@@ -15,6 +15,7 @@ use pyo3::types::{PyCapsule, PyDict, PyList, PyTuple};
 use crate::broker::Broker;
 use crate::errors::{IntoPyErr, choice, misuse};
 use crate::runtime::OwnerProcess;
+use crate::tables::deleted_topic::DeletedTopic;
 use crate::tables::export::TableReader;
 use crate::tables::host::PythonHost;
 use crate::tables::inference::Inference;
@@ -336,7 +337,8 @@ impl Plan {
         }
 
         let cluster = origin.cluster.clone_ref(py);
-        let host = PythonHost::new(py, origin, read.schema_registry.map(Bound::unbind))?;
+        let deleted = DeletedTopic::of(topic, options)?;
+        let host = PythonHost::new(py, origin, deleted, read.schema_registry.map(Bound::unbind))?;
         let records = Records::new(topic, Arc::new(host), scan);
         Ok(Plan {
             table: table(records, columns).map_err(|error| error.into_py_err(py))?,

@@ -1,0 +1,90 @@
+"""Finds the table of a topic in the argument `lake`, which is one table, or a folder or a namespace of tables."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection
+from contextlib import suppress
+from typing import Any
+
+from headwater._process.extras import require
+from headwater.errors import MisuseError
+from headwater.lake._formats.detection import Location, has_table, open_existing, open_table, store_at
+from headwater.lake._formats.locations import table_of_topic, topic_of_table
+from headwater.lake._stores.store import StorageOptions
+
+
+class Lake:
+    """The tables that a location has now.
+
+    A location without any table is a `MisuseError`, because a typo must not hide the history of a topic.
+    """
+
+    def __init__(self, location: Location, catalog: Any, storage_options: StorageOptions) -> None:
+        if not isinstance(location, str | os.PathLike):
+            raise MisuseError(f"`lake` expects a location, got {type(location).__name__}", arguments={"lake": None})
+        self._catalog = catalog
+        self._storage_options = storage_options
+        self.location = os.fspath(location)
+        # The locations in a folder or a namespace. Not each of them has a table.
+        self._entries: set[str] = set()
+        if catalog is None:
+            self.location = store_at(self.location, storage_options).location
+        self._is_one_table = self._is_table()
+        if self._is_one_table:
+            return
+        self._entries = self._list()
+        if not any(map(self._may_have_table, sorted(self._entries))):
+            raise MisuseError(f"there is no table at `{self.location}`", hint="`headwater.export` creates it")
+
+    def _is_table(self) -> bool:
+        if self._catalog is None:
+            return has_table(store_at(self.location, self._storage_options))
+        return "." in self.location and self._has_commit(self.location)
+
+    def _list(self) -> set[str]:
+        if self._catalog is None:
+            names = store_at(self.location, self._storage_options).names("")
+            return {f"{self.location.removesuffix('/')}/{name}" for name in names}
+        require("pyiceberg", "iceberg")
+        from headwater.lake._formats.iceberg_catalogs import open_catalog, table_names
+
+        names = table_names(open_catalog(self._catalog, self._storage_options), self.location)
+        return {f"{self.location}.{name}" for name in names}
+
+    def _may_have_table(self, entry: str) -> bool:
+        """Rules out the files and folders of other programs. Loading each table of a catalog would take too long."""
+        with suppress(MisuseError):
+            return self._catalog is not None or has_table(store_at(entry, self._storage_options))
+        return False
+
+    def _has_commit(self, location: str) -> bool:
+        return open_table(location, None, self._catalog, self._storage_options).state is not None
+
+    def table_of(self, topic: str) -> str | None:
+        """Returns the location of a topic's table; None if it has none, or none with a commit."""
+        if self._is_one_table:
+            return self.location
+        location = self._location_of(topic)
+        exists = location in self._entries and self._may_have_table(location) and self._has_commit(location)
+        return location if exists else None
+
+    def _location_of(self, topic: str) -> str:
+        return table_of_topic(self.location, topic, in_catalog=self._catalog is not None)
+
+    def topics(self, existing: Collection[str]) -> set[str]:
+        """Returns the topics that may have a table. The names of the `existing` topics save opening their tables."""
+        if self._is_one_table:
+            return {self._stored_topic(self.location)}
+        found = {topic for topic in existing if self._location_of(topic) in self._entries}
+        for entry in self._entries - set(map(self._location_of, found)):
+            name = entry.removeprefix(self.location).lstrip("./")
+            with suppress(MisuseError):
+                topic = topic_of_table(name, in_catalog=self._catalog is not None) or self._stored_topic(entry)
+                if self._location_of(topic) == entry and self._may_have_table(entry):
+                    found.add(topic)
+        return found
+
+    def _stored_topic(self, location: str) -> str:
+        _, state = open_existing(location, self._catalog, self._storage_options)
+        return state.topic

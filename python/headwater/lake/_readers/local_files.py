@@ -1,0 +1,79 @@
+"""Describes the rows of a table as local Parquet files, for an engine that reads them without our conversions."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import NamedTuple
+
+from headwater._headwater import Migration, TableColumns
+from headwater._sources.source import Source
+from headwater.lake._readers.selection import Selection
+from headwater.lake._state.state import State
+from headwater.lake._tables.table import DataFile, Table
+
+
+class LocalFile(NamedTuple):
+    path: Path
+    size: int
+    rows: int
+    # As in `PartitionValues`. The file may lack these columns.
+    partition_values: dict[str, bool | int | str]
+
+    def current_size(self) -> int | None:
+        """Returns the size of the file that now has this path; None if there is none."""
+        try:
+            return self.path.stat().st_size
+        except OSError:
+            return None
+
+
+@dataclass(frozen=True)
+class LocalFiles:
+    """The rows of a source: those of `files` that `selection` keeps, and those of `tail`.
+
+    A file lacks the columns and the nested fields that were added after it was written. They are null.
+    """
+
+    files: list[LocalFile]
+    selection: Selection
+    tail: Source
+    topic: str
+    # Whether `__tombstone` follows from `__action`, because the files lack it.
+    derives_tombstones: bool
+
+    def smallest_first(self) -> LocalFiles:
+        """Returns the files in an order in which a long query reads those first that an export will soon merge."""
+        return replace(self, files=sorted(self.files, key=lambda file: file.size))
+
+    def was_replaced(self) -> bool:
+        """Returns whether an export has given a file other content, as it does if the columns change."""
+        return any(file.current_size() not in (None, file.size) for file in self.files)
+
+    def was_deleted(self) -> bool:
+        return any(file.current_size() is None for file in self.files)
+
+
+def needs_conversion(columns: TableColumns, stored: State, whole: State) -> bool:
+    """Returns whether the files of the state `stored` have other values or names than these columns of `whole`."""
+    if stored.schema.original_columns or whole.schema.original_columns:
+        return True
+    if Migration(stored.schema.inference, whole.schema.inference).affects(whole.fields):
+        return True
+    stored_types = stored.fields.types()
+    # The files have a `variant` as text in which a string has no quotes.
+    return any(type == "variant" or stored_types.get(path, type) != type for path, type in columns.types().items())
+
+
+def local_files(table: Table, files: Sequence[DataFile], stored: State) -> list[LocalFile] | None:
+    """Returns None if one of the files is not on a local disk, or has changed since the table was loaded."""
+    found = []
+    for file in files:
+        if (path := table.local_path(file)) is None:
+            return None
+        local = LocalFile(path, file.size, file.rows, table.partition_values(file, stored).values)
+        if local.current_size() != file.size:
+            return None
+        found.append(local)
+    return found
