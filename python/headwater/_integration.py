@@ -22,13 +22,17 @@ from headwater._headwater import (
     Plan,
     SchemaCache,
     TableColumns,
+    TableRows,
     connection_settings,
     local_time_zone,
     topic_names,
     variants_from_json,
     variants_to_json,
 )
-from headwater._sources.names import renamings
+from headwater._scans.scan import open_scan, source_of
+from headwater._sources.names import DECODED, renamings
+from headwater._sources.source import Source
+from headwater.lake._readers.lakes import Lake
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -38,8 +42,11 @@ if TYPE_CHECKING:
 __all__ = [
     "ClusterSnapshot",
     "Connections",
+    "Lake",
+    "PinnedRows",
     "ReadPlan",
     "SchemaCache",
+    "common_columns",
     "common_schemas",
     "connection_settings",
     "converted",
@@ -102,6 +109,70 @@ class ReadPlan:
         import pyarrow as pa
 
         return map(pa.record_batch, self._plan.batches())
+
+
+class PinnedRows:
+    """The rows of `headwater.scan`, also with `lake`, in pieces that other processes can read. It can be pickled."""
+
+    def __init__(self, source: Source) -> None:
+        self._source = source
+
+    @staticmethod
+    def of(topic: str, cluster: ClusterOrFiles, **options: Any) -> PinnedRows:
+        with notebook.quiet(only_progress=True):
+            source = source_of(open_scan(topic, cluster, ReadOptions.of(options)))
+            source.pin()
+        return PinnedRows(source)
+
+    @property
+    def partitions(self) -> list[int]:
+        return self._source.pin()
+
+    @property
+    def is_decoded(self) -> bool:
+        """Whether the keys or the values are decoded, so that the columns of the record begin with `__`."""
+        return self._source.record == DECODED
+
+    @property
+    def columns(self) -> list[str]:
+        return self._source.columns
+
+    @property
+    def optional_columns(self) -> Sequence[str]:
+        """The columns that `select` can add."""
+        return self._source.optional_columns
+
+    def select(self, columns: Sequence[str]) -> PinnedRows:
+        """Returns the rows with at least these columns."""
+        return PinnedRows(self._source.narrow(columns))
+
+    def pieces(self, bytes_max: int) -> list[PinnedRows]:
+        """Divides the rows into groups of files of about this size, and the records of each partition."""
+        from headwater.lake._readers.table_source import TableSource
+
+        source = self._source
+        return list(map(PinnedRows, source.pieces(bytes_max) if isinstance(source, TableSource) else source.split()))
+
+    def batches(self, schema: pa.Schema) -> Iterator[pa.RecordBatch]:
+        """Reads the rows with some columns of `common_columns`."""
+        import pyarrow as pa
+
+        columns = TableColumns(schema)
+        for batch in self._source.batches():
+            yield pa.record_batch(TableRows(batch).convert(columns))
+
+    def __arrow_c_schema__(self) -> object:
+        return self._source.__arrow_c_schema__()
+
+
+def common_columns(topics: Sequence[PinnedRows]) -> pa.Schema:
+    """Returns the columns that hold the rows of all topics, with text for JSON. A conflict is a `MisuseError`."""
+    import pyarrow as pa
+
+    columns = TableColumns()
+    for rows in topics:
+        columns = columns.widen(rows)
+    return pa.schema(columns.with_plain_types())
 
 
 class CommonSchemas(NamedTuple):

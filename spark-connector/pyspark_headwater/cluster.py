@@ -154,10 +154,7 @@ def _chosen(subscription: Subscription, shared: Any, read: ReadOptions) -> dict[
         return dict.fromkeys(subscription.names)
     if isinstance(subscription, Pattern):
         return dict.fromkeys(filter(subscription.regex.search, topic_names(shared, read.scan_settings)))
-    numbers: dict[str, list[int]] = {}
-    for topic, number in subscription.partitions:
-        numbers.setdefault(topic, []).append(number)
-    return dict(numbers)
+    return dict(subscription.by_topic())
 
 
 class Backup(Origin):

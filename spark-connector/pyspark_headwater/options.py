@@ -52,6 +52,11 @@ _NEED_A_FORMAT = (
     *("valueSchema", "valueSample", "badRows", "keyFormat", "keySchema", "schemaInference"),
     *("envelope", "csvDelimiter", "includeColumns", "includeMetadata", "timeZone"),
 )
+#: The options that a read with `lake` cannot follow, because its tables decide the types and the tasks.
+_NOT_WITH_LAKE = (
+    *("valueSchema", "keySchema", "valueSample", "timeZone", "minPartitions", "maxRecordsPerPartition"),
+    *("startingOffsetsByTimestamp", "endingOffsetsByTimestamp"),
+)
 _NAMES = {
     Use.READ | Use.WRITE: (
         *("kafka.bootstrap.servers", "kafka.config.file", "includeHeaders", "valueFormat"),
@@ -65,7 +70,10 @@ _NAMES = {
         *("kafkaConsumer.pollTimeoutMs", "fetchOffset.numRetries", "fetchOffset.retryIntervalMs"),
         *_NEED_A_FORMAT,
     ),
-    Use.BATCH: ("endingOffsets", "endingTimestamp", "endingOffsetsByTimestamp", "grace", "backup", "backupAt"),
+    Use.BATCH: (
+        *("endingOffsets", "endingTimestamp", "endingOffsetsByTimestamp", "grace"),
+        *("backup", "backupAt", "lake", "catalog"),
+    ),
     Use.STREAM: ("maxOffsetsPerTrigger", "minOffsetsPerTrigger", "maxTriggerDelay"),
     Use.WRITE: ("topic", "partitionColumn"),
 }
@@ -94,6 +102,27 @@ class Options(UserDict[str, str]):
 
 
 @dataclass(frozen=True)
+class LakeOptions:
+    """Where the exported tables of a batch are."""
+
+    location: str
+    catalog: str | None
+    storage_options: Mapping[str, str] | None = field(repr=False)  # may hold keys
+
+    @classmethod
+    def parse(cls, options: Mapping[str, str]) -> LakeOptions | None:
+        """Returns None without the option `lake`."""
+        if "lake" not in options:
+            if "catalog" in options:
+                raise OptionError("option catalog needs the option lake")
+            return None
+        for name in _NOT_WITH_LAKE:
+            if name in options:
+                raise OptionError(f"options lake and {name} exclude each other")
+        return cls(options["lake"], options.get("catalog"), storage_options(options) or None)
+
+
+@dataclass(frozen=True)
 class ReadOptions:
     """The validated options of a read. `None` means that an option was not given."""
 
@@ -101,6 +130,7 @@ class ReadOptions:
     bootstrap: str
     #: The `headwater.copies.BackupSnapshot` of a backup.
     snapshot: Any
+    lake: LakeOptions | None
     settings: dict[str, str] = field(repr=False)  # may hold passwords
     group: str | None
     subscription: Subscription
@@ -149,7 +179,8 @@ class ReadOptions:
     @property
     def scan_settings(self) -> dict[str, str]:
         """The settings for `headwater.scan`, by default with the isolation level of spark-sql-kafka for a cluster."""
-        return {"isolation_level": "read_committed" if self.snapshot else "read_uncommitted", **self.settings}
+        is_stored = self.snapshot or self.lake
+        return {"isolation_level": "read_committed" if is_stored else "read_uncommitted", **self.settings}
 
     @classmethod
     def parse(cls, options: Mapping[str, str], use: Use) -> ReadOptions:
@@ -174,6 +205,7 @@ class ReadOptions:
         read = cls(
             bootstrap="" if "backup" in options else _bootstrap(options),
             snapshot=snapshot_of(options),
+            lake=LakeOptions.parse(options),
             settings=consumer_settings(options),
             group=options.get("kafka.group.id", "").strip() or None,
             subscription=subscription(options),
@@ -305,8 +337,9 @@ def check_names(options: Mapping[str, str]) -> None:
 
 
 def _check_use(options: Mapping[str, str], use: Use) -> None:
-    if "backup" in options and Use.BATCH not in use:
-        raise OptionError("option backup is for batch reads", hint="use it with `spark.read`")
+    for name in ("backup", "lake"):
+        if name in options and Use.BATCH not in use:
+            raise OptionError(f"option {name} is for batch reads", hint="use it with `spark.read`")
     for name in _NAMES[Use.BATCH] if use == Use.STREAM else ():
         if name in options:
             raise OptionError(f"option {name} is for batch reads, because a stream has no end")
@@ -317,8 +350,8 @@ def snapshot_of(options: Mapping[str, str]) -> Any:
     if "backup" not in options:
         if "backupAt" in options:
             raise OptionError("option backupAt needs the option backup")
-        if storage_options(options):
-            raise OptionError("options storage.* need the option backup")
+        if storage_options(options) and "lake" not in options:
+            raise OptionError("options storage.* need the option backup or lake")
         return None
     if "kafka.bootstrap.servers" in options:
         raise OptionError("options backup and kafka.bootstrap.servers exclude each other")

@@ -84,7 +84,7 @@ def fixed_schema(*, headers: bool) -> StructType:
 def typed_schema(fields: Fields, read: ReadOptions) -> StructType:
     """Returns the columns of a read with `valueFormat` and without a schema from the user."""
     keeps_bad_rows = read.bad_rows == "column" or (read.bad_rows is None and fields.has_bad_records)
-    key, *columns = spark_schema(_distinct(fields.columns))
+    key, *columns = spark_schema(distinct(fields.columns))
     pairs = zip(columns, spark_schema(pa.schema(fields.values)), strict=True)
     found = [_with_json_names(column, original, _default_json_name(column.name)) for column, original in pairs]
     if mixed := [each.name for each in pa.schema(fields.values) if is_inferred_json(each)]:
@@ -107,7 +107,7 @@ def typed_schema(fields: Fields, read: ReadOptions) -> StructType:
     return StructType(found)
 
 
-def _distinct(schema: pa.Schema) -> pa.Schema:
+def distinct(schema: pa.Schema) -> pa.Schema:
     """Numbers the fields that differ only in case, and warns of their new names."""
     from headwater._integration import distinct_columns
 
@@ -271,7 +271,7 @@ class Layout:
         for source, column in zip(self.sources, self.arrow, strict=True):
             array = batch.column(first_field + source if isinstance(source, int) else source)
             arrays.append(
-                _headers(array, column.type) if source in ("headers", "__headers") else convert(array, column)
+                to_headers(array, column.type) if source in ("headers", "__headers") else convert(array, column)
             )
         return pa.RecordBatch.from_arrays(arrays, schema=self.arrow)
 
@@ -292,8 +292,8 @@ def _record_column(field: StructField) -> str:
     return scan_name
 
 
-def _headers(array: pa.ListArray, kind: pa.ListType) -> pa.Array:
-    # Records without headers have null instead of an empty list, as in spark-sql-kafka.
+def to_headers(array: pa.ListArray, kind: pa.ListType) -> pa.Array:
+    """Converts headers. Records without any have null instead of an empty list, as in spark-sql-kafka."""
     pairs = array.values
     pairs = pa.StructArray.from_arrays([pairs.field(0), pairs.field(1)], fields=list(kind.value_type))
     return pa.ListArray.from_arrays(array.offsets, pairs, type=kind, mask=pc.equal(pc.list_value_length(array), 0))

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     )
 
     from pyspark_headwater.inference import Fields
+    from pyspark_headwater.lake import LakePlan
 
 #: Marks the Arrow schema that `schema` gives to Sail, to tell it from one of the user.
 _OWN_SCHEMA = {b"headwater.schema": b"source"}
@@ -33,6 +34,8 @@ class DefaultSource(SentToWorkers, DataSource):
 
     #: Set by `schema`, after which Spark pickles the source. None if the user gave a schema.
     _fields: Fields | None = None
+    #: The same with the option `lake`.
+    _lake_plan: LakePlan | None = None
 
     def __init__(self, options: Any) -> None:
         options = Options(options)
@@ -66,6 +69,11 @@ class DefaultSource(SentToWorkers, DataSource):
 
         with without_traceback("determining the schema"), warnings_in_log():
             read = ReadOptions.parse(self.options, Use.READ)
+            if read.lake:
+                from pyspark_headwater.lake import LakePlan
+
+                self._lake_plan = LakePlan.of(ReadOptions.parse(self.options, Use.BATCH), read.lake)
+                return self._lake_plan.columns
             self._fields = None if read.value_format is None else find_fields(read)
             self._loaded = Moment.of_load(read)
             if self._fields is None:
@@ -81,6 +89,7 @@ class DefaultSource(SentToWorkers, DataSource):
         if schema.metadata == _OWN_SCHEMA and arrow_schema(columns := self.columns()).equals(schema):
             return columns
         self._fields = None
+        self._lake_plan = None
         return spark_schema(schema)
 
     def reader(self, schema: StructType) -> DataSourceReader:
@@ -91,9 +100,19 @@ class DefaultSource(SentToWorkers, DataSource):
         with without_traceback("planning the read"):
             read = ReadOptions.parse(self.options, Use.BATCH)
             columns = self._in_spark_types(schema)
+            if read.lake:
+                return self._lake_reader(schema)
             layout = Layout.of(columns, read, self._fields)
             # Sail only accepts batches with exactly its schema, whose timestamps name the zone of its session.
             return BatchReader(layout if columns is schema else replace(layout, arrow=schema), read)
+
+    def _lake_reader(self, schema: Any) -> DataSourceReader:
+        from pyspark_headwater.conversion import arrow_schema
+        from pyspark_headwater.lake import LakeReader
+
+        if self._lake_plan is None:
+            raise OptionError("option lake takes the types from its tables", hint="use `cast` instead of `.schema(…)`")
+        return LakeReader(self._lake_plan, arrow_schema(schema) if isinstance(schema, StructType) else schema)
 
     def streamReader(self, schema: StructType) -> DataSourceStreamReader:
         """Creates the reader of a stream."""

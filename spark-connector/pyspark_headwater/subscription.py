@@ -35,6 +35,13 @@ class Assigned:
 
     partitions: tuple[TopicPartition, ...]
 
+    def by_topic(self) -> dict[str, list[int]]:
+        """Returns the partition numbers of each topic."""
+        numbers: dict[str, list[int]] = {}
+        for topic, number in self.partitions:
+            numbers.setdefault(topic, []).append(number)
+        return numbers
+
 
 Subscription: TypeAlias = Topics | Pattern | Assigned
 
