@@ -19,14 +19,14 @@ from headwater._clients.types import Offsets
 from headwater._headwater import BackupSnapshot, pinned, selected_topics, topic_ends, topic_names
 from headwater._runtime.waits import interruptible, waiting
 from headwater._runtime.worker import Goal
-from headwater.errors import HeadwaterError
+from headwater.errors import BrokerError, HeadwaterError
 from headwater.lake._commits.transfer import Settings, Transfer
 from headwater.lake._formats.detection import open_lake
 from headwater.lake._formats.locations import table_of_topic
 from headwater.lake._progress import Progress, total
 from headwater.lake._stores.store import SLOW_SECONDS, storage_errors
 from headwater.lake._tables.table import listed, log
-from headwater.lake._workers.topic import Round, Topic, is_missing_topic
+from headwater.lake._workers.topic import MISSING_TOPIC, Round, Topic, is_missing_topic
 from headwater.lake._workers.worker import LAG_SECONDS, ExportWorker, RunOptions
 
 # The most topics that are exported at the same time. Each has the memory and the open files of one commit.
@@ -169,8 +169,10 @@ class ManyTopicsWorker(ExportWorker):
             if not isinstance(answer, Exception):
                 topic_id, ends = answer
                 found[name] = Offsets(ends, topic_id)
-            elif name in self._include or not is_missing_topic(answer):
+            elif not is_missing_topic(answer):
                 found[name] = answer
+            elif name in self._include:
+                found[name] = BrokerError("the topic does not exist", MISSING_TOPIC)
         return found
 
     def _warn_of_unused_patterns(self, names: list[str]) -> None:

@@ -20,10 +20,11 @@ from headwater.lake._tables.table import log
 MAINTENANCE_SECONDS = 3600.0
 # How often a topic that has failed is tried again, because the user may have fixed the cause.
 FAILED_RETRY_SECONDS = 60.0
+MISSING_TOPIC = "UNKNOWN_TOPIC_OR_PARTITION"
 
 
 def is_missing_topic(error: object) -> bool:
-    return isinstance(error, HeadwaterError) and error.code == "UNKNOWN_TOPIC_OR_PARTITION"
+    return isinstance(error, HeadwaterError) and error.code == MISSING_TOPIC
 
 
 class Round(Worker):
