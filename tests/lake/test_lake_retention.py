@@ -110,7 +110,7 @@ def test_deleted_days(local: Lake) -> None:
     local.send([{"amount": 0.5, "new": 1}], days=[3])
     for day, action in enumerate([local.export, lambda: lake.merge(local.to), local.export], 1):
         delete_day(local.to, day)
-        report = rf"continuing without 1 row \(2026-03-0{day}\)"
+        report = rf"continuing without 1 row \(record_timestamp_day=2026-03-0{day}\)"
         with pytest.warns(DataLossWarning, match=report):
             assert headwater.scan(local.topic, local.target, lake=local.to).count() == 5 - day
         with pytest.warns(DataLossWarning, match=report):

@@ -51,7 +51,7 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     if after.fields == state.fields and not migration.affects(after.fields):
         files = [file for file in bad_files if any(new.count_bad() < old.count_bad() for old, new in converted(file))]
     after = replace(after, flaws=after.flaws - {Flaw.BAD_ROWS})
-    if any(file not in files for file in bad_files):
+    if not set(bad_files) <= set(files):
         after = after.with_flaw(Flaw.BAD_ROWS)
     if files or after != table.state:
         with committing(table, after, encoding, replaces_files=kind.replaces_files) as commit:

@@ -270,10 +270,13 @@ class ParquetDirectory(Table):
         if self._manifest.moves_rows and len(folders) > 1:
             for folder in folders:
                 self._add_barrier(folder)
+        replaced: dict[str, set[str]] = defaultdict(set)
+        for path in old:
+            replaced[dirname(path)].add(path)
         # Readers take the columns from the first file, so replace that file last. Add new records after it,
         # because otherwise DuckDB would round their values to the old types.
         for folder in sorted(folders, reverse=True):
-            self._publish(folder, folders[folder])
+            self._publish(folder, folders[folder], replaced[folder])
             self.store.delete_if_empty(folder)
         for path, staged in added.items():
             self.store.move(staged, path)
@@ -308,8 +311,7 @@ class ParquetDirectory(Table):
         self.store.delete_if_empty(source)
         self._folder = folder
 
-    def _publish(self, folder: str, staged: dict[str, str]) -> None:
-        replaced = {path for path in self._manifest.replaced if dirname(path) == folder}
+    def _publish(self, folder: str, staged: dict[str, str], replaced: set[str]) -> None:
         removed = {path for path in replaced if path not in self._manifest.files}
         if isinstance(self.store, LocalStore) and replaced and CAN_EXCHANGE_PATHS and self.store.has_links:
             try:
