@@ -165,6 +165,7 @@ def test_names_that_cannot_be_folders_get_a_copy(local: Lake) -> None:
     ],
     ids=["case", "normalization", "null", "length"],
 )
+@pytest.mark.long
 def test_values_that_cannot_have_their_own_folder(local: Lake, first: str, second: str, message: str) -> None:
     local.send([{"city": first}, {"city": second}])
     with pytest.raises(MisuseError, match=message):
@@ -251,6 +252,7 @@ def test_a_table_keeps_its_levels(directory: Lake) -> None:
 
 
 @pytest.mark.parametrize("unit", ["hour", "month", "year"])
+@pytest.mark.long
 def test_retention_removes_whole_periods(local: Lake, unit: str) -> None:
     limit = datetime.now(UTC) - timedelta(days=10)
     # The start of the period that has the limit stays, even if the export only runs on the next day.
@@ -271,6 +273,7 @@ def test_a_scan_finds_the_end_of_a_month(directory: Lake) -> None:
     assert directory.scan(start="2026-03-31", end="2026-04-01")["n"].to_pylist() == [1]
 
 
+@pytest.mark.long
 def test_retype_keeps_the_folders(local: Lake) -> None:
     for code in (404, "timeout"):
         local.send([{"city": "a/b", "code": code}, {"city": "Oslo", "code": 200}])
