@@ -5,7 +5,7 @@ An engine plans its reads in one process, runs them in others, and reports probl
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from headwater._arguments.durations import milliseconds
@@ -29,20 +29,18 @@ from headwater._headwater import (
     variants_from_json,
     variants_to_json,
 )
-from headwater._scans.scan import open_scan, source_of
 from headwater._sources.names import DECODED, renamings
-from headwater._sources.source import Source
-from headwater.lake._readers.lakes import Lake
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
     from headwater._clients.types import ClusterOrFiles, Offsets
+    from headwater._sources.source import Source
+    from headwater.lake._readers.lakes import Lake
 
 __all__ = [
     "ClusterSnapshot",
     "Connections",
-    "Lake",
     "PinnedRows",
     "ReadPlan",
     "SchemaCache",
@@ -56,6 +54,7 @@ __all__ = [
     "is_partial",
     "local_time_zone",
     "milliseconds",
+    "open_lake",
     "sorted_by_name",
     "topic_names",
     "variants_from_json",
@@ -119,6 +118,8 @@ class PinnedRows:
 
     @staticmethod
     def of(topic: str, cluster: ClusterOrFiles, **options: Any) -> PinnedRows:
+        from headwater._scans.scan import open_scan, source_of
+
         with notebook.quiet(only_progress=True):
             source = source_of(open_scan(topic, cluster, ReadOptions.of(options)))
             source.pin()
@@ -163,6 +164,14 @@ class PinnedRows:
 
     def __arrow_c_schema__(self) -> object:
         return self._source.__arrow_c_schema__()
+
+
+def open_lake(location: str, catalog: str | None, storage_options: Mapping[str, str] | None) -> Lake:
+    """Lists the tables of the argument `lake`."""
+    # A worker that reads no lake starts faster without this import.
+    from headwater.lake._readers.lakes import Lake
+
+    return Lake(location, catalog, storage_options)
 
 
 def common_columns(topics: Sequence[PinnedRows]) -> pa.Schema:

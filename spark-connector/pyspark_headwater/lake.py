@@ -117,9 +117,9 @@ def _typed_column(column: StructField, read: ReadOptions) -> StructField:
 
 def _pin_topics(read: ReadOptions, lake: LakeOptions) -> list[Any]:
     """Returns the `PinnedRows` of each topic of the subscription, with the columns that the DataFrame needs."""
-    from headwater._integration import Lake, PinnedRows
+    from headwater._integration import PinnedRows, open_lake
 
-    tables = Lake(lake.location, lake.catalog, lake.storage_options)
+    tables = open_lake(lake.location, lake.catalog, lake.storage_options)
     existing = open_origin(read).topics()
     exported = tables.topics(existing)
     found = []

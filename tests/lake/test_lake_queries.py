@@ -12,10 +12,11 @@ from datetime import date
 from pathlib import Path
 from typing import Any
 
+import deltalake
 import headwater
 import pyarrow as pa
 import pytest
-from headwater import lake
+from headwater import copies, lake
 from headwater._duckdb import cli, files
 from headwater._duckdb.executor import Executor
 from headwater.errors import BrokerError, MisuseError, QueryError, StorageError
@@ -172,6 +173,36 @@ def test_the_values_of_folders_are_exact(
         query = f'FROM "{local.topic}" WHERE {condition}'
         assert answer(query, local.target, lake=local.to) == answer(query, local.target), query
     assert bool(own_reads) != is_direct
+
+
+def test_chosen_types(local: Lake, own_reads: list[str]) -> None:
+    values = {
+        "int": -7,
+        "float": 0.1,
+        "decimal(20, 2)": 19.99,
+        "timestamp": "2026-03-01T10:00:00.123456+02:00",
+        "timestamp_ntz": "2026-03-01T10:00:00",
+        "binary": "AP8=",
+        "map<string, array<long>>": {"a": [1, None], "A": []},
+        "array<struct<at: timestamp>>": [{"at": "2026-03-01T10:00:00Z"}, None],
+    }
+    schema = ", ".join(f"f{at} {type}" for at, type in enumerate(values))
+    row = {f"f{at}": value for at, value in enumerate(values.values())}
+    local.send([row, {}])
+    local.export(value_schema=schema)
+    local.send([row])
+    query = f"SET TimeZone = 'Asia/Tokyo'; FROM \"{local.topic}\""
+    assert answer(query, local.target, lake=local.to) == answer(query, local.target, value_schema=schema)
+    assert own_reads == []
+
+
+def test_a_column_to_which_another_program_has_given_its_type(new_lake: Callable[..., Lake]) -> None:
+    table = new_lake("delta")
+    deltalake.DeltaTable.create(table.to, pa.schema({"n": pa.int64(), "__timestamp": pa.timestamp("us")}))
+    table.send(2)
+    table.export()
+    query = f"SET TimeZone = 'Asia/Tokyo'; SELECT n, __timestamp FROM \"{table.topic}\""
+    assert answer(query, table.target, lake=table.to) == answer(query, table.target)
 
 
 def test_undecoded_values(directory: Lake, own_reads: list[str]) -> None:
@@ -340,13 +371,15 @@ def test_queries_beside_an_export_that_merges_and_adds_columns(local: Lake, monk
     assert local.sent == 78
 
 
-@pytest.fixture(params=["folder", "namespace"])
+@pytest.fixture(params=["folder", "namespace", pytest.param("bucket", marks=pytest.mark.external)])
 def many(request: pytest.FixtureRequest, tmp_path: Path) -> dict[str, Any]:
     """The options that name a place with the tables of many topics."""
     if request.param == "folder":
         (tmp_path / "lake" / "notes").mkdir(parents=True)
         (tmp_path / "lake" / "readme.txt").touch()
         return {"lake": str(tmp_path / "lake"), "catalog": None}
+    if request.param == "bucket":
+        return {"lake": f"{request.getfixturevalue('s3')}/{tmp_path.name}", "catalog": None}
     catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", warehouse=tmp_path.as_uri())
     return {"lake": "shop", "catalog": catalog}
 
@@ -356,7 +389,7 @@ def export_among(many: dict[str, Any], target: Any, topic: str) -> Lake:
     location = table_of_topic(many["lake"], topic, in_catalog=many["catalog"] is not None)
     table = Lake(target, topic, location, "iceberg" if many["catalog"] else "parquet").create_topic()
     table.send(4)
-    table.export(catalog=many["catalog"])
+    headwater.export([topic], target, many["lake"], catalog=many["catalog"], progress=False)
     table.send(2)
     headwater.Admin(target).delete_records({(topic, 0): 2, (topic, 1): 2})
     return table
@@ -414,3 +447,14 @@ def test_the_table_of_a_deleted_topic(local: Lake) -> None:
             assert contents(**options) == before, options
     with pytest.raises(BrokerError, match="does not exist"):
         headwater.scan("misspelt", local.target, lake=local.to).count()
+
+
+def test_a_topic_that_a_backup_or_a_stopped_broker_lacks(directory: Lake, tmp_path: Path) -> None:
+    directory.send(2)
+    directory.export()
+    with headwater.Broker(tmp_path / "data") as other:
+        headwater.Admin(other).create_topic("other")
+        copies.backup(other, tmp_path / "backup")
+    for cluster in (tmp_path / "data", tmp_path / "backup"):
+        with pytest.warns(RuntimeWarning, match="does not exist"):
+            assert headwater.scan(directory.topic, cluster, lake=directory.to).count() == 2

@@ -118,6 +118,12 @@ class SharedTable(Table):
         self._last_state = state
         self.state = None if is_planned else state
 
+    def has_other_type(self, column: str) -> bool:
+        if self.state is None or column not in self.state.columns.names:
+            return False
+        own = pa.schema(self.state.columns.with_plain_types()).field(column).type
+        return bool(normalized(own) != normalized(self.stored_columns.field(column).type))
+
     def column_names(self) -> list[str]:
         return list(self.stored_columns.names)
 

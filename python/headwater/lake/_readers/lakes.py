@@ -26,15 +26,15 @@ class Lake:
         self._catalog = catalog
         self._storage_options = storage_options
         self.location = os.fspath(location)
-        # The locations in a folder or a namespace. Not each of them has a table.
-        self._entries: set[str] = set()
+        # The locations in a folder or a namespace that may have a table, with its topic unless the name has a hash.
+        self._entries: dict[str, str | None] = {}
         if catalog is None:
             self.location = store_at(self.location, storage_options).location
         self._is_one_table = self._is_table()
         if self._is_one_table:
             return
         self._entries = self._list()
-        if not any(map(self._may_have_table, sorted(self._entries))):
+        if not any(map(self._may_have_table, self._entries)):
             raise MisuseError(f"there is no table at `{self.location}`", hint="`headwater.export` creates it")
 
     def _is_table(self) -> bool:
@@ -42,15 +42,20 @@ class Lake:
             return has_table(store_at(self.location, self._storage_options))
         return "." in self.location and self._has_commit(self.location)
 
-    def _list(self) -> set[str]:
+    def _list(self) -> dict[str, str | None]:
+        in_catalog = self._catalog is not None
+        prefix = f"{self.location}." if in_catalog else f"{self.location.removesuffix('/')}/"
+        named = {prefix + name: topic_of_table(name, in_catalog=in_catalog) for name in sorted(self._names())}
+        # No topic has a table with a name such as `lost+found`.
+        return {entry: topic for entry, topic in named.items() if topic is None or self._location_of(topic) == entry}
+
+    def _names(self) -> list[str]:
         if self._catalog is None:
-            names = store_at(self.location, self._storage_options).names("")
-            return {f"{self.location.removesuffix('/')}/{name}" for name in names}
+            return store_at(self.location, self._storage_options).names("")
         require("pyiceberg", "iceberg")
         from headwater.lake._formats.iceberg_catalogs import open_catalog, table_names
 
-        names = table_names(open_catalog(self._catalog, self._storage_options), self.location)
-        return {f"{self.location}.{name}" for name in names}
+        return table_names(open_catalog(self._catalog, self._storage_options), self.location)
 
     def _may_have_table(self, entry: str) -> bool:
         """Rules out the files and folders of other programs. Loading each table of a catalog would take too long."""
@@ -77,12 +82,10 @@ class Lake:
         if self._is_one_table:
             return {self._stored_topic(self.location)}
         found = {topic for topic in existing if self._location_of(topic) in self._entries}
-        for entry in self._entries - set(map(self._location_of, found)):
-            name = entry.removeprefix(self.location).lstrip("./")
+        for entry in self._entries.keys() - set(map(self._location_of, found)):
             with suppress(MisuseError):
-                topic = topic_of_table(name, in_catalog=self._catalog is not None) or self._stored_topic(entry)
-                if self._location_of(topic) == entry and self._may_have_table(entry):
-                    found.add(topic)
+                if self._may_have_table(entry):
+                    found.add(self._entries[entry] or self._stored_topic(entry))
         return found
 
     def _stored_topic(self, location: str) -> str:

@@ -302,6 +302,9 @@ class TableSource(ProjectedSource):
         if has_nested_columns or needs_conversion(_fields(self._fields, self._source_columns), stored, whole):
             return None
         selection = self._selection
+        # DuckDB would convert these by other rules, such as with the time zone of its session.
+        if any(map(table.has_other_type, [*self._source_columns, *selection.columns])):
+            return None
         files = [file for file in files if file.rows and _may_match(whole, selection, file)]
         found = local_files(table, files, stored)
         if not found:

@@ -214,6 +214,10 @@ class Table(ABC):
         """Returns the columns whose type in the table's metadata a commit of `state` changes."""
         return []
 
+    def has_other_type(self, column: str) -> bool:
+        """Returns whether another program has given a column another type than it has in the state."""
+        return False
+
     def column_names(self) -> list[str]:
         assert self.state is not None
         return self.state.all_columns.names
