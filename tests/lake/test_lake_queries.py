@@ -175,6 +175,20 @@ def test_the_values_of_folders_are_exact(
     assert bool(own_reads) != is_direct
 
 
+def test_files_that_lack_a_nested_field(local: Lake, own_reads: list[str]) -> None:
+    for values in ([{}], [{"u": {"a": 1}}], [{"u": {"b": 2, "inner": {"c": 3}}}]):
+        local.send(values)
+        local.export()
+    local.send([{"u": {"d": 4, "inner": {"e": 5}}, "v": {"f": 6}}])
+    for field in ("u.a", "u.b", "u.d", "u.inner.c", "u.inner.e", "v.f"):
+        for query in (
+            f'SELECT n, {field} FROM "{local.topic}"',
+            f'SELECT n FROM "{local.topic}" WHERE {field} IS NULL',
+        ):
+            assert answer(query, local.target, lake=local.to) == answer(query, local.target), query
+    assert own_reads == []
+
+
 def test_chosen_types(local: Lake, own_reads: list[str]) -> None:
     values = {
         "int": -7,

@@ -67,6 +67,10 @@ def _read(stored: LocalFiles, files: list[LocalFile], types: Mapping[str, str]) 
             return f"coalesce({quoted(name)}, [])"
         if name == TOMBSTONE and stored.derives_tombstones:
             return f"coalesce({column(ACTION)} = {_text(IS_TOMBSTONE)}, false)"
+        if "STRUCT(" in types[name]:
+            # DuckDB 2.0 reads a single field of a struct by its position, which is wrong if a file lacks some fields.
+            # This expression makes it read the whole struct, whose fields it finds by name.
+            return f"CASE WHEN {quoted(name)} IS NOT NULL THEN {quoted(name)} END"
         return quoted(name)
 
     # With a schema, DuckDB need not open every file to learn which columns it lacks.
