@@ -1,4 +1,4 @@
-"""Functions for tests, with any test framework and any Kafka cluster. The fixtures are in `pytest_headwater`."""
+"""Functions for tests, with any test framework. The fixtures and the marker are in `pytest_headwater`."""
 
 from __future__ import annotations
 

@@ -37,8 +37,8 @@ ADVICE = {
         "the order. Flush it and check the result of each write, before you commit offsets or exit."
     ),
     ("fail", "commit"): (
-        "The error is temporary, but clients do not retry an asynchronous commit. Commit synchronously before the "
-        "consumer closes, and make it harmless to process a record twice."
+        "The error is temporary, but not every client retries an asynchronous commit. Commit synchronously before "
+        "the consumer closes, and make it harmless to process a record twice."
     ),
     ("lose_answer", "end_transaction"): (
         "The transaction has ended. After a retriable error, repeat the same call, and not the whole transaction."

@@ -139,7 +139,7 @@ def test_a_rebalance_rejects_the_commit_and_delivers_again(faults, broker, headw
 
 def test_the_end_of_a_transaction_is_chosen_by_its_topic(faults, broker, topic, headwater_topic):
     faults.fail("end_transaction", topic=headwater_topic)
-    faults.lose_answer("end_transaction", topic=headwater_topic)
+    faults.lose_answer("end_transaction", topic=headwater_topic, times=2)
     with headwater.Producer(broker, transactional_id=topic) as producer:
         for name in (topic, headwater_topic):
             assert faults.happened == []

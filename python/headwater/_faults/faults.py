@@ -250,16 +250,19 @@ class _Transactions:
     def __init__(self) -> None:
         self._topics = defaultdict[str, set[str]](set)
         self._groups: dict[str, str] = {}
+        self._ended: set[str] = set()
 
     def complete(self, question: Question) -> Question:
         if (name := question.transactional_id) is None:
             return question
         if question.request == "end_transaction":
-            completed = dataclasses.replace(question, topics=sorted(self._topics[name]), group=self._groups.get(name))
-            if question.is_done:
-                self._topics.pop(name)
-                self._groups.pop(name, None)
-            return completed
+            self._ended.add(name)
+            return dataclasses.replace(question, topics=sorted(self._topics[name]), group=self._groups.get(name))
+        # Forget a transaction only when the next one begins, because the client may repeat its end.
+        if name in self._ended:
+            self._ended.remove(name)
+            self._topics.pop(name)
+            self._groups.pop(name, None)
         self._topics[name].update(question.topics)
         if question.group is not None:
             self._groups[name] = question.group
