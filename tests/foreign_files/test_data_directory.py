@@ -149,6 +149,7 @@ def test_a_folder_that_another_request_is_creating_is_not_one_of_the_user(tmp_pa
     blocked = [f"blocked{number}" for number in range(19)]
     for topic in blocked:
         (tmp_path / f"{topic}-0").mkdir()
+        (tmp_path / f"{topic}-0" / "notes.txt").touch()
 
     def request(connection: Connection, topics: list[str]) -> None:
         named = [{"name": topic} for topic in topics]
@@ -170,6 +171,7 @@ def test_a_folder_that_another_request_is_creating_is_not_one_of_the_user(tmp_pa
 def test_a_folder_of_the_user_is_found_while_other_files_disappear(tmp_path: Path) -> None:
     """This matters on file systems that list names without their types, as that of `make run-like-macos` does."""
     (tmp_path / "week-0").mkdir()
+    (tmp_path / "week-0" / "notes.txt").touch()
 
     def save_drafts() -> None:
         for number in range(300):
@@ -187,10 +189,16 @@ def test_a_folder_of_the_user_is_found_while_other_files_disappear(tmp_path: Pat
         saving.result()
 
 
-def test_an_empty_folder_of_the_user_is_taken_too(tmp_path: Path) -> None:
+def test_a_topic_uses_an_empty_folder(tmp_path: Path) -> None:
+    """On some mounted file systems, `rmtree` deletes the files and leaves their folders."""
     (tmp_path / "week-0").mkdir()
-    with headwater.Broker(tmp_path) as broker, pytest.raises(headwater.HeadwaterError, match="week-0 already exists"):
-        headwater.Admin(broker).create_topic("week")
+    for _ in range(2):
+        with headwater.Broker(tmp_path) as broker, headwater.Admin(broker) as admin:
+            admin.create_topic("week")
+            with headwater.Producer(broker) as producer:
+                assert producer.send("week", "first").result().offset == 0
+        for file in [path for path in tmp_path.rglob("*") if path.is_file()]:
+            file.unlink()
 
 
 def test_a_saved_partition_that_is_put_back_stays(tmp_path: Path) -> None:

@@ -98,11 +98,6 @@ impl LogDir {
     fn list_taken_names(&self, topics: &[(String, usize)]) -> Vec<(TopicPartition, OpenError)> {
         let taken = |partition: TopicPartition| match self.0.check_unused(&partition) {
             Err(error @ OpenError::Foreign { .. }) => Some((partition, error)),
-            // No creation was interrupted by a crash, or the partition would exist.
-            Ok(()) if self.0.is_empty_folder(&partition) => {
-                let folder = self.path().join(partition.to_string());
-                Some((partition, OpenError::Foreign { folder }))
-            }
             _ => None,
         };
         let suspects = self.possibly_taken(topics).into_iter();
@@ -136,10 +131,6 @@ impl LogDir {
 }
 
 impl Shared {
-    fn is_empty_folder(&self, partition: &TopicPartition) -> bool {
-        self.env.disk().read_dir(&self.directory.join(partition.to_string())).is_ok_and(|all| all.is_empty())
-    }
-
     /// Checks that a new log can use the folder of `partition`: it is missing, or empty, or remains of a deleted log.
     pub(super) fn check_unused(&self, partition: &TopicPartition) -> Result<(), OpenError> {
         let (disk, folder) = (self.env.disk(), self.directory.join(partition.to_string()));
