@@ -136,6 +136,22 @@ def test_clients_that_disconnect_cause_no_warning(tmp_path: Path) -> None:
     assert warnings_of(server) == []
 
 
+def test_the_log_names_the_request_of_a_client_that_is_too_old(tmp_path: Path) -> None:
+    requests = {
+        "version 3 of Fetch, but this broker only supports 4 to": struct.pack(">hhih", 1, 3, 7, -1),
+        # With `acks=0`, there is no response that could carry an error.
+        "version 2 of Produce, but this broker only supports 3 to": struct.pack(">hhihhii", 0, 2, 7, -1, 0, 0, 0),
+        "version 1 of an unknown request with the API key 4": struct.pack(">hhih", 4, 1, 7, -1),
+    }
+    with Server(tmp_path) as server:
+        for request in requests.values():
+            with connect(server.bootstrap) as client:
+                client.sendall(struct.pack(">i", len(request)) + request)
+                assert client.recv(1) == b""
+    for expected in requests:
+        assert expected in "".join(warnings_of(server))
+
+
 def test_a_repeated_error_is_logged_once(tmp_path: Path) -> None:
     with Server(tmp_path) as server:
         for length in range(200_000_000, 200_000_050):

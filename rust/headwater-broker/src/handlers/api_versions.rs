@@ -22,7 +22,7 @@ use crate::partition::LocalPartitions;
 use crate::request::authorize::{Operation, Resource, is_allowed};
 use crate::request::call::Call;
 use crate::request::context::ConnectionContext;
-use crate::request::reply::{HandlerError, Reply};
+use crate::request::reply::Reply;
 use crate::startup::Startup;
 
 /// From this version on clients send the name and version of their software.
@@ -155,12 +155,8 @@ fn is_software_name(name: &str) -> bool {
         && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-'))
 }
 
-/// Responds to a request of an unsupported version. Only ApiVersions gets a response; for all other APIs the
-/// connection is closed, as in Kafka.
-pub(crate) fn unsupported_version(api_key: ApiKey, frame: &Bytes) -> HandlerResult {
-    if api_key != ApiKey::ApiVersions {
-        return Err(HandlerError::Disconnect("the request has an unsupported version"));
-    }
+/// Responds to an ApiVersions request of an unsupported version.
+pub(crate) fn unsupported_version(frame: &Bytes) -> HandlerResult {
     let header = RequestHeader::decode(&mut Reader::new(frame.clone()))?;
     let itself = advertised().filter(|(key, _)| *key == ApiKey::ApiVersions);
     let response = ApiVersionsResponse {

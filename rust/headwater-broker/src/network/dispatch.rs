@@ -62,7 +62,7 @@ async fn handle(
     order: Order,
 ) -> Result<Reply, HandlerError> {
     let HeaderStart { key, version } = peek(&frame.bytes)?;
-    let api_key = ApiKey::from_i16(key).ok_or(HandlerError::Disconnect("this API is not supported"))?;
+    let api_key = ApiKey::from_i16(key).ok_or(HandlerError::UnknownApi { key, version })?;
     if let Some(session) = &connection.session {
         check_session(&server.env, session, api_key)?;
     }
@@ -76,9 +76,18 @@ async fn handle(
         let (call, reader) = open(&server, connection.clone(), &[], frame, order)?;
         return handlers::reject_produce(&call, reader);
     }
-    let row = handlers::row(api_key).ok_or(HandlerError::Disconnect("this API is not supported"))?;
+    let row = handlers::row(api_key).ok_or(HandlerError::UnsupportedApi { api: api_key.name(), version })?;
     if !(row.min..=row.max).contains(&version) {
-        return handlers::unsupported_version(api_key, &frame.bytes);
+        // As in Kafka, only ApiVersions gets a response.
+        return match api_key {
+            ApiKey::ApiVersions => handlers::unsupported_version(&frame.bytes),
+            _ => Err(HandlerError::UnsupportedVersion {
+                api: api_key.name(),
+                version,
+                min: row.min,
+                max: row.max,
+            }),
+        };
     }
     let usage = connection.usage();
     let turns = turns_for(api_key, &usage.user);

@@ -102,7 +102,7 @@ async fn answer(
     let header = RequestHeader::decode(&mut Reader::new(frame.clone()))?;
     match header.api_key {
         ApiKey::ApiVersions if !(0..=ApiVersionsRequest::MAX_VERSION).contains(&header.api_version) => {
-            handlers::unsupported_version(header.api_key, &frame)
+            handlers::unsupported_version(&frame)
         }
         ApiKey::ApiVersions => {
             let request: ApiVersionsRequest = body(frame)?;

@@ -94,6 +94,15 @@ pub(crate) enum HandlerError {
     /// The protocol has no error response for this case, so Kafka disconnects too.
     #[error("{0}")]
     Disconnect(&'static str),
+    /// The broker does not serve this version of the request, and no response can say so.
+    #[error("the client sent version {version} of {api}, but this broker only supports {min} to {max}")]
+    UnsupportedVersion { api: &'static str, version: i16, min: i16, max: i16 },
+    /// The broker serves no version of this request.
+    #[error("the client sent version {version} of {api}, but this broker does not support that request")]
+    UnsupportedApi { api: &'static str, version: i16 },
+    /// The broker does not know the request.
+    #[error("the client sent version {version} of an unknown request with the API key {key}")]
+    UnknownApi { key: i16, version: i16 },
     /// The requests and responses of the user take too much memory.
     #[error("{0}")]
     OverBudget(#[from] crate::budgets::OverBudget),

@@ -9,7 +9,8 @@
 //! response  [ topic string | [ partition i32 | error i16 | offset i64 | v2: append time i64 ] ] | v1: throttle i32
 //! ```
 
-use headwater_protocol::{DecodeError, ErrorCode, Reader, Str};
+use headwater_protocol::messages::produce::ProduceRequest;
+use headwater_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, Str};
 
 use super::super::HandlerResult;
 use crate::request::call::Call;
@@ -23,7 +24,12 @@ pub(crate) fn reject(call: &Call, mut reader: Reader) -> HandlerResult {
     let acks = reader.int16()?;
     let topics = partitions(&mut reader)?;
     if acks == 0 {
-        return Err(HandlerError::Disconnect("the produce request has an unsupported version"));
+        return Err(HandlerError::UnsupportedVersion {
+            api: ApiKey::Produce.name(),
+            version: call.version(),
+            min: ProduceRequest::MIN_VERSION,
+            max: ProduceRequest::MAX_VERSION,
+        });
     }
     let mut writer = Reply::begin(&call.context)?;
     writer.put_int32(i32::try_from(topics.len()).unwrap_or(i32::MAX));
