@@ -103,6 +103,7 @@ def test_doctor_reports_a_disk_that_fills_up(tmp_path: Path) -> None:
     run("ip link set lo up")
     run(f"mount -t tmpfs -o size={DISK_BYTES} tmpfs {tmp_path}")
     with Server(tmp_path / "data", "log.flush.offset.checkpoint.interval.ms=86400000") as server:
+        headwater("topic", "create", "events", "--bootstrap", server.bootstrap)
         assert doctor()[0] == 0
         filler = tmp_path / "filler"
         for left, code, state in [(2 << 20, 3, "is almost full"), (0, 4, "is full")]:
@@ -110,3 +111,8 @@ def test_doctor_reports_a_disk_that_fills_up(tmp_path: Path) -> None:
             filler.write_bytes(bytes(shutil.disk_usage(tmp_path).free - RESERVE_BYTES - left))
             found = doctor()
             assert (found[0], state in found[1]) == (code, True), found
+        until(lambda: headwater("cluster", "status", "-b", server.bootstrap, check=False).returncode == 4, "a verdict")
+        assert "hint: free some space" in doctor()[1]
+        filler.unlink()
+        until(lambda: doctor()[0] == 0, doctor)
+        headwater("produce", "events", "--bootstrap", server.bootstrap, stdin="again")

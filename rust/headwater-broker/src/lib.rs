@@ -58,6 +58,7 @@ mod startup;
 mod stored;
 mod tasks;
 
+pub use cluster::losses::DATA_LOSS;
 pub use config::{BrokerConfig, ConfigError, Listener};
 pub use headwater_controller::METADATA_DIRECTORY;
 pub use lifecycle::{Broker, BrokerHandle, Recovery, RecoveryError};

@@ -2,13 +2,14 @@
 //!
 //! Two lines are repeats if they come from the same statement and concern the same thing, such as a partition or a
 //! client. The first line of the next interval has the field `suppressed`, the number of lines that were left out.
-//! The audit log has its own limits.
+//! The audit log has its own limits, and no line about lost records is left out.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::{self, Write as _};
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
+use headwater_broker::DATA_LOSS;
 use headwater_env::sync::Mutex;
 use headwater_security::AUDIT;
 use tracing::callsite::Identifier;
@@ -82,7 +83,8 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        if *event.metadata().level() > Level::WARN || event.metadata().target() == AUDIT {
+        if *event.metadata().level() > Level::WARN || [AUDIT, DATA_LOSS].contains(&event.metadata().target())
+        {
             return self.format.format_event(context, writer, event);
         }
         #[expect(clippy::disallowed_methods, reason = "the log belongs to the process, which has no `Env`")]

@@ -36,7 +36,7 @@ use crate::decide::reassign::Reassignment;
 use crate::decide::recovery::Generation;
 use crate::decide::topics::{NewPartitions, NewTopic, TopicRef, TopicSummary};
 use crate::decide::{access, features};
-use crate::decider::Decider;
+use crate::decider::{Decider, OnDecision};
 use crate::draft::IdSource;
 use crate::error::{
     AccessError, BrokerError, ConfigError, ElectionError, FeatureError, JoinError, OpenError, PartitionError,
@@ -83,6 +83,8 @@ pub struct ControllerOptions {
     pub guards_vote: bool,
     /// Tries to free disk space when the metadata log cannot grow. Does nothing by default.
     pub make_room: Arc<dyn Fn() + Send + Sync>,
+    /// Is called for each change that this node has committed as the leader. Does nothing by default.
+    pub on_decision: OnDecision,
 }
 
 impl ControllerOptions {
@@ -100,6 +102,7 @@ impl ControllerOptions {
             voters: crate::decide::voters::VOTERS,
             guards_vote: false,
             make_room: Arc::new(|| ()),
+            on_decision: Arc::new(|_, _| ()),
         }
     }
 }
@@ -213,6 +216,7 @@ impl Controller {
             policy: options.config_policy.clone(),
             new_id,
             liveness: liveness.clone(),
+            on_decision: options.on_decision,
         };
         let monitor = ClusterMonitor {
             env: env.clone(),

@@ -13,17 +13,22 @@ use crate::command::{self, Command, Decided, Reply, RequestId, Submission};
 use crate::decide::configs::ConfigPolicy;
 use crate::draft::{Draft, IdSource};
 use crate::error::ProposeError;
+use crate::image::MetadataImage;
 use crate::quorum::{Quorum, QuorumLeader};
 use crate::records::{CompletedRecord, MetadataRecord};
 
 /// Number of entries between two checksums of the image.
 const CHECKSUM_INTERVAL: u64 = 1_000;
 
+/// Receives the metadata before and after a change. The next change waits for it.
+pub type OnDecision = Arc<dyn Fn(&MetadataImage, &MetadataImage) + Send + Sync>;
+
 pub(crate) struct Decider {
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) policy: Arc<dyn ConfigPolicy>,
     pub(crate) new_id: IdSource,
     pub(crate) liveness: Arc<BrokerLiveness>,
+    pub(crate) on_decision: OnDecision,
 }
 
 impl Decider {
@@ -73,7 +78,10 @@ impl Decider {
         }
         let committed = match draft.finish() {
             Ok(records) if records.is_empty() => Ok(base.index),
-            Ok(records) => self.quorum.propose(base.term, &records).await.map(|image| image.index),
+            Ok(records) => self.quorum.propose(base.term, &records).await.map(|image| {
+                (self.on_decision)(&base, &image);
+                image.index
+            }),
             Err(defect) => Err(defect),
         };
         for (reply, answer) in decided {

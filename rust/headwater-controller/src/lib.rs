@@ -48,16 +48,18 @@ pub use decide::configs::{
 pub use decide::demotions::NodeReport;
 pub use decide::election::Election;
 pub use decide::isr::{AlterPartition, IsrMember, LostReplica};
-pub use decide::members::{JoiningNode, Membership};
+pub use decide::members::{JoiningNode, Membership, only_copies};
 pub use decide::mirrors::{AlterMirror, MirrorStep, MirrorStepKind};
 pub use decide::names::check as check_topic_name;
 pub use decide::producer_ids::PRODUCER_ID_BLOCK_SIZE;
 pub use decide::reassign::{Reassignment, ReplicaTarget};
+pub use decide::recovery::is_newly_recovered;
 pub use decide::restore::{LastRun, TakeOver};
 pub use decide::topics::{
     NewPartitions, NewTopic, PARTITIONS_PER_REQUEST_MAX, PartitionAssignment, TopicRef, TopicSummary,
 };
 pub use decide::voters::VOTERS_SETTING;
+pub use decider::OnDecision;
 pub use error::{
     AccessError, BrokerError, ConfigError, ElectionError, FeatureError, JoinError, OpenError, PartitionError,
     ProducerIdError, ProposeError, TopicError,

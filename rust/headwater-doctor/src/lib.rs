@@ -16,6 +16,7 @@ mod coordinators;
 mod disks;
 mod mirrors;
 mod nodes;
+mod partitions;
 mod queues;
 mod rebalances;
 mod registry;
@@ -150,10 +151,11 @@ pub async fn examine(admin: &Admin, options: &Options) -> Report {
         return report;
     }
     report.add("nodes", nodes::states(&health));
-    let mut partitions = nodes::partitions(&health);
+    let mut partitions = partitions::check(&health);
     if report.findings.is_empty() && partitions.is_empty() {
         partitions.extend(nodes::other_reasons(&health));
     }
+    partitions.extend(partitions::losses(&health));
     // Skip this check if nodes have failed and no topics are known: perhaps no node could list them.
     if report.findings.is_empty() || !health.topics.is_empty() {
         report.add("partitions", partitions);

@@ -1,4 +1,4 @@
-//! Explains the health of a cluster: whether this client reaches it, its nodes, and its partitions.
+//! Explains the health of a cluster: whether this client reaches it, and the state of its nodes.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -180,70 +180,6 @@ fn no_quorum(health: &ClusterHealth) -> Finding {
         ),
         format!("start the missing voters, or reconnect them{recovery}"),
     )
-}
-
-/// Checks that every partition has a leader, and that its replicas are in sync.
-pub(crate) fn partitions(health: &ClusterHealth) -> Findings {
-    // Without a quorum, every node that runs is isolated.
-    let running = if health.controller.is_some() { NodeState::Active } else { NodeState::Isolated };
-    let active = health.nodes.iter().filter(|node| [NodeState::Active, running].contains(&node.state));
-    let active: BTreeSet<i32> = active.filter_map(|node| node.id).collect();
-    let explain = |partitions: Vec<&PartitionHealth>| {
-        let names = named(partitions.iter().map(|one| format!("{}-{}", one.topic, one.partition)));
-        let missing = partitions.iter().flat_map(|one| {
-            one.replicas
-                .iter()
-                .filter(|id| !one.isr.contains(id) || !active.contains(id) || one.leader.is_none())
-                // A running replica that is out of sync only waits for the leader.
-                .filter(|id| one.leader.is_some() || one.isr.contains(id) || !active.contains(id))
-        });
-        let nodes = named(missing.collect::<BTreeSet<_>>().iter().map(|id| format!("node {id}")));
-        let nodes = if nodes.is_empty() { "the nodes that report problems".to_owned() } else { nodes };
-        (!partitions.is_empty())
-            .then(|| (format!("{} ({names})", counted(partitions.len(), "partition")), nodes))
-    };
-    // Elections and changes of settings need the quorum, and only help a partition that has a working replica.
-    let works = |id: &i32| {
-        active.contains(id)
-            && health.nodes.iter().any(|node| node.id == Some(*id) && node.problems.is_empty())
-    };
-    let if_possible = |holds: bool, remedy| if holds && health.controller.is_some() { remedy } else { "" };
-    let election = if_possible(
-        health.leaderless.iter().any(|one| one.replicas.iter().any(|id| works(id) && !one.isr.contains(id))),
-        ". Where another replica runs, an unclean election makes it the leader, but can lose records",
-    );
-    let lowering = if_possible(
-        health.below_min_isr.iter().any(|one| one.isr.iter().any(works)),
-        ". A lower `min.insync.replicas` also allows writes, but with fewer copies",
-    );
-    let mut findings = Findings::new();
-    if let Some((partitions, nodes)) = explain(health.leaderless.iter().collect()) {
-        findings.push(Error.finding(
-            "offline_partitions",
-            format!("clients cannot read or write {partitions}, for lack of a leader"),
-            format!("bring back {nodes}{election}"),
-        ));
-    }
-    if let Some((partitions, nodes)) = explain(health.below_min_isr.iter().collect()) {
-        findings.push(Error.finding(
-            "below_min_isr",
-            format!("writes with `acks=all` fail in {partitions}, for lack of in-sync replicas"),
-            format!("bring back {nodes}{lowering}"),
-        ));
-    }
-    let rejecting: BTreeSet<_> = health.below_min_isr.iter().map(|one| (&one.topic, one.partition)).collect();
-    let others =
-        health.under_replicated.iter().filter(|one| !rejecting.contains(&(&one.topic, one.partition)));
-    if let Some((partitions, nodes)) = explain(others.collect()) {
-        findings.push(Warning.finding(
-            "under_replicated",
-            format!("a replica is out of sync in {partitions}"),
-            format!(
-                "check {nodes}. A node catches up after its start, unless its disk or network is too slow"
-            ),
-        ));
-    }
-    findings
 }
 
 /// Passes on the reasons of a verdict that no other finding explains.

@@ -2,20 +2,24 @@
 
 pub(crate) mod addresses;
 pub(crate) mod departures;
+pub(crate) mod elections;
 pub(crate) mod failed_brokers;
 pub(crate) mod heartbeats;
 pub(crate) mod isolation;
+pub(crate) mod losses;
 pub(crate) mod pauses;
 pub(crate) mod problems;
 pub(crate) mod producer_ids;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use headwater_controller::{Controller, Peer};
 use headwater_record::{TopicPartition, Uuid};
 
+use crate::cluster::losses::Losses;
 use crate::cluster::problems::Problems;
 use crate::peers::{Peers, Sender};
 
@@ -36,14 +40,24 @@ pub(crate) struct Cluster {
     pub(crate) peers: Peers,
     /// What is wrong on this node.
     pub(crate) problems: Problems,
+    /// The decisions that can have discarded acknowledged records.
+    pub(crate) losses: Arc<Losses>,
 }
 
 impl Cluster {
     /// Creates the view of a broker that has not registered yet.
-    pub(crate) fn new(identity: Sender, controller: Controller, peers: Peers) -> Self {
+    pub(crate) fn new(identity: Sender, controller: Controller, peers: Peers, losses: Arc<Losses>) -> Self {
         let Sender { cluster_id, node_id, incarnation } = identity;
-        let (broker_epoch, problems) = (AtomicI64::new(-1), Problems::default());
-        Cluster { cluster_id, node_id, incarnation, broker_epoch, controller, peers, problems }
+        Cluster {
+            cluster_id,
+            node_id,
+            incarnation,
+            broker_epoch: AtomicI64::new(-1),
+            controller,
+            peers,
+            problems: Problems::default(),
+            losses,
+        }
     }
 
     /// Returns the epoch of the broker's registration, -1 before it has registered.

@@ -4,10 +4,11 @@
 //! Request and answer are tagged fields, which Apache Kafka ignores. A node also answers while it starts or is cut off.
 
 use headwater_log::LogDir;
-use headwater_protocol::messages::api_versions::{NodeStatus, NodeTraffic};
+use headwater_protocol::messages::api_versions::{NodeLoss, NodeStatus, NodeTraffic};
 use headwater_protocol::{ApiKey, Str};
 
 use crate::cluster::Cluster;
+use crate::cluster::losses::RecentLoss;
 use crate::health::{Health, rejects_writes};
 use crate::metrics::Metrics;
 use crate::partition::LocalPartitions;
@@ -40,7 +41,12 @@ pub(super) async fn describe(
             .collect(),
         offline: health.offline_replicas().into_iter().map(Str::from).collect(),
         traffic: Some(traffic(metrics, &partitions.log_dir)),
+        losses: cluster.losses.recent().into_iter().map(loss).collect(),
     }
+}
+
+fn loss(RecentLoss { description, age }: RecentLoss) -> NodeLoss {
+    NodeLoss { description: Str::from(description), age_seconds: age.as_secs().cast_signed() }
 }
 
 fn traffic(metrics: &Metrics, log_dir: &LogDir) -> NodeTraffic {

@@ -20,6 +20,7 @@
 //! | `repair-replicas` | [`Broker::start`] | the broker stops | damage in, replacements of logs out |
 //! | `change-roles` | [`Broker::start`] | the broker stops | metadata images in |
 //! | `change-role` | a new leader epoch, while the log is truncated | the replica has its new role | none |
+//! | `log-elections` | [`Broker::start`] | the broker stops | metadata images in |
 //! | `keep-session` | [`Broker::start`] | the broker stops | metadata images in |
 //! | `watch-recovery` | [`Broker::start`] | the broker stops | metadata images in |
 //! | `disconnect-clients` | [`Broker::start`] | the broker stops | closes connections of an isolated broker |
@@ -40,6 +41,7 @@ use headwater_access::{CLUSTER_NAME, Operation, ResourceKind};
 use headwater_client::{Admin, AdminConfig, Bootstrap};
 use headwater_controller::{
     AccessError, BrokerError, BrokerRegistration, Endpoint, METADATA_LEVEL_MAX, MetadataImage, ProposeError,
+    is_newly_recovered, only_copies,
 };
 use headwater_env::net::{self, LocalListener, MemoryNetwork, listen_local};
 use headwater_env::{Env, LONG_PATIENCE};
@@ -51,7 +53,9 @@ use headwater_registry::Service;
 use headwater_security::Certificates;
 use headwater_security::memory::Part;
 
+use crate::cluster::Cluster;
 use crate::cluster::addresses::{self, Bound};
+use crate::cluster::losses::Cause;
 use crate::cluster::pauses::watch_for_pauses;
 use crate::config::{
     BrokerConfig, Listener, PLAINTEXT, broker_keys, warn_of_rejected_settings, without_effect,
@@ -318,8 +322,17 @@ async fn bring_up(
         let loaded = env.blocking(move || CreatedPartitions::load(&disk, &path)).await;
         loaded.map_err(|source| StartError::File { path: config.data_dir().to_owned(), source })?
     };
+    let is_recovered = is_newly_recovered(&cluster.controller.image(), cluster.controller.raft_id());
     let BrokerRegistration { lost_page_cache, accepts_data_loss, .. } =
         Box::pin(register(node, &recovery, endpoints, &created)).await?;
+    if is_recovered {
+        report_recovery(cluster);
+    }
+    if accepts_data_loss {
+        report_accepted_loss(cluster);
+    }
+    // The metadata is current now, and the broker is not active yet, which may cause an election.
+    node.tasks.spawn_until_stop("log-elections", node.elections.clone().watch(&cluster.controller));
     let reconciler = Box::pin(open_logs(node, created, lost_page_cache)).await?;
     node.startup.wait_for("the other replicas of leaderless partitions to report their logs");
     if accepts_data_loss {
@@ -384,6 +397,30 @@ async fn register(
     cluster.set_broker_epoch(epoch);
     last_run::update(env, config, cluster).await?;
     Ok(registration)
+}
+
+/// Reports the first start after `headwater cluster recover`. The lost quorum may have changed any partition.
+fn report_recovery(cluster: &Cluster) {
+    let image = cluster.controller.image();
+    let mut partitions = Vec::new();
+    for topic in image.topics.iter() {
+        partitions.extend((0..topic.partitions.len()).map(|index| format!("{}-{index}", topic.name)));
+    }
+    let description = format!(
+        "the metadata quorum was recovered from node {}, which may have missed changes",
+        cluster.node_id
+    );
+    cluster.losses.report(Cause::QuorumRecovery, description, &partitions);
+}
+
+/// Reports the partitions that continue with whatever the data directory has.
+fn report_accepted_loss(cluster: &Cluster) {
+    let partitions = Vec::from_iter(only_copies(&cluster.controller.image(), cluster.node_id));
+    let description = format!(
+        "node {} had the only complete copy, and was started with `headwater.accept.data.loss=true`",
+        cluster.node_id
+    );
+    cluster.losses.report(Cause::Accepted, description, &partitions);
 }
 
 /// Returns the directory id to register.

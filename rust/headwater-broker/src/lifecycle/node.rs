@@ -32,9 +32,11 @@ use crate::budgets::limits::Limits;
 use crate::budgets::{Budgets, TopicLedger};
 use crate::cluster::Cluster;
 use crate::cluster::departures::Departures;
+use crate::cluster::elections::Elections;
 use crate::cluster::failed_brokers::FailedBrokers;
 use crate::cluster::heartbeats::Heartbeats;
 use crate::cluster::isolation::SessionExpiry;
+use crate::cluster::losses::Losses;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::config::BrokerConfig;
 use crate::config::policy::TablePolicy;
@@ -65,6 +67,7 @@ pub(crate) struct Node {
     pub(crate) startup: Arc<Startup>,
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) cluster: Arc<Cluster>,
+    pub(crate) elections: Arc<Elections>,
     pub(crate) health: Arc<Health>,
     pub(crate) replication: Arc<Replication>,
     pub(crate) roles: Arc<RoleChanges>,
@@ -96,6 +99,8 @@ impl Node {
         let session_timeout = config.duration("broker.session.timeout.ms");
         let mut policy = TablePolicy::new(config.clone());
         policy.ignores_case = log_dir.ignores_case();
+        let losses = Arc::new(Losses::new(env.clone()));
+        let elections = Arc::new(Elections::new(losses.clone()));
         let options = ControllerOptions {
             cluster_id: Some(log_dir.cluster_id()),
             config_policy: Arc::new(policy),
@@ -105,13 +110,17 @@ impl Node {
             voters: config.count(VOTERS_SETTING),
             guards_vote: true,
             make_room: log_dir.make_room_for_metadata(),
+            on_decision: {
+                let elections = elections.clone();
+                Arc::new(move |before, image| elections.on_decision(before, image))
+            },
             snapshot_bytes: config.count("metadata.log.max.record.bytes.between.snapshots") as u64,
             ..ControllerOptions::new(node_id)
         };
         let directory = config.data_dir().join(METADATA_DIRECTORY);
         gate.startup.wait_for(format!("the metadata in {} to be replayed", directory.display()));
         let controller = Controller::open(env.clone(), directory, options).await?;
-        let cluster = Arc::new(Cluster::new(sender, controller.clone(), peers));
+        let cluster = Arc::new(Cluster::new(sender, controller.clone(), peers, losses));
         let partitions = Arc::new(LocalPartitions::new(log_dir, controller.clone(), tasks.stop.clone()));
         let replication = Arc::new(Replication::new());
         let roles = Arc::new(RoleChanges {
@@ -140,6 +149,7 @@ impl Node {
             env,
             tasks,
             cluster,
+            elections,
             partitions,
             replication,
             roles,

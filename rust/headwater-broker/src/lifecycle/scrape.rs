@@ -12,6 +12,7 @@ use headwater_protocol::ApiKey;
 
 use super::broker::BrokerHandle;
 use super::node::Node;
+use crate::cluster::losses::Cause;
 use crate::health::Condition;
 use crate::metrics::{Exposition, TopicMetrics, label};
 use crate::partition::{Partition, Slot};
@@ -21,7 +22,9 @@ impl BrokerHandle {
     /// other node.
     pub fn scrape(&self) -> String {
         let mut out = Exposition::default();
-        for add in [topics, led_partitions, replicas, mirrors, transactions, quorum, latencies, resources] {
+        for add in
+            [topics, led_partitions, replicas, losses, mirrors, transactions, quorum, latencies, resources]
+        {
             add(self.node(), &mut out);
         }
         self.node().budgets.metrics() + &out.finish(&self.metrics().encode())
@@ -126,6 +129,21 @@ fn replicas(node: &Node, out: &mut Exposition) {
     out.single("headwater_offline_replicas", "Replicas without a usable log", offline.count());
     out.single("headwater_damaged_replicas", "Replicas with unrepaired damage", log_dir.damaged().len());
     out.single("headwater_data_directory_offline", "1 after a disk error", u8::from(has_failed));
+}
+
+fn losses(node: &Node, out: &mut Exposition) {
+    let losses = &node.cluster.losses;
+    let counts = Cause::ALL.map(|cause| (label("cause", cause.name()), losses.count(cause)));
+    out.family(
+        "headwater_data_loss_decisions_total",
+        "Decisions that can discard acknowledged records",
+        counts,
+    );
+    out.single(
+        "kafka_controller_controllerstats_uncleanleaderelections_total",
+        "Unclean elections that this node has decided",
+        losses.count(Cause::UncleanElection),
+    );
 }
 
 fn mirrors(node: &Node, out: &mut Exposition) {

@@ -36,6 +36,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::Cluster;
+use crate::cluster::losses::Cause;
 use crate::config::{BrokerConfig, TopicSettings};
 use crate::partition::{LocalPartitions, Partition, PartitionTable, Slot, TopicEntry};
 use crate::replication::Replication;
@@ -385,8 +386,13 @@ impl Reconciler {
                     if self.context.stop.is_cancelled() {
                         return Slot::Offline;
                     }
-                    let (topic, partition) = (&topic.name, request.index);
-                    tracing::error!(%topic, partition, "the newest records may be lost, and no other replica has them");
+                    let cluster = &self.context.cluster;
+                    let description = format!(
+                        "the end of the log on node {} was damaged, and no other replica has the newest records",
+                        cluster.node_id
+                    );
+                    let partition = format!("{}-{}", topic.name, request.index);
+                    cluster.losses.report(Cause::DamagedLog, description, &[partition]);
                 }
                 if let Err(error) = log.accept_as_complete() {
                     tracing::warn!(%error, "cannot remove the mark of an incomplete log");
@@ -422,12 +428,21 @@ impl Reconciler {
                     Err(reason) => return Slot::Missing(reason),
                 }
             }
+            // The start has counted this loss.
+            None if self.context.config.flag("headwater.accept.data.loss") => {
+                tracing::warn!(topic = %topic.name, partition = request.index, "replacing the lost log with an empty one");
+                match self.create_log(topic, request.index, settings).await {
+                    Ok(log) => Some(log),
+                    Err(reason) => return Slot::Missing(reason),
+                }
+            }
             None => {
                 let id = TopicPartition::new(topic.name.clone(), request.index);
                 let folder = self.context.partitions.log_dir.path().join(id.to_string());
                 let message = format!(
                     "{} is missing, and no other replica has all its records: restore the folder (one with another \
-                     topic id does not count), or create it empty to give up the records, and restart the node",
+                     topic id does not count) and restart the node, or give up the records by starting it once with \
+                     `-c headwater.accept.data.loss=true`",
                     folder.display()
                 );
                 self.context.cluster.problems.report(format!("log of {id}"), message);

@@ -19,6 +19,7 @@ use headwater_protocol::messages::fetch::PartitionData;
 
 use super::ReplicationContext;
 use super::session::Key;
+use crate::cluster::losses::Cause;
 use crate::config::BrokerConfig;
 use crate::partition::{LocalPartitions, Partition, Position};
 
@@ -36,12 +37,20 @@ pub(super) struct Conflicts {
     leader: i32,
     /// The subjects of the reported problems.
     reported: BTreeMap<Key, String>,
+    /// The leader epoch in which the deletion of committed records was reported. A truncation can take several attempts.
+    deleted: BTreeMap<Key, i32>,
     take_overs: Vec<TakeOver>,
 }
 
 impl Conflicts {
     pub(super) fn new(context: Arc<ReplicationContext>, leader: i32) -> Self {
-        Conflicts { context, leader, reported: BTreeMap::new(), take_overs: Vec::new() }
+        Conflicts {
+            context,
+            leader,
+            reported: BTreeMap::new(),
+            deleted: BTreeMap::new(),
+            take_overs: Vec::new(),
+        }
     }
 
     /// Returns whether the response to a fetch from `position` must be ignored, because it would delete committed
@@ -79,6 +88,10 @@ impl Conflicts {
         let (topic_id, index) = (partition.topic_id(), id.partition);
         let assigned = image.topics.by_id(topic_id).and_then(|topic| topic.partition(index));
         if assigned.is_some_and(|assigned| assigned.unclean_epoch > Some(position.last_epoch)) {
+            // A mirror is truncated on request, and copies the records again.
+            if !image.mirrors.is_copy(topic_id) {
+                self.report_deletion(partition, position);
+            }
             return false;
         }
         let common = partition.common_end(end).max(start);
@@ -88,6 +101,7 @@ impl Conflicts {
             return true;
         }
         if self.context.config.topic_settings(&image, &id.topic).allows_unclean_election {
+            self.report_deletion(partition, position);
             return false;
         }
         let subject = format!("conflict in {id} with node {leader}");
@@ -103,6 +117,19 @@ impl Conflicts {
         true
     }
 
+    fn report_deletion(&mut self, partition: &Partition, position: &Position) {
+        let key = (partition.topic_id(), partition.id().partition);
+        if self.deleted.insert(key, position.epoch) == Some(position.epoch) {
+            return;
+        }
+        let cluster = &self.context.cluster;
+        let description = format!(
+            "node {} deleted committed records that the leader, node {}, did not have",
+            cluster.node_id, self.leader
+        );
+        cluster.losses.report(Cause::Truncation, description, &[partition.id().to_string()]);
+    }
+
     /// Asks the controller for the leadership of the partitions that [`check`](Self::check) has selected.
     pub(super) async fn take_over(&mut self) {
         if self.take_overs.is_empty() {
@@ -116,6 +143,7 @@ impl Conflicts {
 
     /// Clears the problems of partitions that are no longer followed from this leader.
     pub(super) fn retain(&mut self, is_followed: impl Fn(&Key) -> bool) {
+        self.deleted.retain(|key, _| is_followed(key));
         for (_, subject) in self.reported.extract_if(.., |key, _| !is_followed(key)) {
             self.context.cluster.problems.clear(&subject);
         }

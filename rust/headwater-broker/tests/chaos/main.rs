@@ -25,6 +25,7 @@ mod nodes;
 mod runner;
 #[path = "../it/share_requests.rs"]
 mod share_requests;
+mod unclean_elections;
 
 use std::time::Duration;
 

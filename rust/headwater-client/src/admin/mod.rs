@@ -45,7 +45,7 @@ use headwater_env::sync::Mutex;
 use headwater_protocol::ErrorCode;
 pub use headwater_security::ScramMechanism;
 pub use health::{
-    ClusterHealth, Move, NodeHealth, NodeState, PartitionHealth, TopicHealth, Traffic, Verdict,
+    ClusterHealth, Loss, Move, NodeHealth, NodeState, PartitionHealth, TopicHealth, Traffic, Verdict,
 };
 pub use lag::{GivenUp, GroupLag, PartitionLag, ShareLag, TotalLag};
 pub use log_dirs::LogDirDescription;

@@ -100,11 +100,15 @@ pub(crate) fn register(
     records.extend(features::of_new_cluster(image, request.metadata_level_max));
     if repeated.is_none() {
         let is_outdated = restore::check_directory(image, request)?;
-        let loss = |topic: &TopicImage, partition: &PartitionImage| match is_outdated
-            && !has_only_copy(image, request.node_id, partition)
-        {
-            true => Loss::All,
-            false => loss(image, policy, request, topic, partition),
+        let loss = |topic: &TopicImage, partition: &PartitionImage| {
+            let is_only_copy = || has_only_copy(image, request.node_id, partition);
+            match loss(image, policy, request, topic, partition) {
+                _ if is_outdated && !is_only_copy() => Loss::All,
+                // No replica could ever lead again, so this one stays eligible. Before its node becomes active, it
+                // hands the partition to a replica with a longer log, if there is one.
+                Loss::All if request.accepts_data_loss && is_only_copy() => Loss::Nothing,
+                loss => loss,
+            }
         };
         records.extend(remove_from_partitions(image, policy, (request.node_id, silent), false, loss));
         records.extend(new_directories(image, request));
@@ -424,6 +428,19 @@ mod tests {
         assert!(partition.leader != leader && !partition.isr.contains(&leader));
         assert!(!partition.elr.contains(&leader) && !partition.last_known_elr.contains(&leader));
         assert_eq!(partition.directory(leader), Some(uuid(99)));
+    }
+
+    #[test]
+    fn the_only_replica_leads_again_only_if_its_loss_is_confirmed() {
+        for (accepts_data_loss, leader) in [(false, NO_LEADER), (true, 1)] {
+            let mut image = cluster(1, &[]);
+            with_topic(&mut image, "a", 1, 1);
+            let wiped =
+                BrokerRegistration { directories: vec![uuid(99)], accepts_data_loss, ..registration(1, 90) };
+            restart(&mut image, &wiped);
+            change(&mut image, 1, BrokerState::Active);
+            assert_eq!(image.topics.partition("a", 0).unwrap().leader, leader);
+        }
     }
 
     #[test]

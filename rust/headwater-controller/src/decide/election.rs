@@ -7,7 +7,8 @@
 //!   the ISR from then on still has all committed records, and becomes an eligible leader replica.
 //! * If ISR and ELR are empty, the last known leader can lead again when it returns. Otherwise, a power cut of a whole
 //!   cluster that does not flush would leave the topic without a leader.
-//! * A replica whose disk was replaced, or restored from a backup, is in none of these lists until it has caught up.
+//! * A replica whose disk was replaced, or restored from a backup, is in none of these lists until it has caught up,
+//!   unless it was the only complete copy and the operator has confirmed the loss.
 
 use std::collections::BTreeSet;
 

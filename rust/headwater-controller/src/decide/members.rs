@@ -91,14 +91,17 @@ fn choose_node_id(image: &MetadataImage, joining_node: &JoiningNode) -> Result<i
 /// Checks that other nodes have all committed records of a node. Its data directory may still exist, for example on a
 /// disk that is not mounted, and could not be used again after a replacement.
 fn check_replaceable(image: &MetadataImage, node_id: i32) -> Result<(), JoinError> {
-    find_only_copy(image, node_id).map_or(Ok(()), |partition| Err(JoinError::OnlyCopy { node_id, partition }))
+    only_copies(image, node_id)
+        .next()
+        .map_or(Ok(()), |partition| Err(JoinError::OnlyCopy { node_id, partition }))
 }
 
-/// Returns the name of a partition whose only complete copy is on this node.
-pub(super) fn find_only_copy(image: &MetadataImage, node_id: i32) -> Option<String> {
-    image.topics.iter().find_map(|topic| {
-        let index = topic.partitions.iter().position(|partition| has_only_copy(image, node_id, partition))?;
-        Some(format!("{}-{index}", topic.name))
+/// Returns the names of the partitions whose only complete copy is on this node.
+pub fn only_copies(image: &MetadataImage, node_id: i32) -> impl Iterator<Item = String> {
+    image.topics.iter().flat_map(move |topic| {
+        let partitions = topic.partitions.iter().enumerate();
+        let own = partitions.filter(move |(_, partition)| has_only_copy(image, node_id, partition));
+        own.map(move |(index, _)| format!("{}-{index}", topic.name))
     })
 }
 

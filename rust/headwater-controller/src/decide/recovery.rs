@@ -91,6 +91,14 @@ pub(crate) fn recover(
     Ok(image)
 }
 
+/// Returns whether the metadata was recovered from the member `raft_id`, and no broker has registered since.
+pub fn is_newly_recovered(image: &MetadataImage, raft_id: u64) -> bool {
+    let generation = Generation::current(image);
+    generation.recoveries() > 0
+        && raft_id == generation.first_raft_id()
+        && image.brokers.iter().all(|broker| Generation::of(broker.raft_id) != generation)
+}
+
 /// Returns the records that add a member of an earlier generation to the current one, and its ids. Its node keeps its
 /// partitions. Until it has registered, a repeated request has the same result.
 pub(crate) fn rejoin(

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::brokers::{self, BrokerEpoch, BrokerRegistration, check_epoch};
 use super::configs::ConfigPolicy;
 use super::isr::find;
-use super::members::find_only_copy;
+use super::members::only_copies;
 use crate::error::{BrokerError, PartitionError};
 use crate::image::{MetadataImage, PartitionImage};
 use crate::records::{BrokerState, MetadataRecord, PartitionChangeRecord};
@@ -69,7 +69,7 @@ pub(super) fn check_directory(
     let is_outdated = known.is_some_and(|known| last_run.precedes(known.epoch, known.incarnation));
     if is_outdated
         && !accepts_data_loss
-        && let Some(partition) = find_only_copy(image, node_id)
+        && let Some(partition) = only_copies(image, node_id).next()
     {
         return Err(BrokerError::OutdatedDirectory { node_id, partition });
     }

@@ -379,6 +379,8 @@ pub struct NodeStatus {
     ///
     /// Default null.
     pub traffic: Option<NodeTraffic>,
+    /// The decisions of the last day that can have discarded acknowledged records.
+    pub losses: Vec<NodeLoss>,
 }
 
 impl Default for NodeStatus {
@@ -394,6 +396,7 @@ impl Default for NodeStatus {
             drained: Vec::new(),
             offline: Vec::new(),
             traffic: None,
+            losses: Vec::new(),
         }
     }
 }
@@ -413,11 +416,13 @@ impl Part for NodeStatus {
             drained: reader.int32s(true)?,
             offline: reader.strings(true)?,
             traffic: None,
+            losses: Vec::new(),
         };
         for _ in 0..reader.tags()? {
             let tag = reader.begin_tag()?;
             match tag.number {
                 0 => value.traffic = reader.tagged_nullable_struct(version)?,
+                1 => value.losses = reader.structs(true, version)?,
                 _ => reader.skip_tag(),
             }
             reader.end_tag(&tag)?;
@@ -435,11 +440,16 @@ impl Part for NodeStatus {
         writer.put_int32s(true, &self.voters)?;
         writer.put_int32s(true, &self.drained)?;
         writer.put_strings(true, &self.offline)?;
-        writer.put_unsigned_varint(u32::from(self.traffic.is_some()));
+        writer.put_unsigned_varint(u32::from(self.traffic.is_some()) + u32::from(!self.losses.is_empty()));
         if self.traffic.is_some() {
             let mut content = Writer::new();
             content.put_tagged_nullable_struct(version, self.traffic.as_ref())?;
             writer.put_tag(0, content)?;
+        }
+        if !self.losses.is_empty() {
+            let mut content = Writer::new();
+            content.put_structs(true, version, &self.losses)?;
+            writer.put_tag(1, content)?;
         }
         Ok(())
     }
@@ -482,6 +492,31 @@ impl Part for NodeTraffic {
         writer.put_int64(self.produce_micros);
         writer.put_int64(self.flushes);
         writer.put_int64(self.flush_micros);
+        writer.put_unsigned_varint(0);
+        Ok(())
+    }
+}
+
+/// Part of `ApiVersionsResponse`, versions 3-5.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct NodeLoss {
+    /// What was decided, and for which partitions.
+    pub description: Str,
+    pub age_seconds: i64,
+}
+
+impl Part for NodeLoss {
+    const MIN_SIZE: usize = 10;
+
+    fn decode(reader: &mut Reader, _version: i16) -> Result<Self, DecodeError> {
+        let value = Self { description: reader.string(true)?, age_seconds: reader.int64()? };
+        reader.skip_tags()?;
+        Ok(value)
+    }
+
+    fn encode(&self, writer: &mut Writer, _version: i16) -> Result<(), EncodeError> {
+        writer.put_string(true, &self.description)?;
+        writer.put_int64(self.age_seconds);
         writer.put_unsigned_varint(0);
         Ok(())
     }

@@ -171,11 +171,11 @@ impl Prepared {
 }
 
 /// Logs what `HEADWATER_LOG` selects. By default, a program only gets what would otherwise leave its user guessing:
-/// what a slow start waits for, the lasting problems of a broker, warnings about its security settings, and an
-/// advertised address that a client cannot reach.
+/// what a slow start waits for, the lasting problems of a broker, records that it may have lost, warnings about its
+/// security settings, and an advertised address that a client cannot reach.
 pub(crate) fn start_log() {
     const DEFAULT: &str = "off,headwater_broker::startup=info,headwater_broker::cluster::problems=error,headwater_python::broker=warn,\
-        headwater_client::client::advertised=warn";
+        headwater::data_loss=warn,headwater_client::client::advertised=warn";
     static STARTED: std::sync::Once = std::sync::Once::new();
     STARTED.call_once(|| {
         headwater_cli::log_to_stderr(std::env::var("HEADWATER_LOG").as_deref().unwrap_or(DEFAULT))

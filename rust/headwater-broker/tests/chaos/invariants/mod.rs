@@ -81,6 +81,16 @@ pub(super) fn all(env: &SimEnv, plan: RunSettings) -> Vec<Box<dyn Invariant>> {
     ]
 }
 
+/// Returns the invariants that also hold if unclean elections discard committed records.
+pub(super) fn despite_unclean_elections() -> Vec<Box<dyn Invariant>> {
+    vec![
+        Box::new(no_task_panics::NoTaskPanics::new()),
+        Box::<images_are_equal::ImagesAreEqual>::default(),
+        Box::<one_leader_per_epoch::OneLeaderPerEpoch>::default(),
+        Box::new(replicas_are_identical::ReplicasAreIdentical),
+    ]
+}
+
 /// Topic id and partition index. Unlike the name, the id changes when a topic is created again.
 type PartitionId = (Uuid, i32);
 
@@ -111,7 +121,7 @@ fn read_batches(log: &Log, offset: i64, mut visit: impl FnMut(&BatchView<'_>)) -
 
 /// Like [`read_batches`], for the offset and the value of each record. For a transaction marker it passes the key
 /// instead, which says whether the transaction was committed.
-fn read_records(log: &Log, offset: i64, mut visit: impl FnMut(i64, &[u8])) -> i64 {
+pub(super) fn read_records(log: &Log, offset: i64, mut visit: impl FnMut(i64, &[u8])) -> i64 {
     read_batches(log, offset, |batch| {
         for record in batch.records(&mut DecompressBuffer::new(), 1 << 24).unwrap().map(Result::unwrap) {
             let value = if batch.header().is_control() { record.key } else { record.value };

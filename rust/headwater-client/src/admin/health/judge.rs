@@ -6,7 +6,9 @@ use headwater_protocol::messages::metadata::MetadataResponsePartition;
 
 use super::details::Details;
 use super::survey::{Answer, Survey};
-use super::{ClusterHealth, NodeHealth, NodeState, PartitionHealth, TopicHealth, Traffic, Verdict, counted};
+use super::{
+    ClusterHealth, Loss, NodeHealth, NodeState, PartitionHealth, TopicHealth, Traffic, Verdict, counted,
+};
 use crate::metadata::Node;
 
 /// The number of topics that a reason names.
@@ -22,6 +24,21 @@ struct Working {
     writing: BTreeSet<i32>,
     /// The nodes that cannot open their log of a partition, by the name of the partition.
     offline: BTreeMap<String, Vec<i32>>,
+}
+
+impl Working {
+    /// Returns whether a node could open its log of a partition.
+    fn has_log(&self, id: i32, topic: &str, partition: &MetadataResponsePartition) -> bool {
+        let offline = self.offline.get(&format!("{topic}-{}", partition.partition_index));
+        offline.is_none_or(|offline| !offline.contains(&id))
+    }
+
+    /// Returns whether a node can write its log of a partition.
+    fn can_write(&self, id: i32, topic: &str, partition: &MetadataResponsePartition) -> bool {
+        self.writing.contains(&id)
+            && !partition.offline_replicas.contains(&id)
+            && self.has_log(id, topic, partition)
+    }
 }
 
 pub(super) fn judge(survey: &Survey<'_>, details: Details) -> ClusterHealth {
@@ -95,6 +112,11 @@ fn answer_of<'a>(
 fn new_node(address: String, answer: Result<&Answer, (NodeState, String)>, state: NodeState) -> NodeHealth {
     let status = answer.as_ref().ok().and_then(|answer| answer.status.as_ref());
     let problems = status.iter().flat_map(|status| &status.problems).map(ToString::to_string).collect();
+    let losses = status.iter().flat_map(|status| &status.losses).map(|loss| Loss {
+        description: loss.description.to_string(),
+        age_seconds: loss.age_seconds.cast_unsigned(),
+    });
+    let losses = losses.collect();
     let traffic = status.and_then(|status| status.traffic.as_ref()).map(|totals| Traffic {
         records_in: totals.records_in.cast_unsigned(),
         bytes_in: totals.bytes_in.cast_unsigned(),
@@ -120,6 +142,7 @@ fn new_node(address: String, answer: Result<&Answer, (NodeState, String)>, state
         drained: false,
         detail,
         problems,
+        losses,
         traffic,
         response_micros,
     }
@@ -198,6 +221,8 @@ impl ClusterHealth {
             for partition in &topic.partitions {
                 let adding = adding.get(&(name, partition.partition_index)).copied();
                 let condition = Condition::of(name, partition, adding.unwrap_or_default(), min_isr, working);
+                let is_unwritable =
+                    |id: &i32| working.serving.contains(id) && !working.can_write(*id, name, partition);
                 let add = |holds: bool, count: &mut usize, list: &mut Vec<PartitionHealth>| {
                     *count += usize::from(holds);
                     list.extend(holds.then(|| PartitionHealth {
@@ -206,6 +231,7 @@ impl ClusterHealth {
                         leader: Some(partition.leader_id).filter(|id| *id >= 0),
                         replicas: partition.replica_nodes.clone(),
                         isr: partition.isr_nodes.clone(),
+                        unwritable: partition.replica_nodes.iter().copied().filter(is_unwritable).collect(),
                     }));
                 };
                 add(condition == Condition::Leaderless, &mut sum.leaderless, &mut self.leaderless);
@@ -308,17 +334,14 @@ impl Condition {
         min_isr: usize,
         working: &Working,
     ) -> Condition {
-        let offline = working.offline.get(&format!("{topic}-{}", partition.partition_index));
-        let has_log = |id: &i32| offline.is_none_or(|offline| !offline.contains(id));
-        let works = |id: &i32| {
-            working.writing.contains(id) && !partition.offline_replicas.contains(id) && has_log(id)
-        };
+        let works = |id: &i32| working.can_write(*id, topic, partition);
         let in_sync: Vec<i32> = partition.isr_nodes.iter().copied().filter(works).collect();
         let fails_over = partition.leader_id >= 0 && working.has_quorum && !in_sync.is_empty();
         let expected =
             partition.replica_nodes.iter().filter(|id| !adding.contains(id) || in_sync.contains(id));
         let expected = expected.count();
-        let is_led = working.serving.contains(&partition.leader_id) && has_log(&partition.leader_id);
+        let is_led = working.serving.contains(&partition.leader_id)
+            && working.has_log(partition.leader_id, topic, partition);
         if !is_led && !fails_over {
             Condition::Leaderless
         } else if in_sync.len() < min_isr.min(expected) {

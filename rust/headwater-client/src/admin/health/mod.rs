@@ -109,10 +109,22 @@ pub struct NodeHealth {
     pub detail: Option<String>,
     /// Lasting conditions that it reports, such as a full disk. Apache Kafka reports none.
     pub problems: Vec<String>,
+    /// The decisions of the last day that can have discarded acknowledged records, as far as it knows them. They do
+    /// not affect the verdict. Apache Kafka reports none.
+    pub losses: Vec<Loss>,
     /// What it has served since its start. Apache Kafka does not report this.
     pub traffic: Option<Traffic>,
     /// How long it took to answer a request of the check, without connecting and logging in.
     pub response_micros: Option<u64>,
+}
+
+/// A decision that can have discarded acknowledged records, such as an unclean election.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Loss {
+    /// What was decided, and for which partitions.
+    pub description: String,
+    /// How long ago it was last decided.
+    pub age_seconds: u64,
 }
 
 /// Totals since the start of a node. Records and bytes are those of clients, without replication.
@@ -164,6 +176,8 @@ pub struct PartitionHealth {
     pub replicas: Vec<i32>,
     /// The in-sync replicas according to the metadata, which may include nodes that have failed since.
     pub isr: Vec<i32>,
+    /// The replicas whose node serves clients, but cannot write their log.
+    pub unwritable: Vec<i32>,
 }
 
 /// A running reassignment of a partition.
