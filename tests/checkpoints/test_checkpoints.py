@@ -176,7 +176,7 @@ def test_a_page_that_runs_twice_gets_the_hint_to_overwrite(tmp_path: Path) -> No
         page()
     message, hint = "".join(caught.value._render_traceback_()).splitlines()
     assert message.startswith("DataLossError: topic flights was recreated")
-    assert hint.startswith("hint: `overwrite=True` replaces the table")
+    assert hint.endswith("to delete the old rows instead, export this topic with `overwrite=True`")
     assert caught.value.kinds == {"recreated"}
     assert not any("transfer.py" in frame.filename for frame in traceback.extract_tb(caught.tb))
     assert page(overwrite=True) == 1

@@ -130,6 +130,13 @@ def test_empty_text_stays_exact_in_a_scan(local: Lake) -> None:
     assert local.scan()["city"].to_pylist() == ["", None, "Oslo"] * 2
 
 
+def test_a_new_table_needs_a_valid_time(local: Lake) -> None:
+    local.send([{"date": "2012/01/01"}])
+    with pytest.warns(RuntimeWarning, match="not valid times"), pytest.raises(MisuseError, match="no record has a"):
+        local.export(partition_by="month(date)")
+    assert local.export().records == 1
+
+
 def test_the_options_that_keep_the_type_of_a_folder(directory: Lake) -> None:
     codes = ["007", "7", None]
     directory.send({"code": code} for code in codes)

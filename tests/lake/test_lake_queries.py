@@ -419,9 +419,12 @@ def test_a_lake_of_many_topics(directory: Lake, many: dict[str, Any]) -> None:
     directory.send(3)
 
     topics = [*exported, directory.topic]
-    assert [headwater.scan(topic, target, **many).count() for topic in topics] == [6, 6, 3]
+    no_table = f"has no table for `{directory.topic}`"
+    with pytest.warns(RuntimeWarning, match=no_table):
+        assert [headwater.scan(topic, target, **many).count() for topic in topics] == [6, 6, 3]
     query = "SELECT " + ", ".join(f'(SELECT count(n) FROM "{topic}")' for topic in topics)
-    assert headwater.sql(query, target, **many).fetchall() == [(6, 6, 3)]
+    with pytest.warns(RuntimeWarning, match=no_table):
+        assert headwater.sql(query, target, **many).fetchall() == [(6, 6, 3)]
 
     for topic in exported:
         headwater.Admin(target).delete_topics([topic])

@@ -352,7 +352,7 @@ def test_mistakes_change_nothing(directory: Lake, tmp_path: Path) -> None:
             directory.export(**options)
     with pytest.raises(MisuseError, match="follows the topic"):
         headwater.export("other", directory.target, directory.to)
-    with pytest.raises(MisuseError, match="new or empty directory"):
+    with pytest.raises(MisuseError, match="needs its own directory"):
         headwater.export(directory.topic, directory.target, tmp_path)
     directory.check_complete()
 

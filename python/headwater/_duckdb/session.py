@@ -28,7 +28,7 @@ from headwater._sources.source import Source
 from headwater._topic import Topic
 from headwater.errors import MisuseError, QueryError
 from headwater.lake._errors import FileChangedError
-from headwater.lake._readers.lakes import Lake
+from headwater.lake._readers.lakes import Lake, warn_of_missing_table
 
 if TYPE_CHECKING:
     import duckdb
@@ -225,6 +225,8 @@ class Session:
         table, own, options = self._scans.get(name), self.topic_options.get(name, {}), self._options
         if name in self._lake_of and (location := self._lake_of[name].table_of(name)):
             own = {**own, "lake": location, "catalog": self._catalog}
+        elif self._lakes and table is None:
+            warn_of_missing_table(name)
         if has_limit and options.batch_size is None:
             options = replace(options, batch_size=SMALL_BATCH_ROWS)
         decodes_keys = own.get("key_format", options.key_format) not in (None, "bytes")

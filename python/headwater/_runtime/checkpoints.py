@@ -63,9 +63,7 @@ def accept(
     except DataLossError as error:
         if restart is None or "recreated" not in error.kinds:
             raise
-        hint = (
-            f'{restart}, and `on_data_loss="{error.arguments["on_data_loss"]}"` adds the new topic to the old results'
-        )
+        hint = f'`on_data_loss="{error.arguments["on_data_loss"]}"` adds the new topic to the old results; {restart}'
         arguments = error.arguments | (arguments or {})
         explained = DataLossError(error.message, error.code, fatal=True, hint=hint, arguments=arguments)
         explained.kinds = error.kinds

@@ -342,11 +342,12 @@ def _open(topic: str, cluster: Any, options: ReadOptions) -> Source:
         return CurrentState(history, options.columns, options)
     if options.lake is not None:
         require("pyarrow", "lake")
-        from headwater.lake._readers.lakes import Lake
+        from headwater.lake._readers.lakes import Lake, warn_of_missing_table
         from headwater.lake._readers.table_source import TableSource
 
         if table := Lake(options.lake, options.catalog, options.storage_options).table_of(topic):
             return TableSource(topic, cluster, replace(options, lake=table))
+        warn_of_missing_table(topic)
         options = replace(options, lake=None, catalog=None)
     if options.catalog is not None:
         raise MisuseError('catalog needs a namespace or a table, as in lake="NAMESPACE"')

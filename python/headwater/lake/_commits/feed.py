@@ -112,7 +112,7 @@ class Feed:
         stored = table.state
         self._cluster = pinned(self._origin, options.storage_options)
         if table.can_overwrite and not is_following:
-            self._restart_hint = "`overwrite=True` replaces the table"
+            self._restart_hint = "to delete the old rows instead, export this topic with `overwrite=True`"
 
         kind = kind_of(stored) if stored else chosen_kind(options.current_state)
         reading = self._reading(stored) if stored else self._recognized(self._given, kind, options.start, options.end)

@@ -154,7 +154,8 @@ def _in_store(store: Store, format: Format | None, storage_options: StorageOptio
     found = store.format() or ("delta" if "_delta_log" in others else None)
     if others and not found:
         raise MisuseError(
-            f"`{store.location}` contains `{others[0]}`", hint="choose a new or empty directory for the table"
+            f"`{store.location}` contains `{others[0]}`",
+            hint="a table needs its own directory, such as a new one inside this",
         )
     if found and format and found != format:
         raise MisuseError(f"the table `{store.location}` has the format {found}, not {format}")

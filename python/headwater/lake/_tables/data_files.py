@@ -19,7 +19,7 @@ from headwater.lake._state.partitioning import Folder, FolderValue
 from headwater.lake._state.state import Flaw, State
 from headwater.lake._stores.local import Scratch, scratch_directory
 from headwater.lake._tables.columns import with_wider_numbers
-from headwater.lake._tables.folders import FolderValues
+from headwater.lake._tables.folders import FolderValues, check_has_times
 from headwater.lake._tables.table import EPOCH, DataFile, NewFile, Place, Table, replaced_files
 
 FILE_BYTES_MAX = 256 << 20
@@ -186,6 +186,8 @@ class Commit:
 
     def finish(self) -> None:
         """Commits the files that were written."""
+        if self._table.state is None:
+            check_has_times(self._state, [file.folder for file in self.files if file.rows])
         _check_replaceable(self._table, [*replaced_files(self.files), *self.removed])
         self._transaction.commit(self.state_to_store(), self.files, self.removed)
 

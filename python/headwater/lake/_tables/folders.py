@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from unicodedata import normalize
 
 from headwater.errors import MisuseError
@@ -73,6 +73,17 @@ def _check_type(level: Level, type: str) -> None:
         hint=hint,
         arguments={"value_schema": None},
     )
+
+
+def check_has_times(state: State, folders: Sequence[Folder]) -> None:
+    """Raises a `MisuseError` if the first rows of a table would all be in the folder for missing times."""
+    for at, level in enumerate(state.partitioning.levels):
+        is_text = state.fields.types()[level.source,] == "string"
+        if level.unit and is_text and folders and all(folder[at] is None for folder in folders):
+            raise MisuseError(
+                f"cannot partition by `{level}`, because no record has a valid time in `{level.source}`",
+                hint="text must be in ISO 8601, such as `2026-03-01`; the time of the record is `__timestamp`",
+            )
 
 
 def warn_of_empty_text(column: str) -> None:

@@ -246,10 +246,10 @@ impl ReaderGroup {
     }
 
     fn explanation(&self, topics: usize, expects_more: bool) -> Explanation {
-        let mut message =
-            format!("the retention of {} now waits for the group `{}`", counted(topics, "topic"), self.name);
+        let held = if topics == 0 { "each topic".to_owned() } else { counted(topics, "topic") };
+        let mut message = format!("the retention of {held} now waits for the group `{}`", self.name);
         if expects_more {
-            message += ". A later topic is only protected once this reader has seen it, unless the cluster's \
+            message += ". A later topic is only protected once this export or backup has seen it, unless the cluster's \
                         `log.retention.groups` names the group";
         }
         message.with_hint(
