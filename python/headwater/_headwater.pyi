@@ -496,6 +496,8 @@ class Producer:
                     producer.produce_many("bills", [bill(order) for order in orders])
                     producer.send_offsets_to_transaction(consumer.positions(), consumer)
 
+        A rebalance ends this loop with an error. The guide to transactions shows a loop that continues.
+
         Raises:
             TransactionError: a record could not be delivered, and the whole transaction was aborted.
             BrokerError: if `fatal` is set, another producer has taken over the `transactional_id`.

@@ -52,6 +52,12 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.hookimpl(tryfirst=True)
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Moves the tests with the marker to the end, because they replace the broker that the others share."""
+    session.items.sort(key=lambda item: item.get_closest_marker(MARKER) is not None)
+
+
+@pytest.hookimpl(tryfirst=True)
 def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:
     if not isinstance(item, pytest.Function) or item.get_closest_marker(MARKER) is None:
         return None

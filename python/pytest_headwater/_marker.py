@@ -6,12 +6,14 @@ pytest-xdist, and any plug-in can call the test function, also an asynchronous o
 
 from __future__ import annotations
 
-import contextlib
+import asyncio
 import shlex
 import signal
+import sys
 import textwrap
 import threading
-from collections.abc import Generator, Iterator
+from collections.abc import Generator
+from types import TracebackType
 from typing import Any
 
 import pytest
@@ -31,7 +33,12 @@ _ONLY_WITH_FAULT = "The test passes against a healthy broker, but fails with a f
 _NOT_REPEATABLE = (
     "The test passed in its first run, but fails when it runs again, also without a fault.\n\n"
     "Each run gets a new broker and new function-scoped fixtures. Look for other state that a run leaves\n"
-    "behind, such as a global variable or a file, and for a wait that is sometimes too short."
+    "behind, such as a cached client, a global variable or a file, and for a wait that is sometimes too short."
+)
+_NO_REQUESTS = (
+    "The test function has not written, read or committed anything in the broker of this run.\n\n"
+    "With the marker, each run gets a new broker with a new address, which a cached client does not know.\n"
+    "Create your clients in the test or in a fixture, or clear their cache there."
 )
 
 
@@ -42,7 +49,7 @@ class Run:
         self.trial = trial
         self.faults: TrialFaults | None = None
         self.has_passed = True
-        self._seconds_max = seconds_max
+        self.time_limit = _TimeLimit(seconds_max)
         self._item = item
         # Keep only the output of this run.
         item._report_sections.clear()
@@ -60,6 +67,13 @@ class Run:
     def happened(self) -> str | None:
         return self.faults.happened[0] if self.faults and self.faults.happened else None
 
+    @property
+    def has_unread_records(self) -> bool:
+        return bool(self.faults and self.faults.unread_topics)
+
+    def pytest_enter_pdb(self) -> None:
+        self.time_limit.is_lifted.set()
+
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_setup(self) -> None:
         """Ends the broker of earlier tests and runs. pytest first ends the fixtures that use it."""
@@ -74,7 +88,7 @@ class Run:
         _skipped_actions(self._item)
         self.faults = TrialFaults(_broker_of(self._item), self.trial)
         try:
-            with _time_limit(self._seconds_max):
+            with self.time_limit:
                 yield
             if not self.faults._is_open:
                 pytest.fail(f"a test with the marker `{MARKER}` cannot use `Faults` itself", pytrace=False)
@@ -113,7 +127,11 @@ def _repeat(item: pytest.Function, text: str) -> tuple[Run, list[str]]:
         trial = Trial.parse(text)
     except ValueError:
         raise pytest.UsageError(f"invalid --headwater-fault `{text}`; copy it from the report of a failure") from None
-    run = Run(item, trial)
+    first_limit = 2 * _RUN_SECONDS_MAX
+    run = Run(item, trial, first_limit)
+    # Only a run without faults shows whether the test is just slow.
+    if run.time_limit.has_expired and (limit := _seconds_max(Run(item, None))) > first_limit:
+        run = Run(item, trial, limit)
     if run.happened:
         _explain(run, _fault_report(item, run))
     elif run.has_passed:
@@ -128,16 +146,18 @@ def _try_all(item: pytest.Function) -> tuple[Run, list[str]]:
     if healthy.faults is None:
         return healthy, []
     if not healthy.has_passed:
+        if not healthy.faults._counts:
+            _explain(healthy, _NO_REQUESTS)
         return healthy, ["1 run; no fault was tried, because the test does not pass without one"]
     trials = [trial for trial in healthy.faults.trials() if trial.action not in _skipped_actions(item)]
     if not trials:
         return healthy, ["1 run; no fault applies, because the test function neither writes nor commits"]
-    seconds_max = _RUN_SECONDS_MAX + _SLOWDOWN_MAX * healthy.reports[1].duration
-    lines: list[str] = []
-    missed = 0
+    seconds_max = _seconds_max(healthy)
+    runs: list[Run] = []
     for count, trial in enumerate(trials[:FAULTS_MAX], 2):
         run = Run(item, trial, seconds_max)
         if not run.has_passed:
+            lines = [_outcome(earlier) for earlier in runs]
             # Blame the fault only if the test can pass a second time at all.
             if run.happened and Run(item, None, seconds_max).has_passed:
                 _explain(run, f"{_ONLY_WITH_FAULT}\n\n{_fault_report(item, run)}")
@@ -145,14 +165,32 @@ def _try_all(item: pytest.Function) -> tuple[Run, list[str]]:
             _explain(run, _NOT_REPEATABLE)
             return run, ["fails when it runs again, also without a fault", *lines]
         healthy.reports[1].duration += sum(report.duration for report in run.reports)
-        missed += run.happened is None
-        lines.append(f"passed: {run.happened}" if run.happened else f"did not happen: {trial}")
-    headline = f"{len(lines) + 1} runs, passed with {len(lines) - missed} of {len(trials)} faults"
+        runs.append(run)
+    return healthy, [_headline(runs, len(trials)), *map(_outcome, runs)]
+
+
+def _headline(runs: list[Run], trial_count: int) -> str:
+    missed = sum(run.happened is None for run in runs)
+    unread = sum(run.has_unread_records for run in runs)
+    headline = f"{len(runs) + 1} runs, passed with {len(runs) - missed - unread} of {trial_count} faults"
     if missed:
         headline += f"; {missed} did not happen, because the clients sent other requests"
-    if len(trials) > FAULTS_MAX:
+    if unread:
+        headline += f"; after {unread} {'rebalance' if unread == 1 else 'rebalances'}, no record was read again"
+        headline += " (to test that, start the consumer a second time)"
+    if trial_count > FAULTS_MAX:
         headline += f"; at most {FAULTS_MAX} are tried"
-    return healthy, [headline, *lines]
+    return headline
+
+
+def _outcome(run: Run) -> str:
+    if run.happened is None:
+        return f"did not happen: {run.trial}"
+    return f"{'no record was read again' if run.has_unread_records else 'passed'}: {run.happened}"
+
+
+def _seconds_max(healthy: Run) -> float:
+    return _RUN_SECONDS_MAX + _SLOWDOWN_MAX * sum(report.duration for report in healthy.reports)
 
 
 def _fault_report(item: pytest.Function, run: Run) -> str:
@@ -198,31 +236,36 @@ def _broker_of(item: pytest.Function) -> Broker | Cluster:
     return found.popitem()[1]
 
 
-@contextlib.contextmanager
-def _time_limit(seconds: float | None) -> Iterator[None]:
+class _TimeLimit:
     """Fails a test that waits forever, as for a lost record. Uses SIGINT, because pytest-timeout has SIGALRM."""
-    __tracebackhide__ = True
-    if seconds is None or threading.current_thread() is not threading.main_thread():
-        yield
-        return
-    has_expired = threading.Event()
 
-    def interrupt() -> None:
-        has_expired.set()
-        interrupt_main_thread()
+    def __init__(self, seconds: float | None) -> None:
+        self.has_expired = False
+        self.is_lifted = threading.Event()
+        self._seconds = seconds
 
-    # A shell starts background jobs with SIGINT ignored.
-    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
-        signal.signal(signal.SIGINT, signal.default_int_handler)
-    timer = threading.Timer(seconds, interrupt)
-    timer.daemon = True
-    timer.start()
-    try:
-        yield
-    except KeyboardInterrupt as interruption:
-        if not has_expired.is_set():
-            raise
-        error = TimeoutError(f"the test still ran after {seconds:.0f} s, and was stopped here")
-        raise error.with_traceback(interruption.__traceback__) from None
-    finally:
-        timer.cancel()
+    def __enter__(self) -> None:
+        # The debuggers of PyCharm and VS Code do not tell pytest when they pause a test.
+        if self._seconds is None or "pydevd" in sys.modules or threading.current_thread() != threading.main_thread():
+            return
+        # A shell starts background jobs with SIGINT ignored.
+        if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
+            signal.signal(signal.SIGINT, signal.default_int_handler)
+        threading.Thread(target=self._interrupt_until_lifted, daemon=True).start()
+
+    def _interrupt_until_lifted(self) -> None:
+        while not self.is_lifted.wait(self._seconds):
+            self.has_expired = True
+            interrupt_main_thread()
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: TracebackType | None) -> None:
+        __tracebackhide__ = True
+        self.is_lifted.set()
+        # Whatever the test has done since does not count: many programs catch the interruption and end normally.
+        if not self.has_expired:
+            return
+        # asyncio first cancels its main task, and only that error knows where the task was waiting.
+        if error and isinstance(error.__context__, asyncio.CancelledError):
+            traceback = error.__context__.__traceback__
+        message = f"the test still ran after {self._seconds:.0f} s, and was interrupted"
+        raise TimeoutError(message).with_traceback(traceback) from None

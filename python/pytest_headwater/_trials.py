@@ -25,7 +25,8 @@ ADVICE = {
     ("lose_answer", "produce"): (
         "The producer cannot know that the records were stored, so it sends them again. Set "
         "`enable.idempotence=true`, which confluent-kafka and aiokafka leave off, and leave the retries to the "
-        "producer. If it only prepares the input of the test, move it into a fixture, where it gets no faults."
+        "producer. If these records are only the input of the test, write and flush them in a fixture: faults begin "
+        "with the test function."
     ),
     ("rebalance", "commit"): (
         "The consumer loses its partitions, and the records since its last commit are delivered again. Catch the error "
@@ -108,10 +109,12 @@ class TrialFaults(Faults):
 
     Attributes:
         name: the name of that topic or group in this run.
+        unread_topics: the topics of a commit that a rebalance has rejected, until a client reads one of them again.
     """
 
     def __init__(self, cluster: Broker | Cluster, trial: Trial | None) -> None:
         self.name: str | None = None
+        self.unread_topics: set[str] = set()
         self._trial = trial
         # By request and name, each possible fault. These never happen, and only count the requests they apply to.
         self._possible: dict[str, dict[str | None, list[Fault]]] = {}
@@ -127,7 +130,12 @@ class TrialFaults(Faults):
                 self._ask_for_trial(question.request, name, position=len(by_name))
             for fault in by_name[name]:
                 fault.seen += fault.applies_to(question)
-        return super()._choose(question)
+        verdict = super()._choose(question)
+        if verdict["action"] == "rebalance":
+            self.unread_topics = set(question.topics)
+        elif question.request == "fetch" and self.unread_topics.intersection(question.topics):
+            self.unread_topics.clear()
+        return verdict
 
     def _ask_for_trial(self, request: str, name: str | None, position: int) -> None:
         trial = self._trial

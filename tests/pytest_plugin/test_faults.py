@@ -1,5 +1,7 @@
 """`headwater.testing.Faults`."""
 
+import contextlib
+import errno
 import socket
 import threading
 import time
@@ -7,6 +9,7 @@ import time
 import headwater
 import pytest
 from headwater._faults.fault import PERMANENT_ERRORS, TEMPORARY_ERRORS
+from headwater._faults.link import STRANGERS_MAX
 from headwater.errors import BrokerError, ClosedError, HeadwaterError, MisuseError
 from headwater.testing import Faults, wait_for_records
 from support import REPOSITORY, wire
@@ -181,6 +184,28 @@ def test_a_connection_without_the_secret_is_closed(faults):
     with socket.create_connection(("127.0.0.1", int(port))) as stranger:
         stranger.sendall(b"0" * len(secret) + b"\n")
         assert stranger.recv(1) == b""
+
+
+def test_strangers_can_neither_use_up_the_files_nor_free_the_port(faults, broker, monkeypatch):
+    errors = [OSError(errno.EMFILE, "Too many open files")]
+    accept = socket.socket.accept
+
+    def accept_after_an_error(listener):
+        if errors:
+            raise errors.pop()
+        return accept(listener)
+
+    monkeypatch.setattr(socket.socket, "accept", accept_after_an_error)
+    monkeypatch.setattr("headwater._faults.link._SECRET_SECONDS_MAX", 1000)
+    address = ("127.0.0.1", int(faults._link.address.split()[0]))
+    with contextlib.ExitStack() as stack:
+        strangers = [stack.enter_context(socket.create_connection(address, 60)) for _ in range(STRANGERS_MAX + 1)]
+        assert strangers[0].recv(1) == b""
+        faults.fail("produce")
+        with headwater.Producer(broker) as producer:
+            producer.produce("among-strangers", "a")
+    assert not errors
+    assert faults.happened
 
 
 def test_wrong_arguments_get_a_hint(faults, broker):

@@ -86,8 +86,9 @@ def test_before(application):
 @quick
 def test_fresh(unrelated, application):
     write(application, "fixed")
+@quick
 def test_after(application):
-    assert events == ["application", "unrelated", "application", "application"]
+    assert events == ["application", "unrelated", "application", "application", "application"]
 @quick
 def test_leak(application, calls=[]):
     calls.append(write(application, "fixed"))
@@ -134,7 +135,7 @@ def test_misspelled(application):
     expected = {
         "test_leak": "also without a fault",
         "test_broken": "assert False",
-        "test_endless": "and was stopped here",
+        "test_endless": "and was interrupted",
         "test_no_broker": "needs one Broker or Cluster",
         "test_own_faults": "cannot use `Faults` itself",
         "test_misspelled": "only takes `skip`",
@@ -148,10 +149,120 @@ def test_misspelled(application):
     assert "1 xfailed" in output
 
 
+def test_other_tests_keep_their_broker_and_a_cached_client_is_explained(tmp_path):
+    code = """
+addresses = []
+def use_cached_address(broker):
+    addresses.append(broker.bootstrap_servers)
+    assert addresses[0] == broker.bootstrap_servers
+@pytest.mark.headwater_faults
+def test_first(headwater_broker):
+    use_cached_address(headwater_broker)
+def test_before(headwater_broker):
+    use_cached_address(headwater_broker)
+@pytest.mark.headwater_faults
+def test_between(headwater_broker):
+    use_cached_address(headwater_broker)
+def test_after(headwater_broker):
+    use_cached_address(headwater_broker)
+"""
+    output, failures = run_pytest(tmp_path, HEAD + code)
+    assert {name for name, text in failures.items() if text} == {"test_first", "test_between"}, output
+    assert "a cached client" in failures["test_between"]
+
+
+HANGS = """
+import asyncio, contextlib, time
+import pytest_headwater._marker as marker
+marker._RUN_SECONDS_MAX = 2
+pytestmark = pytest.mark.headwater_faults(skip=["delay", "fail"])
+def is_duplicated(broker):
+    with headwater.Producer(broker, retry_backoff_ms=1, enable_idempotence=False) as producer:
+        producer.produce("fixed", "a")
+    return len(wait_for_records("fixed", broker)) > 1
+def test_catches(headwater_broker):
+    with contextlib.suppress(KeyboardInterrupt):
+        time.sleep(1000 * is_duplicated(headwater_broker))
+def test_awaits(headwater_broker):
+    async def wait_forever():
+        await asyncio.sleep(1000 * is_duplicated(headwater_broker))
+    asyncio.run(wait_forever())
+def test_slow(headwater_broker):
+    is_duplicated(headwater_broker)
+    time.sleep(4.5)
+def test_debugged(headwater_broker):
+    if is_duplicated(headwater_broker):
+        breakpoint()
+"""
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        pytest.param(["-k", "catches or awaits"], marks=pytest.mark.long, id="all faults"),
+        pytest.param(["--headwater-fault=lose_answer:produce:1:fixed"], marks=pytest.mark.slow, id="one fault"),
+    ],
+)
+def test_a_run_that_hangs_fails_but_a_slow_or_debugged_one_does_not(tmp_path, options):
+    (tmp_path / ".pdbrc").write_text("time.sleep(5)\ncontinue\n")
+    output, failures = run_pytest(tmp_path, HEAD + HANGS, *options)
+    assert {name for name, text in failures.items() if text} == {"test_catches", "test_awaits"}, output
+    assert "the test still ran after" in failures["test_catches"]
+    assert re.search("> +await asyncio.sleep", failures["test_awaits"])
+
+
+def guide_code(page, part):
+    return next(block.code for block in snippets(REPOSITORY / "docs/guides" / page) if part in block.code)
+
+
+@pytest.mark.long
+def test_an_automatic_commit_is_only_tested_by_a_second_start(tmp_path):
+    code = guide_code("testing.md", "def add_up") + guide_code("testing.md", "def store_orders")
+    code = code.replace("if order.value not in rows:", "if True:")
+    code += """
+@pytest.mark.headwater_faults(skip="fail")
+def test_one_start(headwater_broker, orders):
+    store_orders(headwater_broker, orders, [])
+"""
+    output, failures = run_pytest(tmp_path, code, "-k", "stored_once or one_start")
+    assert "--headwater-fault=rebalance:commit:1:archive" in failures["test_each_order_is_stored_once"]
+    assert "test_one_start: 2 runs, passed with 0 of 1 faults; after 1 rebalance, no record was read again" in output
+
+
+def test_the_guide_finds_a_commit_before_the_work(tmp_path):
+    code = guide_code("testing.md", "def add_up") + guide_code("testing.md", "def write_invoice")
+    code = code.replace('    producer.send("invoices"', '    consumer.commit()\n    producer.send("invoices"')
+    _, failures = run_pytest(tmp_path, code, "-k", "invoice")
+    assert re.search("> +assert consumer.committed", failures["test_an_order_stays_until_it_has_an_invoice"])
+
+
+@pytest.mark.long
+def test_the_loops_of_the_guides_survive_the_faults(tmp_path):
+    code = f"""
+pytestmark = pytest.mark.headwater_faults(skip="delay")
+@pytest.fixture
+def broker(headwater_broker):
+    with headwater.Producer(headwater_broker) as producer:
+        producer.produce_many("orders", list("12345678"))
+    return headwater_broker
+def test_commit(broker):
+    exec({guide_code("consumer-groups.md", "consumer.commit()")!r}, {{"headwater": headwater, "broker": broker}})
+def test_transaction(broker):
+    with headwater.Producer(broker, transactional_id="billing-1") as producer:
+        names = {{"headwater": headwater, "broker": broker, "producer": producer}}
+        exec({guide_code("transactions.md", "send_offsets_to_transaction")!r}, names)
+        names["consumer"].close()
+    assert len(wait_for_records("letters", broker, 8)) == 8
+"""
+    output, failures = run_pytest(tmp_path, HEAD + code, "-v")
+    assert failures == {"test_commit": None, "test_transaction": None}, output
+    assert output.count("the first commit of the group `billing` was rejected") == 2
+
+
 @pytest.mark.long
 def test_the_wrong_consumer_of_the_guide_fails_as_shown(tmp_path):
     guide = REPOSITORY / "docs/guides/testing.md"
-    code = next(block.code for block in snippets(guide) if "def add_up" in block.code)
+    code = guide_code(guide.name, "def add_up")
     shown = re.search(r"it fails:\n\n```text\n(.*?)```", guide.read_text("utf-8"), re.S)[1]
     _, failures = run_pytest(tmp_path, code, name="test_billing.py")
     compare("..." + shown, failures["test_each_order_counts_once"], guide.name)

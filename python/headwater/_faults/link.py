@@ -11,12 +11,16 @@ import json
 import secrets
 import socket
 import threading
+import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
 _HOST = "127.0.0.1"
 _SECRET_SECONDS_MAX = 10
+_RETRY_SECONDS = 0.05
+# How many connections may be open without the secret. The oldest gives way, so that they cannot lock a broker out.
+STRANGERS_MAX = 64
 
 Verdict = dict[str, Any]
 
@@ -47,28 +51,37 @@ class Link:
         self._listener = socket.create_server((_HOST, 0))
         self._port = self._listener.getsockname()[1]
         self._connections: set[socket.socket] = set()
+        # Those that have not sent the secret, oldest first.
+        self._strangers: dict[socket.socket, None] = {}
         self._is_closed = False
         self.address = f"{self._port} {self._secret}"
         self._acceptor = threading.Thread(target=self._accept, name="headwater-faults", daemon=True)
         self._acceptor.start()
 
     def _accept(self) -> None:
-        with self._listener:
-            while not self._is_closed:
-                with contextlib.suppress(ConnectionError):
-                    connection, _ = self._listener.accept()
-                    self._connections.add(connection)
-                    threading.Thread(target=self._serve, args=[connection], daemon=True).start()
+        while not self._is_closed:
+            try:
+                connection, _ = self._listener.accept()
+                self._connections.add(connection)
+                self._strangers[connection] = None
+                for stranger in list(self._strangers)[:-STRANGERS_MAX]:
+                    _disconnect(stranger)
+                threading.Thread(target=self._serve, args=[connection], daemon=True).start()
+            except (OSError, RuntimeError):
+                # There may be no file or thread left. Keep the port, or another user could take it and answer brokers.
+                time.sleep(_RETRY_SECONDS)
 
     def _serve(self, connection: socket.socket) -> None:
         expected = f"{self._secret}\n".encode()
         with contextlib.suppress(OSError), connection, connection.makefile("rb") as lines:
             connection.settimeout(_SECRET_SECONDS_MAX)
             if secrets.compare_digest(lines.readline(len(expected)), expected):
+                del self._strangers[connection]
                 connection.settimeout(None)
                 while (line := lines.readline()).endswith(b"\n"):
                     verdict = self._decide(Question(**json.loads(line)))
                     connection.sendall(json.dumps(verdict).encode() + b"\n")
+        self._strangers.pop(connection, None)
         self._connections.discard(connection)
 
     def close(self) -> None:
@@ -77,6 +90,12 @@ class Link:
         with contextlib.suppress(OSError):
             socket.create_connection((_HOST, self._port)).close()
         self._acceptor.join()
+        self._listener.close()
         for connection in list(self._connections):
-            with contextlib.suppress(OSError):
-                connection.shutdown(socket.SHUT_RDWR)
+            _disconnect(connection)
+
+
+def _disconnect(connection: socket.socket) -> None:
+    """Wakes the thread of a connection, which then closes it."""
+    with contextlib.suppress(OSError):
+        connection.shutdown(socket.SHUT_RDWR)
