@@ -1,10 +1,17 @@
 """Wrong calls of `export` say how to correct them."""
 
+import json
+import shutil
 from pathlib import Path
 from typing import Any
 
 import headwater
+import pyarrow.parquet as pq
 import pytest
+from headwater import lake
+from headwater._headwater import TableColumns, manifest_file, manifest_text
+from headwater.errors import HeadwaterError
+from support.lakes import Lake
 
 
 @pytest.mark.parametrize(
@@ -47,3 +54,26 @@ def test_unknown_schemes(broker: headwater.Broker, tmp_path: Path, monkeypatch: 
 def test_the_name_of_a_text_file_is_no_table(tmp_path: Path) -> None:
     with pytest.raises(headwater.errors.MisuseError, match="name of a text file"):
         headwater.export("sales", "127.0.0.1:1", tmp_path / "sales.csv")
+
+
+def test_a_table_that_is_deleted_under_its_exporter_stays_usable(local: Lake) -> None:
+    local.send(2)
+    with lake.Exporter(local.topic, local.target, local.to, format=local.format, value_format="json") as exporter:
+        exporter.catch_up()
+        shutil.rmtree(local.to)
+        local.send(1)
+        exporter.catch_up()
+    assert local.export().records == 0
+    assert len(local.scan()) == 3
+
+
+@pytest.mark.parametrize("path", ["../other/part.parquet", "/etc/part.parquet", "a/../../b", "C:/a", "a\\..\\b"])
+def test_a_manifest_cannot_list_a_file_outside_its_table(directory: Lake, path: str) -> None:
+    directory.send(1)
+    directory.export()
+    (file,) = Path(directory.to).glob("_headwater/*/table.parquet")
+    manifest = json.loads(manifest_text(file.read_bytes()) or "")
+    manifest["files"][0]["path"] = path
+    file.write_bytes(manifest_file(TableColumns(pq.read_schema(file)), json.dumps(manifest)))
+    with pytest.raises(HeadwaterError, match="files"):
+        lake.merge(directory.to)

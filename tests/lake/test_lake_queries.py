@@ -475,3 +475,12 @@ def test_a_topic_that_a_backup_or_a_stopped_broker_lacks(directory: Lake, tmp_pa
     for cluster in (tmp_path / "data", tmp_path / "backup"):
         with pytest.warns(RuntimeWarning, match="does not exist"):
             assert headwater.scan(directory.topic, cluster, lake=directory.to).count() == 2
+
+
+@pytest.mark.parametrize("condition", ["__offset >= 0", "__partition IN (0, 1)", "__timestamp > '2001-01-01'"])
+def test_a_condition_on_metadata_keeps_the_newest_records(directory: Lake, condition: str) -> None:
+    directory.send(5)
+    directory.export()
+    directory.send(3)
+    query = f'SELECT count(n) FROM "{directory.topic}" WHERE {condition}'
+    assert headwater.sql(query, directory.target, lake=directory.to).fetchall() == [(8,)]

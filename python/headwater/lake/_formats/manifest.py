@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 
 from headwater.lake._state.document import Document, JsonObject, to_text
 from headwater.lake._state.state import State
 from headwater.lake._tables.table import DataFile
+
+# An absolute path or a step upwards, also on Windows.
+_OUTSIDE_TABLE = re.compile(r"^/|[\\:]|(^|/)\.[. ]*(/|$)")
 
 
 @dataclass(frozen=True)
@@ -56,6 +60,14 @@ def manifest_from_text(text: str) -> tuple[Manifest, State]:
         moves_rows=stored.value("moves_rows", bool),
         first_folder=stored.value("first_folder", str),
     )
+    # An export deletes and replaces these files, so whoever can write a manifest must not reach others through it.
+    for name, paths in [
+        ("files", manifest.files.keys()),
+        ("staged", [*manifest.staged.keys(), *manifest.staged.values()]),
+        ("replaced", manifest.replaced),
+    ]:
+        if any(map(_OUTSIDE_TABLE.search, paths)):
+            raise stored.invalid(name)
     return manifest, state
 
 

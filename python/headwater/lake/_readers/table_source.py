@@ -344,11 +344,17 @@ class TableSource(ProjectedSource):
         names = self._fields.names
         return [*dict.fromkeys(name if name in names else ACTION for name in self.projection.sources)]
 
+    @cached_property
+    def _tail_columns(self) -> list[str]:
+        """The columns of the tail before any `narrow`. A later call can ask for one that an earlier one left out."""
+        return self._rows.tail.columns
+
     def _copy(self) -> TableSource:
         """Returns a source with the same pinned rows."""
         part = TableSource.__new__(TableSource)
         part._rows = self._rows
         part._fields = self._fields
+        part._tail_columns = self._tail_columns
         vars(part).update(vars(self))
         return part
 
@@ -360,7 +366,7 @@ class TableSource(ProjectedSource):
         part = self._copy()
         tail = self._rows.tail
         part.projection = self.projection.only(columns)
-        decoded = [name for name in part._source_columns if name in tail.columns]
+        decoded = [name for name in part._source_columns if name in self._tail_columns]
         tail = tail.narrow(decoded or None, where)
         if where.newest is not None and self.record.timestamp in self._rows.whole.fields.names:
             # If the tail has that many rows, the table's older ones cannot be among the newest.
@@ -372,7 +378,7 @@ class TableSource(ProjectedSource):
     def __getstate__(self) -> dict[str, Any]:
         """Pins the rows, but leaves out the open table."""
         settings = ("_location", "_catalog", "_storage_options", "_columns", "_batch_size", "_on_data_loss")
-        pinned = ("_includes_metadata", "_selection", "_rows", "projection")
+        pinned = ("_includes_metadata", "_selection", "_rows", "_tail_columns", "projection")
         return {name: getattr(self, name) for name in (*settings, *pinned)}
 
     def count(self) -> int:

@@ -96,7 +96,8 @@ class Store(ABC):
 
     def claim(self, format: str) -> None:
         """Reserves the location for one format, and checks that the store rejects conflicting writes."""
-        if self._is_claimed:
+        # The table may have been deleted since the last commit.
+        if self._is_claimed and self.format() == format:
             return
         content = b"" if format == "parquet" else format.encode()
         with suppress(ConflictError):
