@@ -58,7 +58,7 @@ def test_the_name_of_a_text_file_is_no_table(tmp_path: Path) -> None:
 
 def test_a_table_that_is_deleted_under_its_exporter_stays_usable(local: Lake) -> None:
     local.send(2)
-    with lake.Exporter(local.topic, local.target, local.to, format=local.format, value_format="json") as exporter:
+    with local.exporter() as exporter:
         exporter.catch_up()
         shutil.rmtree(local.to)
         local.send(1)

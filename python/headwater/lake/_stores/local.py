@@ -219,10 +219,8 @@ class LocalStore(Store):
                 return False
         return True
 
-    def claim(self, format: str) -> None:
-        if self._is_claimed:
-            return
-        super().claim(format)
+    def _write_claim(self, format: str) -> None:
+        super()._write_claim(format)
         # A commit to a Parquet directory replaces a file, which only a lock can make conditional.
         if self._is_private or self.location in _unprotected or (self.has_links and format != "parquet"):
             return

@@ -97,8 +97,11 @@ class Store(ABC):
     def claim(self, format: str) -> None:
         """Reserves the location for one format, and checks that the store rejects conflicting writes."""
         # The table may have been deleted since the last commit.
-        if self._is_claimed and self.format() == format:
-            return
+        if not self._is_claimed or self.format() != format:
+            self._write_claim(format)
+            self._is_claimed = True
+
+    def _write_claim(self, format: str) -> None:
         content = b"" if format == "parquet" else format.encode()
         with suppress(ConflictError):
             self.write_if(FORMAT_FILE, content, None)
@@ -111,7 +114,6 @@ class Store(ABC):
                     f"the server of `{self.location}` ignores conditional writes, so records could be exported twice",
                     hint="upgrade it, or use an Iceberg catalog; for Google Cloud Storage, write `gs://`",
                 )
-        self._is_claimed = True
 
 
 @contextmanager
