@@ -157,7 +157,7 @@ def test_each_node_of_a_secured_cluster_can_be_isolated() -> None:
 def test_links_that_arrive_together_are_checked_together(monkeypatch: pytest.MonkeyPatch) -> None:
     list_sockets = Mock(return_value={})
     monkeypatch.setattr(platforms, "sockets_by_ports", list_sockets)
-    node = supervisor.Node([], "", "", 1, 2, is_isolated=True)
+    node = supervisor.Node([], "", "", "", 1, 2, is_isolated=True)
     relay = supervisor.Supervisor([node])._relay
 
     async def connect() -> None:

@@ -75,6 +75,7 @@ def test_example(example: Path) -> None:
     run_example(example)
 
 
+@pytest.mark.long
 def test_the_examples_for_pytest(tmp_path: Path) -> None:
     command = [sys.executable, "-W", "ignore", "-m", "pytest", "-q", "-c", "/dev/null", "-p", "no:cacheprovider"]
     example = EXAMPLES / "test_with_a_broker.py"
@@ -83,7 +84,7 @@ def test_the_examples_for_pytest(tmp_path: Path) -> None:
     guide.write_text("\n".join(block.code for block in blocks if block.language == "python"))
     command += ["--disable-plugin-autoload", "-p", "pytest_headwater", "--rootdir", str(tmp_path)]
     done = subprocess.run([*command, example, guide], capture_output=True, text=True, timeout=200, check=False)
-    assert "8 passed in" in done.stdout, done.stdout + done.stderr
+    assert "9 passed in" in done.stdout, done.stdout + done.stderr
 
 
 def test_the_list_of_guides_is_complete() -> None:
