@@ -16,7 +16,7 @@ from pyspark.sql.types import BinaryType, StringType, StructField, StructType
 
 from pyspark_headwater.cluster import open_origin
 from pyspark_headwater.conversion import convert, spark_schema
-from pyspark_headwater.errors import OptionError, warnings_in_log, without_traceback
+from pyspark_headwater.errors import OptionError, warn, warnings_in_log, without_traceback
 from pyspark_headwater.formats import METADATA_COLUMNS
 from pyspark_headwater.offsets import AtOffsets, AtTime, Bound, check_partitions
 from pyspark_headwater.options import LakeOptions, ReadOptions
@@ -131,6 +131,7 @@ def _pin_topics(read: ReadOptions, lake: LakeOptions) -> list[Any]:
             # A table has its own format, which is usually `auto`.
             del options["value_format"]
         else:
+            warn(f"the lake has no table for `{topic}`, so this only has the records that the topic still holds")
             options["value_format"] = read.value_format or "bytes"
         rows = PinnedRows.of(topic, read.snapshot or read.bootstrap, **options)
         partitions += [(topic, number) for number in rows.partitions]
