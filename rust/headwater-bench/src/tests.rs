@@ -110,3 +110,15 @@ fn fails_if_a_batch_was_acknowledged_but_not_appended() {
         error_with(|number, partitions| partitions[1].base_offset -= if number >= 50 { 4 } else { 0 });
     assert_eq!(error, "partition 1: batches of 4 records got the offsets 196 and 196");
 }
+
+#[test]
+fn a_request_has_the_partitions_of_one_leader_or_a_single_partition() {
+    let groups_of = |arguments: &str| {
+        let options = Options::try_parse_from(arguments.split(' ')).unwrap();
+        let show = |group: &Group<'_>| format!("{} {:?}", group.leader, group.partitions);
+        groups(&options).unwrap().iter().map(show).collect::<Vec<_>>()
+    };
+    assert_eq!(groups_of("load a topic --partitions 3"), ["a [0, 1, 2]"]);
+    assert_eq!(groups_of("load a,b,a topic --partitions 3"), ["a [0, 2]", "b [1]"]);
+    assert_eq!(groups_of("load a,b,a topic --partitions 3 --separate"), ["a [0]", "a [2]", "b [1]"]);
+}

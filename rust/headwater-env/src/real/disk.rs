@@ -10,7 +10,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rand::TryRng;
 use rand::rngs::SysRng;
@@ -23,7 +23,7 @@ use crate::disk::{
 };
 use crate::net::Descriptor;
 use crate::os::{self, FileId, mark_held, mark_held_file, mark_held_name};
-use crate::sync::RwLock;
+use crate::sync::{Mutex, RwLock};
 use crate::{descriptors, is_held, is_linux};
 
 /// The real file system.
@@ -38,13 +38,25 @@ pub(crate) struct RealDisk {
 pub(crate) struct RealFile(File);
 
 /// Waits for as many milliseconds as the file in `HEADWATER_SYNC_DELAY_FILE` says, if there is one. This is how
-/// `headwater.Cluster` slows down the disk of a node without root privileges.
+/// `headwater.Cluster` slows down the disk of a node without root privileges. With the word `serial` after the number,
+/// the syncs of the process wait one after the other, as on a disk that serves one at a time.
 fn delay_sync() {
     static FILE: LazyLock<Option<PathBuf>> =
         LazyLock::new(|| std::env::var_os("HEADWATER_SYNC_DELAY_FILE").map(PathBuf::from));
-    if let Some(millis) = FILE.as_ref().and_then(|path| fs::read_to_string(path).ok()?.trim().parse().ok()) {
-        std::thread::sleep(Duration::from_millis(millis));
+    /// When the last serial sync ends.
+    static BUSY_UNTIL: Mutex<Option<Instant>> = Mutex::new(None);
+
+    let Some(text) = FILE.as_ref().and_then(|path| fs::read_to_string(path).ok()) else { return };
+    let mut words = text.split_whitespace();
+    let Some(millis) = words.next().and_then(|word| word.parse().ok()) else { return };
+    let mut delay = Duration::from_millis(millis);
+    if words.next() == Some("serial") {
+        let now = Instant::now();
+        let mut busy_until = BUSY_UNTIL.lock();
+        delay += busy_until.map_or(Duration::ZERO, |until| until.saturating_duration_since(now));
+        *busy_until = now.checked_add(delay);
     }
+    std::thread::sleep(delay);
 }
 
 /// Makes the content of a file, or the names in a directory, durable.
