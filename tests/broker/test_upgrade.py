@@ -45,7 +45,7 @@ def test_it_opens_and_gets_users_only_after_the_upgrade(old_data: Path) -> None:
         servers.headwater("cluster", "upgrade", "-b", broker.bootstrap_servers)
         admin.set_scram_credentials("alice", "secret")
     with headwater.Broker(old_data) as broker, headwater.Admin(broker) as admin:
-        assert admin.describe_features()[FEATURE].level == 4
+        assert admin.describe_features()[FEATURE].level == 5
         assert list(admin.describe_scram_credentials()) == ["alice"]
 
 

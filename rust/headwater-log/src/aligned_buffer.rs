@@ -5,7 +5,7 @@ use std::ops::{Deref, DerefMut};
 use headwater_env::DIRECT_BLOCK_BYTES;
 
 /// Largest allocation that is kept for the next write, in bytes.
-const KEPT_BYTES_MAX: usize = 2 << 20;
+const KEPT_BYTES_MAX: usize = (2 << 20) + DIRECT_BLOCK_BYTES;
 
 /// A growing buffer whose address is aligned for direct I/O. Unlike a `Vec`, it reuses memory without zeroing it.
 #[derive(Debug, Default)]

@@ -21,9 +21,9 @@ use crate::cluster::addresses;
 use crate::config::BrokerConfig;
 use crate::coordinator::{GroupCoordinator, RecoveryPoints, TransactionCoordinator};
 use crate::health::Health;
-use crate::partition::LocalPartitions;
-use crate::peers::{Hello, Kind, RecordsRequest, RecordsResponse, decode, denial, encode};
-use crate::replication::log_ends;
+use crate::partition::{FollowerReport, LocalPartitions};
+use crate::peers::{FlushReport, Hello, Kind, RecordsRequest, RecordsResponse, decode, denial, encode};
+use crate::replication::{log_ends, receive_flush_report};
 use crate::request::call::Call;
 use crate::request::reply::HandlerError;
 use crate::retention;
@@ -114,6 +114,13 @@ pub(crate) async fn handle(call: Call, request: PeerRequest, parts: &Parts<'_>) 
                     .as_ref()
                     .map_or(Ok(()), |tls| tls.current().check_trusts(&chain).map_err(String::from)),
             )
+        }
+        Kind::Flushed => {
+            let FlushReport { broker_epoch, replicas } =
+                decode(&request.body).ok_or(HandlerError::Disconnect("malformed flush report"))?;
+            let sender = FollowerReport { node_id: request.node_id, broker_epoch, at: env.awake_now() };
+            receive_flush_report(partitions, sender, &replicas);
+            Bytes::new()
         }
         Kind::Echo => request.body,
         Kind::Vitals => encode(&health.vitals()),

@@ -1,5 +1,6 @@
 //! The role of a follower: it keeps its log a prefix of the leader's log.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -7,13 +8,26 @@ use headwater_log::{AppendError, EpochEnd, Progress, StorageError, Writer};
 use headwater_protocol::messages::fetch::PartitionData;
 use headwater_record::{BatchHeader, batches};
 
-use super::Partition;
 use super::role::{RoleKind, hold_role};
+use super::{Partition, PendingPartitions};
 use crate::config::is_internal;
+use crate::peers::FlushedReplica;
 
 /// How long a leader that resigned because its disk was full stays outside the ISR. Otherwise, if the disks of all
 /// replicas were full, leadership would move with every rejected batch.
 const FULL_PAUSE: Duration = Duration::from_secs(10);
+
+/// A follower fetches no more records of a partition while this many bytes wait for a flush.
+const UNFLUSHED_BYTES_MAX: u64 = 8 << 20;
+
+/// When a follower fetches the next records of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Flow {
+    /// After it has flushed the last ones. That fetch tells the leader of the flush.
+    AfterFlush,
+    /// While it flushes the last ones, up to [`UNFLUSHED_BYTES_MAX`]. It reports the flush separately.
+    WhileFlushing,
+}
 
 /// The position from which a follower fetches next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,25 +72,62 @@ impl FollowError {
 
 impl Partition {
     /// Returns the position to fetch from, if this broker follows `leader` and does not wait for a flush.
-    pub(crate) fn position(&self, leader: i32) -> Option<Position> {
+    pub(crate) fn position(&self, leader: i32, flow: Flow) -> Option<Position> {
         let role = self.role.load();
         let is_followed =
             matches!(role.kind, RoleKind::Follower { leader: followed, .. } if followed == leader);
-        if !is_followed || self.is_gone() || self.is_flushing() || self.is_paused.load(Ordering::Acquire) {
+        if !is_followed
+            || self.is_gone()
+            || self.waits_for_flush(flow)
+            || self.is_paused.load(Ordering::Acquire)
+        {
             return None;
         }
         let progress = self.log.progress();
-        let is_flushed = progress.flushed >= progress.log_end;
         Some(Position {
             epoch: role.epoch,
             offset: progress.log_end,
-            is_flushed,
-            can_write: (is_flushed || !self.settings.load().log.flush)
-                && !self.log.is_waiting_for_space()
-                && !self.was_full_recently(),
+            is_flushed: progress.flushed >= progress.log_end,
+            can_write: !self.log.is_waiting_for_space() && !self.was_full_recently(),
             last_epoch: self.log.leader_epoch().unwrap_or(-1),
             high_watermark: self.has_follower_reads.load(Ordering::SeqCst).then_some(progress.high_watermark),
         })
+    }
+
+    /// If records wait for a flush, marks this partition in `pending` after the next one, and returns `true`. Call this
+    /// before reading what is flushed, so that no flush is missed.
+    pub(crate) fn mark_next_flush(&self, pending: &Arc<PendingPartitions>) -> bool {
+        let is_flushing = self.is_flushing();
+        if is_flushing {
+            self.flush_watchers.add(pending);
+        }
+        is_flushing
+    }
+
+    /// Returns how much of the log of `leader` this replica has flushed, if that is known.
+    pub(crate) fn flushed_replica(&self, leader: i32) -> Option<FlushedReplica> {
+        let role = self.role.load();
+        let RoleKind::Follower { leader: followed, is_matched, .. } = &role.kind else { return None };
+        if *followed != leader || !is_matched.load(Ordering::SeqCst) {
+            return None;
+        }
+        let replica = FlushedReplica {
+            topic_id: self.topic_id,
+            partition: self.id.partition,
+            leader_epoch: role.epoch,
+            flushed: self.log.flushed(),
+            last_epoch: self.log.leader_epoch()?,
+        };
+        // The offset only belongs to this epoch if the epoch is still current afterwards.
+        let is_current = self.leader_epoch() == role.epoch && !self.is_gone();
+        (is_current && !self.is_paused.load(Ordering::Acquire)).then_some(replica)
+    }
+
+    /// Notes whether the log is known to be a prefix of the leader's. The caller holds the role.
+    fn set_matched(&self, matches: bool) {
+        if let RoleKind::Follower { is_matched, .. } = &self.role.load().kind {
+            is_matched.store(matches, Ordering::SeqCst);
+        }
     }
 
     /// Stops or continues fetching from the leader.
@@ -100,6 +151,7 @@ impl Partition {
         if let Some(base_offset) = self.restarts_for(records) {
             self.log.restart_at(base_offset)?;
         }
+        self.set_matched(true);
         if !records.is_empty() {
             let is_internal = is_internal(&self.id.topic)
                 || batches(records).flatten().all(|batch| batch.header().is_control());
@@ -144,6 +196,7 @@ impl Partition {
     pub(crate) fn truncate(&self, position: &Position, end: EpochEnd) -> Result<(), FollowError> {
         let _guard = hold_role(&self.role_lock);
         self.check(position)?;
+        self.set_matched(false);
         let target = self.common_end(end);
         let high_watermark = self.log.high_watermark();
         if target < high_watermark {
@@ -158,26 +211,27 @@ impl Partition {
     pub(crate) fn restart(&self, position: &Position, log_start: i64) -> Result<(), FollowError> {
         let _guard = hold_role(&self.role_lock);
         self.check(position)?;
+        self.set_matched(false);
         self.log.restart_at(log_start)?;
         tracing::info!(partition = %self.id, from = position.offset, to = log_start, "restarted at the leader's log start");
         Ok(())
     }
 
-    /// Returns whether all records are as durable as the topic requires. Only then may this broker fetch more, because
-    /// the leader counts everything below the fetch offset as durable.
-    fn is_durable(&self) -> bool {
-        let progress = self.log.progress();
-        progress.flushed >= progress.log_end || !self.settings.load().log.flush
+    /// Returns whether the next fetch of this partition has to wait for a flush.
+    pub(crate) fn waits_for_flush(&self, flow: Flow) -> bool {
+        self.is_flushing()
+            && match flow {
+                Flow::AfterFlush => true,
+                Flow::WhileFlushing => self.log.unflushed_bytes() >= UNFLUSHED_BYTES_MAX,
+            }
     }
 
-    /// Returns whether the fetcher for `leader` has to wait for a flush of this partition.
-    pub(crate) fn is_flushing_for(&self, leader: i32) -> bool {
-        self.leader_followed() == Some(leader) && self.is_flushing()
-    }
-
-    /// Returns whether records will soon be durable. While the disk is full, that can take any time.
+    /// Returns whether records wait for a flush that will come soon. While the disk is full, that can take any time.
     fn is_flushing(&self) -> bool {
-        !self.is_durable() && !self.log.is_waiting_for_space()
+        let progress = self.log.progress();
+        progress.flushed < progress.log_end
+            && self.settings.load().log.flush
+            && !self.log.is_waiting_for_space()
     }
 
     /// Notifies the fetcher that the log was flushed, if this broker follows a leader.

@@ -3,7 +3,7 @@
 //! ```text
 //!   Leader     append ──▶ Log ──(log end, flushed)──▶ ReplicaState ──(HW)──▶ Log::set_high_watermark
 //!                 followers: Fetched ───────────────────────▲       └───────▶ Waiters: acks, long polls
-//!   Follower   fetched records ──▶ Log ──(flushed)──▶ the offset of the next fetch; see `replication`
+//!   Follower   fetched records ──▶ Log ──(flushed)──▶ the next fetch, or a flush report; see `replication`
 //! ```
 //!
 //! The log notifies its listener when offsets change, on the thread that changed them. On the leader, the partition
@@ -29,7 +29,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-pub(crate) use follower::{FollowError, Position};
+pub(crate) use follower::{Flow, FollowError, Position};
 use headwater_env::Env;
 use headwater_env::sync::{Mutex, RwLock};
 use headwater_log::{
@@ -73,6 +73,8 @@ pub(crate) struct Partition {
     leader_waiters: Arc<Waiters>,
     /// Fetches of followers.
     watchers: Watchers,
+    /// Tasks that report the next flush of this follower to its leader.
+    flush_watchers: Watchers,
     /// Whether consumers have read from a follower in this epoch: from this replica if it follows, from another one if
     /// it leads. Only then does the leader answer a follower's fetch just to report a new high watermark.
     has_follower_reads: AtomicBool,
@@ -148,6 +150,7 @@ impl Partition {
             leader_durable: AtomicI64::new(0),
             leader_waiters: Arc::default(),
             watchers: Watchers::default(),
+            flush_watchers: Watchers::default(),
             has_follower_reads: AtomicBool::new(false),
             caught_up,
             lag_max,
@@ -360,6 +363,7 @@ impl LogListener for Listener {
         if let Some(partition) = self.0.upgrade() {
             partition.advance();
             partition.notify_fetcher();
+            partition.flush_watchers.mark(partition.topic_id, partition.id.partition);
         }
     }
 

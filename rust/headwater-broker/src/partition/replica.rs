@@ -3,6 +3,7 @@
 //! ```text
 //!   Local   (the leader's log: appended, flushed) ─┐
 //!   Fetched (a follower has everything below) ─────┼──▶ durable offset of each in-sync replica ──▶ HW = the lowest
+//!   Flushed (a follower has flushed more of it) ───┤
 //!   MembersChanged, DurabilityChanged ─────────────┘
 //! ```
 //!
@@ -72,8 +73,8 @@ pub(crate) struct FollowerPosition {
     pub(crate) offset: i64,
     /// The start of its log.
     pub(crate) log_start: i64,
-    /// Whether all of it is on stable storage. Followers flush according to their own configuration, which can differ
-    /// from the leader's while it is being changed.
+    /// Whether all of it is on stable storage. A follower may fetch while it flushes. It also flushes according to its
+    /// own configuration, which can differ from the leader's while it is being changed.
     pub(crate) is_flushed: bool,
     /// Whether its disk accepts records.
     pub(crate) can_write: bool,
@@ -93,6 +94,8 @@ pub(crate) enum Event {
     DiskFull,
     /// A follower fetches from this position.
     Fetched(FollowerReport, FollowerPosition),
+    /// A follower has flushed everything below this offset since it fetched it.
+    Flushed(FollowerReport, i64),
     /// These nodes are demoted, and no others.
     Demoted(Vec<(i32, Demotion)>),
     /// The metadata has changed.
@@ -205,6 +208,7 @@ impl ReplicaState {
             Event::DiskFull => self.is_full = true,
             Event::Demoted(nodes) => self.demoted = nodes,
             Event::Fetched(report, position) => self.update(report, position),
+            Event::Flushed(report, offset) => self.update_flushed(report, offset),
             Event::MembersChanged(members) => self.set_members(members, now),
             Event::DurabilityChanged(durability) => {
                 if self.durability == Durability::PageCache && durability == Durability::Fsync {
@@ -400,6 +404,17 @@ impl ReplicaState {
             (follower.mark, follower.mark_at) = (self.log_end, report.at);
         }
         self.followers.insert(report.node_id, follower);
+    }
+
+    /// Treats a flush like a fetch from that offset. Only a real fetch can show that a follower has returned.
+    fn update_flushed(&mut self, report: FollowerReport, offset: i64) {
+        let Some(&Follower { broker_epoch, log_start, can_write, .. }) = self.followers.get(&report.node_id)
+        else {
+            return;
+        };
+        if report.broker_epoch == broker_epoch && offset <= self.log_end {
+            self.update(report, FollowerPosition { offset, log_start, is_flushed: true, can_write });
+        }
     }
 
     fn set_members(&mut self, members: Members, now: Instant) {

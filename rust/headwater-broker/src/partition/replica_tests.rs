@@ -88,6 +88,27 @@ async fn the_slowest_in_sync_replica_limits_the_high_watermark() {
 }
 
 #[tokio::test]
+async fn a_follower_that_fetches_while_it_flushes_counts_for_what_it_reports() {
+    let mut one = Fixture::new(Durability::Fsync, 2);
+    one.state.apply(Event::Local { log_end: 10, flushed: 10 }, one.now);
+    one.fetched(2, 10);
+    let sender = one.follower_report(3);
+    let mut apply = |event| one.state.apply(event, sender.at);
+    assert_eq!(apply(Event::Flushed(sender, 4)), None, "it has not fetched yet");
+    assert_eq!(apply(Event::Fetched(sender, FollowerPosition { is_flushed: false, ..at(10) })), None);
+    assert_eq!(apply(Event::Flushed(sender, 4)), Some(4));
+    for broker_epoch in [6, 8] {
+        assert_eq!(
+            apply(Event::Flushed(FollowerReport { broker_epoch, ..sender }, 10)),
+            None,
+            "another process"
+        );
+    }
+    assert_eq!(apply(Event::Flushed(sender, 11)), None, "another log");
+    assert_eq!(apply(Event::Flushed(sender, 10)), Some(10));
+}
+
+#[tokio::test]
 async fn with_too_few_replicas_in_sync_the_high_watermark_stands_still() {
     let mut one = Fixture::new(Durability::PageCache, 2);
     one.state.apply(Event::MembersChanged(members(&[1], 2, 2)), one.now);

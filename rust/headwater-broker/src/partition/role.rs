@@ -1,7 +1,7 @@
 //! The role of this broker for a partition in a leader epoch, and the transition to the next epoch.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use headwater_controller::Demotion;
 use headwater_controller::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 
 use super::replica::{Event, FollowerPosition, FollowerReport, IsrProposal, LeaderOffsets, ReplicaState};
 use super::{Members, Partition, WriteError, durability};
+use crate::peers::FlushedReplica;
 
 /// What the metadata says about a partition.
 #[derive(Debug, Clone)]
@@ -60,6 +61,8 @@ pub(super) enum RoleKind {
         leader: i32,
         /// Notified when the log was flushed.
         flushed: Arc<Notify>,
+        /// Whether the leader has accepted the log as a prefix of its own. Until then, its flushes prove nothing.
+        is_matched: AtomicBool,
     },
 }
 
@@ -228,7 +231,9 @@ impl Partition {
                 self.leader_durable.store(replicas.leader_durable(), Ordering::Release);
                 RoleKind::Leader(Box::new(LeaderState(Mutex::new(Term { replicas, is_over: false }))))
             }
-            leader => RoleKind::Follower { leader, flushed: flushed(leader) },
+            leader => {
+                RoleKind::Follower { leader, flushed: flushed(leader), is_matched: AtomicBool::new(false) }
+            }
         };
         self.has_follower_reads.store(false, Ordering::SeqCst);
         self.role.store(Arc::new(Role { epoch, kind }));
@@ -322,6 +327,15 @@ impl Partition {
     pub(crate) fn follower_fetches(&self, epoch: i32, report: FollowerReport, position: FollowerPosition) {
         if let Some(lead) = self.role.load().lead(epoch) {
             self.apply_to(lead, |_| Event::Fetched(report, position));
+        }
+    }
+
+    /// Records that a follower has flushed records, unless they are not those of this leader.
+    pub(crate) fn follower_flushed(&self, report: FollowerReport, replica: &FlushedReplica) {
+        if let Some(lead) = self.role.load().lead(replica.leader_epoch)
+            && self.diverging_epoch(replica.last_epoch, replica.flushed).is_none()
+        {
+            self.apply_to(lead, |_| Event::Flushed(report, replica.flushed));
         }
     }
 

@@ -45,10 +45,12 @@ pub(crate) enum Kind {
     Echo,
     /// A `PositionsRequest`, answered with the known positions of the group.
     Positions,
+    /// [`FlushReport`], with an empty answer.
+    Flushed,
 }
 
 impl Kind {
-    const ALL: [Kind; 15] = [
+    const ALL: [Kind; 16] = [
         Kind::Controller,
         Kind::Hello,
         Kind::Join,
@@ -64,6 +66,7 @@ impl Kind {
         Kind::RecoveryPoint,
         Kind::Echo,
         Kind::Positions,
+        Kind::Flushed,
     ];
 
     pub(crate) fn code(self) -> i8 {
@@ -83,6 +86,7 @@ impl Kind {
             Kind::RecoveryPoint => 21,
             Kind::Echo => 22,
             Kind::Positions => 23,
+            Kind::Flushed => 24,
         }
     }
 
@@ -140,6 +144,27 @@ pub(crate) struct TransactionCheck {
     pub(crate) partitions: Vec<(String, i32)>,
     /// Whether to add the partitions to the transaction. Otherwise they must already be in it.
     pub(crate) joins: bool,
+}
+
+/// Sent by a follower to a leader after a flush.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FlushReport {
+    /// The epoch of the follower's registration.
+    pub(crate) broker_epoch: i64,
+    pub(crate) replicas: Vec<FlushedReplica>,
+}
+
+/// How far a follower has flushed one partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FlushedReplica {
+    pub(crate) topic_id: Uuid,
+    pub(crate) partition: i32,
+    /// The epoch of the leader that it follows.
+    pub(crate) leader_epoch: i32,
+    /// Everything below this offset is on stable storage.
+    pub(crate) flushed: i64,
+    /// The epoch of its last record, as in a fetch.
+    pub(crate) last_epoch: i32,
 }
 
 /// Sent by a damaged replica to another replica, to copy or check a part of its log.

@@ -35,7 +35,8 @@ use headwater_protocol::{ErrorCode, Request};
 use headwater_record::{Recycler, Uuid};
 use headwater_security::Chain;
 pub(crate) use messages::{
-    Hello, Kind, RecordsRequest, RecordsResponse, Stall, TransactionCheck, Vitals, decode, encode,
+    FlushReport, FlushedReplica, Hello, Kind, RecordsRequest, RecordsResponse, Stall, TransactionCheck,
+    Vitals, decode, encode,
 };
 pub(crate) use progress::Progress;
 use tokio::sync::OwnedMutexGuard;
@@ -66,6 +67,8 @@ pub(crate) enum Purpose {
     Controller(Lane),
     /// Long-polling fetches of followers.
     Fetch,
+    /// The reports of followers about their flushes.
+    Flushes,
     /// Records for the repair of damaged replicas.
     Repair,
     /// Requests to transaction coordinators.

@@ -5,9 +5,19 @@
 //! partition is left out for a moment, because one of the two brokers does not have the latest metadata yet. Requests
 //! only contain what has changed since the last one; see [`super::session`].
 //!
-//! Everything below the fetch offset must be durable here: the leader commits records based on it. So the next request
-//! waits until the records of the last response are flushed. While the disk is too full to append or to flush, a
-//! partition is requested with 0 bytes, and the leader removes the replica from the ISR.
+//! ```text
+//!   update the session ──▶ fetch ──▶ append ──▶ wait for flushes ──▶ update the session …
+//! ```
+//!
+//! The [`Flow`] of a partition says whether the last step waits for it:
+//!
+//! * `AfterFlush`: it does, and the next request tells the leader that the records are flushed. This needs the fewest
+//!   messages, so it suits a fast disk. But records that reach the leader meanwhile wait for two flushes.
+//! * `WhileFlushing`: it only does if too many bytes are unflushed. The next request says that they are not flushed, so
+//!   the leader does not count them until [`super::flush_reports`] or a later request says so.
+//!
+//! While the disk is too full to append or to flush, a partition is requested with 0 bytes, and the leader removes the
+//! replica from the ISR.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,9 +31,10 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::conflicts::Conflicts;
+use super::flush_reports::send_flush_reports;
 use super::session::{FetchParameters, FetchSession, Key, SessionRequest};
 use super::{Followed, ReplicationContext};
-use crate::partition::{FollowError, Partition, Position};
+use crate::partition::{Flow, FollowError, Partition, PendingPartitions, Position};
 use crate::peers::Purpose;
 
 const FETCH_VERSION: i16 = 18;
@@ -35,7 +46,9 @@ const SILENCE_PER_PARTITION: Duration = Duration::from_millis(1);
 const PAUSE: Duration = Duration::from_millis(50);
 /// The longest pause of a partition after an attempt that was slow and has failed.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
-/// How long a flush may delay the next request. After that, only the partition that is not flushed is left out.
+/// Faster flushes are awaited, because reporting them separately would cost more time than it saves.
+const SLOW_FLUSH: Duration = Duration::from_millis(1);
+/// How long a flush may delay the next request. After that, only the partition that waits for it is left out.
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How often appending is tried again while the disk is full.
 const FULL_RETRY: Duration = Duration::from_secs(1);
@@ -53,7 +66,8 @@ pub(super) struct Fetcher {
     session: FetchSession,
     /// When to check the positions of all partitions.
     check_at: Instant,
-    /// Partitions to check before the next request: they received a response, or cannot be fetched at the moment.
+    /// Partitions to check before the next request: they received a response, are being flushed, or cannot be
+    /// fetched at the moment.
     to_check: BTreeSet<Key>,
     /// Partitions that are not fetched until the given time, after an error or because they are throttled.
     backoff_until: BTreeMap<Key, Instant>,
@@ -61,6 +75,8 @@ pub(super) struct Fetcher {
     full: BTreeMap<Key, Instant>,
     /// Notified when a followed partition was flushed.
     flushed: Arc<Notify>,
+    /// Partitions that were flushed after a request had called them unflushed.
+    to_report: Arc<PendingPartitions>,
     conflicts: Conflicts,
 }
 
@@ -71,28 +87,33 @@ impl Fetcher {
         followed: watch::Receiver<Followed>,
         flushed: Arc<Notify>,
     ) -> Self {
-        let (session, check_at) = (FetchSession::default(), context.env.now());
-        let (to_check, backoff_until, full) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
-        let conflicts = Conflicts::new(context.clone(), leader);
         Fetcher {
-            context,
             leader,
             followed,
-            session,
-            check_at,
-            to_check,
-            backoff_until,
-            full,
+            session: FetchSession::default(),
+            check_at: context.env.now(),
+            to_check: BTreeSet::new(),
+            backoff_until: BTreeMap::new(),
+            full: BTreeMap::new(),
             flushed,
-            conflicts,
+            to_report: Arc::default(),
+            conflicts: Conflicts::new(context.clone(), leader),
+            context,
         }
     }
 
     /// Follows until the broker stops.
     pub(super) async fn run(mut self) {
         let stop = self.context.tasks.stop.clone();
+        let reporting = send_flush_reports(
+            self.context.clone(),
+            self.leader,
+            self.followed.clone(),
+            self.to_report.clone(),
+        );
         tokio::select! { biased;
             () = stop.cancelled() => {}
+            () = reporting => {}
             () = self.follow() => {}
         }
     }
@@ -140,8 +161,12 @@ impl Fetcher {
             }
             let bytes_max =
                 allowance.and_then(|bytes| i32::try_from(bytes).ok()).unwrap_or(bytes_max).min(bytes_max);
-            let position = partition.position(self.leader).filter(|_| !self.backoff_until.contains_key(key));
-            if position.is_none() && partition.leader_followed() == Some(self.leader) {
+            let flow = self.context.allowed_flow(partition);
+            let will_report = flow == Flow::WhileFlushing && partition.mark_next_flush(&self.to_report);
+            let position =
+                partition.position(self.leader, flow).filter(|_| !self.backoff_until.contains_key(key));
+            // A report can be lost, so a later request repeats it.
+            if (position.is_none() || will_report) && partition.leader_followed() == Some(self.leader) {
                 self.to_check.insert(*key);
             }
             let parameters = position.map(|position| FetchParameters {
@@ -199,7 +224,7 @@ impl Fetcher {
         let is_new = |(key, partition): (&Key, &Arc<Partition>)| {
             self.session.get(key).is_none()
                 && !self.backoff_until.contains_key(key)
-                && partition.position(self.leader).is_some()
+                && partition.position(self.leader, self.context.allowed_flow(partition)).is_some()
         };
         self.followed.borrow().iter().any(is_new)
     }
@@ -214,7 +239,7 @@ impl Fetcher {
                 replica_id: self.context.cluster.node_id,
                 replica_epoch: self.context.cluster.broker_epoch(),
             },
-            // A partition that cannot be fetched right now must not wait until a long poll ends.
+            // A partition that has to be checked again must not wait until a long poll ends.
             max_wait_ms: match self.to_check.is_empty() {
                 true => wait_max,
                 false => wait_max.min(PAUSE.as_millis() as i32),
@@ -267,13 +292,22 @@ impl Fetcher {
             tracing::debug!(leader = self.leader, ?code, "the leader rejected a fetch");
             tokio::time::sleep(PAUSE).await;
         }
-        let all_durable = async {
-            while written.iter().any(|partition| partition.is_flushing_for(self.leader)) {
+        self.wait_for_flushes(&written).await;
+    }
+
+    /// Waits until the partitions that were just written can be fetched again, or for [`FLUSH_WAIT_MAX`].
+    async fn wait_for_flushes(&self, written: &[Arc<Partition>]) {
+        let is_slow = self.context.partitions.log_dir.flush_time() >= SLOW_FLUSH;
+        let waits = |partition: &Arc<Partition>| {
+            let flow = if is_slow { self.context.allowed_flow(partition) } else { Flow::AfterFlush };
+            partition.leader_followed() == Some(self.leader) && partition.waits_for_flush(flow)
+        };
+        let all_ready = async {
+            while written.iter().any(waits) {
                 self.flushed.notified().await;
             }
         };
-        // After the timeout, the next request omits partitions that are still being flushed.
-        let _ = tokio::time::timeout(FLUSH_WAIT_MAX, all_durable).await;
+        let _ = tokio::time::timeout(FLUSH_WAIT_MAX, all_ready).await;
     }
 
     /// Moves the log starts of one response with a single write. The next request reports them, so they must be durable

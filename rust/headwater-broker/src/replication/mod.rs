@@ -2,15 +2,13 @@
 //!
 //! ```text
 //!   follower                                            leader
-//!   fetcher ──── Fetch (Kafka's own, version 18) ────▶ fetch handler ─▶ Partition: Fetched ─▶ high watermark
-//!      ▲ └─▶ Partition ─▶ Log                                                  └─ a follower has caught up ─▶ in_sync
-//!      └────── flushed ─────┘                                                                                   │
-//!                                                                                              controller ◀─────┘
+//!   fetcher ──── Fetch (Kafka's own, version 18) ────▶ Partition ─▶ high watermark
+//!      └─▶ Partition ─▶ Log                              ▲    └─ a follower has caught up ─▶ in_sync ─▶ controller
+//!                        └─ flushed ─▶ flush_reports ────┘
 //! ```
 //!
-//! A follower fetches again once the records of the last response are flushed, so the fetch offset tells the leader
-//! what is durable, without separate messages. Records that arrive at the leader in the meantime share the next fetch
-//! and flush.
+//! The leader only counts what a follower has flushed. Each fetch says whether everything below its offset is flushed.
+//! A follower that fetches before that reports the flush in a message of its own. [`fetcher`] says when it does.
 //!
 //! Requests and responses only contain partitions that have changed (fetch sessions, KIP-227). So the cost of
 //! replication depends on the records, and hardly on the number of partitions.
@@ -19,6 +17,7 @@
 
 mod conflicts;
 mod fetcher;
+mod flush_reports;
 mod in_sync;
 mod longest_log;
 mod session;
@@ -28,6 +27,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(crate) use conflicts::learn_high_watermarks;
+pub(crate) use flush_reports::receive_flush_report;
+use headwater_controller::METADATA_LEVEL_FLUSH_REPORTS;
 use headwater_env::Env;
 use headwater_env::sync::{Mutex, MutexGuard};
 pub(crate) use longest_log::{find_shorter_logs, hand_over_to_longest_logs, log_ends};
@@ -38,7 +39,7 @@ use tokio::sync::{Notify, watch};
 use crate::cluster::Cluster;
 use crate::cluster::failed_brokers::FailedBrokers;
 use crate::config::BrokerConfig;
-use crate::partition::{LocalPartitions, Partition, PendingPartitions};
+use crate::partition::{Flow, LocalPartitions, Partition, PendingPartitions};
 use crate::tasks::Tasks;
 
 /// The partitions that are followed from one node, by topic id and index.
@@ -127,6 +128,16 @@ impl ReplicationContext {
     fn is_throttled(&self, partition: &Partition) -> bool {
         partition.settings().throttled_as_follower.contains(partition.id().partition)
             && !self.cluster.is_in_sync(partition.id())
+    }
+
+    /// Returns how early a partition may be fetched. A follower outside the ISR must flush between its fetches, because
+    /// the leader concludes from two consecutive ones that it has caught up.
+    fn allowed_flow(&self, partition: &Partition) -> Flow {
+        let has_reports = self.cluster.controller.image().level() >= METADATA_LEVEL_FLUSH_REPORTS;
+        match has_reports && self.cluster.is_in_sync(partition.id()) {
+            true => Flow::WhileFlushing,
+            false => Flow::AfterFlush,
+        }
     }
 }
 

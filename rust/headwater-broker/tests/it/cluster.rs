@@ -26,6 +26,7 @@ mod retention_groups;
 mod security;
 mod settings;
 mod silent_brokers;
+mod slow_flushes;
 mod starting;
 mod unfit_nodes;
 mod voters;

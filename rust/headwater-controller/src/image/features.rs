@@ -17,8 +17,10 @@ pub const METADATA_LEVEL_GROUPS: i16 = 3;
 pub const METADATA_LEVEL_MIRRORS: i16 = 3;
 /// The level that adds `retention.groups`. An older node would ignore the setting, and delete the records.
 pub const METADATA_LEVEL_RETENTION_GROUPS: i16 = 4;
+/// The level at which followers may fetch while they flush, and report their flushes in a message of their own.
+pub const METADATA_LEVEL_FLUSH_REPORTS: i16 = 5;
 /// The newest level that this version supports.
-pub const METADATA_LEVEL_MAX: i16 = METADATA_LEVEL_RETENTION_GROUPS;
+pub const METADATA_LEVEL_MAX: i16 = METADATA_LEVEL_FLUSH_REPORTS;
 
 /// Feature levels by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -21,8 +21,8 @@ pub(crate) use completed_requests::CompletedRequests;
 pub use configs::ConfigsImage;
 pub(crate) use features::METADATA_LEVEL_ACCESS;
 pub use features::{
-    FeaturesImage, METADATA_FEATURE, METADATA_LEVEL_FIRST, METADATA_LEVEL_GROUPS, METADATA_LEVEL_MAX,
-    METADATA_LEVEL_MIRRORS, METADATA_LEVEL_RETENTION_GROUPS,
+    FeaturesImage, METADATA_FEATURE, METADATA_LEVEL_FIRST, METADATA_LEVEL_FLUSH_REPORTS,
+    METADATA_LEVEL_GROUPS, METADATA_LEVEL_MAX, METADATA_LEVEL_MIRRORS, METADATA_LEVEL_RETENTION_GROUPS,
 };
 use headwater_access::Access;
 use headwater_record::{Uuid, crc32c};
@@ -77,12 +77,17 @@ pub(crate) struct RaftIdOwner {
 }
 
 impl MetadataImage {
+    /// Returns the metadata level of the cluster.
+    pub fn level(&self) -> i16 {
+        self.features.level(METADATA_FEATURE).unwrap_or(METADATA_LEVEL_FIRST)
+    }
+
     /// Checks that the cluster has the metadata level that `what`, such as `share groups`, needs.
     ///
     /// # Errors
     /// The message for UNSUPPORTED_VERSION. It is also logged, because some clients only show the error code.
     pub fn require_level(&self, level: i16, what: &str) -> Result<(), String> {
-        let current = self.features.level(METADATA_FEATURE).unwrap_or(METADATA_LEVEL_FIRST);
+        let current = self.level();
         if current >= level {
             return Ok(());
         }

@@ -156,7 +156,7 @@ impl Journal {
             return Ok(JournalWrite::Busy);
         }
         buffer.clear();
-        for Tail { log, segment, range, end } in tails {
+        for Tail { log, segment, range, end, .. } in tails {
             let file = segment.writable_file(&self.context)?;
             let partition = log.identity().topic_partition();
             let (folder, base_offset) = (partition.to_string(), segment.base_offset());

@@ -292,7 +292,7 @@ impl Log {
     fn after_append(&self, batch_count: u64) {
         self.0.unflushed_batches.fetch_add(batch_count, Ordering::Relaxed);
         // Read the configuration again: if flushing was enabled during the append, nothing else would flush the record.
-        self.request_flush(&self.config());
+        self.request_flush(&self.config(), batch_count);
         self.0.notify(Moved::LogEnd);
     }
 

@@ -33,9 +33,6 @@ use crate::segment::Segment;
 /// log must be read after an unclean shutdown.
 const SNAPSHOT_INTERVAL_BYTES: u64 = 16 << 20;
 
-/// Larger appends are flushed by syncing their file. Writing them to the journal, too, would take longer.
-const JOURNALED_BYTES_MAX: u64 = 256 << 10;
-
 /// Bytes that are rewritten at once after a failed fsync.
 const REWRITTEN_BYTES: usize = 1 << 20;
 
@@ -57,6 +54,8 @@ pub(crate) struct Tail {
     pub(crate) range: Range<u64>,
     /// Offset after the last record.
     pub(crate) end: i64,
+    /// The number of batches.
+    pub(crate) batches: u64,
 }
 
 impl Tail {
@@ -74,6 +73,8 @@ impl Tail {
 /// The work of one flush, collected under the lock.
 struct Work {
     target: i64,
+    /// The number of batches that become durable.
+    batches: u64,
     active_base: i64,
     /// The active segment and its size.
     active: Option<(Arc<Segment>, u64)>,
@@ -95,13 +96,31 @@ impl Log {
         self.flush_work(true)
     }
 
-    /// Has the flusher make the last append durable, as soon as the configuration requires.
-    pub(super) fn request_flush(&self, config: &LogConfig) {
+    /// Returns the size of the records that are not flushed.
+    pub fn unflushed_bytes(&self) -> u64 {
+        let flushed = self.flushed();
+        let mut bytes = 0;
+        for segment in self.0.segments.load().iter().rev() {
+            bytes += segment.size().saturating_sub(segment.durable());
+            if segment.base_offset() <= flushed {
+                break;
+            }
+        }
+        bytes
+    }
+
+    /// Has the flusher make the last append of `batches` durable, as soon as the configuration requires.
+    pub(super) fn request_flush(&self, config: &LogConfig, batches: u64) {
         let unflushed = || {
             let published = self.0.published();
             published.log_end - published.flushed
         };
-        if config.flush || unflushed() >= config.flush_messages {
+        if config.flush {
+            if let Some(directory) = self.0.context.directory.upgrade() {
+                directory.flusher.gathering.note_appended(batches);
+                directory.flusher.mark(self);
+            }
+        } else if unflushed() >= config.flush_messages {
             self.0.wake_flusher(self);
         } else if config.flush_ms < i64::MAX {
             self.flush_within(Duration::from_millis(config.flush_ms.unsigned_abs()));
@@ -125,8 +144,8 @@ impl Log {
         self.0.flushing.try_lock()
     }
 
-    /// Returns how to flush the log. The caller holds the flush lock.
-    pub(crate) fn flush_plan(&self) -> Result<FlushPlan, StorageError> {
+    /// Returns how to flush the log, if the journal takes up to `tail_bytes_max`. The caller holds the flush lock.
+    pub(crate) fn flush_plan(&self, tail_bytes_max: u64) -> Result<FlushPlan, StorageError> {
         self.0.check_open()?;
         let state = self.0.state();
         let segment = Arc::clone(&state.active);
@@ -137,20 +156,20 @@ impl Log {
             || !state.unsynced_snapshots.is_empty()
             || self.is_waiting_for_space()
             || self.0.is_start_outdated.load(Ordering::Acquire);
-        if others_changed || range.end - range.start > JOURNALED_BYTES_MAX || !self.config().flush {
+        if others_changed || range.end - range.start > tail_bytes_max || !self.config().flush {
             return Ok(FlushPlan::Files);
         }
         let published = self.0.published();
         if range.is_empty() && published.flushed == published.log_end {
             return Ok(FlushPlan::Nothing);
         }
-        self.count_flushed_batches();
+        let batches = self.count_flushed_batches();
         let end = published.log_end;
         drop(state);
         if segment.removed_file().is_some() {
             return Ok(FlushPlan::Files);
         }
-        Ok(FlushPlan::Tail(Tail { log: self.clone(), segment, range, end }))
+        Ok(FlushPlan::Tail(Tail { log: self.clone(), segment, range, end, batches }))
     }
 
     /// Flushes as much as the configuration requires. With `headwater.flush=none` and no flush limits, only sealed
@@ -256,6 +275,9 @@ impl Log {
             // Without the new range, recovery would take the damage for the end of the log, and drop later segments.
             context.try_sync_dir(&self.0.folder)?;
         }
+        if let Some(directory) = context.directory.upgrade().filter(|_| self.config().flush) {
+            directory.flusher.gathering.note_flushed(work.batches, context.env.now());
+        }
         Ok(self.finish_work(&work))
     }
 
@@ -273,11 +295,9 @@ impl Log {
         let published = self.0.published();
         let target = if include_active { published.log_end } else { published.active_base };
         let needs_sync = published.synced < target;
-        if include_active {
-            self.count_flushed_batches();
-        }
         Work {
             target,
+            batches: if include_active { self.count_flushed_batches() } else { 0 },
             active_base: published.active_base,
             active: (include_active && needs_sync).then(|| (Arc::clone(&state.active), state.active.size())),
             sealed: state.unsynced.clone(),
@@ -289,11 +309,12 @@ impl Log {
         }
     }
 
-    /// Counts the appended batches as flushed. Called under the state lock, so that these are the batches below the
-    /// end.
-    fn count_flushed_batches(&self) {
+    /// Counts the appended batches as flushed, and returns their number. Called under the state lock, so that these are
+    /// the batches below the end.
+    fn count_flushed_batches(&self) -> u64 {
         let batches = self.0.unflushed_batches.swap(0, Ordering::Relaxed);
         Counters::add(&self.0.context.counters.batches, batches);
+        batches
     }
 
     fn finish_work(&self, work: &Work) -> i64 {

@@ -97,7 +97,7 @@ pub(crate) struct Inner {
     forgotten: AtomicI64,
     watch: watch::Sender<Progress>,
     listener: OnceLock<Arc<dyn LogListener>>,
-    pub(crate) flush_state: FlushState,
+    pub(crate) flush_state: Mutex<FlushState>,
     /// When the last flush that was scheduled for `flush.ms` starts.
     flush_scheduled: Mutex<Option<Instant>>,
     /// Whether the persisted log start is older than the last restart of the log.
@@ -275,7 +275,7 @@ impl Log {
             forgotten: AtomicI64::new(hints.forgotten.min(loaded.log_end)),
             watch: watch::Sender::new(published.progress()),
             listener: OnceLock::new(),
-            flush_state: FlushState::default(),
+            flush_state: Mutex::default(),
             flush_scheduled: Mutex::new(None),
             is_start_outdated: AtomicBool::new(false),
             lacks_space: AtomicBool::new(false),

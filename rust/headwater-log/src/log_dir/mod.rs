@@ -369,6 +369,11 @@ impl LogDir {
         &self.0.counters.latencies
     }
 
+    /// Returns how long a flush takes at the current load: the shortest of the last few, or zero until there are enough.
+    pub fn flush_time(&self) -> Duration {
+        self.0.flusher.flush_time()
+    }
+
     /// Returns the open log of a partition.
     pub fn log(&self, partition: &TopicPartition) -> Option<Log> {
         self.0.logs().get(partition).cloned()

@@ -2,6 +2,7 @@
 
 mod accepted_records_never_return;
 mod acknowledged_records_survive;
+mod committed_records_are_flushed;
 mod deleted_records_stay_deleted;
 mod group_offsets_survive;
 mod groups_converge;
@@ -63,6 +64,7 @@ pub(super) fn all(env: &SimEnv, plan: RunSettings) -> Vec<Box<dyn Invariant>> {
         Box::<images_are_equal::ImagesAreEqual>::default(),
         Box::<one_leader_per_epoch::OneLeaderPerEpoch>::default(),
         Box::<offsets_never_decrease::OffsetsNeverDecrease>::default(),
+        Box::new(committed_records_are_flushed::CommittedRecordsAreFlushed::new(plan)),
         Box::<one_record_per_offset::OneRecordPerOffset>::default(),
         Box::new(replicas_are_identical::ReplicasAreIdentical),
         Box::<acknowledged_records_survive::AcknowledgedRecordsSurvive>::default(),

@@ -7,10 +7,14 @@
 //!                          └── appended meanwhile
 //! ```
 //!
-//! Records appended during a round are covered by the next one, which all their waiters share.
+//! Rounds never overlap. Records appended during a round are covered by the next one, which all their waiters share. On
+//! a slow disk, a round first waits for the writers that are about to arrive ([`gathering`]).
+
+mod gathering;
+mod times;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -21,6 +25,8 @@ use headwater_env::time::sleep_until_some;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use self::gathering::Gathering;
+use self::times::FlushTimes;
 use crate::context::Counters;
 use crate::error::StorageError;
 use crate::journal::{Journal, JournalWrite};
@@ -32,37 +38,48 @@ use crate::pacing::{Pacer, completed_pieces};
 const JOBS_MAX: usize = 10;
 /// A round stops adding logs once it has this many bytes.
 const ROUND_BYTES_MAX: u64 = 4 << 20;
+/// A log with more new bytes syncs its own file, because writing them to the journal, too, would take longer.
+const JOURNALED_BYTES_MAX: u64 = 256 << 10;
 /// How long to wait before retrying a flush that failed because the disk was full.
 const FULL_RETRY: Duration = Duration::from_secs(1);
 
-const IDLE: u8 = 0;
-const QUEUED: u8 = 1;
-const FLUSHING: u8 = 2;
-const FLUSHING_AND_DIRTY: u8 = 3;
-
-/// The state of a log in the flusher: idle, queued, flushing, or flushing with newer records to flush.
-#[derive(Debug, Default)]
-pub(crate) struct FlushState(AtomicU8);
+/// The state of a log in the flusher. It keeps a log from being queued twice.
+///
+/// ```text
+///   Idle ── append ──► Queued ── start ──► Flushing ── end ──► Idle
+///                        ▲                    │ append
+///                        └────── end ─── FlushingAndDirty
+/// ```
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FlushState {
+    #[default]
+    Idle,
+    Queued,
+    Flushing,
+    /// The running flush may lack the newest records.
+    FlushingAndDirty,
+}
 
 impl FlushState {
     /// Notes an append. Returns whether the log must be queued.
-    fn mark_dirty(&self) -> bool {
-        let change = |state| match state {
-            IDLE => Some(QUEUED),
-            FLUSHING => Some(FLUSHING_AND_DIRTY),
-            _ => None,
+    fn mark_dirty(&mut self) -> bool {
+        let was_idle = *self == FlushState::Idle;
+        *self = match self {
+            FlushState::Idle | FlushState::Queued => FlushState::Queued,
+            FlushState::Flushing | FlushState::FlushingAndDirty => FlushState::FlushingAndDirty,
         };
-        self.0.fetch_update(Ordering::AcqRel, Ordering::Acquire, change) == Ok(IDLE)
+        was_idle
     }
 
-    fn flush_started(&self) {
-        self.0.store(FLUSHING, Ordering::Release);
+    fn flush_started(&mut self) {
+        *self = FlushState::Flushing;
     }
 
     /// Notes the end of a flush. Returns whether the log must be queued again.
-    fn flush_ended(&self) -> bool {
-        let change = |state| Some(if state == FLUSHING_AND_DIRTY { QUEUED } else { IDLE });
-        self.0.fetch_update(Ordering::AcqRel, Ordering::Acquire, change) == Ok(FLUSHING_AND_DIRTY)
+    fn flush_ended(&mut self) -> bool {
+        let is_dirty = *self == FlushState::FlushingAndDirty;
+        *self = if is_dirty { FlushState::Queued } else { FlushState::Idle };
+        is_dirty
     }
 }
 
@@ -74,6 +91,8 @@ pub(crate) struct Flusher {
     wake: Notify,
     stopping: AtomicBool,
     pub(crate) pacer: Arc<Pacer>,
+    pub(crate) gathering: Gathering,
+    times: Mutex<FlushTimes>,
     journal: Arc<Journal>,
     counters: Arc<Counters>,
 }
@@ -103,6 +122,21 @@ enum Job {
     WriteBack(BTreeMap<u64, Log>),
 }
 
+/// The logs of one round, by how they are flushed.
+#[derive(Default)]
+struct Round<'a> {
+    /// What goes to the journal.
+    tails: Vec<Tail>,
+    /// The flush locks of the logs in `tails`.
+    guards: Vec<MutexGuard<'a, ()>>,
+    /// The size of `tails`.
+    bytes: u64,
+    /// Logs that sync their own files.
+    files: Vec<Log>,
+    /// Logs that need no flush.
+    ended: Vec<Log>,
+}
+
 /// How a job ended. Only syncs that make records durable have a result.
 type Ended = Option<(Log, Result<i64, StorageError>)>;
 
@@ -111,6 +145,8 @@ impl Flusher {
         Flusher {
             queue: Mutex::default(),
             pacer: Arc::new(pacer),
+            gathering: Gathering::default(),
+            times: Mutex::default(),
             scheduled: Mutex::default(),
             wake: Notify::new(),
             stopping: AtomicBool::new(false),
@@ -119,9 +155,15 @@ impl Flusher {
         }
     }
 
+    /// Returns how long a flush takes at the current load.
+    pub(crate) fn flush_time(&self) -> Duration {
+        self.times.lock().flush_time()
+    }
+
     /// Queues the log for a flush.
     pub(crate) fn mark(&self, log: &Log) {
-        if log.0.flush_state.mark_dirty() {
+        let was_idle = log.0.flush_state.lock().mark_dirty();
+        if was_idle {
             self.push_dirty(log.clone());
         }
     }
@@ -181,7 +223,8 @@ impl Flusher {
             let next_scheduled = self.mark_scheduled(&env);
             for job in self.take_jobs(JOBS_MAX - running.len()) {
                 let (this, own_env) = (Arc::clone(&self), env.clone());
-                running.push(env.blocking(move || this.work(&own_env, job)));
+                let queued_at = env.now();
+                running.push(env.blocking(move || this.work(&own_env, job, queued_at)));
             }
             tokio::select! {
                 biased;
@@ -229,14 +272,19 @@ impl Flusher {
         jobs
     }
 
-    fn work(&self, env: &Env, job: Job) -> Ended {
+    /// Runs a job. The time since `queued_at` counts towards its first flush: writers also wait for that, and it is
+    /// where a simulated disk takes its time.
+    fn work(&self, env: &Env, job: Job, queued_at: Instant) -> Ended {
+        let started = env.now();
         match job {
-            Job::Rounds => self.write_rounds(env),
+            Job::Rounds => self.write_rounds(env, started - queued_at),
             Job::SyncOne(log) => {
-                log.0.flush_state.flush_started();
-                let started = env.now();
+                log.0.flush_state.lock().flush_started();
                 let outcome = log.flush_as_configured();
                 self.counters.latencies.record(env.now() - started);
+                if log.config().flush {
+                    self.times.lock().add_file_sync(env.now() - queued_at);
+                }
                 return Some((log, outcome));
             }
             Job::WriteBack(logs) => {
@@ -258,64 +306,50 @@ impl Flusher {
 
     /// Notes the end of a flush, and queues the log again if it has newer records.
     fn flush_ended(&self, log: Log) {
-        if log.0.flush_state.flush_ended() {
+        let is_dirty = log.0.flush_state.lock().flush_ended();
+        if is_dirty {
             self.push_dirty(log);
         }
     }
 
-    /// Flushes dirty logs until there are none.
-    fn write_rounds(&self, env: &Env) {
-        loop {
-            let logs = {
-                let mut queue = self.queue();
-                if queue.dirty.is_empty() || self.is_stopping() {
-                    queue.is_writing = false;
-                    return;
-                }
-                std::mem::take(&mut queue.dirty)
-            };
+    /// Flushes dirty logs until there are none. The first round has already been `delayed` by this time.
+    fn write_rounds(&self, env: &Env, mut delayed: Duration) {
+        while self.continues_writing() {
+            let sync_time = self.times.lock().sync_time();
+            self.gathering.wait(env, sync_time);
+            let logs = std::mem::take(&mut self.queue().dirty);
             // A flush to deleted files would succeed. If the directory goes offline here, the round flushes nothing.
             if let Some(log) = logs.first() {
                 log.0.context.check_in_place().ok();
             }
             Counters::add(&self.counters.rounds, 1);
-            logs.iter().for_each(|log| log.0.flush_state.flush_started());
+            logs.iter().for_each(|log| log.0.flush_state.lock().flush_started());
             if logs.iter().any(|log| log.config().flush) {
                 self.pacer.note_flush(env.now());
             }
-            self.write_round(env, logs);
+            self.write_round(env, &logs, std::mem::take(&mut delayed));
         }
     }
 
+    /// Returns whether there is another round. If not, the next dirty log wakes the task.
+    fn continues_writing(&self) -> bool {
+        let mut queue = self.queue();
+        queue.is_writing = !queue.dirty.is_empty() && !self.is_stopping();
+        queue.is_writing
+    }
+
     /// Writes the new bytes of these logs to the journal. Logs that need more than that are queued to sync their files.
-    fn write_round(&self, env: &Env, logs: Vec<Log>) {
-        let (mut tails, mut files, mut ended) = (Vec::new(), Vec::new(), Vec::new());
-        let mut guards = Vec::with_capacity(logs.len());
-        let mut bytes = 0;
-        for log in &logs {
-            // If the lock is taken, the log is being truncated, checkpointed or closed. Other logs do not wait for it.
-            let Some(guard) = log.try_lock_flushing() else {
-                files.push(log.clone());
-                continue;
-            };
-            match log.flush_plan() {
-                Ok(FlushPlan::Tail(tail)) if bytes < ROUND_BYTES_MAX => {
-                    bytes += tail.range.end - tail.range.start;
-                    tails.push(tail);
-                    guards.push(guard);
-                }
-                Ok(FlushPlan::Tail(_) | FlushPlan::Files) | Err(StorageError::Temporary { .. }) => {
-                    files.push(log.clone());
-                }
-                // A closed log needs nothing; an offline directory was reported when it failed.
-                Ok(FlushPlan::Nothing) | Err(_) => ended.push(log.clone()),
-            }
-        }
-        let (mut to_sync, started) = (Vec::new(), env.now());
+    fn write_round(&self, env: &Env, logs: &[Log], delayed: Duration) {
+        let Round { tails, guards, bytes, mut files, mut ended } = self.plan_round(logs);
+        let started = env.now();
+        let mut to_sync = Vec::new();
         let is_durable = tails.is_empty()
             || match self.journal.write(&tails) {
                 Ok(JournalWrite::Durable { to_sync: full }) => {
-                    self.counters.latencies.record(env.now() - started);
+                    let duration = env.now() - started;
+                    self.counters.latencies.record(duration);
+                    self.times.lock().add_journal_write(bytes, delayed + duration);
+                    self.gathering.note_flushed(tails.iter().map(|tail| tail.batches).sum(), env.now());
                     to_sync = full;
                     true
                 }
@@ -345,5 +379,35 @@ impl Flusher {
             self.wake.notify_one();
         }
         ended.into_iter().for_each(|log| self.flush_ended(log));
+    }
+
+    /// Decides how each log is flushed.
+    fn plan_round<'a>(&self, logs: &'a [Log]) -> Round<'a> {
+        // The journal saves each of several logs a sync. The slower that is, the more bytes are worth writing twice.
+        let tail_bytes_max = match logs {
+            [_] => JOURNALED_BYTES_MAX,
+            _ => self.times.lock().bytes_per_sync().clamp(JOURNALED_BYTES_MAX, ROUND_BYTES_MAX),
+        };
+        let mut round = Round::default();
+        for log in logs {
+            // If the lock is taken, the log is being truncated, checkpointed or closed. Other logs do not wait for it.
+            let Some(guard) = log.try_lock_flushing() else {
+                round.files.push(log.clone());
+                continue;
+            };
+            match log.flush_plan(tail_bytes_max) {
+                Ok(FlushPlan::Tail(tail)) if round.bytes < ROUND_BYTES_MAX => {
+                    round.bytes += tail.range.end - tail.range.start;
+                    round.tails.push(tail);
+                    round.guards.push(guard);
+                }
+                Ok(FlushPlan::Tail(_) | FlushPlan::Files) | Err(StorageError::Temporary { .. }) => {
+                    round.files.push(log.clone());
+                }
+                // A closed log needs nothing; an offline directory was reported when it failed.
+                Ok(FlushPlan::Nothing) | Err(_) => round.ended.push(log.clone()),
+            }
+        }
+        round
     }
 }

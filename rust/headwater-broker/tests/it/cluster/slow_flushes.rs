@@ -1,0 +1,128 @@
+//! Followers with slow disks fetch while they flush, and count only for what they have flushed.
+
+use headwater_log::Log;
+
+use super::*;
+
+const FLUSH_TIME: Duration = Duration::from_millis(10);
+
+/// A cluster with one partition, whose followers have noticed that their disks are slow.
+struct Slow {
+    cluster: Cluster,
+    leader: usize,
+    followers: [usize; 2],
+    client: Client,
+}
+
+impl Slow {
+    async fn start(env: &SimEnv) -> Slow {
+        let cluster = Cluster::found(env).await;
+        cluster.create_topic_with(1).await;
+        produce_soon(&cluster.producer(&env.new_machine()), 0).await;
+        wait_for_full_isrs(&cluster).await;
+        let leader = cluster.wait_for_leader(0).await;
+        let followers = [(leader + 1) % 3, (leader + 2) % 3];
+        followers.iter().for_each(|index| cluster.machines[*index].env.set_disk_delay(FLUSH_TIME));
+        let mut client = Client::memory(cluster.broker(leader)).await;
+        for _ in 0..10 {
+            produce_ok(&mut client, TOPIC, 0, batch(&["a"])).await;
+        }
+        Slow { cluster, leader, followers, client }
+    }
+
+    fn log(&self, index: usize) -> Log {
+        let mut logs = self.cluster.broker(index).replicas().into_iter().map(|replica| replica.log);
+        logs.find(|log| &*log.identity().topic == TOPIC).unwrap()
+    }
+
+    /// Writes a record, and only waits for the leader.
+    async fn append(&mut self, value: &str) {
+        self.client.call(&produce_request(TOPIC, 0, batch(&[value]), 1), 12).await;
+    }
+}
+
+#[test]
+fn a_follower_receives_a_limited_amount_during_a_flush_and_does_not_count_for_it() {
+    sim::run(1, |env| async move {
+        let mut slow = Slow::start(&env).await;
+        let (leader, follower) = (slow.log(slow.leader), slow.log(slow.followers[0]));
+        let machine = slow.cluster.machines[slow.followers[0]].env.clone();
+        let committed = leader.high_watermark();
+        machine.set_disk_hangs(true);
+        let value = "x".repeat(1_000_000);
+        for _ in 0..12 {
+            slow.append(&value).await;
+            sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(follower.log_end(), committed + 9, "the ninth record exceeds 8 MiB");
+        assert_eq!((follower.flushed(), leader.high_watermark()), (committed, committed));
+        machine.set_disk_hangs(false);
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(leader.high_watermark(), committed + 12);
+    });
+}
+
+#[test]
+fn a_flush_is_reported_while_the_next_fetch_waits() {
+    sim::run(1, |env| async move {
+        let mut slow = Slow::start(&env).await;
+        let mut latencies = Vec::new();
+        for _ in 0..21 {
+            let began = env.now();
+            produce_ok(&mut slow.client, TOPIC, 0, batch(&["a"])).await;
+            latencies.push(env.now() - began);
+        }
+        latencies.sort();
+        assert!(latencies[0] >= FLUSH_TIME && latencies[10] < FLUSH_TIME * 3, "{latencies:?}");
+    });
+}
+
+#[test]
+fn a_failed_sync_of_a_follower_commits_nothing() {
+    sim::run(1, |env| async move {
+        let mut slow = Slow::start(&env).await;
+        let (leader, follower) = (slow.log(slow.leader), slow.log(slow.followers[0]));
+        let committed = leader.high_watermark();
+        let (failing, node_id) = (slow.followers[0], slow.cluster.broker(slow.followers[0]).node_id());
+        // Only this sync fails, and later ones would succeed.
+        slow.cluster.machines[failing]
+            .env
+            .disk()
+            .fail(Fault::new(Operation::Sync, ErrorKind::Other).on(".journal"));
+        loop {
+            slow.append("a").await;
+            sleep(Duration::from_millis(3)).await;
+            let image = slow.cluster.broker(slow.leader).metadata();
+            if !image.topics.partition(TOPIC, 0).unwrap().isr.contains(&node_id) {
+                break;
+            }
+            assert_eq!(leader.high_watermark(), committed);
+        }
+        assert_eq!(follower.flushed(), committed);
+    });
+}
+
+#[test]
+fn every_replica_has_the_committed_records_after_a_power_failure_under_load() {
+    for seed in sim::seeds(4) {
+        sim::run(seed, |env| async move {
+            let mut slow = Slow::start(&env).await;
+            let leader = slow.log(slow.leader);
+            for _ in 0..20 + env.random_below(20) {
+                slow.append("a").await;
+                sleep(Duration::from_millis(env.random_below(5))).await;
+            }
+            let committed = leader.high_watermark();
+            assert!(committed > 11, "nothing was committed under load");
+            drop(leader);
+            for index in [slow.followers[0], slow.followers[1], slow.leader] {
+                slow.cluster.cut_power(index).await;
+            }
+            for machine in &slow.cluster.machines {
+                let directory = ReadOnlyDir::open(machine.env.clone().into(), Path::new("/data")).unwrap();
+                let log_end = directory.open_log(&TopicPartition::new(TOPIC, 0)).unwrap().log_end();
+                assert!(log_end >= committed, "seed {seed}: {log_end} of {committed} records are left");
+            }
+        });
+    }
+}
