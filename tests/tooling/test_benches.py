@@ -87,13 +87,22 @@ def test_there_is_a_ratio_only_if_kafka_became_warm(becomes_warm: bool) -> None:
     assert ("†" in warm_up_note(samples, 60)) != becomes_warm
 
 
-def test_durable_writes_are_compared_with_the_faster_way_to_write_to_the_disk() -> None:
+def test_durable_writes_are_compared_with_the_appending_disk() -> None:
     measured = {"Apache Kafka": 9, "Headwater": 1000, produce_load.APPEND: 500, produce_load.OVERWRITE: 2000}
     others = {"median": 1, "99th": 2, "server": 0.5, "generator": 0.1}
     samples = [Sample("one at a time", server, {"rate": rate, **others}, False) for server, rate in measured.items()]
     kafka, headwater = produce_load.table(samples, ["Apache Kafka", "Headwater"]).splitlines()[2:4]
     assert kafka.startswith("| one at a time | Apache Kafka | 9† |")
-    assert headwater == "| one at a time | Headwater | 1,000 | 1.0 | 1.00 / 2.00 | 0.50 / 0.10 |  | **0.50** |"
+    assert headwater == "| one at a time | Headwater | 1,000 | 1.0 | 1.00 / 2.00 | 0.50 / 0.10 |  | **2.00** |"
+
+
+def test_each_round_has_its_own_share_of_the_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    rates = {"Headwater": [300, 100], produce_load.KAFKA_FSYNC: [40, 50], produce_load.APPEND: [400, 200]}
+    samples = [Sample("large", server, {"rate": rate}) for server, rounds in rates.items() for rate in rounds]
+    saved = []
+    monkeypatch.setattr(produce_load, "record", lambda _workload, _unit, values, **_: saved.append(values))
+    produce_load.save_shares_of_disk(samples)
+    assert saved == [{"Headwater": [75, 50], produce_load.KAFKA_FSYNC: [10, 25]}]
 
 
 @pytest.mark.parametrize(("overwrites", "file_bytes"), [(False, 600), (True, 3000)])

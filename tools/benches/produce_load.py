@@ -5,6 +5,8 @@
 Kafka's ProducerPerformance needs more CPU time than the servers, so on a small machine it hides their differences. The
 generator (rust/headwater-bench) sends ready-made requests instead, and checks every response.
 
+"Apache Kafka, fsync" is a topic with `flush.messages=1`, which syncs each batch before it is acknowledged.
+
 Kafka is warmed up for each workload as in compare_apache_kafka.py. The disk is measured in the same rounds as the
 servers: one thread writes the values of all requests in flight, calls `fdatasync`, and repeats.
 """
@@ -40,6 +42,7 @@ from compare_apache_kafka import (
     save,
     warm_up_note,
 )
+from results import record
 
 #: A run ends early after this many bytes of values. Without a limit, servers that do not flush would fill the disk.
 RUN_BYTES_MAX = 500_000_000
@@ -47,6 +50,9 @@ RUN_BYTES_MAX = 500_000_000
 FREE_BYTES_MIN = 30_000_000_000
 OVERWRITTEN_BYTES = 32 << 20
 APPEND, OVERWRITE = "disk, appending", "disk, overwriting"
+KAFKA_FSYNC = "Apache Kafka, fsync"
+#: The contestants that sync before they acknowledge.
+DURABLE = (Headwater.name, KAFKA_FSYNC)
 
 
 class Workload(NamedTuple):
@@ -152,29 +158,42 @@ def measure(
     return compare(bench.tools, contestants, run, arguments)
 
 
+def values_of(samples: list[Sample], workload: str, server: str, measured: str) -> list[float]:
+    """Returns the value of each round."""
+    return [sample.values[measured] for sample in samples if (sample.workload, sample.server) == (workload, server)]
+
+
+def save_shares_of_disk(samples: list[Sample]) -> None:
+    """Saves the rates of durable writes as a share of that at which the disk appended in the same round."""
+    for workload, is_warm in {sample.workload: sample.is_warm for sample in samples}.items():
+        disk = values_of(samples, workload, APPEND, "rate")
+        shares = {}
+        for server in DURABLE:
+            rates = values_of(samples, workload, server, "rate")
+            shares[server] = [100 * rate / limit for rate, limit in zip(rates, disk, strict=True)]
+        record(workload, "% of the rate of the appending disk", shares, is_warm=is_warm)
+
+
 def table(samples: list[Sample], servers: list[str]) -> str:
-    """Returns a row for each workload and server. The ratio to the disk uses the faster method of each round."""
+    """Returns a row for each workload and server."""
     titles = ["Workload", "Written by", "Records/s", "MB/s", "Latency, median / 99th percentile, ms"]
-    titles += ["Cores, server / generator", "Ratio to Kafka", "Ratio to the disk"]
+    titles += ["Cores, server / generator", "Ratio to Kafka", "Ratio to the appending disk"]
     rows = [titles, ["---"] * len(titles)]
-
-    def values(workload: str, server: str, measured: str) -> list[float]:
-        return [sample.values[measured] for sample in samples if (sample.workload, sample.server) == (workload, server)]
-
+    values = partial(values_of, samples)
     for workload in dict.fromkeys(sample.workload for sample in samples):
         is_warm = all(sample.is_warm for sample in samples if sample.workload == workload)
         kafka = values(workload, Kafka.name, "rate")
-        disk = list(map(max, values(workload, APPEND, "rate"), values(workload, OVERWRITE, "rate")))
+        disk = values(workload, APPEND, "rate")
         for server in [*servers, APPEND, OVERWRITE]:
             of_server = partial(values, workload, server)
             rates = of_server("rate")
-            row = [workload, server, f"{median(rates):,.0f}" + COLD * (server == Kafka.name and not is_warm)]
+            row = [workload, server, f"{median(rates):,.0f}" + COLD * (server.startswith(Kafka.name) and not is_warm)]
             row.append(f"{median(rates) * WORKLOADS[workload].record_bytes / 1e6:,.1f}")
             row.append(f"{median(of_server('median')):.2f} / {median(of_server('99th')):.2f}")
             is_server = server in servers
             row.append(f"{median(of_server('server')):.2f} / {median(of_server('generator')):.2f}" if is_server else "")
             row.append(ratio(rates, kafka) if is_warm and is_server and server != Kafka.name else "")
-            row.append(ratio(rates, disk) if server == Headwater.name else "")
+            row.append(ratio(rates, disk) if server in DURABLE else "")
             rows.append(row)
     return "\n".join(f"| {' | '.join(row)} |" for row in rows)
 
@@ -191,6 +210,7 @@ def main() -> None:
         parser.error(f"the benchmark needs {FREE_BYTES_MIN / 1e9:.0f} GB of free space in {REPOSITORY}")
     binary = arguments.binaries / "headwater"
     with data_folder() as folder, running(binary, folder, 1) as (kafka, contestants):
+        contestants.append(Contestant(KAFKA_FSYNC, kafka, ("flush.messages=1",)))
         bench = Bench(binary, kafka)
         samples = [sample for name in WORKLOADS for sample in measure(bench, contestants, name, folder, arguments)]
     text = (
@@ -201,6 +221,7 @@ def main() -> None:
     )
     print(f"\n{text}")
     save(samples)
+    save_shares_of_disk(samples)
 
 
 if __name__ == "__main__":

@@ -23,6 +23,7 @@ from statistics import median
 from typing import NamedTuple
 
 from compare_apache_kafka import COLD, COLD_NOTE, REPOSITORY, machine
+from produce_load import KAFKA_FSYNC
 from results import VARIABLE, number
 
 RESULTS = REPOSITORY / "tools/benches/data"
@@ -54,6 +55,7 @@ KAFKA = "Apache Kafka"
 KAFKA_TOOLS = "compare_apache_kafka.py --rounds 3 --warm-up-seconds 480"
 PARTS = {
     "load": Part("produce_load.py --warm-up-seconds 120", plotted="records/s"),
+    "syncs": Part("syncs.py", "latency|(48 writers|batches|partition|bulk): records/s"),
     "one-node": Part(f"{KAFKA_TOOLS} --size 0.4", "^(?!round).*(records/s$|s/GB)|^round.*(average|99)|start|at rest"),
     "three-nodes": Part(f"{KAFKA_TOOLS} --size 0.2 --nodes 3 --only produce", "records/s|start|memory"),
     "nodes": Part("nodes.py"),
@@ -97,8 +99,9 @@ OVERVIEW = {
 }
 OVERVIEW_CAPTIONS = {"one-node": "start, memory", "load": "writes", "tables": "tables"}
 #: The contestants that need a warm-up.
-JVMS = (KAFKA, "MirrorMaker 2")
-COLORS = {"Headwater": "#00796b", "Headwater, no fsync": "#80cbc4"}
+JVMS = (KAFKA, KAFKA_FSYNC, "MirrorMaker 2")
+#: These come first, in this order, so that servers with the same guarantee are neighbours.
+COLORS = {"Headwater": "#00796b", KAFKA_FSYNC: "#616161", "Headwater, no fsync": "#80cbc4"}
 PANEL_WIDTH, LABEL_WIDTH, BAR_WIDTH, LINE_HEIGHT = 440, 140, 210, 20
 
 
@@ -152,9 +155,10 @@ def load(name: str, pattern: str) -> tuple[str, list[Row]]:
 def contestants(rows: list[Row]) -> list[str]:
     """Returns the names of the columns: Headwater first, shares last, and sizes such as `12 nodes` by their number."""
 
-    def order(name: str) -> tuple[bool, bool, float, str]:
+    def order(name: str) -> tuple[int, bool, float, str]:
         size = float(name.split(maxsplit=1)[0].replace(",", "")) if name[0].isdigit() else 0
-        return name not in COLORS, name[0] == "%", size, name
+        rank = list(COLORS).index(name) if name in COLORS else len(COLORS)
+        return rank, name[0] == "%", size, name
 
     return sorted({name for row in rows for name in row.values}, key=order)
 

@@ -38,10 +38,10 @@ class Results:
 
     def publish(self) -> None:
         """Prints the medians as a table, and records all rounds."""
-        sizes = next(iter(self.rows.values()))
+        sizes = list(dict.fromkeys(size for values in self.rows.values() for size in values))
         print(f"| | {' | '.join(sizes)} |\n|---|{'--:|' * len(sizes)}")
         for title, values in self.rows.items():
-            medians = [number(median(rounds)) for rounds in values.values()]
+            medians = [number(median(values[size])) if size in values else "" for size in sizes]
             print(f"| {title} | {' | '.join(medians)} |")
             workload, unit = title.split(": ")
             record(workload, unit, values)

@@ -73,6 +73,10 @@ benchmark-load: .venv/tools.stamp kafka-jars ## compare one server with Apache K
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
 	@$(PY) tools/benches/produce_load.py $(BENCH_ARGS)
 
+benchmark-syncs: .venv/release.stamp ## measure for how many syncs a write waits on slow disks, with one node and three
+	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
+	@$(PY) tools/benches/syncs.py $(BENCH_ARGS)
+
 benchmark-spark: .venv/release.stamp .venv/spark.stamp kafka-jars spark-jars ## compare the Spark connector with spark-sql-kafka, Parquet and in-memory batches
 	@$(PY) tools/benches/spark.py $(BENCH_ARGS)
 	@$(PY) tools/benches/spark_traffic.py
