@@ -124,7 +124,7 @@ def measure(cluster: Cluster, disk: Disk, workload: Workload, arguments: argpars
         syncs = count_syncs(cluster)
         result = json.loads(subprocess.check_output(command))
         syncs = count_syncs(cluster) - syncs
-        admin.delete_topic(TOPIC)
+        admin.delete_topics(TOPIC)
     latency_ms = result["latency_median_ms"]
     latency = {"latency, ms": latency_ms} if disk.delay_ms is None else {"latency, syncs": latency_ms / disk.delay_ms}
     return latency | {

@@ -32,7 +32,7 @@ const STEPS: u32 = 16;
 const IDLE_SYNCS: u32 = 4;
 /// A round does without one in this many of the expected batches, once no more are arriving.
 const STRAGGLER_RATIO: u64 = 8;
-/// The number of rounds that begin at once after a failed wait.
+/// The number of rounds that begin at once after repeated failures.
 const SUSPENDED_ROUNDS: u32 = 32;
 
 /// The batches that the next round expects.
@@ -51,13 +51,32 @@ struct State {
     flushed_at: Option<Instant>,
 }
 
+/// Whether rounds wait. A single late writer does not stop them.
+///
+/// ```text
+///   Active ── a wait fails ──► OnTrial ── a wait fails ──► Suspended
+///      ▲                        │   ▲                          │
+///      └── a wait succeeds ─────┘   └──── after its rounds ────┘
+/// ```
 #[derive(Debug, Default, Clone, Copy)]
 enum Mode {
-    /// Rounds wait. A wait that fails leads to `Suspended`.
     #[default]
     Active,
-    /// This many more rounds begin at once. Then the mode is `Active` again.
-    Suspended { rounds: u32 },
+    OnTrial,
+    /// This many more rounds begin at once.
+    Suspended {
+        rounds: u32,
+    },
+}
+
+impl Mode {
+    fn after_wait(self, has_succeeded: bool) -> Mode {
+        match self {
+            _ if has_succeeded => Mode::Active,
+            Mode::Active => Mode::OnTrial,
+            _ => Mode::Suspended { rounds: SUSPENDED_ROUNDS },
+        }
+    }
 }
 
 impl Gathering {
@@ -87,13 +106,10 @@ impl Gathering {
             (state.mode, if is_recent && sync_time >= SYNC_TIME_MIN { state.expected } else { 0 })
         };
         let next_mode = match mode {
-            Mode::Active if expected == 0 => Mode::Active,
-            Mode::Active => match self.wait_for(expected, sync_time.min(WAIT_MAX), now, pause) {
-                true => Mode::Active,
-                false => Mode::Suspended { rounds: SUSPENDED_ROUNDS },
-            },
-            Mode::Suspended { rounds: ..=1 } => Mode::Active,
+            Mode::Suspended { rounds: ..=1 } => Mode::OnTrial,
             Mode::Suspended { rounds } => Mode::Suspended { rounds: rounds - 1 },
+            _ if expected == 0 => mode,
+            _ => mode.after_wait(self.wait_for(expected, sync_time.min(WAIT_MAX), now, pause)),
         };
         let mut state = self.state.lock();
         *state = State { mode: next_mode, expected: 0, flushed_at: None };
@@ -161,14 +177,20 @@ mod tests {
     }
 
     #[test]
-    fn rounds_begin_at_once_for_a_while_after_a_wait_has_failed() {
+    fn rounds_begin_at_once_for_a_while_after_two_waits_have_failed() {
         sim::run(1, |env| async move {
             let gathering = Gathering::default();
-            assert_eq!(steps(&env, &gathering, 48, &[24]), STEPS as usize);
-            for _ in 0..SUSPENDED_ROUNDS {
-                assert_eq!(steps(&env, &gathering, 48, &[24, 24]), 0);
+            let fail = || assert_eq!(steps(&env, &gathering, 48, &[24]), STEPS as usize);
+            let succeed = || steps(&env, &gathering, 48, &[24, 24]);
+            fail();
+            assert_eq!(succeed(), 1);
+            fail();
+            // After a suspension, one failure is enough for the next.
+            for _ in 0..2 {
+                fail();
+                (0..SUSPENDED_ROUNDS).for_each(|_| assert_eq!(succeed(), 0));
             }
-            assert_eq!(steps(&env, &gathering, 48, &[24, 24]), 1);
+            assert_eq!(succeed(), 1);
         });
     }
 
