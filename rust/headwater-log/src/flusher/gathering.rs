@@ -108,7 +108,9 @@ impl Gathering {
         let next_mode = match mode {
             Mode::Suspended { rounds: ..=1 } => Mode::OnTrial,
             Mode::Suspended { rounds } => Mode::Suspended { rounds: rounds - 1 },
-            _ if expected == 0 => mode,
+            // No wait is needed. That is no success, or a writer that sends many and few batches in turn, as in a
+            // transaction, would wait in vain at every other round.
+            _ if expected == 0 || self.missing.load(Ordering::Relaxed) == 0 => mode,
             _ => mode.after_wait(self.wait_for(expected, sync_time.min(WAIT_MAX), now, pause)),
         };
         let mut state = self.state.lock();
@@ -187,6 +189,7 @@ mod tests {
             fail();
             // After a suspension, one failure is enough for the next.
             for _ in 0..2 {
+                assert_eq!(steps(&env, &gathering, 1, &[1]), 0);
                 fail();
                 (0..SUSPENDED_ROUNDS).for_each(|_| assert_eq!(succeed(), 0));
             }
