@@ -94,6 +94,8 @@ def running(program: Path, machines: list[Machine], disk: Disk) -> Iterator[Clus
             with_delay = ["env", f"HEADWATER_SYNC_DELAY_FILE={delay_file}"]
             machines = [machine._replace(run_with=[*machine.run_with, *with_delay]) for machine in machines]
         cluster = Cluster(folder, machines=machines)
+        for node, machine in zip(cluster.nodes, machines, strict=True):
+            node.http = ("--http", f"{machine.address}:0", "--http-insecure")
         stack.callback(cluster.kill)
         with mock.patch("support.server.HEADWATER", [str(program)]):
             cluster.start()
