@@ -179,7 +179,10 @@ fn mirror_maker_sees_the_settings_that_kafka_lacks_as_read_only() {
         };
         let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
         for (client_id, expected) in [
-            ("a->b|MirrorSourceConnector|replication-source-admin", "headwater.flush headwater.verify.reads retention.groups"),
+            (
+                "a->b|MirrorSourceConnector|replication-source-admin",
+                "headwater.flush headwater.verify.reads retention.groups",
+            ),
             ("admin", ""),
         ] {
             let encoded = frame::encode_request(&request, 4, 0, Some(client_id.into())).unwrap();

@@ -120,7 +120,7 @@ fn every_replica_has_the_committed_records_after_a_power_failure_under_load() {
             }
             for machine in &slow.cluster.machines {
                 let directory = ReadOnlyDir::open(machine.env.clone().into(), Path::new("/data")).unwrap();
-                let log_end = directory.open_log(&TopicPartition::new(TOPIC, 0)).unwrap().log_end();
+                let log_end = directory.open_log(&TopicPartition::new(TOPIC, 0)).unwrap().progress().log_end;
                 assert!(log_end >= committed, "seed {seed}: {log_end} of {committed} records are left");
             }
         });
