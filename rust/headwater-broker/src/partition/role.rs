@@ -375,11 +375,13 @@ mod tests {
     use std::time::Duration;
 
     use headwater_env::sim::SimEnv;
-    use headwater_log::{LogIdentity, OpenHints};
-    use headwater_record::Uuid;
+    use headwater_log::{Isolation, LogIdentity, OpenHints, Origin};
+    use headwater_protocol::messages::fetch::PartitionData;
+    use headwater_record::{BatchBuilder, Compression, Uuid};
 
     use super::*;
     use crate::config::{BrokerConfig, Layers, TopicSettings};
+    use crate::partition::Flow;
 
     const NODE: i32 = 1;
 
@@ -432,6 +434,28 @@ mod tests {
         drop(truncating);
         partition.wait_to_take_role(|| Some(assignment(NODE, 6)), no_flushes);
         assert!(partition.is_leader());
+    }
+
+    #[tokio::test]
+    async fn a_follower_only_reports_what_it_has_flushed_of_its_leaders_log() {
+        let (source, follower) = (partition(), partition());
+        let mut batch = BatchBuilder::new(Compression::None);
+        batch.append(0, None, Some(b"a"), &[]).unwrap();
+        source.log.append_as_leader(batch.finish().unwrap().to_vec(), 5, Origin::Client, 0).unwrap();
+        let mut records = Vec::new();
+        source.log.read(0, 1 << 20, true, Isolation::LogEnd).unwrap().read_into(&mut records).unwrap();
+        let data = PartitionData { records: Some(records.into()), ..PartitionData::default() };
+        let reported = |leader| follower.flushed_replica(leader).map(|replica| replica.flushed);
+
+        assert!(follower.take_role(&assignment(2, 5), no_flushes));
+        follower.apply_fetched(&follower.position(2, Flow::AfterFlush).unwrap(), &data).unwrap();
+        assert_eq!(follower.position(2, Flow::AfterFlush), None);
+        assert!(!follower.position(2, Flow::WhileFlushing).unwrap().is_flushed);
+        assert_eq!(reported(2), Some(0));
+        follower.log.flush().unwrap();
+        assert_eq!((reported(2), reported(3)), (Some(1), None));
+        assert!(follower.take_role(&assignment(2, 6), no_flushes));
+        assert_eq!(reported(2), None, "the logs have not been compared in this epoch");
     }
 
     #[tokio::test]
