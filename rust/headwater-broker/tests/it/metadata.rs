@@ -50,7 +50,7 @@ async fn api_versions_supports_old_clients() {
             .collect();
         let has_features = version >= 3;
         let finalized = [
-            ("headwater.metadata.version", 4),
+            ("headwater.metadata.version", 5),
             ("group.version", 1),
             ("share.version", 2),
             ("transaction.version", 2),
