@@ -6,7 +6,7 @@ import json
 import operator
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
-from enum import Enum, auto
+from enum import Enum
 from typing import Any, TypeAlias
 
 from headwater._arguments.schemas import is_partial
@@ -26,11 +26,11 @@ class Stage(Enum):
     """How much the records of a table have decided. A table only moves forward, and usually skips `NO_VALUES`."""
 
     # The table has had no row. Its first records replace its formats and its columns.
-    EMPTY = auto()
+    EMPTY = "empty"
     # It has only had tombstones. Its columns stay, and its first values show their format and their envelope.
-    NO_VALUES = auto()
+    NO_VALUES = "no values"
     # Later records cannot change its formats.
-    SETTLED = auto()
+    SETTLED = "settled"
 
 
 # The stored name of each envelope.
