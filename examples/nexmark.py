@@ -29,14 +29,18 @@ SCHEMAS = {
 CHANNELS = {"apple": "0", "google": "1", "facebook": "2", "baidu": "3"}
 CITIES = [("Bend", "OR"), ("Boise", "ID"), ("Fresno", "CA"), ("Tucson", "AZ")]
 GRACE = "2s"
-price, time, url = pl.col("price"), pl.col("time"), pl.col("url")
+price = pl.col("price")
+time = pl.col("time")
+url = pl.col("url")
 
 
 def generate(events, per_second=10):
     """Returns the rows of each topic. 50 events have 1 person, 3 auctions, 46 bids."""
     draw = random.Random(1)
     start = datetime(2024, 5, 1, 23, 59, tzinfo=UTC)
-    people, auctions, bids = [], [], []
+    people = []
+    auctions = []
+    bids = []
 
     def recent(rows):
         # This can be the next id, so a bid may arrive before its auction.
@@ -95,8 +99,10 @@ def transformations(bids, labels):
 
 
 def joins(people, auctions, bids):
-    people, offers = people.key_by("id"), auctions.key_by("seller")
-    auctions, bids = auctions.key_by("id"), bids.key_by("auction")
+    people = people.key_by("id")
+    offers = auctions.key_by("seller")
+    auctions = auctions.key_by("id")
+    bids = bids.key_by("auction")
     in_category = pl.col("category") == 10
     local = people.filter(pl.col("state").is_in(["OR", "ID", "CA"]))
     valid = auctions.join(bids, within=None, suffix="_bid").filter(

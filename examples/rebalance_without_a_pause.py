@@ -45,5 +45,6 @@ with headwater.Broker() as broker, headwater.Admin(broker) as admin:
                 second.poll(timeout=0.1)
             second.poll(timeout=0)
             group = admin.describe_group("shipping")
-            kind, count = group.group_type, len(group.members)
+            kind = group.group_type
+            count = len(group.members)
             print(f"the group has the type {kind} and {count} members")

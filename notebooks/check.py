@@ -140,7 +140,8 @@ def faults(path: Path) -> Iterator[str]:
         return
     if path.read_text("utf-8") != canonical(notebook):
         yield "has outputs, extra metadata or a non-standard layout; run `python notebooks/check.py --strip`"
-    first, number = cells[0], path.name.split("-")[0]
+    first = cells[0]
+    number = path.name.split("-")[0]
     if not number.isdecimal():
         yield "the file name must be a number and a title, such as 03-consumer-groups.ipynb"
     elif (
@@ -258,7 +259,9 @@ class Run:
     def check(self, index: int) -> None:
         """Runs a check on the unsolved exercise and on results of None, which must fail, then on the solution."""
         cells = self.notebook.cells
-        exercise, check, solved = cells[index - 1], cells[index], solution(cells[index + 1])
+        exercise = cells[index - 1]
+        check = cells[index]
+        solved = solution(cells[index + 1])
         self.expect_rejection(index, "the unsolved exercise")
         if forgotten := without_results(exercise.source, solved):
             exercise.source = forgotten
@@ -347,7 +350,8 @@ def run(path: Path, keep: Path | None) -> str:
     exercises = sum(part(cell) == "exercise" for cell in notebook.cells)
     with ExitStack() as stack:
         root = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="headwater-notebook-")))
-        directory, temporary = root / "work", root / "tmp"
+        directory = root / "work"
+        temporary = root / "tmp"
         directory.mkdir()
         temporary.mkdir()
         inherited = os.environ.get("PYTHONPATH", "")

@@ -191,7 +191,8 @@ def console_consumer() -> None:
     group, reset, isolation = map(settings.get, own)
     given.command_property = [(key, value) for key, value in given.command_property if key not in own]
 
-    admin, began = connect(given), time.monotonic()
+    admin = connect(given)
+    began = time.monotonic()
     seconds = None if given.timeout_ms is None else given.timeout_ms / 1000
     if given.topic not in admin.list_topics():
         print(f"waiting for the topic `{given.topic}`", file=sys.stderr)

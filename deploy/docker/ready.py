@@ -23,7 +23,8 @@ try:
     if status == 400:
         status, text = ask(HTTPSConnection("127.0.0.1", 8082, context=unverified))
 except ssl.SSLError:
-    status, text = 200, "running; readiness is unknown without a client certificate"
+    status = 200
+    text = "running; readiness is unknown without a client certificate"
 except (OSError, HTTPException) as error:
     sys.exit(f"no answer at 127.0.0.1:8082: {error}")
 print(text)

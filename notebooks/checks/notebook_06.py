@@ -35,7 +35,8 @@ def exercise_2(payments, faults):
 def exercise_3(store, where):
     class Order:
         def __init__(self, number):
-            self.value, self.offset = str(number).encode(), number
+            self.value = str(number).encode()
+            self.offset = number
 
     database = sqlite3.connect(":memory:")
     database.executescript(

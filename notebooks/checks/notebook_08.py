@@ -22,7 +22,8 @@ def exercise_1(sizes, topic, admin, january):
 
 
 def exercise_2(report, target, january):
-    start, end = datetime(2013, 1, 31, tzinfo=UTC), datetime(2013, 2, 1, tzinfo=UTC)
+    start = datetime(2013, 1, 31, tzinfo=UTC)
+    end = datetime(2013, 2, 1, tzinfo=UTC)
     right = int(((january["time"] >= start) & (january["time"] < end)).sum())
     check(
         "it is a report",

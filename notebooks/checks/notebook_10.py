@@ -22,7 +22,8 @@ def exercise_1(smooth, day):
 def exercise_2(disruptions, day):
     check("it is a stream", isinstance(disruptions, streams.Stream), "departures.filter(...).session(...).agg(...)")
     check("it has both columns", {"flights", "airlines"} <= set(disruptions.schema), "agg(flights=..., airlines=...)")
-    result, delayed = disruptions.test(day), day.filter(pl.col("dep_delay") > 60).sort("time")
+    result = disruptions.test(day)
+    delayed = day.filter(pl.col("dep_delay") > 60).sort("time")
     check("each delayed flight counts once", result["flights"].sum() == len(delayed), "filter, and set a long grace")
     number = (pl.col("time").diff().dt.total_minutes().fill_null(0) > 45).cum_sum().over("origin")
     airline_counts = delayed.group_by("origin", number).n_unique()["carrier"]

@@ -21,7 +21,8 @@ def exercise_1(consumer_lag, share_lag, admin, join, new_queue, tasks):
 
 def exercise_2(request_id, join, new_queue):
     with join(new_queue(["UA 856", "UA 856"])) as queue:
-        [first], [other] = queue.poll(), queue.poll()
+        [first] = queue.poll()
+        [other] = queue.poll()
         queue.release(first)
         [again] = queue.poll()
     check(

@@ -71,7 +71,8 @@ class Summary:
     def check(self, what: str, expected: Summary) -> None:
         """Exits with an error if the summaries differ."""
         for name in ("count", "checksum", "per_carrier"):
-            got, want = getattr(self, name), getattr(expected, name)
+            got = getattr(self, name)
+            want = getattr(expected, name)
             if got != want:
                 sys.exit(f"error: {what}: {name} is {got}, expected {want} from the CSV")
 
@@ -118,7 +119,9 @@ class Progress:
     STEP = 4096
 
     def __init__(self, label: str, total: int) -> None:
-        self.label, self.total, self.shown = label, total, sys.stderr.isatty()
+        self.label = label
+        self.total = total
+        self.shown = sys.stderr.isatty()
 
     def at(self, count: int) -> None:
         """Draws the bar for `count` of `total` records."""
@@ -223,7 +226,8 @@ def run(data: Path) -> None:
     flights, expected, expected_delays = load()
     # The garbage collector would otherwise scan these lists during the timed steps.
     gc.freeze()
-    total, size = expected.count, sum(map(len, flights.keys + flights.values))
+    total = expected.count
+    size = sum(map(len, flights.keys + flights.values))
     print(f"{total:,} departures of 2013, {size / 1e6:,.0f} MB of keys and values\n")
 
     with tempfile.TemporaryDirectory(prefix="broker-", dir=data) as folder, headwater.Broker(folder) as broker:

@@ -8,7 +8,8 @@ use std::{env, fs};
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=console");
-    let (mut folders, mut entries) = (vec![PathBuf::from("console")], Vec::new());
+    let mut folders = vec![PathBuf::from("console")];
+    let mut entries = Vec::new();
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder)? {
             let path = entry?.path();

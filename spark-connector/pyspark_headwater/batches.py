@@ -60,7 +60,8 @@ def _joined(batches: Iterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
         is_full = size + batch_bytes > JOINED_BYTES_MAX
         if waiting and (is_full or not batch.schema.equals(waiting[0].schema, check_metadata=True)):
             yield from pa.Table.from_batches(waiting).combine_chunks().to_batches()
-            waiting, size = [], 0
+            waiting = []
+            size = 0
         if batch_bytes > JOINED_BYTES_MAX:
             yield batch
         else:
@@ -122,7 +123,8 @@ def _read_topic(task: Task, layout: Layout, read: ReadOptions, origin: Origin) -
         for batch in _scan(task, layout, read, origin, zone or "UTC"):
             if zone is None and layout.uses_zone:
                 # A batch never contains two partitions.
-                part, offsets = parts[batch.column("__partition")[0].as_py()], batch.column("__offset")
+                part = parts[batch.column("__partition")[0].as_py()]
+                offsets = batch.column("__offset")
                 part = replace(part, start=offsets[0].as_py(), end=offsets[-1].as_py() + 1)
                 _reject_local_times(batch, replace(task, ranges=(part,)), layout, read, origin)
             # A bad record at `load()` adds the columns for errors. That must not make later valid values null.
@@ -157,7 +159,8 @@ def _check_types_hold(task: Task, layout: Layout, read: ReadOptions, origin: Ori
 
 def _reject_local_times(batch: pa.RecordBatch, task: Task, layout: Layout, read: ReadOptions, origin: Origin) -> None:
     """Reads the records of a batch again in another time zone, and fails if that changes a timestamp."""
-    first, again = pa.Table.from_batches([batch]), list(_scan(task, layout, read, origin, "+01:00"))
+    first = pa.Table.from_batches([batch])
+    again = list(_scan(task, layout, read, origin, "+01:00"))
     if not again or instants(first) != instants(pa.Table.from_batches(again)):
         raise SourceError(
             f"{task.ranges[0]} has a time without a zone, and a Python source does not get the time zone of the "

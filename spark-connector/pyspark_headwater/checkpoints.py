@@ -73,7 +73,8 @@ class Checkpoint:
     def to_json(self) -> dict[str, Any]:
         """Returns the form for Spark. It is sorted, because Spark compares offsets as text."""
         stored: dict[str, Any] = {topic: _with_names(own) for topic, own in by_topic(self.offsets).items()}
-        last_records, start = by_topic(self.last_records), by_topic(self.start)
+        last_records = by_topic(self.last_records)
+        start = by_topic(self.start)
         for topic in list(stored):
             note = {"id": self.ids.get(topic), "last": _text(last_records.get(topic)), "start": _text(start.get(topic))}
             if words := [f"{name}={value}" for name, value in note.items() if value]:
@@ -84,7 +85,8 @@ class Checkpoint:
 
     def of_topics(self) -> dict[str, Any]:
         """Returns the `headwater.types.Offsets` of each topic."""
-        offsets, last_records = import_headwater().types.Offsets, by_topic(self.last_records)
+        offsets = import_headwater().types.Offsets
+        last_records = by_topic(self.last_records)
         return {
             topic: offsets(own, self.ids.get(topic), last_records.get(topic, {}))
             for topic, own in by_topic(self.offsets).items()

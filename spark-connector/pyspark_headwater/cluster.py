@@ -122,7 +122,8 @@ class Cluster(Origin):
         #: The first offset and the end of each partition, by topic.
         self._ranges: dict[str, dict[int, tuple[int, int]]] = {}
         for topic, (topic_id, ranges) in self._snapshot.topics.items():
-            self.topic_ids[topic], self._ranges[topic] = topic_id, ranges
+            self.topic_ids[topic] = topic_id
+            self._ranges[topic] = ranges
 
     def topics(self) -> list[str]:
         return list(self._ranges)
@@ -162,7 +163,8 @@ class Backup(Origin):
 
     def __init__(self, read: ReadOptions, *, warns: bool) -> None:
         super().__init__(f"in the backup {read.snapshot.location}")
-        self._read, self._warns = read, warns
+        self._read = read
+        self._warns = warns
 
     def plan(self, topic: str, **options: Any) -> Any:
         return plan_of(topic, self._read, **options)

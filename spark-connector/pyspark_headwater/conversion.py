@@ -98,7 +98,8 @@ def headwater_field(column: StructField, written_as: str | None = None, around: 
     Raises:
         OptionError: the type is not supported.
     """
-    kind, path = column.dataType, around + column.name
+    kind = column.dataType
+    path = around + column.name
     while isinstance(kind, UserDefinedType):
         kind = kind.sqlType()
 
@@ -146,7 +147,8 @@ def convert(array: pa.Array, to: pa.Field, around: str = "", parent_nulls: int =
     Raises:
         SourceError: the field cannot hold a value.
     """
-    kind, path = to.type, around + to.name
+    kind = to.type
+    path = around + to.name
     if not to.nullable and array.null_count > parent_nulls:
         raise SourceError(f"column `{path}` is not nullable, but a record has no value for it", hint="make it nullable")
     if array.type == kind:
@@ -169,7 +171,8 @@ def convert(array: pa.Array, to: pa.Field, around: str = "", parent_nulls: int =
             raise SourceError(f"column `{path}` has the type void, but a record has a value", hint="give it a type")
         array = pa.nulls(len(array))
     elif pa.types.is_timestamp(array.type) and array.type.unit == "ns":
-        exact, array = array, pc.cast(array, options=pc.CastOptions(kind, allow_time_truncate=True))
+        exact = array
+        array = pc.cast(array, options=pc.CastOptions(kind, allow_time_truncate=True))
         if array.cast(exact.type) != exact:
             warnings.warn(f"Spark has microseconds, so `{path}` loses its nanoseconds", RuntimeWarning, stacklevel=1)
     elif pa.types.is_decimal256(array.type) and pa.types.is_floating(kind):

@@ -58,7 +58,8 @@ class GroupOffsets:
             self._fail(f"no answer within {WAIT_SECONDS} s")
 
     def _commit(self, offsets: Offsets) -> None:
-        headwater, read = import_headwater(), self._read
+        headwater = import_headwater()
+        read = self._read
         try:
             if self._consumer is None:
                 # A consumer without a subscription does not join its group.
@@ -69,7 +70,8 @@ class GroupOffsets:
             self._fail(error.message, _HINT if isinstance(error, headwater.errors.BrokerError) else None)
         else:
             self._due_at = time.monotonic() + REFRESH_SECONDS
-            self._committed, self._is_failing = offsets, False
+            self._committed = offsets
+            self._is_failing = False
 
     def _fail(self, reason: str, hint: str | None = None) -> None:
         if not self._is_failing:

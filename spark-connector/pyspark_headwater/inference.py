@@ -107,7 +107,8 @@ def in_stable_order(fields: Fields, read: ReadOptions) -> Fields:
 
 def _plans(read: ReadOptions, options: dict[str, Any]) -> list[Any]:
     """Returns the plans of the selected records, in the order for inference."""
-    origin, plans = open_origin(read), []
+    origin = open_origin(read)
+    plans = []
     for topic, selection in selections(read, _subscribed(read, origin), origin):
         # Only the plan of a whole topic knows that no other record can say more about its registered schemas.
         if not isinstance(read.subscription, Assigned) and selection["partitions"] == origin.partitions_of(topic):

@@ -13,7 +13,8 @@ from pyspark_headwater.errors import OptionError, import_headwater
 
 PREFIX = "kafka."
 #: Defaults of the producer.
-_LINGER_MS, _DELIVERY_TIMEOUT_MS = "5", 120_000
+_LINGER_MS = "5"
+_DELIVERY_TIMEOUT_MS = 120_000
 
 #: Settings common to all Headwater clients; `config.file` and those named `headwater.*` do not exist in Kafka.
 CLIENT = frozenset(

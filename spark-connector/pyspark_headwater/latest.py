@@ -66,7 +66,8 @@ class Moment:
     def latest(self, bound: Bound, partitions: Collection[TopicPartition], cluster: Cluster) -> Offsets:
         """Returns the offsets of those partitions that `bound` starts at their latest offset."""
         chosen = [partition for partition in partitions if _is_latest(bound, partition)]
-        first, ends = cluster.beginning(chosen), cluster.end(chosen)
+        first = cluster.beginning(chosen)
+        ends = cluster.end(chosen)
         is_same = {topic: self.ids.get(topic) == topic_id for topic, topic_id in cluster.topic_ids.items()}
         at_load = {at: self.ends[at] for at in chosen if at in self.ends and is_same[at[0]]}
         if deleted := [at for at, offset in at_load.items() if offset < first[at]]:
@@ -82,7 +83,8 @@ class Moment:
 
     def _by_time(self, first: Offsets, cluster: Cluster) -> Offsets:
         """Skips the records from `first` on that seem to be older than this moment."""
-        ends, recent = cluster.end(first), _at_time(self.at, first, cluster)
+        ends = cluster.end(first)
+        recent = _at_time(self.at, first, cluster)
         future = _at_time(time.time() + CLOCK_ERROR_SECONDS, first, cluster)
         misdated = {at for at in first if future[at] < ends[at]}
         if self.loaded_at is None:
@@ -114,12 +116,17 @@ class Moment:
 
         The time index cannot find it: after a record from the future, it leads to that one for every earlier time.
         """
-        (topic, number), end = partition, cluster.end([partition])[partition]
+        (topic, number) = partition
+        end = cluster.end([partition])[partition]
         since, until = (f"@{int(1000 * seconds)}" for seconds in (self.at, time.time() + CLOCK_ERROR_SECONDS))
-        begin, start, count = end, end, LAST_OFFSETS
+        begin = end
+        start = end
+        count = LAST_OFFSETS
         # Each step goes twice as far back, until one finds nothing.
         while start > first:
-            start, stop, count = max(start - count, first), start, 2 * count
+            stop = start
+            start = max(start - count, first)
+            count *= 2
             bounds = {"start": ({number: start}, since), "end": ({number: stop}, until)}
             plan = cluster.plan(topic, partitions=[number], columns=["offset"], on_data_loss="warn", **bounds)
             if (batch := next(filter(len, plan.batches()), None)) is None:
@@ -130,7 +137,8 @@ class Moment:
 
 def _at_time(seconds: float, partitions: Collection[TopicPartition], cluster: Cluster) -> Offsets:
     """Returns the first record of each partition with at least this timestamp, or else its end."""
-    found, ends = cluster.at_times(dict.fromkeys(partitions, int(1000 * seconds))), cluster.end(partitions)
+    found = cluster.at_times(dict.fromkeys(partitions, int(1000 * seconds)))
+    ends = cluster.end(partitions)
     return {at: end if (offset := found[at]) is None else min(offset, end) for at, end in ends.items()}
 
 

@@ -31,7 +31,8 @@ def held(bound: Bound, offsets: Offsets, cluster: Origin, read: ReadOptions) -> 
     """Moves each offset that an option names to the nearest one that exists, and calls `report_loss` if it moves."""
     if not isinstance(bound, AtOffsets):
         return offsets
-    begins, ends = cluster.beginning(offsets), cluster.end(offsets)
+    begins = cluster.beginning(offsets)
+    ends = cluster.end(offsets)
     nearest = {partition: min(max(offset, begins[partition]), ends[partition]) for partition, offset in offsets.items()}
     for partition, offset in sorted(offsets.items()):
         if offset != nearest[partition]:

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
 Offsets: TypeAlias = dict[TopicPartition, int]
 
 #: Special values in JSON offsets: the end of the partition and its first retained record.
-LATEST, EARLIEST = -1, -2
+LATEST = -1
+EARLIEST = -2
 
 
 @dataclass(frozen=True)
@@ -120,7 +121,8 @@ def resolve(bound: Bound, partitions: Collection[TopicPartition], brokers: Origi
 
 def times_between(start: Bound, end: Bound, partition: TopicPartition) -> tuple[int | None, int | None]:
     """Returns the first timestamp that a batch reads in a partition and the first that it leaves out, or None."""
-    since_ms, until_ms = _time_of(start, partition), _time_of(end, partition)
+    since_ms = _time_of(start, partition)
+    until_ms = _time_of(end, partition)
     return since_ms, None if until_ms is None else max(until_ms, since_ms or 0)
 
 
@@ -141,8 +143,10 @@ def check_partitions(bound: Bound, read: Iterable[TopicPartition]) -> None:
     """Raises an `OptionError` if a bound names partitions, but not exactly those that are read."""
     if not isinstance(bound, (AtOffsets, AtTimes)):
         return
-    option, given = bound.option, bound.offsets if isinstance(bound, AtOffsets) else bound.times
-    missing, unread = sorted(set(read) - set(given)), sorted(set(given) - set(read))
+    option = bound.option
+    given = bound.offsets if isinstance(bound, AtOffsets) else bound.times
+    missing = sorted(set(read) - set(given))
+    unread = sorted(set(given) - set(read))
     if missing:
         raise OptionError(f"option {option} must name every partition that is read, {named(missing[0])} is missing")
     if unread:

@@ -246,7 +246,8 @@ class ReadOptions:
     def _validate(self, options: Mapping[str, str], use: Use) -> None:
         if (self.threads or 0) > THREADS_MAX:
             raise OptionError(f"option threads ({self.threads}) must not exceed {THREADS_MAX}")
-        minimum, maximum = self.min_offsets_per_trigger, self.max_offsets_per_trigger
+        minimum = self.min_offsets_per_trigger
+        maximum = self.max_offsets_per_trigger
         if minimum is not None and maximum is not None and minimum > maximum:
             raise OptionError(
                 f"option minOffsetsPerTrigger ({minimum}) must not exceed maxOffsetsPerTrigger ({maximum})"
@@ -373,7 +374,9 @@ def _bootstrap(options: Mapping[str, str]) -> str:
 
 
 def _bound(options: Mapping[str, str], side: str, default: Bound, *, fallback: bool) -> Bound:
-    global_time, times, offsets = f"{side}Timestamp", f"{side}OffsetsByTimestamp", f"{side}Offsets"
+    global_time = f"{side}Timestamp"
+    times = f"{side}OffsetsByTimestamp"
+    offsets = f"{side}Offsets"
     if global_time in options:
         text = options[global_time].strip()
         if not text.isdecimal():

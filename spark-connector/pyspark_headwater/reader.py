@@ -77,7 +77,9 @@ class BatchReader(SentToWorkers, DataSourceReader):
     def read(self, partition: InputPartition) -> Iterator[pa.RecordBatch]:
         """Reads the records of one task."""
         assert isinstance(partition, Share)
-        read, limits, planned = self.read_options, partition.limits, partition.planned
+        read = self.read_options
+        limits = partition.limits
+        planned = partition.planned
         operation = f"reading {limits.topic}-{limits.partition}" if limits else "looking for new records"
         only = [(limits.topic, limits.partition)] if limits and planned is None else None
         with without_traceback(operation):
@@ -101,7 +103,8 @@ class BatchReader(SentToWorkers, DataSourceReader):
 
     def _within(self, limits: OffsetRange, cluster: Origin) -> list[OffsetRange]:
         """Returns the range that the options now select within the limits of a share, unless it is empty."""
-        read, partition = self.read_options, (limits.topic, limits.partition)
+        read = self.read_options
+        partition = (limits.topic, limits.partition)
         if not cluster.existing([partition]):
             deleted = f"{named(partition)} was deleted after the first query of this DataFrame"
             if isinstance(read.subscription, Pattern):
@@ -127,7 +130,8 @@ class BatchReader(SentToWorkers, DataSourceReader):
             skip: the offsets before this one belong to other tasks, so their deletion is no loss for this task.
         """
         read = self.read_options
-        start, end = resolve(read.start, partitions, cluster), self._ends(partitions, cluster)
+        start = resolve(read.start, partitions, cluster)
+        end = self._ends(partitions, cluster)
         if isinstance(read.start, AtOffsets) and isinstance(read.end, AtOffsets):
             for partition, first in start.items():
                 if first > end[partition]:

@@ -256,7 +256,8 @@ class Layout:
         """Returns `value_schema` and `key_schema` for `headwater.scan`, with the chosen timestamps in `zone`."""
         from headwater import _integration
 
-        values, keys = self.values, self.keys
+        values = self.values
+        keys = self.keys
         if isinstance(values, pa.Schema):
             values = pa.schema(in_zone(pa.struct(values), zone))
         elif values is not None:

@@ -19,7 +19,8 @@ def selections(
     read: ReadOptions, partitions: Collection[TopicPartition], origin: Origin
 ) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yields a topic and the options for each scan. A topic needs several if its partitions have different times."""
-    first, last = _named_offsets(read.start, partitions, origin), _named_offsets(read.end, partitions, origin)
+    first = _named_offsets(read.start, partitions, origin)
+    last = _named_offsets(read.end, partitions, origin)
     last = {at: max(offset, first.get(at, 0)) for at, offset in last.items()}
     groups: dict[tuple[str, tuple[int | None, int | None]], list[int]] = {}
     for topic, number in partitions:
@@ -41,5 +42,6 @@ def _named_offsets(bound: Bound, partitions: Collection[TopicPartition], origin:
     """
     given = bound.offsets if isinstance(bound, AtOffsets) else {}
     named = [at for at in partitions if given.get(at, -1) >= 0]
-    begins, ends = origin.beginning(named), origin.end(named)
+    begins = origin.beginning(named)
+    ends = origin.end(named)
     return {at: min(max(given[at], begins[at]), ends[at]) for at in named}

@@ -48,7 +48,8 @@ class DefaultSource(SentToWorkers, DataSource):
             check_names(options)
             if snapshot := snapshot_of(options):
                 # Inference, planning and all tasks must read the same manifest.
-                options["backup"], options["backupAt"] = snapshot.location, str(snapshot.manifest)
+                options["backup"] = snapshot.location
+                options["backupAt"] = str(snapshot.manifest)
 
     @classmethod
     def name(cls) -> str:

@@ -85,7 +85,8 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         """Returns the tasks of a batch. Deterministic, so that Spark can repeat a batch."""
         if start == end:
             return []
-        read, last = self.read_options, Checkpoint.parse(end)
+        read = self.read_options
+        last = Checkpoint.parse(end)
         with without_traceback("planning the batch"):
             self._check_types(last)
             if start == BEGINNING and last.offsets and not last.start:
@@ -182,7 +183,8 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         return cluster
 
     def _beginning(self) -> Checkpoint:
-        read, cluster = self.read_options, self._look_up()
+        read = self.read_options
+        cluster = self._look_up()
         partitions = cluster.subscribed(read.subscription)
         check_partitions(read.start, partitions)
         first = held(read.start, resolve(read.start, partitions, cluster), cluster, read)
@@ -210,7 +212,8 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
 
     def _limited(self, first: Offsets, last: Offsets) -> Offsets:
         read = self.read_options
-        offsets_min, offsets_max = read.min_offsets_per_trigger, read.max_offsets_per_trigger
+        offsets_min = read.min_offsets_per_trigger
+        offsets_max = read.max_offsets_per_trigger
         if offsets_min is None and offsets_max is None:
             return last
         if offsets_min is not None and self._target is None and self._too_early(first, last, offsets_min):

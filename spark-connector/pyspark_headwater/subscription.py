@@ -119,7 +119,8 @@ def _java_regex(text: str) -> re.Pattern[str]:
     """
     if not text:
         raise OptionError("option subscribePattern expects a regular expression, got an empty one")
-    parts, in_class = [], False
+    parts = []
+    in_class = False
     for token in _TOKEN.finditer(text):
         found = token.group()
         if token["quoted"] is not None:

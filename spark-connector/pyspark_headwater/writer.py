@@ -111,7 +111,8 @@ class _Write(SentToWorkers):
 
     def write(self, iterator: Iterator[pa.RecordBatch]) -> WriterCommitMessage:
         """Writes the batches of one task and waits until all records are acknowledged."""
-        write, to = self.write_options, self.write_options.topic or f"the topics in the `{self.columns.topic}` column"
+        write = self.write_options
+        to = self.write_options.topic or f"the topics in the `{self.columns.topic}` column"
         with without_traceback(f"writing to {to}"), warnings_in_log(), ExitStack() as lease:
             producer = lease.enter_context(clients.producer(write.bootstrap, write.settings))
             for batch in iterator:
@@ -123,7 +124,8 @@ class _Write(SentToWorkers):
 
     def _names_new_partition(self, producer: Any, batch: pa.RecordBatch) -> bool:
         """Returns whether a row names a partition that the producer does not know. It may have been added since."""
-        topic, partition = self.columns.topic, self.columns.partition
+        topic = self.columns.topic
+        partition = self.columns.partition
         if partition is None:
             return False
         if topic is None:
@@ -135,7 +137,8 @@ class _Write(SentToWorkers):
         return any(number and number >= len(producer.partitions_for(name)) for name, number in highest.items())
 
     def _send(self, producer: Any, batch: pa.RecordBatch) -> None:
-        columns, topic = self.columns, self.write_options.topic
+        columns = self.columns
+        topic = self.write_options.topic
         if columns.topic is not None and batch.column(columns.topic).null_count:
             raise SourceError(f"column `{columns.topic}` has nulls", hint="fill them, or set option `topic`")
         encoded = {field.name: field for field in columns.encoded}

@@ -82,7 +82,8 @@ def _jvm_zone(options: Iterable[str | None]) -> str | None:
 
 def checked_zone(zone: str) -> str:
     """Returns Arrow's name for the option `timeZone`, or raises an `OptionError`."""
-    headwater, name = import_headwater(), arrow_zone_name(zone.strip())
+    headwater = import_headwater()
+    name = arrow_zone_name(zone.strip())
     try:
         # A scan connects on first use, so this only checks the type.
         headwater.scan("-", "127.0.0.1:9092", value_format="json", value_schema={"at": pa.timestamp("us", name or "?")})

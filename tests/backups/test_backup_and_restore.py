@@ -105,7 +105,8 @@ def test_rounds_and_an_earlier_time(
 ) -> None:
     location = f"{request.getfixturevalue('s3') if store == 's3' else tmp_path}/rounds"
     write(source, "t")
-    first, early = headwater.copies.backup(source, location), log(source)
+    first = headwater.copies.backup(source, location)
+    early = log(source)
     write(source, "t", size=500_000)
     second = headwater.copies.backup(source, location)
     assert (second.topics[0].records, second.warnings) == (180, ())
@@ -147,7 +148,8 @@ def test_a_secured_cluster_is_restored_without_its_credentials(tmp_path: Path, t
         admin.alter_client_quotas({"user": "alice", "client-id": None}, {"producer_byte_rate": 5000})
         admin.alter_broker_config({"message.max.bytes": 2_000_000})
         admin.alter_group_offsets("a/b", {("t", 0): headwater.types.OffsetAndMetadata(0, metadata="note")})
-        expected, records = administration(admin), rows(old, "t", value_format="avro")
+        expected = administration(admin)
+        records = rows(old, "t", value_format="avro")
         assert headwater.copies.backup(old, location).warnings == ()
 
         alice = old.client_settings("alice", "alice-secret")
@@ -192,7 +194,8 @@ def test_a_truncated_cluster_stops_its_backup_until_it_is_copied_again(tmp_path:
     shutil.copytree(tmp_path / "data", tmp_path / "outdated")
     with headwater.Broker(tmp_path / "data") as broker:
         write(broker, "t", seed=1)
-        before, lost = headwater.copies.backup(broker, location), log(broker)
+        before = headwater.copies.backup(broker, location)
+        lost = log(broker)
     with headwater.Broker(tmp_path / "outdated") as broker:
         for seed in (2, 3, 4):
             with pytest.raises(headwater.errors.OffsetError, match=r"t-0: the source was truncated.*offset"):
@@ -298,7 +301,8 @@ def test_mistakes(source: headwater.Broker, tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_apache_kafka_is_restored_from_s3(s3: str, target: headwater.Broker, tmp_path: Path) -> None:
-    kafka, location = Kafka(tmp_path / "kafka", 1), f"{s3}/kafka"
+    kafka = Kafka(tmp_path / "kafka", 1)
+    location = f"{s3}/kafka"
     try:
         source = kafka.start()
         create(source, "t", {"message.timestamp.type": "LogAppendTime"})
@@ -314,7 +318,8 @@ def test_apache_kafka_is_restored_from_s3(s3: str, target: headwater.Broker, tmp
             admin.alter_client_quotas({"user": "alice"}, {"consumer_byte_rate": 5000})
             # Kafka answers before its broker has applied the change.
             until(admin.describe_client_quotas)
-            offsets, quotas = admin.list_group_offsets("g"), admin.describe_client_quotas()
+            offsets = admin.list_group_offsets("g")
+            quotas = admin.describe_client_quotas()
         assert "copied topic `keys` again" in str(
             headwater.copies.backup(source, location, on_data_loss="warn").warnings
         )
@@ -330,7 +335,9 @@ def test_apache_kafka_is_restored_from_s3(s3: str, target: headwater.Broker, tmp
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_a_cluster_is_deleted_and_restored_after_random_kills(s3: str, tmp_path: Path) -> None:
-    generator, location, done = random.Random(0), f"{s3}/kills", threading.Event()
+    generator = random.Random(0)
+    location = f"{s3}/kills"
+    done = threading.Event()
 
     def disturb(nodes: list[Server], *arguments: str) -> None:
         for attempt in range(8):

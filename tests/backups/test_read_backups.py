@@ -32,7 +32,9 @@ class Saved:
     """A topic with two partitions, and its backup."""
 
     def __init__(self, broker: headwater.Broker, topic: str, location: str) -> None:
-        self.broker, self.topic, self.location = broker, topic, location
+        self.broker = broker
+        self.topic = topic
+        self.location = location
 
     def send(self, numbers: range, padding: int = 0) -> None:
         with headwater.Producer(self.broker) as producer:
@@ -135,7 +137,8 @@ def test_a_scan_keeps_its_manifest(saved: Saved) -> None:
 
 
 def test_a_snapshot_outlasts_the_merging_of_its_objects(saved: Saved) -> None:
-    first, [small] = saved.save(range(4)), saved.objects()
+    first = saved.save(range(4))
+    [small] = saved.objects()
     for n in range(4, 12):
         saved.save(range(n, n + 1))
     assert not small.exists()
@@ -294,7 +297,8 @@ def test_missing_credentials(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) ->
 
 
 def test_a_flaky_server_with_its_own_ca(saved: Saved, s3: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    saved.location, real = f"{s3}/{uuid.uuid4()}", os.environ["AWS_ENDPOINT_URL"]
+    saved.location = f"{s3}/{uuid.uuid4()}"
+    real = os.environ["AWS_ENDPOINT_URL"]
     saved.save(range(4))
     attempts: Counter[str] = Counter()
 

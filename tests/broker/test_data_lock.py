@@ -99,7 +99,8 @@ def test_a_killed_process_releases_the_lock(tmp_path: Path) -> None:
 @pytest.mark.unix("fork")
 def test_a_forked_child_does_not_keep_the_lock(tmp_path: Path) -> None:
     with holder(HOLD_LOCK_AND_FORK, tmp_path) as (process, printed):
-        address, child = printed[0], int(printed[1])
+        address = printed[0]
+        child = int(printed[1])
         process.kill()
         process.wait()
         os.kill(child, 0)

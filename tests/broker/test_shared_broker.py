@@ -18,7 +18,8 @@ def is_running(broker: headwater.Broker) -> bool:
 def test_a_cell_runs_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     broker = headwater.Broker("./data")
-    address, producer = broker.bootstrap_servers, headwater.Producer(broker)
+    address = broker.bootstrap_servers
+    producer = headwater.Producer(broker)
     (tmp_path / "link").symlink_to("data")
     for number, path in enumerate(["./data", tmp_path / "data", "link"], start=1):
         broker = headwater.Broker(path)
@@ -40,7 +41,8 @@ def test_a_with_block_leaves_the_broker_to_its_other_user(tmp_path: Path) -> Non
 
 
 def test_stop_applies_to_all_users(tmp_path: Path) -> None:
-    first, second = headwater.Broker(tmp_path), headwater.Broker(tmp_path)
+    first = headwater.Broker(tmp_path)
+    second = headwater.Broker(tmp_path)
     second.close()
     with pytest.raises(headwater.errors.ClosedError, match="stopped"):
         headwater.Admin(first)

@@ -22,14 +22,16 @@ def test_variables_override_the_file_and_options_override_both(tmp_path: Path) -
     file.write_text("listeners=PLAINTEXT://127.0.0.1:0\nnum.partitions=2\nnum.io.threads=invalid\n")
     variables = ["env", "KAFKA_NUM_PARTITIONS=3", "KAFKA_HEADWATER_INITIAL_TOPICS=other", "KAFKA_HEAP_OPTS=-Xmx1g"]
     for count, options in [(2, ["--no-http"]), (3, FROM_ENV)]:
-        data, settings = tmp_path / str(count), ["headwater.initial.topics=a", "num.io.threads=4"]
+        data = tmp_path / str(count)
+        settings = ["headwater.initial.topics=a", "num.io.threads=4"]
         with Server(data, *settings, config_file=file, run_with=variables, http=options) as server:
             assert topics(server) == {"a": (count, 1)}
         assert ("warning: ignoring" in server.log_text()) == (options != FROM_ENV)
 
 
 def test_the_file_may_be_in_utf_16_but_not_in_two_encodings(tmp_path: Path) -> None:
-    file, listener = tmp_path / "server.properties", "listeners=PLAINTEXT://127.0.0.1:0\r\n"
+    file = tmp_path / "server.properties"
+    listener = "listeners=PLAINTEXT://127.0.0.1:0\r\n"
     file.write_bytes(f"{listener}num.partitions=2\r\n".encode("utf-16"))
     with Server(tmp_path / "data", "headwater.initial.topics=a", config_file=file) as server:
         assert topics(server) == {"a": (2, 1)}

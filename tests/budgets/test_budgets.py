@@ -111,7 +111,8 @@ def test_state_survives_a_restart_and_counts_until_it_is_deleted(tmp_path: Path)
     with shared_node(tmp_path, LITTLE_STATE) as node:
         count = until_rejected(node, "OffsetCommit", 8, offset)
     with shared_node(tmp_path, with_state(5 * MIB // 4)) as node:
-        mallory, groups = node.connect(), [offset(number)["group_id"] for number in range(count)]
+        mallory = node.connect()
+        groups = [offset(number)["group_id"] for number in range(count)]
         for group in groups:
             assert values(mallory.call("OffsetFetch", 7, group_id=group, topics=None), "metadata") == ["kept"]
         assert until_rejected(node, "OffsetCommit", 8, offset) == count, "existing groups keep committing"

@@ -105,7 +105,8 @@ def test_both_styles_have_the_same_api(name):
     def parameters(function):
         return [(one.name, one.kind, one.default) for one in inspect.signature(function).parameters.values()][1:]
 
-    blocking, ours = getattr(headwater, name), getattr(aio, name)
+    blocking = getattr(headwater, name)
+    ours = getattr(aio, name)
     assert public(ours) == public(blocking)
     methods = {member for member in public(blocking) if callable(getattr(blocking, member))}
     for method in methods:
@@ -133,7 +134,8 @@ def test_the_fast_paths_take_every_argument(name):
 
 @on_both_loops
 async def test_results_and_errors(target, topic):
-    partition, reports = (topic, 0), []
+    partition = (topic, 0)
+    reports = []
     fields = {"key": b"k", "headers": [("h", b"v")], "partition": 0, "timestamp": 7}
     async with aio.Producer(target, value_serializer=lambda number: b"%d" % number) as producer:
         await producer.produce(topic, 0, **fields, on_delivery=lambda error, metadata: reports.append(metadata.offset))
@@ -172,7 +174,9 @@ async def test_mixing_the_styles_is_explained(broker, topic):
 
 @on_both_loops
 async def test_waiting_calls_use_neither_the_loop_nor_threads(silent):
-    producer, consumer, admin = aio.Producer(silent), aio.Consumer(silent, "t"), aio.Admin(silent)
+    producer = aio.Producer(silent)
+    consumer = aio.Consumer(silent, "t")
+    admin = aio.Admin(silent)
     threads = set(threading.enumerate())
     for call in (
         producer.produce("t"),
@@ -229,7 +233,9 @@ async def test_tasks_keep_their_order_through_a_full_buffer_and_close(broker, to
 
 @on_both_loops
 async def test_exactly_the_sends_that_returned_arrive(broker, topic):
-    rng, unsent, sent = random.Random(1), iter(range(600)), []
+    rng = random.Random(1)
+    unsent = iter(range(600))
+    sent = []
 
     async def work():
         for number in unsent:
@@ -248,7 +254,8 @@ async def test_exactly_the_sends_that_returned_arrive(broker, topic):
 @on_both_loops
 async def test_cancelled_polls_lose_nothing_and_commit_only_received_records(broker, topic):
     fill(broker, topic, 1000)
-    rng, received = random.Random(2), []
+    rng = random.Random(2)
+    received = []
 
     async def read(kind):
         if kind == 0:
@@ -286,7 +293,8 @@ async def test_a_cancellation_that_arrives_with_the_records(broker, topic):
 
 @on_both_loops
 async def test_a_slow_registry_and_a_cancelled_decoding(broker, topic, headwater_registry):
-    asked, may_answer = asyncio.Event(), asyncio.Event()
+    asked = asyncio.Event()
+    may_answer = asyncio.Event()
 
     async def forward(reader, writer):
         path = (await reader.readuntil(b"\r\n\r\n")).split()[1].decode()
@@ -315,7 +323,9 @@ async def test_a_slow_registry_and_a_cancelled_decoding(broker, topic, headwater
 @on_both_loops
 async def test_callbacks_outlive_cancelled_polls_and_hold_back_the_rebalance(broker, topic):
     fill(broker, topic, 10)
-    rng, events, may_commit = random.Random(3), [], asyncio.Event()
+    rng = random.Random(3)
+    events = []
+    may_commit = asyncio.Event()
 
     async def on_assign(partitions):
         await asyncio.sleep(0.02)
@@ -431,7 +441,10 @@ async def test_cancelled_transactions_copy_each_record_once(broker, topic):
             await producer.send_offsets_to_transaction(consumer.positions(), consumer)
 
     fill(broker, topic, 30)
-    rng, partition, position, patience = random.Random(4), (topic, 0), 0, 2
+    rng = random.Random(4)
+    partition = (topic, 0)
+    position = 0
+    patience = 2
     consumer = aio.Consumer(broker, group=topic, enable_auto_commit=False, **GROUP)
     with fresh_topic(broker) as output:
         async with aio.Producer(broker, transactional_id=topic) as producer, consumer:
@@ -476,7 +489,8 @@ async def test_a_commit_continues_after_a_cancellation_and_its_failure_is_raised
 
 @on_both_loops
 async def test_dropped_clients_close_in_the_background(broker, topic):
-    producer, consumer = aio.Producer(broker, linger_ms=60_000), aio.Consumer(broker, topic, group=topic, **GROUP)
+    producer = aio.Producer(broker, linger_ms=60_000)
+    consumer = aio.Consumer(broker, topic, group=topic, **GROUP)
     await producer.produce(topic, "1")
     del producer
     assert (await anext(consumer)).value == b"1"
@@ -551,7 +565,8 @@ def test_tls_and_logins():
 
 @pytest.mark.parametrize("new_loop", [loop.new_event_loop for loop in LOOPS.values()])
 def test_a_client_outlives_a_loop_that_was_closed_during_a_poll(broker, topic, new_loop):
-    consumer, loop = aio.Consumer(broker, topic), new_loop()
+    consumer = aio.Consumer(broker, topic)
+    loop = new_loop()
     loop.set_exception_handler(lambda *_: None)
     polling = loop.create_task(consumer.poll())
     loop.run_until_complete(asyncio.wait([polling], timeout=0.05))

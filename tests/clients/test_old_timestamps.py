@@ -108,7 +108,8 @@ def test_a_topic_that_keeps_old_records_causes_no_warning(
 
 
 def test_the_command_and_the_end_of_a_program_warn(broker: headwater.Broker, weekly: str) -> None:
-    servers, time_ms = str(broker.bootstrap_servers), int(days_ago(30).timestamp() * 1000)
+    servers = str(broker.bootstrap_servers)
+    time_ms = int(days_ago(30).timestamp() * 1000)
     program = f"import headwater; p = headwater.Producer('{servers}'); p.produce('{weekly}', 'a', timestamp={time_ms})"
     for arguments in (
         ["-c", program],

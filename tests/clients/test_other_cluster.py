@@ -140,7 +140,8 @@ def test_a_command_is_refused(tunnel: Tunnel, command: str) -> None:
 @pytest.mark.long
 def test_rest_calls_are_refused(tunnel: Tunnel) -> None:
     with console("-b", tunnel.address) as (url, _):
-        rest, topic = Rest(url), f"topics/{TOPIC}"
+        rest = Rest(url)
+        topic = f"topics/{TOPIC}"
         # Each write and each download starts a client, which could try the addresses in any order.
         calls = [("POST", f"{topic}/records", {"records": [{"value": "{}"}]}), ("GET", f"{topic}/records.arrow", None)]
         for method, path, body in [*calls * 8, ("GET", f"{topic}/records", None), ("DELETE", topic, None)]:

@@ -96,7 +96,8 @@ def test_positions_count_only_returned_records(target: Target, topic: str) -> No
 
 @pytest.mark.long
 def test_the_high_watermark_is_that_of_the_last_fetch(target: Target, topic: str) -> None:
-    partition, unknown = headwater.TopicPartition(topic, 0), headwater.TopicPartition(topic, 9)
+    partition = headwater.TopicPartition(topic, 0)
+    unknown = headwater.TopicPartition(topic, 9)
     with headwater.Producer(target) as producer:
         producer.produce_many(topic, ["v"] * 10, partition=0)
     with headwater.Consumer(target) as consumer:
@@ -121,7 +122,8 @@ def test_a_member_knows_its_generation(target: Target, topic: str) -> None:
                 assert time.monotonic() < deadline
                 first.poll(timeout=0.1)
                 second.poll(timeout=0.1)
-            one, other = first.membership, second.membership
+            one = first.membership
+            other = second.membership
             assert one is not None
             assert other is not None
             assert one.generation == other.generation > alone.generation

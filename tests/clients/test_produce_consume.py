@@ -124,7 +124,8 @@ def test_callbacks_that_produce_run_one_after_the_other(broker: headwater.Broker
 
 @pytest.mark.parametrize("call", ["flush", "close"])
 def test_a_callback_on_another_thread_is_awaited(broker: headwater.Broker, topic: str, call: str) -> None:
-    started, may_return = threading.Event(), threading.Event()
+    started = threading.Event()
+    may_return = threading.Event()
 
     def block(_error: object, _metadata: object) -> None:
         # `produce` runs the callback itself if the delivery is fast enough.
@@ -154,7 +155,8 @@ def test_a_callback_on_another_thread_is_awaited(broker: headwater.Broker, topic
 
 
 def test_callbacks_on_two_threads_can_both_flush(broker: headwater.Broker, topic: str) -> None:
-    first_started, both_started = threading.Event(), threading.Barrier(2)
+    first_started = threading.Event()
+    both_started = threading.Barrier(2)
     flushed: list[int] = []
 
     def flush(_error: object, metadata: headwater.types.RecordMetadata) -> None:

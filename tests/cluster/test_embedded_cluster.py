@@ -119,7 +119,8 @@ def test_a_node_with_a_slow_disk_hands_over_and_returns() -> None:
 
 def lose_a_record(cluster: headwater.Cluster, node: int) -> None:
     others = [other for other in range(3) if other != node]
-    led, followed = f"led-by-{node}", f"followed-by-{node}"
+    led = f"led-by-{node}"
+    followed = f"followed-by-{node}"
     create(cluster, led, [node, *others])
     create(cluster, followed, [*others, node])
     login = cluster.client_settings()

@@ -143,7 +143,8 @@ def test_old_avro_records_get_the_defaults_of_the_newest_version(pipeline, broke
         schema = {"type": "record", "name": "R", "fields": [{"type": "int"} | field for field in fields]}
         return framed(broker, f"{pipeline.name}-value", json.dumps(schema), "AVRO")
 
-    first, second = frame({"name": "a"}), frame({"name": "b", "aliases": ["a"]})
+    first = frame({"name": "a"})
+    second = frame({"name": "b", "aliases": ["a"]})
     third = frame({"name": "c", "aliases": ["b"], "default": 9}, {"name": "n", "type": ["int", "null"], "default": 7})
     pipeline.send((None, first + b"\2"), (None, second + b"\4"), (None, third + b"\6\2"), (None, first + b"\x08"))
     assert pipeline.run(SqlSink(url=sql.url, topic=pipeline.name, table="t")).warnings == []
@@ -191,7 +192,8 @@ def test_nested_fields_are_those_of_a_scan_and_keep_their_names(pipeline, broker
         schema = {"type": "record", "name": "Order", "fields": [{"name": "price", "type": price}]}
         return framed(broker, f"{pipeline.name}-value", json.dumps(schema), "AVRO")
 
-    lite, currency = SqliteFile(tmp_path / "lite"), {"name": "currency", "type": "string", "default": "EUR"}
+    lite = SqliteFile(tmp_path / "lite")
+    currency = {"name": "currency", "type": "string", "default": "EUR"}
     sink = SqlSink(url=lite.url, topic=pipeline.name, table="t")
     pipeline.send((None, frame({"name": "amt", "type": "int"}) + b"\x0a"))
     frame({"name": "amount", "type": "int", "aliases": ["amt"]}, currency)

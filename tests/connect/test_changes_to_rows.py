@@ -158,8 +158,12 @@ class Readers:
     """Each method brings its table up to date, and returns its rows."""
 
     def __init__(self, pipeline: Pipeline, folder: Path, id_type: str, v_type: str, field: str = "v") -> None:
-        self.pipeline, self.topic, self.broker, self.folder = pipeline, pipeline.name, pipeline.target, folder
-        self.schema, self.has_lists = f"id {id_type}, {field} {v_type}", v_type.startswith("array")
+        self.pipeline = pipeline
+        self.topic = pipeline.name
+        self.broker = pipeline.target
+        self.folder = folder
+        self.schema = f"id {id_type}, {field} {v_type}"
+        self.has_lists = v_type.startswith("array")
         self.field = field
         self.options: dict[str, Any] = {}
 
@@ -306,7 +310,8 @@ def test_the_recording_is_that_of_debeziums_transform(tmp_path: Path) -> None:
 def test_a_deletion_that_no_sample_has(pipeline: Pipeline, tmp_path: Path, deletion: Any) -> None:
     rows = [({"id": n}, row(n, n)) for n in range(60)]
     pipeline.send(*rows[:30], ({"id": 1}, deletion), *rows[30:])
-    readers, expected = Readers(pipeline, tmp_path, "long", "long"), [(n, n) for n in range(60) if n != 1]
+    readers = Readers(pipeline, tmp_path, "long", "long")
+    expected = [(n, n) for n in range(60) if n != 1]
     assert sorted(readers.scan()) == sorted(readers.chosen()) == expected
     assert sorted(readers.export(value_schema=readers.schema, columns=["id", "v"])) == expected
     assert headwater.scan(pipeline.name, pipeline.target, current_state=True).count() == 59
@@ -342,7 +347,9 @@ def test_moved_keys_and_truncations_follow_the_times(
 ) -> None:
     monkeypatch.setattr("headwater.streams._operators.inputs.PROGRESS_OFFSETS", 7)
     monkeypatch.setattr("headwater.connect._runner.merge.BATCH_RECORDS_MAX", 9)
-    draw, table, time = random.Random(seed), {}, 1000
+    draw = random.Random(seed)
+    table = {}
+    time = 1000
     readers = Readers(pipeline, tmp_path, "long", "long")
     # Keys jump between all partitions here, which adding partitions would not explain.
     readers.options = {"on_unknown_order": "warn"}
@@ -350,7 +357,8 @@ def test_moved_keys_and_truncations_follow_the_times(
     for _ in range(2):
         records = []
         for time in range(time + 1, time + 61):  # noqa: B020
-            op, id = draw.choices(["u", "d", "tombstone", "t"], [30, 8, 8, 1])[0], draw.randrange(15)
+            op = draw.choices(["u", "d", "tombstone", "t"], [30, 8, 8, 1])[0]
+            id = draw.randrange(15)
             table = {} if op == "t" else table | {id: time if op == "u" else None}
             records.append((draw.randrange(3), time, ({"id": id}, None) if op == "tombstone" else event(op, id, time)))
         send_at(pipeline, *records)
@@ -449,7 +457,8 @@ def test_an_idle_partition_keeps_no_deletions(
     monkeypatch.setattr("headwater.streams._operators.inputs.PROGRESS_OFFSETS", 5)
     monkeypatch.setattr("headwater.streams._runner.session._TABLE_READ_SECONDS", 0.05)
     create(pipeline, 2)
-    job, events = streams.Job(pipeline.name, pipeline.target), Pipeline(pipeline.target, f"{pipeline.name}-events")
+    job = streams.Job(pipeline.name, pipeline.target)
+    events = Pipeline(pipeline.target, f"{pipeline.name}-events")
     rows = job.table(pipeline.name, "id long", key="id")
     if is_lookup:
         events.send(("1", {"id": 1}))
@@ -463,7 +472,8 @@ def test_an_idle_partition_keeps_no_deletions(
 def test_every_reader_says_that_retention_has_removed_keys(
     pipeline: Pipeline, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    readers, message = Readers(pipeline, tmp_path, "long", "long"), "may lack rows, because retention has deleted"
+    readers = Readers(pipeline, tmp_path, "long", "long")
+    message = "may lack rows, because retention has deleted"
     pipeline.send(("1", row(1, 1)), ("2", row(2, 2)))
     with headwater.Admin(pipeline.target) as admin:
         admin.delete_records({(pipeline.name, 0): 1})

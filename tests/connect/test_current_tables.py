@@ -30,8 +30,11 @@ def broker():
 
 class Shop:
     def __init__(self, pipeline, pg, folder, *, partitions, format):
-        self.pipeline, self.pg, self.draw = pipeline, pg, random.Random(partitions)
-        name, address = pipeline.name, pipeline.target.bootstrap_servers
+        self.pipeline = pipeline
+        self.pg = pg
+        self.draw = random.Random(partitions)
+        name = pipeline.name
+        address = pipeline.target.bootstrap_servers
         self.customers = Lake(address, f"{name}.public.customers", str(folder / "customers"), format)
         self.sales = Lake(address, f"{name}-sales", str(folder / "sales"), format)
         self.source = PostgresSource(url=pg.url, tables=["orders", "customers"], partitions=partitions)
@@ -69,7 +72,8 @@ class Shop:
         until(lambda: headwater.scan(topic, self.pipeline.target).count() < before)
 
     def check(self):
-        name, pg = self.pipeline.name, self.pg
+        name = self.pipeline.name
+        pg = self.pg
         sales_job(self.pipeline.target, name).catch_up()
         for table, columns, query in [
             (self.customers, ["id", "country", "notes"], "select id, country, notes from customers"),
@@ -101,7 +105,8 @@ def test_changes_compaction_and_truncations(pipeline, pg, tmp_path):
 def test_kills_with_several_partitions(broker, pipeline, pg, tmp_path, format):
     shop = Shop(pipeline, pg, tmp_path, partitions=3, format=format)
     shop.check()
-    address, sales = broker.bootstrap_servers, shop.sales
+    address = broker.bootstrap_servers
+    sales = shop.sales
     job = [sys.executable, "-m", "support.sales_job", address, pipeline.name]
     export = [sys.executable, "-m", "headwater", "export", sales.topic, "--to", sales.to, "-b", address, "--quiet"]
     export += ["--follow", "--commit-interval", "10ms", "--commit-records", "10"]

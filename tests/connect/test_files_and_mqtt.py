@@ -152,7 +152,8 @@ def test_mqtt_catches_up_under_traffic_but_not_before_its_backlog(pipeline, qos,
 def test_mqtt_with_tls_and_a_login(pipeline, tmp_path):
     server = Mosquitto("certfile node.pem", "keyfile node.pem", "password_file users", "allow_anonymous false")
     shutil.copyfile(Secrets(tmp_path, "127.0.0.1").key_file, server.folder / "node.pem")
-    login, ca_file = {"username": "ada", "password": "s3cret"}, str(tmp_path / "ca.pem")
+    login = {"username": "ada", "password": "s3cret"}
+    ca_file = str(tmp_path / "ca.pem")
     subprocess.run([program("mosquitto_passwd"), "-c", "-b", "users", *login.values()], check=True, **server.options)
     source = MqttSource(
         url=f"mqtts://127.0.0.1:{server.port}", filters=["a"], topic=pipeline.name, ca_file=ca_file, **login
@@ -191,7 +192,8 @@ def test_logs_that_start_alike_are_not_confused(pipeline, tmp_path, banner):
 
 
 def test_a_truncated_log_with_the_same_long_banner_is_read_again(pipeline, tmp_path):
-    log, banner = tmp_path / "app.log", "#" * 5000
+    log = tmp_path / "app.log"
+    banner = "#" * 5000
     source = LogSource(path=log, topic=pipeline.name)
     log.write_text(f"{banner}\na\n")
     pipeline.run(source)

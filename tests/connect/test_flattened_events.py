@@ -32,7 +32,8 @@ def send(broker, topic, rows, encoding="json"):
 
 @pytest.fixture(params=[(encoding, name) for encoding in ("json", "connect", "avro") for name in MARKERS], ids="-".join)
 def events(request, broker, pipeline):
-    (encoding, markers), topic = request.param, f"{pipeline.name}-flat"
+    (encoding, markers) = request.param
+    topic = f"{pipeline.name}-flat"
     send(broker, topic, [{"id": id, **MARKERS[markers](op), "amount": amount} for op, id, amount in CHANGES], encoding)
     return topic
 

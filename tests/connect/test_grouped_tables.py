@@ -37,7 +37,9 @@ class Shop:
     """A table of orders that changes at random, and the pipelines around the job."""
 
     def __init__(self, pipeline: Pipeline, pg, *, partitions: int, rows: int):
-        self.pipeline, self.pg, self.topic = pipeline, pg, f"{pipeline.name}.public.orders"
+        self.pipeline = pipeline
+        self.pg = pg
+        self.topic = f"{pipeline.name}.public.orders"
         self.draw = random.Random(partitions)
         eager = {"segment.ms": 1, "min.cleanable.dirty.ratio": 0, "min.compaction.lag.ms": 0}
         self.source = PostgresSource(url=pg.url, tables=["orders"], partitions=partitions, topic_config=eager)

@@ -91,7 +91,8 @@ def timed(**options: Any) -> Callable[..., Any]:
 
 def joined_with_a_wider_topic(*, repartitions: bool) -> Callable[..., Any]:
     def build(job: streams.Job, topic: str) -> Any:
-        rows, others = stream(job, topic), stream(job, f"{topic}-wide", "id long, other long").key_by("id")
+        rows = stream(job, topic)
+        others = stream(job, f"{topic}-wide", "id long, other long").key_by("id")
         return (rows.key_by("id") if repartitions else rows).join(others, within="1s").select("id", "v")
 
     return build

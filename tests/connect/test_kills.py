@@ -88,9 +88,12 @@ def start_cluster(kind, folder, stack):
     ],
 )
 def test_both_ends_are_equal(tmp_path, monkeypatch, kind, faults):
-    draw, done, file = random.Random(28), threading.Event(), tmp_path / "pipelines.toml"
+    draw = random.Random(28)
+    done = threading.Event()
+    file = tmp_path / "pipelines.toml"
     file.write_text(PIPELINES)
-    mqtt, mqtt_is_up = Mosquitto("autosave_on_changes true", "autosave_interval 1"), threading.Lock()
+    mqtt = Mosquitto("autosave_on_changes true", "autosave_interval 1")
+    mqtt_is_up = threading.Lock()
     with Postgres() as postgres, mqtt, ThreadPoolExecutor() as pool, ExitStack() as stack:
         bootstrap, restart_broker = start_cluster(kind, tmp_path / "broker", stack)
         pg = postgres.create_database("shop")
@@ -124,7 +127,8 @@ def test_both_ends_are_equal(tmp_path, monkeypatch, kind, faults):
                 restart_broker()
             else:
                 runner.send_signal(signal.SIGKILL if fault == "runner" else signal.SIGSTOP)
-                earlier, runner = runner, start_runner()
+                earlier = runner
+                runner = start_runner()
                 time.sleep(3 * draw.random())
                 earlier.send_signal(signal.SIGCONT)
                 assert earlier.wait() != 0

@@ -22,14 +22,17 @@ class Polls:
         self.position = {}
 
     def __call__(self):
-        ids, rounds, warnings = [], 0, []
+        ids = []
+        rounds = 0
+        warnings = []
         with closing(self.source.read(Context("t", self.position, warnings.append))) as batches:
             while rounds < 2:
                 batch = next(batches)
                 ids += [message.key["id"] for message in batch.messages]
                 self.position |= loads(dumps(batch.position or {}))
                 rounds += batch.caught_up
-        self.lag, self.warnings = batch.lag, " ".join(warnings)
+        self.lag = batch.lag
+        self.warnings = " ".join(warnings)
         return ids
 
 
@@ -74,7 +77,8 @@ def test_a_row_from_the_future_hides_no_others_in_sqlite(sqlite, now, future, se
 
 def test_no_row_is_lost_when_the_clocks_go_back(sqlite, monkeypatch):
     sqlite("create table t (id integer primary key, at text)")
-    poll, sent = Polls(sqlite, time_zone="Europe/Berlin"), []
+    poll = Polls(sqlite, time_zone="Europe/Berlin")
+    sent = []
     now = datetime(2025, 10, 25, 23, 50, tzinfo=UTC).timestamp()
     monkeypatch.setattr(clock, "time", SimpleNamespace(time=lambda: now))
     for local in ("01:50", "02:30", "02:10", "02:50"):
@@ -218,7 +222,9 @@ def test_a_cached_sequence_is_reported(pg):
 def test_proper_changes_raise_no_alarm(sql, monkeypatch):
     monkeypatch.setattr(polling, "BATCH_RECORDS_MAX", 3)
     sql("create table t (id text primary key, at int, n int)")
-    poll, draw, at = Polls(sql), random.Random(40), 0
+    poll = Polls(sql)
+    draw = random.Random(40)
+    at = 0
     for step in range(20):
         at += draw.random() < 0.6
         gone, *ids = (f"é{number}" for number in draw.sample(range(15), 6))

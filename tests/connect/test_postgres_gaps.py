@@ -130,7 +130,8 @@ def test_truncate_reaches_a_compacted_topic(pipeline, pg, source, sink, schemas)
 def test_a_run_that_has_caught_up_has_stored_its_position(pg, source):
     pg("create table t (id int primary key); create table other (n int)")
     with closing(source.read(Context(pg.name, {}, print))) as batches:
-        position, end = {}, 0
+        position = {}
+        end = 0
         for _ in range(4):
             for batch in batches:
                 position |= batch.position or {}
@@ -222,7 +223,9 @@ def test_truncate_equals_that_of_debezium(pg, broker, tmp_path, monkeypatch):
 def test_a_restored_database_that_has_passed_the_position_is_an_error(pipeline):
     fill = "create table other as select generate_series(1, 5000)"
     with Postgres() as server:
-        pg, data, backup = server.create_database("restored"), server.folder / "data", server.folder / "backup"
+        pg = server.create_database("restored")
+        data = server.folder / "data"
+        backup = server.folder / "backup"
         runs = []
         for table in ("lost", "missed", "same"):
             pg(f"create table {table} (id int primary key)")

@@ -168,7 +168,8 @@ def test_an_interrupted_long_snapshot_continues_and_misses_no_change(pipeline, p
     monkeypatch.setattr(_postgres, "SNAPSHOT_COMMIT_SECONDS", 0)
     pg("insert into t select generate_series(25, 1, -1)")
     pg("create table earlier (id int primary key); insert into earlier values (1)")
-    source.retries, source.tables = 0, ["earlier", "t"]
+    source.retries = 0
+    source.tables = ["earlier", "t"]
     with pytest.raises(PipelineError, match="interrupted"):
         pipeline.run(interrupted(source, 1))
     pg("delete from t where id = 1; update t set id = 0 where id = 25")
@@ -181,7 +182,8 @@ def test_an_interrupted_long_snapshot_continues_and_misses_no_change(pipeline, p
 
 @pytest.mark.parametrize("policy", ["compact", "delete"])
 def test_large_values_survive_updates_and_new_keys(pipeline, pg, source, policy):
-    source.schemas, source.topic_config = True, {"cleanup.policy": policy}
+    source.schemas = True
+    source.topic_config = {"cleanup.policy": policy}
     pg('alter table t add "100% ""n""" int, add floats float8[]')
     pg("alter table t alter note set storage external, alter floats set storage external")
     pg("insert into t select generate_series(1, 2), repeat('x', 9000), 0, array_fill(0.5, '{900}')")

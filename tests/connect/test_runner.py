@@ -81,7 +81,8 @@ def test_start_applies_to_the_first_run(pipeline, start, values):
 
 
 def test_a_sink_can_continue_after_data_loss(pipeline, broker, tmp_path):
-    sql, admin = SqliteFile(tmp_path / "db"), headwater.Admin(broker)
+    sql = SqliteFile(tmp_path / "db")
+    admin = headwater.Admin(broker)
     sink = connect.SqlSink(url=sql.url, table="t", topic=pipeline.name, start="latest", on_data_loss="warn")
     pipeline.send((None, {"n": 0}))
     pipeline.run(sink)
@@ -135,7 +136,8 @@ def test_readers_that_are_behind_compaction_warn(tmp_path, retention_ms, lost):
 
 def test_a_secured_cluster():
     with headwater.Broker(secure=True, config=server.QUICK_GROUPS) as broker:
-        sink, config = Collect(topic="t"), {"config_file": broker.client_config_file}
+        sink = Collect(topic="t")
+        config = {"config_file": broker.client_config_file}
         connect.Runner({"a": Count(topic="t"), "b": sink}, broker.bootstrap_servers, config=config).catch_up()
     assert sink.values == [b"0", b"1", b"2"]
 

@@ -123,7 +123,8 @@ def test_a_paused_runner_cannot_repeat_a_batch(pipeline, sql):
 
 
 def test_deleted_records_and_recreated_topics_are_errors(pipeline, pg, broker):
-    sink, admin = SqlSink(url=pg.url, topic=pipeline.name, table="t"), headwater.Admin(broker)
+    sink = SqlSink(url=pg.url, topic=pipeline.name, table="t")
+    admin = headwater.Admin(broker)
     pipeline.send((None, {"n": 1}))
     pipeline.run(sink)
     pipeline.send((None, {"n": 2}))
@@ -199,7 +200,9 @@ def test_a_full_batch_among_rows_that_are_read_again(sql, monkeypatch, ties_max)
     monkeypatch.setattr(_sql_source, "BATCH_BYTES_MAX", 1)
     monkeypatch.setattr(_sql_source, "TIES_MAX", ties_max)
     sql("create table t (id int primary key, at int default 0)")
-    source, position, sent = SqlSource(url=sql.url, table="t", increasing="at", topic="t"), {}, []
+    source = SqlSource(url=sql.url, table="t", increasing="at", topic="t")
+    position = {}
+    sent = []
     for rows in ("(2), (4), (6)", "(1), (3), (7)"):
         sql(f"insert into t (id) values {rows}")
         for _ in range(4):

@@ -247,7 +247,8 @@ def test_times_also_decide_after_the_sink_has_caught_up(pipeline, sql, monkeypat
 
 
 def test_early_times_in_the_second_partition_are_reported(pipeline, lite):
-    admin, sink = headwater.Admin(pipeline.target), sink_of(pipeline, lite, key=["id"])
+    admin = headwater.Admin(pipeline.target)
+    sink = sink_of(pipeline, lite, key=["id"])
     admin.create_topic(pipeline.name, partitions=1, topic_config={"retention.ms": -1})
     send_at(pipeline, (0, 2000, 1, 1), (0, 2000, 2, 1))
     pipeline.run(sink)
@@ -283,7 +284,8 @@ def swap_addresses(pipeline, partitions):
 @pytest.mark.parametrize("index", ["(email)", "(lower(email))", "(email) where id > 0"])
 def test_unique_values_in_several_partitions_are_rejected_at_the_start(pipeline, sql, index):
     sql(f"create table t (id int primary key, email text); create unique index emails on t {index}")
-    expected, sink = swap_addresses(pipeline, 3), sink_of(pipeline, sql, dead_letters=pipeline.dead)
+    expected = swap_addresses(pipeline, 3)
+    sink = sink_of(pipeline, sql, dead_letters=pipeline.dead)
     with pytest.raises(PipelineError, match=r"(?s)`emails` of `t` cannot hold.*3 partitions.*not unique"):
         pipeline.run(sink)
     assert "`emails`" in pipeline.check(sink)
@@ -311,7 +313,8 @@ def test_upserts_override_the_conflict_clause_of_a_sqlite_table(pipeline, lite, 
 def test_unique_values_hold_until_the_topic_gets_a_second_partition(pipeline, sql, monkeypatch):
     monkeypatch.setattr(BATCH, 20)
     sql("create table t (id int primary key, email text unique)")
-    expected, runner = swap_addresses(pipeline, 1), pipeline.start(sink_of(pipeline, sql))
+    expected = swap_addresses(pipeline, 1)
+    runner = pipeline.start(sink_of(pipeline, sql))
     runner.catch_up()
     headwater.Admin(pipeline.target).create_partitions(pipeline.name, 2)
     with headwater.Producer(pipeline.target) as producer:
@@ -484,7 +487,8 @@ def test_a_table_of_the_user_gets_loosely_typed_json(pipeline, sql):
 
 def test_values_that_postgresql_changes_are_reported(pipeline, pg):
     pg("create table t (day date, at timestamp(3), ok boolean, data bytea, userName text)")
-    midnight, noon = "2024-05-01T00:00:00+00:00", "2024-05-01T12:00:00+09:00"
+    midnight = "2024-05-01T00:00:00+00:00"
+    noon = "2024-05-01T12:00:00+09:00"
     pipeline.send((None, {"day": midnight, "at": midnight, "ok": "true", "data": r"\x00"}))
     assert pipeline.run(sink := sink_of(pipeline, pg, mode="append")).warnings == []
     pipeline.send((None, row := {"day": noon, "at": noon, "ok": "n", "data": "AA==", "userName": "a"}))

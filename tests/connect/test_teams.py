@@ -22,7 +22,8 @@ def orders(path, topic, count):
 
 
 def test_a_second_pipeline_with_the_same_name_is_rejected_and_the_first_continues(pipeline, tmp_path):
-    first, second = orders(tmp_path / "a", pipeline.name, 5), orders(tmp_path / "b", pipeline.name, 8)
+    first = orders(tmp_path / "a", pipeline.name, 5)
+    second = orders(tmp_path / "b", pipeline.name, 8)
     others = {
         "url": second,
         "table": replace(first, table="u"),

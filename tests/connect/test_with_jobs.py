@@ -14,7 +14,8 @@ ORDER = "id long, shop string, price decimal(10,2), created timestamp"
 
 @pytest.mark.long
 def test_upserts_keep_every_window(broker, pipeline, sql):
-    job, topic = streams.Job(pipeline.name, broker), f"{pipeline.name}-daily"
+    job = streams.Job(pipeline.name, broker)
+    topic = f"{pipeline.name}-daily"
     days = job.stream(pipeline.name, "t long", key="shop", time="t").window("1d", grace="30d", emit="updates")
     days.agg(n=streams.count()).select("shop", "n", day="window_start").to(topic)
     for _ in range(2):
@@ -28,7 +29,8 @@ def test_upserts_keep_every_window(broker, pipeline, sql):
 def test_windows_over_changes(broker, pipeline, pg, *, kind, key):
     pg(f"create table orders (id int primary key, shop text, price numeric(10,2), created {kind} not null)")
     pg("insert into orders values (1, 'a', 1.5, '2024-05-01 09:00Z'), (2, 'a', 2, '2024-05-01 09:10Z')")
-    source, topic = PostgresSource(url=pg.url, tables=["orders"]), f"{pipeline.name}.public.orders"
+    source = PostgresSource(url=pg.url, tables=["orders"])
+    topic = f"{pipeline.name}.public.orders"
     pipeline.run(source)
     pg("update orders set price = 3 where id = 2; delete from orders where id = 1; truncate orders")
     pg("insert into orders values (3, 'a', 4, '2024-05-01 09:20Z')")
@@ -66,7 +68,8 @@ def test_a_job_reads_the_bytes_and_booleans_of_a_polled_table(broker, pipeline, 
 
 def test_a_table_equals_that_of_the_database(broker, pipeline, pg):
     pg("create table shops (id int primary key, n int, about text); alter table shops alter about set storage external")
-    source, out = PostgresSource(url=pg.url, tables=["shops"]), f"{pipeline.name}-out"
+    source = PostgresSource(url=pg.url, tables=["shops"])
+    out = f"{pipeline.name}-out"
     job = streams.Job(pipeline.name, broker)
     shops = job.table(f"{pipeline.name}.public.shops", "id long, n long, about string", key="id", envelope="debezium")
     job.stream(pipeline.name, "id long, step long").join_table(shops).to(out)
@@ -88,7 +91,9 @@ def test_a_table_equals_that_of_the_database(broker, pipeline, pg):
 
 
 def test_a_null_group_key_stops_an_upsert_with_advice(broker, pipeline, tmp_path):
-    job, topic, lite = streams.Job(pipeline.name, broker), f"{pipeline.name}-counts", SqliteFile(tmp_path / "lite")
+    job = streams.Job(pipeline.name, broker)
+    topic = f"{pipeline.name}-counts"
+    lite = SqliteFile(tmp_path / "lite")
     job.stream(pipeline.name, "shop string").key_by("shop").agg(n=streams.count()).to(topic)
     pipeline.send((None, {"shop": None}), (None, {"shop": "a"}))
     job.catch_up()

@@ -18,7 +18,8 @@ from support.server import QUICK_GROUPS
 NOON = 1_782_907_200_000
 MARKUP = "<img src=x onerror=alert(1)><script>alert(1)</script>"
 # The numbers of two columns in the list of records.
-KEY, VALUE = 4, 5
+KEY = 4
+VALUE = 5
 # Each route, and a text that shows that it has loaded.
 PAGES = {
     "cluster": "Leads",

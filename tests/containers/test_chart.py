@@ -194,7 +194,8 @@ def render(settings: str, *options: str) -> dict[str, Any]:
 def test_the_pod_monitor_selects_the_nodes_of_this_version() -> None:
     run(PROGRAMS / "helm", "lint", "--strict", CHART, "--set=image.repository=image")
     manifests = render("metrics.enabled=true,metrics.loginSecret=a,security.tlsSecret=b,security.usersSecret=c")
-    monitor, nodes = manifests["PodMonitor"]["spec"], manifests["StatefulSet"]["spec"]
+    monitor = manifests["PodMonitor"]["spec"]
+    nodes = manifests["StatefulSet"]["spec"]
     (container,) = nodes["template"]["spec"]["containers"]
     assert monitor["selector"] == nodes["selector"]
     assert {"name": monitor["podMetricsEndpoints"][0]["port"], "containerPort": 8082} in container["ports"]

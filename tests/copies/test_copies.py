@@ -213,7 +213,8 @@ def test_permission_to_read_is_enough_and_no_credentials_are_stored(tmp_path: Pa
         write(source, 3)
         Admin(source).set_scram_credentials("reader", "hunter2-secret")
         Admin(source).create_acls(Acl("reader", "read", "topic", "orders"))
-        login, address = source.client_settings("reader", "hunter2-secret"), str(source.bootstrap_servers)
+        login = source.client_settings("reader", "hunter2-secret")
+        address = str(source.bootstrap_servers)
         done = headwater.copies.clone("orders", target, source=address, source_config=login, groups="billing")
         assert (read(target), setting(target, "retention.ms")) == (read(source), "-1")
         for denied in ("DescribeConfigs", "Describe on the group"):
@@ -288,7 +289,8 @@ def test_a_mirror_waits_for_permission_and_copies_the_other_topics(target: Broke
         admin.set_scram_credentials("reader", "hunter2-secret")
         admin.create_acls(Acl("reader", "read", "topic", "orders"))
         admin.create_acls(Acl("reader", "describe", "topic", "secret"))
-        login, address = source.client_settings("reader", "hunter2-secret"), str(source.bootstrap_servers)
+        login = source.client_settings("reader", "hunter2-secret")
+        address = str(source.bootstrap_servers)
         with headwater.copies.Mirror("*", target, source=address, source_config=login) as mirror:
             mirror.catch_up()
             write(source, 2, "secret")

@@ -38,7 +38,8 @@ def url(request: pytest.FixtureRequest, source: Broker) -> str | None:
 
 
 def registry(broker: Broker, method: str, path: str, **body: Any) -> Any:
-    data, headers = json.dumps(body).encode() if body else None, {"content-type": "application/json"}
+    data = json.dumps(body).encode() if body else None
+    headers = {"content-type": "application/json"}
     with urllib.request.urlopen(
         urllib.request.Request(broker.console().url + path, data, headers, method=method)
     ) as got:

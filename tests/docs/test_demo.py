@@ -26,7 +26,8 @@ def test_the_whole_demo_with_fewer_flights(tmp_path, monkeypatch, capsys):
 
 
 def test_different_summaries_end_the_demo():
-    written, seen = demo.Summary(), demo.Summary()
+    written = demo.Summary()
+    seen = demo.Summary()
     written.add(demo.Flights([b"UA"], [b"{}"], [1]))
     seen.add(demo.Flights([b"UA"], [b"{}"], [2]))
     with pytest.raises(SystemExit, match="checksum"):

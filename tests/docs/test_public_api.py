@@ -24,7 +24,8 @@ def run(program: str) -> subprocess.CompletedProcess[str]:
 
 
 def test_the_signatures_are_those_of_the_snapshot() -> None:
-    saved, current = SNAPSHOT.read_text(encoding="utf-8").splitlines(), signatures().splitlines()
+    saved = SNAPSHOT.read_text(encoding="utf-8").splitlines()
+    current = signatures().splitlines()
     changes = "\n".join(difflib.unified_diff(saved, current, "saved", "current", lineterm=""))
     assert not changes, f"the public API has changed; if that is intended, run `make fix`\n{changes}"
 

@@ -91,7 +91,8 @@ def stored_bytes(folder: Path) -> int:
 
 @pytest.mark.long
 def test_starts_kills_deletions_and_commands(tmp_path: Path) -> None:
-    foreign, data = ForeignFiles(), tmp_path / "data"
+    foreign = ForeignFiles()
+    data = tmp_path / "data"
     foreign.plant(data, NAMES)
     with headwater.Broker(data, config=QUICK) as broker, headwater.Admin(broker) as admin:
         for topic, config in TOPICS.items():
@@ -202,7 +203,8 @@ def test_a_topic_uses_an_empty_folder(tmp_path: Path) -> None:
 
 
 def test_a_saved_partition_that_is_put_back_stays(tmp_path: Path) -> None:
-    foreign, data = ForeignFiles(), tmp_path / "data"
+    foreign = ForeignFiles()
+    data = tmp_path / "data"
     with headwater.Broker(data) as broker:
         send(broker, "orders")
     shutil.copytree(data / "orders-0", tmp_path / "saved")
@@ -259,7 +261,8 @@ def test_a_broker_stops_using_a_directory_that_was_emptied(tmp_path: Path) -> No
 @pytest.mark.unix("moving a directory with open files")
 @pytest.mark.parametrize("is_deleted", [False, True])
 def test_a_running_broker_leaves_a_new_directory_at_its_path_alone(tmp_path: Path, is_deleted: bool) -> None:
-    foreign, data = ForeignFiles(), tmp_path / "data"
+    foreign = ForeignFiles()
+    data = tmp_path / "data"
     with headwater.Broker(tmp_path / "new") as broker:
         send(broker, "orders", 2)
     quick = {"request.timeout.ms": 1000, "default.api.timeout.ms": 2000}
@@ -283,7 +286,8 @@ def test_a_running_broker_leaves_a_new_directory_at_its_path_alone(tmp_path: Pat
 
 
 def test_a_backup_and_its_restore(tmp_path: Path) -> None:
-    foreign, location = ForeignFiles(), tmp_path / "backup"
+    foreign = ForeignFiles()
+    location = tmp_path / "backup"
     foreign.add(location / "data", "0000000001-trips.csv")
     with headwater.Broker() as broker:
         for _ in range(5):

@@ -15,7 +15,8 @@ LIKE_OURS = ("ports", "ports.tmp", ".lock", "node-0.log", "node-0.properties", "
 @pytest.mark.long
 @pytest.mark.parametrize("secure", [False, True])
 def test_starts_failures_and_restarts(tmp_path: Path, secure: bool) -> None:
-    foreign, data = ForeignFiles(), tmp_path / "data"
+    foreign = ForeignFiles()
+    data = tmp_path / "data"
     for name in LIKE_OURS:
         foreign.add(data / Path(name).parent, Path(name).name)
     for count in (1, 2):

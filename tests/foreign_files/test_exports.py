@@ -71,7 +71,8 @@ def test_appends_new_columns_and_merges(table: Lake, monkeypatch: pytest.MonkeyP
 
 
 def test_a_new_table_ignores_litter_but_not_the_work_of_the_user(table: Lake) -> None:
-    foreign, root = ForeignFiles(), Path(table.to)
+    foreign = ForeignFiles()
+    root = Path(table.to)
     for name in (*LITTER, "week-1/exercise.py"):
         foreign.add(root, name)
     table.send(2)

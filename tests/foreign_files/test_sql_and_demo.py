@@ -38,7 +38,8 @@ def test_the_demo_runs_twice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(demo, "read_csv", lambda: flights)
     # It would affect the other tests of this process.
     monkeypatch.setattr("gc.freeze", lambda: None)
-    foreign, data = ForeignFiles(), tmp_path / "data"
+    foreign = ForeignFiles()
+    data = tmp_path / "data"
     for name in ("broker/notes.txt", "flights/notes.txt"):
         foreign.add(data, name)
     for _ in range(2):

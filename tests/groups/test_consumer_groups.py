@@ -35,7 +35,8 @@ class Group(ExitStack):
 
     def __init__(self, bootstrap: str, name: str) -> None:
         super().__init__()
-        self.bootstrap, self.name = bootstrap, name
+        self.bootstrap = bootstrap
+        self.name = name
         self.admin = self.enter_context(headwater.Admin(bootstrap))
         self.admin.create_topic(name, partitions=PARTITIONS)
         self.admin.alter_group_config(name, {"consumer.heartbeat.interval.ms": 200})
@@ -44,7 +45,8 @@ class Group(ExitStack):
         self.end = 0
 
     def start(self, client: str, protocol: str = "consumer") -> None:
-        number, command = len(self.programs), consumer_command(client, self.bootstrap, self.name, self.name)
+        number = len(self.programs)
+        command = consumer_command(client, self.bootstrap, self.name, self.name)
         program = running([*command, protocol], lambda partition, at, _: self.received.append((at, partition, number)))
         self.programs.append(self.enter_context(program))
 
@@ -161,7 +163,8 @@ def test_our_static_member_joins_again_after_it_is_fenced(group: Group) -> None:
         found = group.stable("consumer", 1)
         # Raise its epoch without its knowledge.
         double = Member(connection, "consumer", name, "missing")
-        double.ids["member_id"], double.epoch = found.members[0].member_id, found.epoch or 0
+        double.ids["member_id"] = found.members[0].member_id
+        double.epoch = found.epoch or 0
         assert not double.heartbeat()
         until(lambda: ours.poll(timeout=0.05) or group.admin.describe_group(name).members[0].assignment, "a new join")
 
@@ -215,7 +218,9 @@ def test_a_pattern_matches_whole_names_and_later_topics(member: Member) -> None:
 
 
 def test_offsets_need_the_epoch_of_the_member(member: Member) -> None:
-    call, name, first = member.connection.call, member.topic, member.epoch
+    call = member.connection.call
+    name = member.topic
+    first = member.epoch
     member.epoch = heartbeat(member, subscribed_topic_names=[name, "missing"])["member_epoch"]
     until(lambda: member.heartbeat() and member.epoch == first + 2, "a new epoch")
     member.connection.call_until_ok("FindCoordinator", 3, key=name, key_type=1)
@@ -242,7 +247,8 @@ def test_offsets_need_the_epoch_of_the_member(member: Member) -> None:
 
 
 def test_a_group_is_described_and_deleted(member: Member) -> None:
-    call, name = member.connection.call, member.topic
+    call = member.connection.call
+    name = member.topic
     (found,) = call("ConsumerGroupDescribe", 1, group_ids=[name])["groups"]
     fields = ("group_state", "group_epoch", "assignor_name", "member_type", "regex", "instance_id")
     assert [values(found, field)[0] for field in fields] == ["Stable", member.epoch, "uniform", 1, "", None]

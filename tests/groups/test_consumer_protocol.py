@@ -106,12 +106,14 @@ def test_a_removed_member_cannot_commit_and_joins_again(broker: headwater.Broker
 
 
 def test_a_static_member_restarts_without_a_rebalance(join: Join) -> None:
-    other, static = join(), join(group_instance_id="a")
+    other = join()
+    static = join(group_instance_id="a")
     poll_until(lambda: other.partitions and static.partitions, other, static)
     duplicate = join(group_instance_id="a")
     with pytest.raises(headwater.errors.BrokerError, match="UNRELEASED_INSTANCE_ID"):
         poll_until(lambda: False, duplicate)
-    partitions, revoked = static.partitions, list(other.revoked)
+    partitions = static.partitions
+    revoked = list(other.revoked)
     static.consumer.close()
     other.consumer.poll(timeout=0.3)
     restarted = join(group_instance_id="a")

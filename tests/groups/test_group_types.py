@@ -193,7 +193,8 @@ def test_group_settings(address, admin, rest, connection, fresh):
         configs = rest.get(f"groups/{group}/configs")["configs"]
         return {one["name"]: one["value"] for one in configs if one["source"] == "group"}
 
-    group, limit = fresh("settings"), "share.delivery.count.limit"
+    group = fresh("settings")
+    limit = "share.delivery.count.limit"
     command("config", "alter", "--group", group, "-c", f"{limit}=3", "-b", address)
     until(lambda: changed() == {limit: "3"})
     rows = headwater_json("config", "describe", "--group", group, "-b", address)
@@ -244,7 +245,8 @@ def test_group_settings_count_against_the_budget():
 
 
 def test_a_client_that_expects_another_node_must_bootstrap_again(admin, connection):
-    cluster, software = admin.describe_cluster(), {"client_software_name": "wire", "client_software_version": "1"}
+    cluster = admin.describe_cluster()
+    software = {"client_software_name": "wire", "client_software_version": "1"}
     for cluster_id, node_id, expected in [
         (cluster.cluster_id, 1, "NONE"),
         (cluster.cluster_id, 7, "REBOOTSTRAP_REQUIRED"),
@@ -261,7 +263,8 @@ def test_the_documented_differences_of_heartbeats(admin, connection, name):
         return connection.call("ConsumerGroupHeartbeat", 1, **member.request() | changes)
 
     is_kafka = "streams.version" in admin.describe_features()
-    owner, waiting = Member(connection, "consumer", name, name).join(), Member(connection, "consumer", name, name)
+    owner = Member(connection, "consumer", name, name).join()
+    waiting = Member(connection, "consumer", name, name)
     joins = [heartbeat(waiting, instance_id="static") for _ in range(2)]
     assert joins[0]["heartbeat_interval_ms"] == (5000 if is_kafka else 200)
     assert joins[1]["error_code"] == ("UNRELEASED_INSTANCE_ID" if is_kafka else "NONE")

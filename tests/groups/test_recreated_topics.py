@@ -19,7 +19,9 @@ class Topics:
     """Two topics with three records each, and a group. Only the first topic is recreated."""
 
     def __init__(self, address: str, clients: ExitStack) -> None:
-        self.address, self.group, self._clients = address, uuid4().hex, clients
+        self.address = address
+        self.group = uuid4().hex
+        self._clients = clients
         self.admin = clients.enter_context(Admin(address))
         self.recreated, self.kept = self.partitions = [(f"{self.group}-{number}", 0) for number in range(2)]
         for name, _ in self.partitions:

@@ -26,7 +26,8 @@ def kafka(tmp_path: Path) -> Iterator[Kafka]:
 @pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_a_leader_is_killed(kafka: Kafka, fresh: Callable[[str], str]) -> None:
-    bootstrap, topic = kafka.start(), fresh("numbers")
+    bootstrap = kafka.start()
+    topic = fresh("numbers")
     admin = Admin(bootstrap)
     admin.create_topic(topic, partitions=PARTITIONS, replication_factor=NODES, topic_config={"min.insync.replicas": 2})
 

@@ -24,8 +24,11 @@ class Flow:
     """A topic that is copied from one cluster to the other, and a group of the same name that has read it."""
 
     def __init__(self, topic: str, source: str, target: str, local_settings: dict[str, str]) -> None:
-        self.topic, self.target_address, self.local_settings = topic, target, local_settings
-        self.source, self.target = headwater.Admin(source), headwater.Admin(target)
+        self.topic = topic
+        self.target_address = target
+        self.local_settings = local_settings
+        self.source = headwater.Admin(source)
+        self.target = headwater.Admin(target)
         self.source.create_topic(topic, partitions=2, topic_config=COPIED_SETTINGS | local_settings)
         with headwater.Producer(source) as producer:
             for number in range(RECORDS):

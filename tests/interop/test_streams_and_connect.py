@@ -35,7 +35,8 @@ class Committed:
 
 
 def test_kafka_streams_counts_every_word_once(bootstrap: str, fresh: Callable[[str], str], tmp_path: Path) -> None:
-    words, counts = fresh("words"), fresh("counts")
+    words = fresh("words")
+    counts = fresh("counts")
     with headwater.Admin(bootstrap) as admin:
         admin.create_topic(words, partitions=3)
         admin.create_topic(counts, partitions=3, topic_config={"cleanup.policy": "compact"})
@@ -68,8 +69,10 @@ def test_kafka_streams_counts_every_word_once(bootstrap: str, fresh: Callable[[s
 
 
 def test_kafka_connect_copies_every_line_once(bootstrap: str, fresh: Callable[[str], str], tmp_path: Path) -> None:
-    address, topic = f"http://127.0.0.1:{free_port()}", fresh("lines")
-    source, sink = tmp_path / "source", tmp_path / "sink"
+    address = f"http://127.0.0.1:{free_port()}"
+    topic = fresh("lines")
+    source = tmp_path / "source"
+    sink = tmp_path / "sink"
     text = "org.apache.kafka.connect.storage.StringConverter"
     settings = {
         "bootstrap.servers": bootstrap,

@@ -22,7 +22,8 @@ def headwater_broker_config() -> dict[str, object]:
 @pytest.fixture
 def new_lake(request: pytest.FixtureRequest, broker: headwater.Broker, tmp_path: Path) -> Callable[..., Lake]:
     def create(format: str = "parquet", store: str = "disk") -> Lake:
-        topic, parent = f"topic-{next(_numbers)}", request.getfixturevalue("s3") if store == "s3" else tmp_path
+        topic = f"topic-{next(_numbers)}"
+        parent = request.getfixturevalue("s3") if store == "s3" else tmp_path
         return Lake(broker.bootstrap_servers, topic, f"{parent}/{topic}", format).create_topic()
 
     return create

@@ -50,7 +50,8 @@ def gateway(server: IcebergRest) -> Iterator[Gateway]:
 @pytest.fixture
 def rest(directory: Lake, server: IcebergRest, gateway: Gateway) -> IcebergOwner:
     """The owner uses the server, and exports use the gateway."""
-    catalog, namespace = RestCatalog("owner", uri=server.url), f"shop{next(_numbers)}"
+    catalog = RestCatalog("owner", uri=server.url)
+    namespace = f"shop{next(_numbers)}"
     catalog.create_namespace(namespace)
     owner = IcebergOwner(directory, catalog, f"{namespace}.orders")
     owner.options = {"catalog": RestCatalog("exporter", uri=gateway.url, token="the-static-token")}
@@ -63,7 +64,8 @@ def glue(directory: Lake, moto: Moto, monkeypatch: pytest.MonkeyPatch) -> Iceber
         monkeypatch.setenv(name, value)
     boto3.Session().client("s3").create_bucket(Bucket="lake")
     settings = {"type": "glue", "glue.endpoint": moto.url, "s3.endpoint": moto.url, "s3.region": "us-east-1"}
-    catalog, namespace = load_catalog("owner", **settings), f"shop{next(_numbers)}"
+    catalog = load_catalog("owner", **settings)
+    namespace = f"shop{next(_numbers)}"
     catalog.create_namespace(namespace, {"location": f"s3://lake/{namespace}"})
     owner = IcebergOwner(directory, catalog, f"{namespace}.orders")
     owner.options = {"catalog": load_catalog("exporter", **settings)}
@@ -134,7 +136,8 @@ def test_a_missing_namespace_is_created(owner: IcebergOwner) -> None:
 @pytest.mark.parametrize("verb", ["create", "update"])
 def test_glue_names_the_command_for_a_database_with_a_location(glue: IcebergOwner, verb: str) -> None:
     glue.lake.to = f"new{glue.lake.to}"
-    client, database = glue.catalog.glue, glue.lake.to.partition(".")[0]
+    client = glue.catalog.glue
+    database = glue.lake.to.partition(".")[0]
     if verb == "update":
         glue.catalog.create_namespace(database)
     before = glue.catalog.list_namespaces()
@@ -149,7 +152,8 @@ def test_glue_names_the_command_for_a_database_with_a_location(glue: IcebergOwne
 
 
 def test_the_rest_endpoint_of_glue_gets_no_database_without_a_location(rest: IcebergOwner) -> None:
-    rest.lake.to, before = f"new{rest.lake.to}", rest.catalog.list_namespaces()
+    rest.lake.to = f"new{rest.lake.to}"
+    before = rest.catalog.list_namespaces()
     rest.options["catalog"].properties |= {"rest.signing-name": "glue", "warehouse": "123456789012"}
     with pytest.raises(ConfigError, match="aws glue create-database"):
         rest.add({})
@@ -224,7 +228,8 @@ def test_a_catalog_that_wants_a_location(rest: IcebergOwner, gateway: Gateway, s
         is_rejected = request.action == "POST tables" and not request.body.get("location")
         return rejection(400, "Location information cannot be null") if is_rejected else None
 
-    gateway.rule, location = rule, f"file://{server.folder}/chosen"
+    gateway.rule = rule
+    location = f"file://{server.folder}/chosen"
     rest.catalog.update_namespace_properties(rest.lake.to.partition(".")[0], updates={"location": location})
     rest.add({})
     assert rest.table().location() == f"{location}/orders"
@@ -348,7 +353,8 @@ def test_glue_with_few_rights_keeps_its_notes(glue: IcebergOwner) -> None:
     glue.options["catalog"].glue.meta.events.register("before-call.glue", check_right)
     allowed = {"GetDatabase", "GetTable", "CreateTable", "UpdateTable"}
     glue.add({})
-    client, (database, name) = glue.catalog.glue, glue.lake.to.split(".")
+    client = glue.catalog.glue
+    (database, name) = glue.lake.to.split(".")
     old = client.get_table(DatabaseName=database, Name=name)["Table"]
     old["StorageDescriptor"]["Columns"][0]["Comment"] = "a number"
     notes = {"Description": "all orders", "Owner": "finance"}

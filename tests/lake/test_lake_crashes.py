@@ -35,7 +35,8 @@ class Disk:
     directories have either their current names or only the synced ones."""
 
     def __init__(self, root: Path, descriptors: ExitStack) -> None:
-        self.root, self.descriptors = root, descriptors
+        self.root = root
+        self.descriptors = descriptors
         self.synced: dict[int, bytes | dict[str, int]] = {}
         self.images: dict[Image, None] = {}
         for path in (root, *root.rglob("*")):
@@ -118,7 +119,9 @@ def test_power_fails_while_the_types_change(local: Lake, tmp_path: Path) -> None
         disk.watch(patch)
         local.export(retype=True)
     disk.crash()
-    old, new, seen = [1, 2, None], ["1", "2", "a"], []
+    old = [1, 2, None]
+    new = ["1", "2", "a"]
+    seen = []
     for image in disk.images:
         disk.restore(image)
         seen.append(visible_rows(local, "x"))
@@ -334,7 +337,8 @@ def test_a_server_without_conditional_writes_is_refused(
 
 
 def kill_two_exporters(table: Lake, rounds: int) -> None:
-    chance, seen = random.Random(table.format), []
+    chance = random.Random(table.format)
+    seen = []
     command = [sys.executable, "-m", "headwater", "export", table.topic, "-b", table.target, "--to", table.to]
     command += ["--follow", "--commit-interval", "0.01", "--commit-records", "20"]
     # S3 cannot replace several plain files at once.

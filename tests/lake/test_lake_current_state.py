@@ -45,7 +45,8 @@ def data_files(table: Lake) -> set[str]:
 
 @pytest.mark.long
 def test_random_changes_between_days(anywhere: Lake) -> None:
-    draw, rows = random.Random(1), {}
+    draw = random.Random(1)
+    rows = {}
     days = {} if anywhere.format == "parquet" else {"partition_by": "at"}
     for step in range(4):
         changes = [

@@ -150,10 +150,8 @@ def test_a_column_keeps_its_field(local: Lake) -> None:
 
 @pytest.mark.long
 def test_a_decimal_with_a_larger_scale_stays_a_decimal(local: Lake) -> None:
-    prices, at_once = (
-        [Decimal("9.50"), Decimal("10.250")],
-        Lake(local.target, local.topic, f"{local.to}-2", local.format),
-    )
+    prices = [Decimal("9.50"), Decimal("10.250")]
+    at_once = Lake(local.target, local.topic, f"{local.to}-2", local.format)
     server.headwater("schema", "compatibility", f"{local.topic}-value", "--set", "NONE", "-b", local.target)
     for n, price in enumerate(prices):
         with headwater.Producer(local.target) as producer:

@@ -49,10 +49,13 @@ def closed(**properties: Any) -> dict[str, Any]:
     return {"type": "object", "properties": properties, "additionalProperties": False}
 
 
-OLD, NEW = record(field("a")), record(field("a", "long"), field("c", default=7))
-OTHER, NEW_ROW = record(field("z"), name="Other"), {"a": 2, "c": 3}
+OLD = record(field("a"))
+NEW = record(field("a", "long"), field("c", default=7))
+OTHER = record(field("z"), name="Other")
+NEW_ROW = {"a": 2, "c": 3}
 ENUM = {"type": "enum", "name": "E", "symbols": ["A", "B"]}
-PRICE, MILLIS = logical("bytes", "decimal", precision=5, scale=2), logical("long", "timestamp-millis")
+PRICE = logical("bytes", "decimal", precision=5, scale=2)
+MILLIS = logical("long", "timestamp-millis")
 DEFAULTS = [
     field("text", ["string", "null"], default="x"),
     field("bytes", "bytes", default="ÿ"),
@@ -151,7 +154,9 @@ class Subject:
     """The topic of a table, and its schemas. The registry checks each version."""
 
     def __init__(self, broker: headwater.Broker, table: Lake, producer: headwater.Producer) -> None:
-        self.url, self.table, self.producer = broker.schema_registry_url, table, producer
+        self.url = broker.schema_registry_url
+        self.table = table
+        self.producer = producer
 
     def allow(self, compatibility: str) -> None:
         url = f"{self.url}/config/{self.table.topic}-value"
@@ -174,7 +179,8 @@ class Subject:
         return self.avro(*fields, **{name: {"x": case[at + 1]} for name, case in cases.items()})
 
     def all_protobuf(self, at: int, is_chosen: Choice) -> bytes:
-        fields, value = "int32 n = 1;", bytes([0, 8, self.table.sent])
+        fields = "int32 n = 1;"
+        value = bytes([0, 8, self.table.sent])
         for number, name in enumerate(filter(is_chosen, PROTOBUF), 16):
             case = PROTOBUF[name]
             fields += f"message M{number} {{ {case[at]} }} M{number} {name} = {number};"
@@ -200,7 +206,8 @@ class Subject:
 
     def check(self, **options: Any) -> dict[str, list[Any]]:
         """Compares the table with one from a single commit and with a scan, and returns its columns."""
-        table, options = self.table, {"value_format": "auto", **options}
+        table = self.table
+        options = {"value_format": "auto", **options}
         at_once = replace(table, to=f"{table.to}-at-once")
         at_once.export(**options)
         assert table.read().to_pydict() == at_once.read().to_pydict()
@@ -249,7 +256,8 @@ def test_other_changes_keep_the_columns(subject: Subject, encode: Any, compatibi
 @pytest.mark.long
 @all_formats
 def test_only_the_values_of_a_new_version_that_do_not_fit_are_bad(subject: Subject) -> None:
-    large, money = 2**53 + 1, PRICE | {"precision": 50}
+    large = 2**53 + 1
+    money = PRICE | {"precision": 50}
     for kinds, values in [
         (("int", "long", PRICE), (1, large, Decimal(1))),
         ((["int", "string"], "double", money), (2, 3.0, Decimal(10**20))),

@@ -261,7 +261,8 @@ def test_threads_connections_files_and_memory_are_bounded(broker: headwater.Brok
         assert process.returncode == 0
         return found
 
-    few, many = peaks(20), peaks(200)
+    few = peaks(20)
+    many = peaks(200)
     # Sampling can miss the short-lived threads of the smaller export.
     assert many["threads"] <= few["threads"] + 4 * ROUNDS_MAX
     assert many["sockets"] <= few["sockets"] + ROUNDS_MAX

@@ -50,7 +50,8 @@ def test_a_value_that_does_not_fit_leaves_its_column_alone(local: Lake) -> None:
     old, new = ({name: pair[at] for name, pair in MISFITS.items()} for at in (0, 1))
     local.send([old | {"nested": old, "price": 7}])
     local.export()
-    before, kept = local.scan(), list(map(Path.read_bytes, Path(local.to).rglob("part-*.parquet")))
+    before = local.scan()
+    kept = list(map(Path.read_bytes, Path(local.to).rglob("part-*.parquet")))
     local.send([new | {"nested": new | {"added": 1}, "price": 8}, {"price": 9}])
     with pytest.warns(RuntimeWarning, match="do not fit the columns .* are null"):
         with_tail = local.scan()
@@ -149,7 +150,8 @@ def test_a_field_without_a_name_keeps_its_values(local: Lake) -> None:
 @pytest.mark.filterwarnings("ignore:Iceberg scan planning")
 @pytest.mark.parametrize("runs", [[[0, 1]], [[0], [1]], [[1], [0]]], ids=["together", "dotted first", "nested first"])
 def test_iceberg_takes_a_dotted_name_beside_the_same_path(new_lake: Callable[..., Lake], runs: list[list[int]]) -> None:
-    table, values = new_lake("iceberg"), [{"log.level": "dotted"}, {"log": {"level": "nested"}}]
+    table = new_lake("iceberg")
+    values = [{"log.level": "dotted"}, {"log": {"level": "nested"}}]
     with pytest.warns(RuntimeWarning, match="`log.level` is `log.level_2`"):  # noqa: PT031
         for run in runs:
             table.send(values[at] for at in run)
@@ -324,7 +326,9 @@ def holds(cell: Any, kind: pa.DataType, value: Any, is_bad: bool) -> bool:
 @pytest.mark.filterwarnings("ignore:.*do not fit", "ignore:no type holds", "ignore:the table stores JSON")
 @pytest.mark.parametrize("seed", range(5))
 def test_random_values_in_runs_of_random_sizes(directory: Lake, seed: int) -> None:
-    draw, values, bad_rows = Random(seed), [], 0
+    draw = Random(seed)
+    values = []
+    bad_rows = 0
     for _ in range(8):
         values += (new := [{name: random_value(draw, 3) for name in "uvwxyz"} for _ in range(draw.randint(1, 3))])
         directory.send(new)

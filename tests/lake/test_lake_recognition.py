@@ -28,7 +28,8 @@ def send(broker: headwater.Broker, topic: str, values: Any) -> None:
 @pytest.mark.parametrize("format", ["parquet", "iceberg", "delta"])
 @pytest.mark.parametrize("value", [EVENT, "text"], ids=["debezium", "text"])
 def test_the_first_records_decide(broker: Any, topic: str, tmp_path: Path, format: str, value: str) -> None:
-    early, late = str(tmp_path / "early"), str(tmp_path / "late")
+    early = str(tmp_path / "early")
+    late = str(tmp_path / "late")
     headwater.export(topic, broker, early, format=format)
     send(broker, topic, [value])
     before = pl.DataFrame(headwater.scan(topic, broker, lake=early, include_metadata=True))

@@ -77,7 +77,8 @@ def test_exports_and_backups_use_a_profile(
 @pytest.fixture
 def proxy(s3: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[bytes, bytes]]:
     """Puts the server behind a proxy, as `s3.invalid`. Yields answers for the requests that contain a text."""
-    server_port, answers = int(os.environ["AWS_ENDPOINT_URL"].rpartition(":")[2]), {}
+    server_port = int(os.environ["AWS_ENDPOINT_URL"].rpartition(":")[2])
+    answers = {}
     prepare_secrets(tmp_path, ["s3.invalid"])
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(next(tmp_path.rglob("node.pem")))
@@ -94,7 +95,8 @@ def proxy(s3: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[
             return
         if head.startswith(b"CONNECT s3.invalid:443 "):
             client.sendall(b"HTTP/1.1 200 OK\r\n\r\n")
-            client, head = tls.wrap_socket(client, server_side=True), b""
+            client = tls.wrap_socket(client, server_side=True)
+            head = b""
         else:
             head = b" ".join(head.split(b" http://s3.invalid")[index] for index in (0, 1))
         with suppress(OSError), client, socket.create_connection(("127.0.0.1", server_port)) as server:
@@ -135,7 +137,8 @@ def test_all_formats_use_the_ca_and_the_proxy(
     settings = {"warehouse": "s3://lake/warehouse", "s3.endpoint": os.environ["AWS_ENDPOINT_URL"]}
     monkeypatch.delenv("AWS_ENDPOINT_URL")
     catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", **settings)
-    table.to, table.format = "shop.orders", "iceberg"
+    table.to = "shop.orders"
+    table.format = "iceberg"
     assert table.export(catalog=catalog).records == len(table.scan(catalog=catalog)) == 2
     catalog.engine.dispose()
 

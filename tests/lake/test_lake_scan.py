@@ -111,7 +111,9 @@ def test_new_columns_do_not_make_large_batches_of_old_files(directory: Lake, mon
 
 @pytest.mark.external
 def test_s3_sends_only_the_selected_columns(new_lake: Callable[..., Lake], monkeypatch: pytest.MonkeyPatch) -> None:
-    table, call, sizes = new_lake("parquet", "s3"), BucketStore._download, []
+    table = new_lake("parquet", "s3")
+    call = BucketStore._download
+    sizes = []
     texts = [random.Random(n).randbytes(50_000).hex() for n in range(10)]
     table.send({"text": text} for text in texts)
     written = table.export().bytes_written

@@ -58,7 +58,9 @@ def test_no_commit_before_the_dead_letters_are_stored(directory: Lake) -> None:
 
 @pytest.mark.slow
 def test_runner_and_broker_are_killed(tmp_path: Path) -> None:
-    chance, file, bad = random.Random(28), tmp_path / "pipelines.toml", set()
+    chance = random.Random(28)
+    file = tmp_path / "pipelines.toml"
+    bad = set()
     file.write_text(
         "".join(
             f'[{name}]\ntype="lake-sink"\ntopic="numbers"\nto="{tmp_path / name}"\ndead_letters="{name}-dead"\n'

@@ -104,7 +104,8 @@ def with_changes(local: Lake) -> str:
 @pytest.mark.parametrize("format", ["parquet", "delta"])
 def test_spark_reads_a_table_that_has_changed(spark: SparkSession, new_lake: Callable[..., Lake], format: str) -> None:
     table = spark.read.format(format).load(with_changes(new_lake(format)))
-    first, second = date(2026, 3, 1), date(2026, 3, 2)
+    first = date(2026, 3, 1)
+    second = date(2026, 3, 2)
     rows = table.select("n", "amount", "tags", "record_timestamp_day", table["__headers"][0].key).collect()
     expected = [(0, 20, None, first), (1, 20, None, second), (2, 0.5, None, first), (3, None, ["new"], first)]
     assert sorted(map(tuple, rows)) == [(*row, "h") for row in expected]
@@ -169,7 +170,8 @@ def test_spark_streams_from_an_iceberg_table(new_lake: Callable[..., Lake], tmp_
         print(json.dumps(options), file=process.stdin, flush=True)
         return json.loads(process.stdout.readline())
 
-    table, pipes = new_lake("iceberg"), {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    table = new_lake("iceberg")
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen(**iceberg_spark(STREAM_ICEBERG, table.to, tmp_path), **pipes) as process:
         options: dict[str, str] = {}
         for n, amount in enumerate([20, 30, 0.5, 7]):
@@ -187,7 +189,8 @@ def test_spark_streams_from_an_iceberg_table(new_lake: Callable[..., Lake], tmp_
 
 
 def test_spark_streams_from_a_delta_table(spark: SparkSession, new_lake: Callable[..., Lake], tmp_path: Path) -> None:
-    table, rows = new_lake("delta"), []
+    table = new_lake("delta")
+    rows = []
     table.send([{"amount": 0.5}, {"amount": 1}])
     table.export(partition_by="__timestamp", commit_records=1)
     stream = spark.readStream.format("delta").load(table.to, ignoreDeletes=True)

@@ -401,7 +401,8 @@ def test_avro_with_two_schema_versions(local: Lake) -> None:
 
 
 def test_duckdb_reads_the_files_that_a_table_lists(new_lake: Callable[..., Lake]) -> None:
-    iceberg, delta = new_lake("iceberg"), new_lake("delta")
+    iceberg = new_lake("iceberg")
+    delta = new_lake("delta")
     for table in (iceberg, delta):
         table.send([{"amount": 1}, {"amount": 0.5}])
         table.export(commit_records=1)

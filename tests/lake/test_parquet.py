@@ -137,7 +137,8 @@ def test_an_empty_export_is_readable(broker: headwater.Broker, topic: str, tmp_p
 
 @pytest.mark.long
 def test_a_killed_export_leaves_no_incomplete_target(tmp_path: Path) -> None:
-    data, to = tmp_path / "data", tmp_path / "out"
+    data = tmp_path / "data"
+    to = tmp_path / "out"
     with headwater.Broker(data, listen=None) as broker:
         headwater.Admin(broker).create_topic("large", partitions=2)
         with headwater.Producer(broker) as producer:

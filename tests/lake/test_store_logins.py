@@ -330,7 +330,8 @@ def test_options_replace_the_login_and_the_endpoint_of_the_variables(variables: 
 def test_a_table_uses_its_options_and_keeps_them_secret(
     google: GoogleStorage, new_lake: Callable[..., Lake], format: str
 ) -> None:
-    google.accepts, given = f"Bearer {SECRET}".__eq__, {"storage_options": {"bearer_token": SECRET}}
+    google.accepts = f"Bearer {SECRET}".__eq__
+    given = {"storage_options": {"bearer_token": SECRET}}
     (table := new_lake(format)).send(2)
     table.to = "gs://lake/table"
     with pytest.raises(StorageError, match="AuthenticationRequired") as caught:
@@ -353,9 +354,11 @@ def test_a_table_uses_its_options_and_keeps_them_secret(
 
 
 def test_a_table_in_a_catalog_uses_the_same_client(google: GoogleStorage, directory: Lake, tmp_path: Path) -> None:
-    google.accepts, options = f"Bearer {SECRET}".__eq__, {"bearer_token": SECRET}
+    google.accepts = f"Bearer {SECRET}".__eq__
+    options = {"bearer_token": SECRET}
     catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", warehouse="gs://lake/warehouse")
-    directory.to, directory.format = "shop.orders", "iceberg"
+    directory.to = "shop.orders"
+    directory.format = "iceberg"
     for _ in range(2):
         directory.send(2)
         directory.export(catalog=catalog, storage_options=options, merge=True)
@@ -376,8 +379,11 @@ def test_an_iceberg_table_names_the_location_that_it_expects(directory: Lake, tm
 
 
 def test_backups_and_commands_use_the_options(google: GoogleStorage, directory: Lake) -> None:
-    google.accepts, given = f"Bearer {SECRET}".__eq__, {"storage_options": {"bearer_token": SECRET}}
-    location, topic, flag = "gs://lake/backup", directory.topic, f"--storage-option=bearer_token={SECRET}"
+    google.accepts = f"Bearer {SECRET}".__eq__
+    given = {"storage_options": {"bearer_token": SECRET}}
+    location = "gs://lake/backup"
+    topic = directory.topic
+    flag = f"--storage-option=bearer_token={SECRET}"
     directory.send(2)
     assert copies.backup(directory.target, location, topics=topic, **given).manifest >= 0
     assert copies.check_backup(location, **given).backup == copies.describe_backup(location, **given)

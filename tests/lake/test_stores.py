@@ -172,7 +172,8 @@ def test_backup_and_restore(place: Place, directory: Lake) -> None:
 def test_a_backup_names_what_its_file_system_lacks(
     broker: Any, topic: str, tmp_path: Path, missing: str, text: str
 ) -> None:
-    source, library = TESTS / "support/programs/missing_call.c", tmp_path / "missing_call.so"
+    source = TESTS / "support/programs/missing_call.c"
+    library = tmp_path / "missing_call.so"
     subprocess.run(["cc", "-shared", "-fPIC", f"-DWITHOUT_{missing}", "-o", library, source, "-ldl"], check=True)
     with headwater.Producer(broker) as producer:
         producer.produce(topic, "a")
@@ -284,7 +285,8 @@ def test_two_exporters_are_killed(table: Lake, place: Place) -> None:
 
 @pytest.mark.slow
 def test_a_second_backup_ends_the_first(place: Place, directory: Lake) -> None:
-    location, arguments = place.new(), {"topics": directory.topic}
+    location = place.new()
+    arguments = {"topics": directory.topic}
     first = copies.Backup(directory.target, location, interval="1h", **arguments)
     first.start()
     try:

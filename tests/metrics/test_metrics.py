@@ -239,7 +239,8 @@ def test_exact_values_after_known_traffic(server: Server) -> None:
         assert not errors(connection.call("Fetch", 12, **fetch))
         fetch["topics"][0]["partitions"][0]["current_leader_epoch"] = 99
         assert errors(connection.call("Fetch", 12, **fetch))
-    scrape, size = Scrape(server), 2 * len(records)
+    scrape = Scrape(server)
+    size = 2 * len(records)
     expected = {"messagesin": 2, "bytesin": size, "totalproducerequests": 4, "failedproducerequests": 1}
     expected |= {"bytesout": size, "totalfetchrequests": 2, "failedfetchrequests": 1}
     assert {name: scrape.total(f"kafka_server_brokertopicmetrics_{name}_total") for name in expected} == expected

@@ -87,7 +87,8 @@ def test_clients_try_every_address(host: str) -> None:
 
 @pytest.mark.parametrize("host", LOOPBACK)
 def test_a_port_in_use_at_one_address_is_an_error(host: str) -> None:
-    port, family = free_port(), socket.AF_INET6 if ":" in host else socket.AF_INET
+    port = free_port()
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with (
         socket.create_server((host, port), family=family),
         pytest.raises(ConnectionFailedError, match=rf"in use.* at \[?{host}]?:{port}"),
@@ -129,7 +130,8 @@ def test_a_client_does_not_move_to_the_program_at_the_other_address() -> None:
 
 
 def test_nor_does_it_move_through_another_port_of_its_bootstrap_servers() -> None:
-    first, second = free_port(), free_port()
+    first = free_port()
+    second = free_port()
     # A client tries its bootstrap servers in random order, so the other broker must start later.
     with Broker(listen=f"[::1]:{first}"):
         quick = {"default.api.timeout.ms": 3000, "request.timeout.ms": 3000}

@@ -131,7 +131,8 @@ def without(*names: str) -> Callable[[NotebookNode], None]:
 def swapped(name: str, other: str) -> Callable[[NotebookNode], None]:
     def break_it(notebook: NotebookNode) -> None:
         ids = [cell.id for cell in notebook.cells]
-        at, to = ids.index(name), ids.index(other)
+        at = ids.index(name)
+        to = ids.index(other)
         notebook.cells[at], notebook.cells[to] = notebook.cells[to], notebook.cells[at]
 
     return break_it
@@ -518,7 +519,8 @@ def test_solved_notebooks_have_the_solutions_and_their_modules(
 ) -> None:
     monkeypatch.setattr(check, "HERE", course)
     (course / "checks").mkdir()
-    path, solutions = write(course, lesson()), tmp_path / "solutions"
+    path = write(course, lesson())
+    solutions = tmp_path / "solutions"
     assert check.solve([path], solutions) == 0
     assert {each.name for each in solutions.iterdir()} == {path.name, "course.py", "checks", "pictures"}
     notebook = check.read(solutions / path.name)

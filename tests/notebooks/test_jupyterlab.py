@@ -82,7 +82,8 @@ def jupyterlab(folder: Path, theme: str) -> Iterator[str]:
     }.items():
         (path := settings / f"{name}.jupyterlab-settings").parent.mkdir(parents=True, exist_ok=True)
         path.write_text(json.dumps(content))
-    port, names = free_port(), ("JUPYTER_CONFIG_DIR", "JUPYTER_DATA_DIR", "JUPYTERLAB_WORKSPACES_DIR", "IPYTHONDIR")
+    port = free_port()
+    names = ("JUPYTER_CONFIG_DIR", "JUPYTER_DATA_DIR", "JUPYTERLAB_WORKSPACES_DIR", "IPYTHONDIR")
     environment = os.environ | {name: str(folder / f".{name}") for name in names}
     environment |= {
         "JUPYTERLAB_SETTINGS_DIR": str(settings.parent),
@@ -134,7 +135,8 @@ def frames_of(shops: list[str], joins: tuple[int, ...] = ()) -> list[str]:
     with headwater.Broker() as broker, headwater.Producer(broker) as producer, ExitStack() as stack:
         headwater.Admin(broker).create_topic("orders", partitions=3)
         monitor = stack.enter_context(closing(TopicMonitor("orders", broker, {}, None, None)))
-        frames, consumers = [], []
+        frames = []
+        consumers = []
         began = time.monotonic()
         for frame, first in enumerate(range(0, len(shops), 2)):
             for amount, shop in enumerate(shops[first : first + 2], first):
@@ -187,7 +189,8 @@ def test_views(tmp_path: Path, theme: str) -> None:
         expect(view).to_contain_text("has rebalanced, and has 2 members")
 
         expect(attacked := run(page, "attack").first).to_contain_text("<img src=x onerror=")
-        table, chart = (charts := run(page, "chart")).first, charts.nth(2).locator("img")
+        table = (charts := run(page, "chart")).first
+        chart = charts.nth(2).locator("img")
         expect(table).to_contain_text("cheese")
         # Jupyter would draw the text between two dollar signs as a formula.
         expect(attacked).to_contain_text("$5 or $6")

@@ -149,7 +149,8 @@ def test_no_label_or_color_is_in_two_partitions(notebook: Notebook) -> None:
 
 
 def test_partitions_groups_and_their_changes(target: Any, broker: Any, topic: str) -> None:
-    admin, view = headwater.Admin(broker), Topic(topic, target).watch()
+    admin = headwater.Admin(broker)
+    view = Topic(topic, target).watch()
     with headwater.Producer(broker) as producer:
         producer.produce_many(topic, ["x"] * 30, keys=["a", "b", None] * 10, partition=0)
         producer.produce(topic, None, key="gone", partition=1)
@@ -267,7 +268,8 @@ def test_apache_kafka(tmp_path: Path, request: pytest.FixtureRequest) -> None:
     address = kafka.start()
     headwater.Admin(address).create_topic("t", partitions=1)
     assert headwater.replay(pa.table({"k": ["a", "b"], "n": [1, 2]}), address, "t", key="k").wait(60) == 2
-    view, query = Topic("t", address).watch(), headwater.watch_sql("SELECT sum(n) FROM t", address)
+    view = Topic("t", address).watch()
+    query = headwater.watch_sql("SELECT sum(n) FROM t", address)
     with headwater.Consumer(address, "t", group="g", auto_offset_reset="earliest") as consumer:
         consumer.poll(max_records=1, timeout=60)
         consumer.commit()
@@ -278,7 +280,8 @@ def test_apache_kafka(tmp_path: Path, request: pytest.FixtureRequest) -> None:
 def test_a_failover() -> None:
     with headwater.Cluster(3) as cluster:
         headwater.Admin(cluster.bootstrap_servers).create_topic("t", partitions=1, replication_factor=3)
-        view, leader = cluster.watch(), cluster.leader("t")
+        view = cluster.watch()
+        leader = cluster.leader("t")
         cluster.kill(leader)
         until(lambda: f"node {leader} leaves the ISR of t-0" in picture(view), "no failover")
         assert re.search(rf"node {leader} is down\n(.*\n)*.* node {cluster.leader('t')} now leads t-0", str(view))
@@ -335,7 +338,8 @@ def test_records_are_shown_as_columns(target: Any, topic: str, value_format: str
         )
     with headwater.Consumer(target, topic) as consumer:
         polled = consumer.poll_arrow(value_format=value_format, timeout=60)
-    scan, head = Topic(topic, target).scan(), Topic(topic, target).head()
+    scan = Topic(topic, target).scan()
+    head = Topic(topic, target).head()
     capsys.readouterr()
     for thing in (head, scan, polled):
         assert re.search(r"id note column_0 .* <img src=x .* more columns: column_", seen(thing))

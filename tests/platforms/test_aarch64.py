@@ -59,7 +59,8 @@ def test_the_example_of_the_readme(arm: list[str]) -> None:
 @pytest.mark.parametrize(("crashes", "recovers"), [("arm", "arm"), ("arm", "host"), ("host", "arm")])
 def test_acknowledged_records_survive_kill_9(arm: list[str], tmp_path: Path, crashes: str, recovers: str) -> None:
     """With two processors, this also compares their code for checksums and compression."""
-    pythons, data = {"arm": arm, "host": [sys.executable]}, tmp_path / "data"
+    pythons = {"arm": arm, "host": [sys.executable]}
+    data = tmp_path / "data"
     with subprocess.Popen([*pythons[crashes], "-c", WRITE_UNTIL_KILLED, data], stdout=subprocess.PIPE) as writer:
         try:
             acknowledged = [int(writer.stdout.readline()) for _ in range(200)]

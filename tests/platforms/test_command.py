@@ -26,7 +26,8 @@ def run(server: Server, *arguments: str | Path, stdin: bytes = b"") -> bytes:
 
 @pytest.mark.long
 def test_records_pass_through_every_command(tmp_path: Path) -> None:
-    folder, line = tmp_path / TEXT, f'{{"text": "{TEXT}"}}\n'.encode()
+    folder = tmp_path / TEXT
+    line = f'{{"text": "{TEXT}"}}\n'.encode()
     with Server(folder / "data") as server:
         run(server, "produce", "greetings", stdin=line)
         assert run(server, "consume", "greetings") == line

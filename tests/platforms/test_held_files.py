@@ -62,7 +62,8 @@ WSL = pytest.mark.linux("LD_PRELOAD and /proc")
 
 def as_in_wsl(folder: Path) -> list[str]:
     """Returns the start of a command whose process finds the rules of Windows on Linux."""
-    source, library = TESTS / "support/programs/windows_rules.c", folder / "windows_rules.so"
+    source = TESTS / "support/programs/windows_rules.c"
+    library = folder / "windows_rules.so"
     subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
     return ["env", f"LD_PRELOAD={library}"]
 
@@ -175,7 +176,8 @@ def test_any_name_of_a_topic_works(tmp_path: Path, name: str) -> None:
 def test_urls_of_files_and_a_topic_that_ends_with_a_dot(broker: headwater.Broker, tmp_path: Path) -> None:
     with headwater.Producer(broker) as producer:
         producer.produce("dot.", '{"n": 1}')
-    table, backup = tmp_path / "my täble", tmp_path / "my bäckup"
+    table = tmp_path / "my täble"
+    backup = tmp_path / "my bäckup"
     headwater.export("dot.", broker, table.as_uri())
     headwater.copies.backup(broker, backup.as_uri(), topics=["dot."])
     [row] = pq.read_table(table).to_pylist()

@@ -54,7 +54,8 @@ def test_the_install_page_has_the_declared_versions() -> None:
 def test_an_old_library_is_named(
     broker: Any, topic: str, monkeypatch: pytest.MonkeyPatch, *, library: str, extra: str, call: Callable[[Any], object]
 ) -> None:
-    module, floor = importlib.import_module(library), floors(EXTRAS[extra])[library]
+    module = importlib.import_module(library)
+    floor = floors(EXTRAS[extra])[library]
     monkeypatch.setattr(module, "__version__", "0.9.1")
     message = rf'{library} {floor} or later.* has 0\.9\.1\nhint: .*--upgrade "{library}>={floor}"'
     with pytest.raises(MissingLibraryError, match=message):

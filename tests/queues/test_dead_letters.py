@@ -16,7 +16,8 @@ from support.wire import Connection
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 
-BACKOFF, TOPIC = "headwater.retry.backoff.ms", "errors.deadletterqueue.topic.name"
+BACKOFF = "headwater.retry.backoff.ms"
+TOPIC = "errors.deadletterqueue.topic.name"
 
 
 def add(cluster, *values):

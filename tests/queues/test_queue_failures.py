@@ -74,7 +74,9 @@ def test_a_worker_warns_if_kafka_cannot_store_share_groups(tmp_path):
 
 @pytest.mark.slow
 def test_every_delivery_is_counted_while_workers_and_nodes_are_killed():
-    chance, worker_count, records_per_poll = random.Random(932), 4, 3
+    chance = random.Random(932)
+    worker_count = 4
+    records_per_poll = 3
     # For each event, its times by partition and offset.
     events = {event: defaultdict(list) for event in (b"delivered", b"done", b"confirmed")}
     delivered, done, confirmed = events.values()
@@ -85,12 +87,14 @@ def test_every_delivery_is_counted_while_workers_and_nodes_are_killed():
 
     with hw.Cluster(config=QUICK_GROUPS) as cluster, ExitStack() as stack:
         address = cluster.bootstrap_servers
-        admin, producer = stack.enter_context(hw.Admin(address)), stack.enter_context(hw.Producer(address))
+        admin = stack.enter_context(hw.Admin(address))
+        producer = stack.enter_context(hw.Producer(address))
         admin.create_topic("tasks", partitions=3)
         admin.alter_group_config("workers", {"share.delivery.count.limit": 10, "headwater.retry.backoff.max.ms": 1000})
         command = [sys.executable, str(PROGRAMS / "share_worker.py"), "timed", address, "tasks", "workers"]
         workers = [stack.enter_context(running(command, on_line)) for _ in range(worker_count)]
-        sent, repeats_max = [], 0
+        sent = []
+        repeats_max = 0
 
         def make_progress():
             target = len(done) + chance.randrange(20, 50)

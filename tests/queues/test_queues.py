@@ -65,7 +65,9 @@ class Work:
     """A topic with one partition, and a share group of the same name. On Headwater, it retries at once."""
 
     def __init__(self, address, name, stack):
-        self.address, self.name, self.stack = address, name, stack
+        self.address = address
+        self.name = name
+        self.stack = stack
         self.admin = stack.enter_context(hw.Admin(address))
         self.admin.create_topic(name, partitions=1)
         if BACKOFF in self.admin.describe_group_config(name):
@@ -235,7 +237,8 @@ with headwater.ShareConsumer({work.address!r}, {work.name!r}, group={work.name!r
 def test_a_task_that_outlasts_its_lock_runs_once(work):
     work.configure({"share.record.lock.duration.ms": 4000})
     work.add("a")
-    slow, other = work.worker(), work.worker()
+    slow = work.worker()
+    other = work.worker()
     [record] = take(slow)
     assert other.poll(timeout=6) == []
     assert slow.holds(record)
@@ -246,7 +249,8 @@ def test_a_task_that_outlasts_its_lock_runs_once(work):
 def test_a_lost_lock_is_reported_and_does_not_fail_other_records(work):
     work.configure({"share.record.lock.duration.ms": 3000, "share.renew.acknowledge.enable": False})
     work.add("a")
-    slow, other = work.worker(), work.worker()
+    slow = work.worker()
+    other = work.worker()
     [expired] = take(slow)
     assert other.accept(take(other))
     until(lambda: not slow.holds(expired))
@@ -344,7 +348,9 @@ def test_a_stalled_broker_costs_a_waiting_worker_no_delivery(tmp_path, is_busy):
 def test_a_failed_deserializer_costs_only_its_own_record_a_delivery(work):
     work.configure({"share.delivery.count.limit": 2})
     work.add("1", "x", "3")
-    queue, records, failures = work.worker(value_deserializer=int), [], 0
+    queue = work.worker(value_deserializer=int)
+    records = []
+    failures = 0
     while len(records) < 2 or failures < 2:
         try:
             records += queue.poll(max_records=3)
@@ -381,7 +387,8 @@ def test_a_new_queue_backs_off_and_keeps_what_it_gives_up(work):
     work.add("a")
     group = f"{work.name}-new"
     with hw.ShareConsumer(work.address, work.name, group=group) as queue:
-        records, began = take(queue), time.monotonic()
+        records = take(queue)
+        began = time.monotonic()
         assert queue.release(records)
         assert queue.reject(take(queue))
         assert time.monotonic() - began > 0.9
@@ -434,7 +441,9 @@ def test_the_name_of_a_consumer_group_is_an_error(work):
 
 def test_threads_run_their_own_loops_until_the_consumer_closes(work):
     work.add(*"abcdefgh")
-    queue, together, done = work.worker(), threading.Barrier(4, timeout=60), []
+    queue = work.worker()
+    together = threading.Barrier(4, timeout=60)
+    done = []
 
     def loop():
         for record in queue:

@@ -12,7 +12,8 @@ from support.members import ACCEPT, member_id
 from support.secured_server import fetch_request, produce_request
 from support.wire import Connection, Message, batch, errors, values
 
-RELEASE, REJECT = 2, 3
+RELEASE = 2
+REJECT = 3
 LONG_LOCKS = "group.share.record.lock.duration.ms=3600000"
 
 
@@ -26,7 +27,9 @@ class Session:
     """A session with one partition."""
 
     def __init__(self, connection: Connection, group: str, topic_id: bytes, index: int = 0, member: str = "") -> None:
-        self.connection, self.topic_id, self.index = connection, topic_id, index
+        self.connection = connection
+        self.topic_id = topic_id
+        self.index = index
         self.ids = {"group_id": group, "member_id": member or member_id()}
         self.epochs = itertools.count()
 
@@ -69,7 +72,8 @@ def test_a_user_without_budget_can_finish_its_records_but_add_nothing(tmp_path: 
 def test_a_user_cannot_use_or_end_the_session_of_another(tmp_path: Path) -> None:
     with shared_node(tmp_path, LONG_LOCKS) as node:
         node.admin.call("Produce", 9, **produce_request("mine", batch()))
-        session, mallory = Session(node.admin, "mine", start_at_zero(node.admin, "mine", "mine")), node.connect()
+        session = Session(node.admin, "mine", start_at_zero(node.admin, "mine", "mine"))
+        mallory = node.connect()
         assert values(session.fetch(), "last_offset") == [0]
         for epoch, expected in [(1, ["SHARE_SESSION_NOT_FOUND"]), (0, []), (-1, [])]:
             assert errors(mallory.call("ShareFetch", 2, **session.ids, share_session_epoch=epoch)) == expected
@@ -135,7 +139,8 @@ def test_closing_a_session_on_one_node_keeps_the_locks_on_another(tmp_path: Path
             Connection(leaders[1]) as other,
         ):
             topic_id = start_at_zero(coordinator, "g", "t", 2)
-            closed, kept = Session(one, "g", topic_id, 0, "m"), Session(other, "g", topic_id, 1, "m")
+            closed = Session(one, "g", topic_id, 0, "m")
+            kept = Session(other, "g", topic_id, 1, "m")
             for session in (closed, kept):
                 data = [{"name": "t", "partition_data": [{"index": session.index, "records": batch()}]}]
                 session.connection.call_until_ok("Produce", 9, acks=-1, timeout_ms=600_000, topic_data=data)

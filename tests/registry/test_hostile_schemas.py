@@ -91,9 +91,11 @@ def test_the_registry_skips_a_batch_that_expands(rest):
 
 
 def test_maps_as_keys_of_maps(rest):
-    schema, payload = {"type": "string"}, "a"
+    schema = {"type": "string"}
+    payload = "a"
     for _ in range(24):
-        schema, payload = {"type": "map", "keys": schema, "values": {"type": "int8"}}, [[payload, 1]]
+        schema = {"type": "map", "keys": schema, "values": {"type": "int8"}}
+        payload = [[payload, 1]]
     assert "cannot be decoded" in decoding_error(rest, json.dumps({"schema": schema, "payload": payload}))
 
 
@@ -186,7 +188,8 @@ def test_memory_for_crafted_records(tmp_path, kind):
 
     try:
         rest = Rest(server.http_url)
-        topic, limits = rest.topic(), {"max_request_size": 2**26, "buffer_memory": 2**27}
+        topic = rest.topic()
+        limits = {"max_request_size": 2**26, "buffer_memory": 2**27}
         with headwater.Producer(
             rest.get("session")["bootstrap_servers"], compression_type="zstd", **limits
         ) as producer:

@@ -49,7 +49,8 @@ def register(rest, subject, **fields):
 def test_clients_need_only_the_acls_of_their_topic(broker):
     with headwater.Admin(broker) as admin:
         admin.create_topic("orders")
-    writer, reader = new_user(broker, "writer", "write", "orders"), new_user(broker, "reader", "read", "orders")
+    writer = new_user(broker, "writer", "write", "orders")
+    reader = new_user(broker, "reader", "read", "orders")
     with headwater.Producer(broker.bootstrap_servers, **broker.client_settings("writer", PASSWORD)) as producer:
         producer.send_arrow("orders", pa.table({"n": [1]}), value_format="avro")
     login = broker.client_settings("reader", PASSWORD)
@@ -74,11 +75,9 @@ def test_jobs_and_pipelines_need_no_access_to_the_topic_of_schemas(broker, tmp_p
             headwater.types.Acl("team", "all", kind, "*") for kind in ("topic", "group", "transactional_id")
         )
         admin.create_acls([headwater.types.Acl("team", "all", "topic", "_schemas", permission="deny")])
-    address, login, sql = (
-        broker.bootstrap_servers,
-        broker.client_settings("team", PASSWORD),
-        SqliteFile(tmp_path / "db"),
-    )
+    address = broker.bootstrap_servers
+    login = broker.client_settings("team", PASSWORD)
+    sql = SqliteFile(tmp_path / "db")
     job = streams.Job("team", address, config=login)
     job.stream("team-in", "n long", value_format="avro").to("team-out", value_format="avro")
     job.catch_up()
@@ -140,7 +139,8 @@ def test_a_record_with_a_forbidden_schema_does_not_hide_the_next_ones(broker):
 
 @pytest.mark.long
 def test_a_user_fills_only_its_own_share(broker):
-    greedy, modest = new_user(broker, "greedy", "write", "*"), new_user(broker, "modest", "write", "modest")
+    greedy = new_user(broker, "greedy", "write", "*")
+    modest = new_user(broker, "modest", "write", "modest")
     # 20 kB of text, which needs more than a megabyte of memory.
     heavy = {"metadata": {"properties": {"p": [{"a": 0}] * 2000}}}
     responses = [greedy.send("POST", f"/subjects/big{number}/versions", INT | heavy) for number in range(13)]

@@ -141,7 +141,8 @@ def test_the_topic_of_another_registry_is_read_only(rest):
 
 def test_acls_of_the_topic_decide():
     with headwater.Broker(secure=True) as broker:
-        settings, url = broker.client_settings(), broker.schema_registry_url
+        settings = broker.client_settings()
+        url = broker.schema_registry_url
         logins = [("admin", settings["sasl_plain_password"]), ("alice", "long-secret")]
         admin, alice = (Rest(url, auth=login, verify=settings["ssl_cafile"]) for login in logins)
         admin.call("PUT", "users/alice", {"password": "long-secret"})
@@ -167,7 +168,8 @@ def test_acls_of_the_topic_decide():
 @pytest.mark.long
 def test_concurrent_writers_a_killed_leader_and_compaction(tmp_path):
     with Cluster(tmp_path, "log.cleaner.backoff.ms=100") as cluster, ThreadPoolExecutor(6) as pool:
-        nodes, ids = [Rest(node.http_url) for node in cluster.nodes], {}
+        nodes = [Rest(node.http_url) for node in cluster.nodes]
+        ids = {}
         eager = {"segment.ms": "100", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": "0"}
         nodes[0].call("POST", "topics", {"name": "_schemas", "configs": COMPACTED | eager})
         cluster.until_in_sync()
@@ -206,7 +208,8 @@ def test_concurrent_writers_after_their_producer_id_has_expired():
     with headwater.Broker(config={"log.retention.check.interval.ms": 50}) as broker, ExitStack() as stack:
         consoles = [stack.enter_context(console("-b", broker.bootstrap_servers)) for _ in range(3)]
         writers = [Rest(url, auth=("token", token)) for url, token in consoles]
-        admin, ids = AdminClient({"bootstrap.servers": broker.bootstrap_servers}), []
+        admin = AdminClient({"bootstrap.servers": broker.bootstrap_servers})
+        ids = []
         for first in (0, 9, 18):
             # The long time is back before the race, so that the id cannot expire in the middle of a write.
             for millis in ("1", "86400000"):

@@ -128,8 +128,11 @@ def test_idle_connections_do_not_lock_others_out(tmp_path: Path) -> None:
 @pytest.mark.long
 def test_acknowledged_records_survive_the_loss_of_the_bootstrap_server(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster, console("-b", cluster.nodes[0].bootstrap) as (url, _):
-        rest, acknowledged, done = Rest(url), [], threading.Event()
-        topic, single = rest.topic(3), rest.topic(3, replication_factor=1)
+        rest = Rest(url)
+        acknowledged = []
+        done = threading.Event()
+        topic = rest.topic(3)
+        single = rest.topic(3, replication_factor=1)
         rest.produce(single, *({"value": "a", "partition": partition} for partition in range(3)))
 
         def write(through: Rest, name: str) -> None:
@@ -166,7 +169,8 @@ def test_acknowledged_records_survive_the_loss_of_the_bootstrap_server(tmp_path:
 
 
 def test_records_that_expand_are_rejected_without_affecting_others(rest: Rest) -> None:
-    topic, limits = rest.topic(), {"max_request_size": 2**26, "buffer_memory": 2**27}
+    topic = rest.topic()
+    limits = {"max_request_size": 2**26, "buffer_memory": 2**27}
     with headwater.Producer(rest.get("session")["bootstrap_servers"], compression_type="zstd", **limits) as producer:
         producer.produce_many(topic, ["first", "x" * (33 << 20)])
     assert [record["value"] for record in rest.get(f"topics/{topic}/records")["records"]] == ["first"]
@@ -182,10 +186,8 @@ def test_records_that_expand_are_rejected_without_affecting_others(rest: Rest) -
 
 
 def test_large_batches_are_rejected_without_affecting_others(rest: Rest) -> None:
-    topic, limits = (
-        rest.topic(configs={"max.message.bytes": 2**26}),
-        {"max_request_size": 2**26, "buffer_memory": 2**27},
-    )
+    topic = rest.topic(configs={"max.message.bytes": 2**26})
+    limits = {"max_request_size": 2**26, "buffer_memory": 2**27}
     with headwater.Producer(rest.get("session")["bootstrap_servers"], compression_type="none", **limits) as producer:
         for value in ("x" * (18 << 20), "x" * (5 << 20), "last"):
             producer.send(topic, value).result()

@@ -34,7 +34,8 @@ def group(broker, *arguments, code=0):
 @pytest.mark.long
 def test_all_interfaces_report_a_partly_known_lag(rest, broker):
     def check(total, exact, uncommitted):
-        lag, text = admin.lag("slow"), rest.send("GET", "/metrics").text
+        lag = admin.lag("slow")
+        text = rest.send("GET", "/metrics").text
         assert (lag.total, lag.exact) == (total, exact)
         for answer in (
             rest.get("groups/slow"),
@@ -69,7 +70,8 @@ def test_the_command_resets_what_it_previews(rest, broker):
     def committed():
         return {(one["topic"], one["partition"]): one["offset"] for one in rest.get("groups/g/offsets")["offsets"]}
 
-    topic, other = rest.topic(2), rest.topic()
+    topic = rest.topic(2)
+    other = rest.topic()
     rest.produce(topic, *({"value": "x", "partition": n % 2} for n in range(10)))
     assert "--topic" in group(broker, "reset", "g", "--to", "earliest", code=1)
     assert "first commit" in group(broker, "reset", "g", "--topic", topic, "--topic", other, "--to", "-1", "--yes")
@@ -87,7 +89,8 @@ def test_the_command_resets_what_it_previews(rest, broker):
 
 
 def test_a_read_only_server_rejects_every_change(rest, broker):
-    topic, accepted = rest.topic(), set()
+    topic = rest.topic()
+    accepted = set()
     reset = {"topic": topic, "to": "earliest"}
     with console("-b", broker.bootstrap_servers, "--read-only", "--http-prefix", "kafka/") as (url, _):
         assert url.endswith("/kafka")
@@ -109,7 +112,8 @@ def test_a_read_only_server_rejects_every_change(rest, broker):
 
 
 def test_another_schema_registry(rest, broker):
-    topic, schema = rest.topic(), {"schemaType": "PROTOBUF", "schema": 'syntax = "proto3"; message M { string a = 1; }'}
+    topic = rest.topic()
+    schema = {"schemaType": "PROTOBUF", "schema": 'syntax = "proto3"; message M { string a = 1; }'}
     with headwater.Broker(listen=None) as other:
         link = other.console()
         registry = link.url.replace("//", f"//user:{link.token}@")

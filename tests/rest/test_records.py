@@ -49,7 +49,8 @@ def encode(rest, broker, topic, value):
 
 
 def rejection(rest, topic, value, value_format="auto"):
-    before, body = offsets(rest, topic), {"value_format": value_format, "records": [{"value": None}, {"value": value}]}
+    before = offsets(rest, topic)
+    body = {"value_format": value_format, "records": [{"value": None}, {"value": value}]}
     error = rest.fails(422, "POST", f"topics/{topic}/records", body)
     assert offsets(rest, topic) == before
     return f"{error['message']}; {error['hint']}"
@@ -147,7 +148,8 @@ def test_a_long_is_not_taken_for_a_schema_id(rest, broker):
     [("short", "h", -2), ("int", "i", 7), ("long", "q", 2**62 + 1), ("float", "f", 1.5), ("double", "d", 0.1)],
 )
 def test_numbers_are_written_and_scanned(rest, broker, name, code, number):
-    topic, formats = rest.topic(), {"key_format": name, "value_format": name}
+    topic = rest.topic()
+    formats = {"key_format": name, "value_format": name}
     rest.call("POST", f"topics/{topic}/records", {"records": [{"key": number, "value": number}], **formats})
     assert headwater.Topic(topic, broker).head()[0].key == struct.pack(f">{code}", number)
     [row] = pa.table(headwater.scan(topic, broker, columns=["__key", "__fields"], **formats)).to_pylist()
@@ -156,7 +158,8 @@ def test_numbers_are_written_and_scanned(rest, broker, name, code, number):
 
 
 def test_json_is_encoded_as_avro(rest, broker):
-    topic, noon = rest.topic(), dt.datetime(2026, 7, 1, 12, tzinfo=dt.UTC)
+    topic = rest.topic()
+    noon = dt.datetime(2026, 7, 1, 12, tzinfo=dt.UTC)
     # The type, the JSON, and what fastavro reads.
     fields = {
         "id": ("int", 7, 7),
@@ -241,7 +244,8 @@ def test_open_and_aborted_records_are_marked(rest, broker, padding):
     def is_marked(records):
         return len(records) == 6 and all(one.get("transaction", "none") == one["key"] for one in records)
 
-    topic, options = rest.topic(), {"isolation_level": "read_uncommitted", "search": "find"}
+    topic = rest.topic()
+    options = {"isolation_level": "read_uncommitted", "search": "find"}
     writer, slow = (headwater.Producer(broker, transactional_id=name, transaction_timeout_ms=600_000) for name in "ab")
     with writer, slow, slow.transaction():
         writer.init_transactions()

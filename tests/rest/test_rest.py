@@ -53,7 +53,8 @@ def stored(address: str, topic: str) -> list[Any]:
 
 
 def test_records_keep_their_bytes_when_they_are_read_and_sent_again(rest: Rest, address: str) -> None:
-    topic, copy = rest.topic(), rest.topic()
+    topic = rest.topic()
+    copy = rest.topic()
     binary = {"key_base64": "/w==", "value_base64": "AP8=", "headers": [{"key": "a"}, {"key": "a", "value": "é"}]}
     offsets = rest.produce(topic, "text", {"key": "", "value": None}, {"value": {"n": 2**70}}, binary)
     assert [one["offset"] for one in offsets] == [0, 1, 2, 3]
@@ -84,7 +85,8 @@ def test_rest_proxy_v2(rest: Rest, address: str) -> None:
 
 def test_a_bad_request_writes_nothing(rest: Rest) -> None:
     topic = rest.topic()
-    path, good = f"topics/{topic}/records", {"value": "good"}
+    path = f"topics/{topic}/records"
+    good = {"value": "good"}
     assert "record 1" in rest.fails(422, "POST", path, {"records": [good, {"valeu": 1}]})["message"]
     rest.fails(404, "POST", path, {"records": [good, {"value": 1, "partition": 1}]})
     rest.fails(422, "POST", path, {"records": [good] * 100_001})
@@ -132,7 +134,8 @@ def test_an_invalid_record_does_not_fail_other_requests(rest: Rest) -> None:
 
 
 def test_writes_follow_changes_of_the_topic(rest: Rest, address: str) -> None:
-    topic, other = rest.topic(), rest.topic()
+    topic = rest.topic()
+    other = rest.topic()
     rest.produce(topic, "a")
     with headwater.Admin(address) as admin:
         admin.create_partitions(topic, 2)
@@ -149,13 +152,17 @@ def test_writes_follow_changes_of_the_topic(rest: Rest, address: str) -> None:
 @pytest.fixture(scope="module")
 def shuffled(rest: Rest, address: str) -> tuple[str, dict[int, list[str]]]:
     """A topic with unordered timestamps, aborted transactions, and more bytes than a fetch or a page holds."""
-    topic, draw, committed = rest.topic(4), random.Random(1), {0: [], 1: [], 2: []}
+    topic = rest.topic(4)
+    draw = random.Random(1)
+    committed = {0: [], 1: [], 2: []}
     with headwater.Producer(address, transactional_id=topic) as producer:
         producer.init_transactions()
         for number in range(8):
             producer.begin_transaction()
             for index in range(25):
-                partition, key, value = draw.randrange(3), f"{number}-{index}", "x" * draw.choice([1, 9, 200_000])
+                partition = draw.randrange(3)
+                key = f"{number}-{index}"
+                value = "x" * draw.choice([1, 9, 200_000])
                 producer.produce(topic, value, key=key, partition=partition, timestamp=HOUR_AGO + draw.randrange(50))
                 committed[partition] += [key] if number % 4 != 2 else []
             producer.flush()
@@ -235,9 +242,11 @@ def test_downloads_equal_a_scan(rest: Rest, address: str, shuffled: Any) -> None
 
 
 def test_fields_keep_their_names_in_downloads(rest: Rest) -> None:
-    topic, row = rest.topic(), {"offset": "far", "value": 1.5, "id": 1, "ID": 2}
+    topic = rest.topic()
+    row = {"offset": "far", "value": 1.5, "id": 1, "ID": 2}
     rest.produce(topic, {"value": row})
-    path, query = f"topics/{topic}/records", "value_format=json&columns=__fields"
+    path = f"topics/{topic}/records"
+    query = "value_format=json&columns=__fields"
     assert rest.send("GET", f"{path}.jsonl?{query}").json() == row
     parquet = pq.read_table(pa.BufferReader(rest.send("GET", f"{path}.parquet?{query}").content))
     assert parquet.to_pylist() == [{"offset": "far", "value": 1.5, "id_1": 1, "ID_2": 2}]
@@ -295,7 +304,8 @@ def test_topics_and_settings(rest: Rest) -> None:
 
 
 def test_reading_committing_and_resetting_as_a_group(rest: Rest, address: str) -> None:
-    topic, path = rest.topic(), "groups/a%2Fb%20%3F"
+    topic = rest.topic()
+    path = "groups/a%2Fb%20%3F"
     rest.produce(topic, *({"value": value, "timestamp": HOUR_AGO + n} for n, value in enumerate("abc")))
     until(lambda: rest.send("GET", path).status_code == 404, "a coordinator")
     page = rest.get(f"topics/{topic}/records", group="a/b ?", limit=2)

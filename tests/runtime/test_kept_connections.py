@@ -68,7 +68,8 @@ def query(topic: str, address: str, _: Path) -> Iterator[HasRead]:
 def test_a_reader_keeps_its_connections(
     distant: Any, reader: Callable[..., AbstractContextManager[HasRead]], tmp_path: Path
 ) -> None:
-    (broker, relay), topic = distant, f"t{uuid.uuid4().hex}"
+    (broker, relay) = distant
+    topic = f"t{uuid.uuid4().hex}"
     headwater.Admin(broker).create_topic(topic, partitions=1)
     opened = []
     with headwater.Producer(broker) as producer:

@@ -58,7 +58,10 @@ class Script(Runnable[ScriptedWorker, Report]):
 
     def __init__(self, *errors: BaseException | None, is_locked: bool = False) -> None:
         super().__init__("script")
-        self.errors, self.is_locked, self.attempts, self.closed = list(errors), is_locked, 0, 0
+        self.errors = list(errors)
+        self.is_locked = is_locked
+        self.attempts = 0
+        self.closed = 0
 
     def _create_workers(self) -> Sequence[ScriptedWorker]:
         return [ScriptedWorker(self)]

@@ -152,7 +152,8 @@ def assert_denied(kind: str, *calls: Callable[[], object]) -> None:
 
 @pytest.mark.long
 def test_the_life_of_a_user(server: Secured, admin: headwater.Admin, topic: str, fresh: Fresh, tmp_path: Path) -> None:
-    name, file = fresh("alice"), tmp_path / "alice.properties"
+    name = fresh("alice")
+    file = tmp_path / "alice.properties"
     password = server.json(f"user create {name} --client-file {file}")["password"]
     until(lambda: {"user": name, "mechanisms": BOTH} in server.json("user list"))
     until(lambda: all(server.accepts(**server.login(name, password, bits)) for bits in (256, 512)))
@@ -183,7 +184,8 @@ def test_the_life_of_a_user(server: Secured, admin: headwater.Admin, topic: str,
         assert b"hint: move it away" in server.run(f"user password {name} --client-file", file, code=1).stderr
         assert file.read_text() == content
     assert server.accepts(config_file=file)
-    new, other_file = ' "quoted" \\ ä', tmp_path / "other.properties"
+    new = ' "quoted" \\ ä'
+    other_file = tmp_path / "other.properties"
     options = "--password-stdin --mechanism scram-sha-512 --iterations 8192 --client-file"
     assert server.run(f"user password {name} {options}", other_file, stdin=f"{new}\n").stdout == b""
     until(lambda: admin.describe_scram_credentials(name) == {name: {"SCRAM-SHA-512": 8192}})
@@ -233,7 +235,8 @@ def test_a_terminal_does_not_show_the_password(server: Secured, fresh: Fresh) ->
 
 @pytest.mark.long
 def test_acl_commands(server: Secured, admin: headwater.Admin, fresh: Fresh) -> None:
-    name, stem = fresh("carol"), fresh("acl") + "."
+    name = fresh("carol")
+    stem = fresh("acl") + "."
 
     def listed(words: str) -> list[Acl]:
         return [Acl(**row) for row in server.json(f"acl list {words}")]

@@ -27,8 +27,11 @@ PASSWORD = "first-secret"
 
 class Node:
     def __init__(self, folder: Path) -> None:
-        self.secrets, port, self.node_port = folder / "secrets", free_port(), free_port()
-        self.address, self.file = f"127.0.0.1:{port}", str(self.secrets / "client.properties")
+        self.secrets = folder / "secrets"
+        port = free_port()
+        self.node_port = free_port()
+        self.address = f"127.0.0.1:{port}"
+        self.file = str(self.secrets / "client.properties")
         command("secure", "init", "--dir", str(self.secrets), "--hosts", f"{self.address}:{self.node_port}")
         settings = (
             "offsets.topic.num.partitions=1",
@@ -119,7 +122,8 @@ def test_the_next_coordinator_knows_the_user_of_a_member(node: Node) -> None:
 
 
 def test_a_pattern_follows_the_acls_and_its_member_is_removed_with_its_user(node: Node) -> None:
-    user, acl = "matcher", headwater.types.Acl("matcher", "describe", "topic", "matched")
+    user = "matcher"
+    acl = headwater.types.Acl("matcher", "describe", "topic", "matched")
     node.add_user(user)
     for topic in (user, "matched"):
         node.admin.create_topic(topic)

@@ -78,7 +78,8 @@ def summarize(message: Message, resources: Resources, parent: str | None = None)
         return []
     label += "".join(f"[{message[field]}]" for field in PARTITION_FIELDS if field in message)
     path = "" if parent is None else f"{parent}/{label or 'entry'}".lstrip("/").replace("/[", "[")
-    notes, children = [], []
+    notes = []
+    children = []
     for field, value in message.items():
         if field.endswith("error_code") and value != "NONE":
             notes.append(value if field in ("error_code", "partition_error_code") else f"{field}={value}")
@@ -251,7 +252,8 @@ def test_an_idempotent_producer_needs_write_on_any_topic(
 def test_auto_creation_needs_describe_and_create(
     server: SecuredServer, alice: Connection, fresh: Callable[[str], str], create: Acl
 ) -> None:
-    hidden, described = fresh("hidden"), fresh("described")
+    hidden = fresh("hidden")
+    described = fresh("described")
     server.create_acls(create, allow("Describe", described))
     assert errors(alice.call("Metadata", 12, topics=[{"name": hidden}])) == ["TOPIC_AUTHORIZATION_FAILED"]
     alice.call_until_ok("Metadata", 12, topics=[{"name": described}])
@@ -531,7 +533,8 @@ def test_invalid_quota_filters(server: SecuredServer, parts: list[tuple], error:
     assert errors(server.admin.call("DescribeClientQuotas", 1, components=components(*parts))) == [error]
 
 
-UPGRADE, SAFE_DOWNGRADE = 1, 2
+UPGRADE = 1
+SAFE_DOWNGRADE = 2
 
 
 @pytest.mark.parametrize("version", [1, 2])

@@ -63,7 +63,9 @@ def served(address: str) -> str:
 
 class Node(Server):
     def __init__(self, folder: Path, files: Path, address: str, nodes: list[str], protocol: str = "SSL") -> None:
-        self.folder, self.files, self.clients = folder, files, f"127.0.0.1:{free_port()}"
+        self.folder = folder
+        self.files = files
+        self.clients = f"127.0.0.1:{free_port()}"
         self.node_port = int(address.rpartition(":")[2])
         folder.mkdir()
         self.install(key="node", trust="ca")

@@ -78,7 +78,8 @@ def test_tokens_are_renewed_also_after_an_outage(clouds: Clouds, login: str, mor
 
 @pytest.mark.parametrize("login", ["aws keys", "azure identity", "google key"])
 def test_the_command_line(clouds: Clouds, tmp_path: Path, login: str) -> None:
-    variables, setting = clouds.environment(login), f"headwater.login={login.split(maxsplit=1)[0]}"
+    variables = clouds.environment(login)
+    setting = f"headwater.login={login.split(maxsplit=1)[0]}"
     for arguments in (["produce", "events"], ["export", "events", "--to", tmp_path / "table"]):
         done = run(clouds, variables, *arguments, "-X", setting)
         assert done.returncode == 0, done.stderr

@@ -130,10 +130,8 @@ def test_settings_show_no_secrets(cluster: Secured) -> None:
 
 
 def test_the_port_of_the_nodes_needs_their_certificate(cluster: Secured) -> None:
-    address, tls = (
-        cluster.described[1]["node_address"],
-        {"security_protocol": "SSL", "ssl_cafile": cluster.secrets / "ca.pem"},
-    )
+    address = cluster.described[1]["node_address"]
+    tls = {"security_protocol": "SSL", "ssl_cafile": cluster.secrets / "ca.pem"}
     with (
         pytest.raises(headwater.errors.AuthenticationError, match="client certificate"),
         headwater.Admin(address, **tls) as admin,
@@ -172,7 +170,8 @@ def test_the_port_of_the_clients_accepts_no_node(cluster: Secured) -> None:
 
 @pytest.mark.long
 def test_certificates_are_reloaded_and_a_broken_file_is_reported(cluster: Secured) -> None:
-    before, file = cluster.certificate(2), cluster.nodes[2].data.parent / "node.pem"
+    before = cluster.certificate(2)
+    file = cluster.nodes[2].data.parent / "node.pem"
     file.write_text("half a file")
     until(lambda: b"keeps its previous certificates" in cluster.status().stdout, "the problem is reported")
     assert cluster.certificate(2) == before

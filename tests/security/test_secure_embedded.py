@@ -48,7 +48,8 @@ def test_a_restart_keeps_the_secrets_and_a_changed_password(tmp_path: Path) -> N
 @pytest.mark.long
 def test_a_secured_cluster_replicates() -> None:
     with headwater.Cluster(3, secure=True) as cluster:
-        address, login = cluster.bootstrap_servers, cluster.client_settings()
+        address = cluster.bootstrap_servers
+        login = cluster.client_settings()
         with headwater.Producer(address, **login) as producer:
             producer.produce("t", "before")
             producer.flush()

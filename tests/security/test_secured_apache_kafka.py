@@ -271,7 +271,8 @@ def test_every_client_reports_a_wrong_password(kafka: dict[str, str], call: Call
 
 
 def test_large_records_tables_and_exports(kafka: dict[str, str], topic: str, tmp_path: Path) -> None:
-    address, chance = kafka["sasltls"], random.Random(0)
+    address = kafka["sasltls"]
+    chance = random.Random(0)
     values = [chance.randbytes(size) for size in (0, 1, 16_384, 70_000, 900_000, 900_000)]
     with headwater.Producer(address, **SCRAM) as producer:
         producer.produce_many(topic, values)
@@ -297,7 +298,8 @@ class Provider:
 
 def test_sessions_are_renewed_on_the_same_connection(kafka: dict[str, str], topic: str) -> None:
     # Without retries, a record fails if its connection closes.
-    provider, once = Provider(), {"retries": 0, "enable_idempotence": False}
+    provider = Provider()
+    once = {"retries": 0, "enable_idempotence": False}
     with (
         headwater.Producer(kafka["sasltls"], **SCRAM, **once) as scram,
         headwater.Producer(kafka["sasltls"], **OAUTH, **once, sasl_oauth_token_provider=provider) as oauth,
@@ -312,7 +314,8 @@ def test_sessions_are_renewed_on_the_same_connection(kafka: dict[str, str], topi
 
 
 def test_traffic_continues_across_sessions(kafka: dict[str, str], topic: str) -> None:
-    address, sent = kafka["sasltls"], 0
+    address = kafka["sasltls"]
+    sent = 0
     with (
         headwater.Producer(address, **SCRAM) as producer,
         headwater.Consumer(address, topic, group=topic, auto_offset_reset="earliest", **SCRAM) as consumer,

@@ -131,7 +131,8 @@ PRINCIPALS |= {"is-client": "CN=client", "is-localhost": "CN=localhost", "is-esc
 def server(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, keys: Path
 ) -> Iterator[SecuredServer]:
-    data, users = tmp_path_factory.mktemp("server"), ["alice", "producer", "consumer", "layered", "creator"]
+    data = tmp_path_factory.mktemp("server")
+    users = ["alice", "producer", "consumer", "layered", "creator"]
     with secured_server(request.param, data, users, LISTENERS, settings(keys)) as server:
         server.create_acls(*(Acl(f"User:{user}", "Describe", "Topic", topic) for topic, user in PRINCIPALS.items()))
         for mechanism in SCRAM_MECHANISMS:
@@ -255,7 +256,8 @@ def scram(
     connection: Connection, user: str = "alice", password: str = PASSWORD, authzid: str = "", nonce: str = ""
 ) -> Message:
     """Logs in with SCRAM-SHA-256. `nonce` replaces the broker's nonce in the final message."""
-    header, first = f"n,{authzid},", f"n={user},r=abcdefgh"
+    header = f"n,{authzid},"
+    first = f"n={user},r=abcdefgh"
     response = connection.authenticate("SCRAM-SHA-256", (header + first).encode())
     if errors(response):
         return response
@@ -399,10 +401,12 @@ def test_a_wrong_password_after_handshake_v0_closes_the_connection(sasl: Connect
 @pytest.mark.parametrize("after_handshake", [False, True])
 def test_frames_are_limited_before_the_login(sasl: Connection, size: int, after_handshake: bool) -> None:
     """The frame is a valid request, so a broker without the limit would respond."""
-    api, request = "SaslHandshake", {"mechanism": "PLAIN"}
+    api = "SaslHandshake"
+    request = {"mechanism": "PLAIN"}
     if after_handshake:
         sasl.call(api, 1, **request)
-        api, request = "SaslAuthenticate", {"auth_bytes": plain()}
+        api = "SaslAuthenticate"
+        request = {"auth_bytes": plain()}
     frame = sasl.encode(api, 1, **request).ljust(size, b"\0")
     with pytest.raises(ConnectionError):  # noqa: PT012 (either call can notice it)
         sasl.socket.sendall(size.to_bytes(4, "big", signed=True) + frame)

@@ -79,7 +79,10 @@ class Flaky:
     """An `oauth_cb` with short tokens."""
 
     def __init__(self, issuer: Issuer) -> None:
-        self.issuer, self.is_down, self.late_failures, self.expiry = issuer, False, 0, 0.0
+        self.issuer = issuer
+        self.is_down = False
+        self.late_failures = 0
+        self.expiry = 0.0
 
     def __call__(self, _: object) -> tuple[str, float]:
         if self.is_down:
@@ -281,7 +284,8 @@ def test_other_logins_of_a_registry(broker: Any, topic: str, issuer: Issuer, reg
         return 200, {"access_token": issuer.token(), "expires_in": "600"}
 
     make_certificates(tmp_path)
-    pem, source = tmp_path / "server.pem", "bearer.auth.credentials.source"
+    pem = tmp_path / "server.pem"
+    source = "bearer.auth.credentials.source"
     with Web(metadata) as azure, Web(issuer.grant, pem) as private, Web(registry.answer, pem) as with_tls:
         for login in [
             {"oauth_cb": lambda _: issuer.token()},

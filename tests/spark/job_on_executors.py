@@ -12,7 +12,8 @@ from pyspark.errors import StreamingQueryException
 from support.spark.session import QUICK_JVM, local_session
 from support.spark.streams import Stream
 
-work, options = Path(sys.argv[1]), json.loads(sys.argv[2])
+work = Path(sys.argv[1])
+options = json.loads(sys.argv[2])
 topic = options["topic"]
 settings = {
     "spark.master": "local-cluster[2,1,1024]",

@@ -10,7 +10,8 @@ from pathlib import Path
 
 from support.spark.session import QUICK_JVM, local_session
 
-work, address = Path(sys.argv[1]), sys.argv[2]
+work = Path(sys.argv[1])
+address = sys.argv[2]
 settings = {
     "spark.master": "local-cluster[1,1,1024]",
     "spark.executor.extraJavaOptions": QUICK_JVM,

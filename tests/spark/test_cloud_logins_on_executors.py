@@ -31,7 +31,8 @@ def test_executors_log_in_and_wait_for_a_token(tmp_path: Path) -> None:
         stack.callback(job.kill)
         assert [job.stdout.readline().strip() for _ in range(4)] == ["rows: 2", "rows: 4", "rows: 6", "planned"]
 
-        clouds.is_down, requests = True, len(clouds.web.requests)
+        clouds.is_down = True
+        requests = len(clouds.web.requests)
         job.stdin.write("\n")
         until(lambda: len(clouds.web.requests) > requests + 4)
         clouds.is_down = False

@@ -64,11 +64,13 @@ def _with_pushdown(spark: SparkSession) -> Iterator[None]:
 
 def change(chance: random.Random, admin: headwater.Admin, bootstrap: str, topics: list[str]) -> str:
     """Appends records, sometimes to a new partition or topic, or after deleting the others. Returns what it did."""
-    what, topic = chance.choice(["append", "delete", "add a partition", "add a topic"]), chance.choice(topics)
+    what = chance.choice(["append", "delete", "add a partition", "add a topic"])
+    topic = chance.choice(topics)
     count = len(admin.describe_topic(topic).partitions)
     partition = chance.randrange(count)
     if what == "add a topic":
-        topic, partition = f"{topics[0]}.{len(topics)}", 0
+        topic = f"{topics[0]}.{len(topics)}"
+        partition = 0
         admin.create_topic(topic, partitions=1)
         topics.append(topic)
     elif what == "add a partition":
@@ -83,7 +85,9 @@ def change(chance: random.Random, admin: headwater.Admin, bootstrap: str, topics
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 9))])
 def test_both_sources_agree(spark: SparkSession, bootstrap: str, admin: headwater.Admin, topic: str, seed: int) -> None:
-    chance, topics, history = random.Random(seed), [topic], []
+    chance = random.Random(seed)
+    topics = [topic]
+    history = []
     write_events(bootstrap, topic, range(0 if seed % 3 == 2 else 21))
     options = {"kafka.bootstrap.servers": bootstrap, "subscribePattern": rf"^{topic}(\.\d+)?$"}
     options |= SHORT_WAITS | OPTIONS[seed % len(OPTIONS)]

@@ -58,7 +58,8 @@ def test_a_batch_read(spark: SparkSession, kafka: str, make: Callable[[], str]) 
     events = write_events(kafka, topic, range(90))
     ours, theirs = (spark_rows(frame(spark, source, kafka, topic)) for source in SOURCES)
     assert ours == theirs == events
-    start, end = FIRST_MS + 20 * STEP_MS + 1, FIRST_MS + 70 * STEP_MS
+    start = FIRST_MS + 20 * STEP_MS + 1
+    end = FIRST_MS + 70 * STEP_MS
     bounds = {"startingTimestamp": start, "endingTimestamp": end, "kafka.isolation.level": "read_committed"}
     ours, theirs = (spark_rows(frame(spark, source, kafka, topic, **bounds)) for source in SOURCES)
     assert ours == theirs == [row for row in events if start <= row.timestamp_ms < end]

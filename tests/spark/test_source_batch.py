@@ -90,14 +90,16 @@ def test_offsets_bound_a_read(read: Read, topic: str, events: list[TopicRow]) ->
     frame = read(
         subscribe=topic, startingOffsets=by_partition(topic, 5, -2, 7), endingOffsets=by_partition(topic, 6, 2, -1)
     )
-    begin, end = (5, 0, 7), (6, 2, 20)
+    begin = (5, 0, 7)
+    end = (6, 2, 20)
     expected = [row for row in events if begin[row.partition] <= row.offset < end[row.partition]]
     assert spark_rows(frame) == without_headers(expected)
 
 
 def test_times_bound_a_read(read: Read, topic: str, events: list[TopicRow]) -> None:
     # Between two events, so reading starts at the next one.
-    start, end = FIRST_MS + 30 * STEP_MS - 1, FIRST_MS + 45 * STEP_MS
+    start = FIRST_MS + 30 * STEP_MS - 1
+    end = FIRST_MS + 45 * STEP_MS
     frame = read(subscribe=topic, startingTimestamp=str(start), endingTimestamp=str(end), startingOffsets="ignored")
     assert spark_rows(frame) == without_headers([row for row in events if start <= row.timestamp_ms < end])
 
@@ -137,7 +139,8 @@ def test_subscribe_pattern_and_assign(
 
 def test_the_number_of_tasks(read: Read, topic: str, events: list[TopicRow]) -> None:
     assert read(subscribe=topic).rdd.getNumPartitions() == 3
-    by_count, by_size = read(subscribe=topic, minPartitions="8"), read(subscribe=topic, maxRecordsPerPartition="7")
+    by_count = read(subscribe=topic, minPartitions="8")
+    by_size = read(subscribe=topic, maxRecordsPerPartition="7")
     assert by_count.rdd.getNumPartitions() == 8
     assert by_size.rdd.getNumPartitions() == 9
     assert spark_rows(by_count) == spark_rows(by_size) == without_headers(events)
@@ -214,7 +217,8 @@ def test_a_time_range_has_exactly_its_records(read: Read, bootstrap: str, topic:
         return [row[0] for row in frame.selectExpr("unix_millis(timestamp)").collect()]
 
     assert found(startingTimestamp="10", endingTimestamp="20") == [10, 15, 19] * 3
-    starts, ends = by_partition(topic, 20, 0, 30), by_partition(topic, 31, 6, 20)
+    starts = by_partition(topic, 20, 0, 30)
+    ends = by_partition(topic, 31, 6, 20)
     assert found(startingOffsetsByTimestamp=starts, endingOffsetsByTimestamp=ends) == [30, 20, 5]
 
 

@@ -232,7 +232,8 @@ def test_the_tasks_of_batches_and_writes_reuse_their_clients(distant: Any) -> No
 
 def test_a_kept_producer_finds_new_partitions_and_survives_errors(distant: Any) -> None:
     broker, relay = distant
-    (topic,), admin = create(broker, 1), headwater.Admin(broker)
+    (topic,) = create(broker, 1)
+    admin = headwater.Admin(broker)
     schema = StructType().add("value", StringType()).add("partition", IntegerType()).add("topic", StringType())
     for partition, options in enumerate([{}, {}, {"topic": topic}], start=1):
         write(relay.address, schema, [{"partition": partition, "topic": topic}, {"topic": topic}], **options)
@@ -256,7 +257,8 @@ def test_a_producer_serves_one_query(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_the_tasks_of_a_stream_fetch_a_schema_once(distant: Any) -> None:
     broker, relay = distant
-    (topic,), typed = create(broker, 1), StructType().add("n", LongType())
+    (topic,) = create(broker, 1)
+    typed = StructType().add("n", LongType())
     query = Query(relay.address, typed, subscribe=topic, valueFormat="avro", timeZone="UTC", **REMOTE)
     query.run()
     for number in range(3):

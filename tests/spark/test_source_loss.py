@@ -162,7 +162,8 @@ def test_records_deleted_while_a_task_reads(
         assert next(batches).num_rows == 10
         return batches
 
-    strict, lenient = begin("true"), begin("false")
+    strict = begin("true")
+    lenient = begin("false")
     # The records of partition 0 are read already, so only those of partition 2 are lost.
     admin.delete_records({(topic, 0): 10, (topic, 2): 6})
     with pytest.raises(DataLossError, match=f"{topic}-2: offsets 0 to 5 were deleted"):

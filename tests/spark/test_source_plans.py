@@ -216,14 +216,16 @@ def test_small_partitions_share_a_task() -> None:
 
 def test_messages_name_only_a_few_partitions() -> None:
     parts = {number: OffsetRange("t", number, 0, 5) for number in range(500)}
-    one, two = "t-0 from offset 0 to 5", "t-1 from offset 0 to 5"
+    one = "t-0 from offset 0 to 5"
+    two = "t-1 from offset 0 to 5"
     assert _named(Task((parts[0],))) == one
     assert _named(Task((parts[0], parts[1]))) == f"{one} and {two}"
     assert _named(Task(tuple(parts.values()))) == f"{one} and {two} and 498 more partitions of t"
 
 
 def test_a_limit_is_shared_in_proportion_to_the_backlog() -> None:
-    start, end = {("t", 0): 0, ("t", 1): 10, ("t", 2): 4}, {("t", 0): 900, ("t", 1): 110, ("t", 2): 4}
+    start = {("t", 0): 0, ("t", 1): 10, ("t", 2): 4}
+    end = {("t", 0): 900, ("t", 1): 110, ("t", 2): 4}
     assert prorate(100, start, end) == {("t", 0): 90, ("t", 1): 20, ("t", 2): 4}
     assert prorate(5, start, end) == {("t", 0): 4, ("t", 1): 11, ("t", 2): 4}
     assert prorate(1000, start, end) == end

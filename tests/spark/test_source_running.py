@@ -99,7 +99,8 @@ def test_latest_skips_nothing_in_silence(
             patch.setattr(latest, "time", time)
             for hours in ages:
                 send(bootstrap, topic, {"n": hours}, age_seconds=hours * HOUR)
-            found, warnings = [row["n"] for row in query.run()], capsys.readouterr().err
+            found = [row["n"] for row in query.run()]
+            warnings = capsys.readouterr().err
             assert found == ages or f"begins {topic}-0 at offset" in warnings, ages
             assert found.count(0) == ages.count(0), ages
 

@@ -110,7 +110,8 @@ def test_the_advice_for_a_pattern_without_topics_works(shop: Shop) -> None:
 def test_record_types_and_optional_columns(shop: Shop) -> None:
     paid, refunded = (shop.avro(f"shop.{name}", name, id=1) for name in ("Paid", "Refunded"))
     shop.send("a", paid, "k")
-    early, prepared = shop.load(), shop.load(includeColumns="__type")
+    early = shop.load()
+    prepared = shop.load(includeColumns="__type")
     assert early.rows("id") == [(1,)]
     shop.send("a", refunded)
     shop.send("a", None)

@@ -76,7 +76,8 @@ def test_avro_needs_only_the_acls_of_the_topic() -> None:
         admin.create_topic("t")
         admin.set_scram_credentials("alice", PASSWORD)
         admin.create_acls([headwater.types.Acl("alice", operation, "topic", "t") for operation in ("read", "write")])
-        login, address = broker.client_settings("alice", PASSWORD), broker.bootstrap_servers
+        login = broker.client_settings("alice", PASSWORD)
+        address = broker.bootstrap_servers
         options = {f"kafka.{name.replace('_', '.')}": value for name, value in login.items()} | {"valueFormat": "avro"}
         writer = source(address, topic="t", **options).writer(StructType().add("id", "long"), overwrite=False)
         writer.write(iter([pa.record_batch({"id": [1]})]))

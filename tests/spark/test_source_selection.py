@@ -77,7 +77,9 @@ NARROW: dict[str, tuple[Callable[[str, int], dict[str, str]], int]] = {
 
 @pytest.mark.parametrize("case", NARROW)
 def test_the_bytes_do_not_grow_with_the_topic(distant: Any, histories: dict[int, str], case: str) -> None:
-    (_, relay), (options_of, count), received = distant, NARROW[case], []
+    (_, relay) = distant
+    (options_of, count) = NARROW[case]
+    received = []
     for hours, topic in histories.items():
         options = options_of(topic, hours)
         options |= {} if "assign" in options else {"subscribe": topic}
@@ -109,7 +111,8 @@ def test_the_types_are_those_of_a_scan_of_the_same_records(bootstrap: str, topic
         assert fields(frame) == expected
         assert [name for name in frame.schema.names if name[0] != "_"] == scan.value_schema.names
         assert len(frame.rows("zip")) == scan.count()
-    starts, ends = by_partition(topic, 15, 0, 0), by_partition(topic, 25, 15, 0)
+    starts = by_partition(topic, 15, 0, 0)
+    ends = by_partition(topic, 25, 15, 0)
     frame = Frame(bootstrap, subscribe=topic, startingOffsetsByTimestamp=starts, endingOffsetsByTimestamp=ends, **JSON)
     assert (fields(frame), frame.rows("zip")) == ("zip:double, a:bigint", [(3.0,), (4.5,)])
 

@@ -42,8 +42,10 @@ with local_session(Path.cwd(), quick=True, settings=settings):
 
 @pytest.mark.slow
 def test_batches_streams_and_avro(own_server: Server, tmp_path: Path) -> None:
-    port, path = free_port(), os.pathsep.join([str(REPOSITORY / "tests"), os.environ["PYTHONPATH"]])
-    variables, pipes = os.environ | {"PYTHONPATH": path}, {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    port = free_port()
+    path = os.pathsep.join([str(REPOSITORY / "tests"), os.environ["PYTHONPATH"]])
+    variables = os.environ | {"PYTHONPATH": path}
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen([sys.executable, "-c", SERVER, str(port)], env=variables, cwd=tmp_path, **pipes) as server:
         assert b"ready\n" in server.stdout
         variables["SPARK_REMOTE"] = f"sc://127.0.0.1:{port}"

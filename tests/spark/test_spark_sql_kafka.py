@@ -73,7 +73,8 @@ def test_a_range_by_offsets(reader: DataFrameReader, topic: str, written: list[T
 
 
 def test_a_range_by_time(reader: DataFrameReader, topic: str, written: list[TopicRow]) -> None:
-    start, end = FIRST_MS + 10 * STEP_MS + 1, FIRST_MS + 60 * STEP_MS
+    start = FIRST_MS + 10 * STEP_MS + 1
+    end = FIRST_MS + 60 * STEP_MS
     frame = reader.option("subscribe", topic).option("startingTimestamp", start).option("endingTimestamp", end).load()
     assert spark_rows(frame) == [row for row in written if start <= row.timestamp_ms < end]
 

@@ -22,7 +22,9 @@ LIMIT = "kafka.headwater.decoded.bytes.max"
 
 class Topic:
     def __init__(self, admin: headwater.Admin, bootstrap: str, name: str) -> None:
-        self.admin, self.bootstrap, self.name = admin, bootstrap, name
+        self.admin = admin
+        self.bootstrap = bootstrap
+        self.name = name
         admin.create_topic(name, partitions=1)
 
     def send(self, *values: dict[str, object] | str) -> None:
@@ -94,7 +96,8 @@ def test_following_the_hint_about_a_damaged_batch(spark: SparkSession, tmp_path:
     def run(broker: headwater.Broker) -> None:
         stream.run(**{"kafka.bootstrap.servers": str(broker.bootstrap_servers)})
 
-    data, source = tmp_path / "data", {"subscribe": "t", "startingOffsets": "earliest"}
+    data = tmp_path / "data"
+    source = {"subscribe": "t", "startingOffsets": "earliest"}
     stream = Stream(spark, tmp_path, source | {"valueFormat": "json", "valueSchema": "n long"})
     with headwater.Broker(data) as broker, headwater.Producer(broker) as producer:
         for value in ({"n": 1}, {"n": 3, "text": "intact"}, {"n": 2}):

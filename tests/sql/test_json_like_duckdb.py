@@ -27,7 +27,8 @@ def generator(draw: Random, depth: int) -> Callable[[], Any]:
     def time() -> datetime:
         return datetime.fromisoformat("1900-01-01") + timedelta(microseconds=draw.randrange(6 * 10**15))
 
-    separator, precision = draw.choice("T "), draw.choice(["seconds", "milliseconds", "microseconds"])
+    separator = draw.choice("T ")
+    precision = draw.choice(["seconds", "milliseconds", "microseconds"])
     choices: list[Callable[[], Any]] = [
         lambda: draw.random() < 0.5,
         lambda: draw.randrange(-(2**63), 2**63) >> draw.randrange(64),
@@ -41,7 +42,8 @@ def generator(draw: Random, depth: int) -> Callable[[], Any]:
         lambda: time().isoformat(separator, precision) + draw.choice(["+02:00", "-09:30"]),
     ]
     if depth and draw.random() < 0.5:
-        one, other = generator(draw, depth - 1), generator(draw, depth - 1)
+        one = generator(draw, depth - 1)
+        other = generator(draw, depth - 1)
         number = draw.choice(choices[:3])
         choices = [
             lambda: [one() for _ in range(draw.randrange(4))],
@@ -126,7 +128,8 @@ def test_conditions_on_json(broker: Any, topic: str) -> None:
 @pytest.mark.filterwarnings("ignore:no type holds", "ignore:Polars has no usable type")
 @pytest.mark.polars_2
 def test_all_readers_have_json(broker: Any, topic: str) -> None:
-    values, texts = [{"b": 1}, 5, "x"], ['{"b":1}', "5", '"x"']
+    values = [{"b": 1}, 5, "x"]
+    texts = ['{"b":1}', "5", '"x"']
     with headwater.Producer(broker) as producer:
         for value in values:
             producer.produce(topic, json.dumps({"v": value, "p": {"a": value}}), key=json.dumps(value), partition=0)

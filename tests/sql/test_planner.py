@@ -116,14 +116,16 @@ def events(broker: headwater.Broker) -> str:
     with headwater.Producer(broker) as producer:
         for n in range(RECORDS):
             value = json.dumps({"n": n % 9, "x": n + 0.5, "s": {"a": n % 4}, "list": [1] * (1 + n % 2), "key": n % 3})
-            key, time = draw.choice([None, *(f"k{at}" for at in range(12))]), BEGIN_MS + n // 2 + draw.randint(-20, 20)
+            key = draw.choice([None, *(f"k{at}" for at in range(12))])
+            time = BEGIN_MS + n // 2 + draw.randint(-20, 20)
             producer.produce("events", value, key=key, partition=draw.randrange(3), timestamp=time)
     return "events"
 
 
 def random_condition(draw: random.Random, table: str = "", depth: int = 2) -> str:
     if depth and draw.random() < 0.5:
-        one, other = random_condition(draw, table, depth - 1), random_condition(draw, table, depth - 1)
+        one = random_condition(draw, table, depth - 1)
+        other = random_condition(draw, table, depth - 1)
         return draw.choice([f"{one} AND {other}"] * 4 + [f"({one} OR {other})", f"NOT ({one})"])
 
     def constant(column: str) -> str:
@@ -137,7 +139,9 @@ def random_condition(draw: random.Random, table: str = "", depth: int = 2) -> st
 
     name = draw.choice(["__partition", "__offset", "__timestamp", "__key", "lower(__key)", "n", "key"])
     column = name.replace("__key", f"{table}__key") if "__key" in name else table + name
-    one, other, sign = constant(name), constant(name), draw.choice(["=", "=", "<", "<=", ">", ">=", "<>"])
+    one = constant(name)
+    other = constant(name)
+    sign = draw.choice(["=", "=", "<", "<=", ">", ">=", "<>"])
     return draw.choice(
         [
             *[f"{column} {sign} {one}"] * 3,
@@ -154,7 +158,8 @@ def random_rows(draw: random.Random, depth: int) -> str:
     """Returns a query with the columns of the topic, whose result does not depend on chance."""
     if not depth:
         return "events"
-    inner, where = random_rows(draw, depth - 1), f"WHERE {random_condition(draw)}" * (draw.random() < 0.6)
+    inner = random_rows(draw, depth - 1)
+    where = f"WHERE {random_condition(draw)}" * (draw.random() < 0.6)
     limit = f"LIMIT {draw.randrange(30)}" + f" OFFSET {draw.randrange(9)}" * (draw.random() < 0.3)
     rest = "n, x, s, list, key, __key, __timestamp"
     return draw.choice(
@@ -178,7 +183,8 @@ def random_rows(draw: random.Random, depth: int) -> str:
 
 def random_query(draw: random.Random) -> str:
     one, other = (random_rows(draw, draw.randrange(3)) for _ in range(2))
-    where, limit = f"WHERE {random_condition(draw)}" * (draw.random() < 0.8), f"LIMIT {draw.randrange(20)}"
+    where = f"WHERE {random_condition(draw)}" * (draw.random() < 0.8)
+    limit = f"LIMIT {draw.randrange(20)}"
     columns = ", ".join(draw.sample(["__key", "n", "s.a", "x", "__partition", "__offset", "__timestamp"], 2))
     join = draw.choice(["", "LEFT", "RIGHT", "FULL"])
     both = f"{random_condition(draw, 'a.', 1)} AND {random_condition(draw, 'b.', 1)}"
@@ -210,7 +216,9 @@ def random_query(draw: random.Random) -> str:
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("count", [25, pytest.param(1500, marks=pytest.mark.slow)])
 def test_random_queries_with_and_without_a_plan(broker: Any, events: str, monkeypatch: Any, count: int) -> None:
-    draw, show, shown = random.Random(count), executor.Executor._show, list[int]()
+    draw = random.Random(count)
+    show = executor.Executor._show
+    shown = list[int]()
     monkeypatch.setattr(executor.Executor, "_show", lambda *each: shown.append(each[2].count()) or show(*each))
     # A search with conditions must sometimes find too few rows.
     monkeypatch.setattr(planner, "SEARCHED_MIN", 5)
@@ -338,7 +346,8 @@ def test_selected_keys_keep_the_type_with_which_they_were_selected(broker: Any, 
 def test_the_bounds_have_the_clock_of_the_statement(broker: Any, topic: str, monkeypatch: Any) -> None:
     with headwater.Producer(broker) as producer:
         producer.produce(topic, '{"n": 1}', timestamp=BEGIN_MS)
-    where, bounds = executor.Bounds.where, []
+    where = executor.Bounds.where
+    bounds = []
     monkeypatch.setattr(
         executor.Bounds, "where", lambda *each, **more: bounds.append(where(*each, **more)) or bounds[-1]
     )
@@ -387,7 +396,8 @@ def test_a_small_question_fetches_no_more_from_a_larger_topic(
     distant: Any, two_sizes: list[str], monkeypatch: Any, query: str, expected: list[Any]
 ) -> None:
     monkeypatch.setattr(planner, "SEARCHED_MIN", 10)
-    relay, fetched = distant[1], []
+    relay = distant[1]
+    fetched = []
     for topic in two_sizes:
         relay.reset()
         found = rows(query.replace(" T", f' "{topic}"'), relay.address, grace="5m")
@@ -414,7 +424,8 @@ def test_a_mistake_does_not_read_the_topic(
     distant: Any, two_sizes: list[str], monkeypatch: Any, query: str, message: str
 ) -> None:
     monkeypatch.setattr(planner, "SEARCHED_MIN", 10)
-    relay, topic = distant[1], two_sizes[1]
+    relay = distant[1]
+    topic = two_sizes[1]
     relay.reset()
     with pytest.raises(QueryError, match=message):
         rows(query.replace("FROM T", f'FROM "{topic}"').replace("NAME", topic), relay.address)
@@ -458,7 +469,8 @@ def test_a_misspelled_field_is_reported_before_and_after_the_read(
 
 @pytest.mark.filterwarnings("ignore:no type holds")
 def test_a_look_says_how_to_get_all_fields(distant: Any, two_sizes: list[str], capsys: Any) -> None:
-    broker, table = distant[0], f'"{two_sizes[0]}"'
+    broker = distant[0]
+    table = f'"{two_sizes[0]}"'
     for query in (f"FROM {table} LIMIT 3", f"FROM (FROM {table}) LIMIT 3"):
         shown_notes.clear()
         assert "rare" not in headwater.sql(query, broker).columns
@@ -474,7 +486,8 @@ def test_a_computation_finds_a_field_that_the_sample_lacks(
     distant: Any, two_sizes: list[str], capsys: Any, monkeypatch: Any
 ) -> None:
     monkeypatch.setattr(reader, "CHECKED_OFFSETS_MIN", 0)
-    broker, table = distant[0], f'"{two_sizes[0]}"'
+    broker = distant[0]
+    table = f'"{two_sizes[0]}"'
     rows(f"CREATE VIEW v AS FROM {table}", broker)
     assert "sample" not in capsys.readouterr().err
     assert rows(f"CREATE VIEW v AS FROM {table}; SELECT sum(rare) FROM v WHERE n = ?", broker, params=[0]) == [(1,)]

@@ -67,7 +67,8 @@ def ordered(broker: headwater.Broker) -> str:
 @pytest.fixture
 def read(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     """Counts the decoded values of each column, and the `offsets` that scans were asked to fetch."""
-    counts, batches = Counter[str](), TopicSource.batches
+    counts = Counter[str]()
+    batches = TopicSource.batches
 
     def counting(part: TopicSource, *limit: Any) -> Iterator[Any]:
         counts["offsets"] += sum(end - first for first, end in part.plan.ranges.values())
@@ -204,7 +205,8 @@ def test_a_query_that_computes_has_the_types_of_all_records(broker: Any, topic: 
 def test_a_query_runs_once(broker: Any, ordered: str, monkeypatch: Any, query: str, params: Any) -> None:
     table = Topic(ordered, broker).to_arrow(columns=["__fields", "__partition", "__offset"])
     expected = rows(query, broker, params=params, tables={ordered: table})
-    attempts, execute = [], Executor._execute
+    attempts = []
+    execute = Executor._execute
     monkeypatch.setattr(Executor, "_execute", lambda *each: attempts.append(1) or execute(*each))
     assert sorted(rows(query, broker, params=params)) == sorted(expected)
     assert len(attempts) == 1
@@ -316,7 +318,8 @@ def test_a_narrow_terminal_shows_keys_and_values(broker: Any, topic: str, capsys
 
 def test_one_query_sees_one_range(target: Any, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
     send(target, topic, [{"n": 1}, {"n": 2}])
-    frame, batches = Topic(topic, target).lazy(include_metadata=True), TopicSource.batches
+    frame = Topic(topic, target).lazy(include_metadata=True)
+    batches = TopicSource.batches
     monkeypatch.setattr(TopicSource, "batches", lambda *part: send(target, topic, [{"n": 9}]) or batches(*part))
     query = f'SELECT sum(a.n), sum(b.__offset), max(c.n) FROM "{topic}" a, "{topic}" b, current_state(\'{topic}\') c'
     assert rows(query, target) == [(6, 2, 2)]
@@ -546,14 +549,16 @@ def test_scans_and_exports_recognize_the_envelope(broker: Any, topic: str, tmp_p
 
 def random_condition(rng: random.Random, depth: int = 2) -> tuple[str, pl.Expr]:
     if depth and rng.random() < 0.6:
-        (one, left), (other, right) = random_condition(rng, depth - 1), random_condition(rng, depth - 1)
+        (one, left) = random_condition(rng, depth - 1)
+        (other, right) = random_condition(rng, depth - 1)
         both = f"({one} AND {other})", left & right
         return rng.choice([both, both, (f"({one} OR {other})", left | right), (f"(NOT {one})", ~left)])
     name, top = rng.choice([("__partition", 3), ("__offset", 70), ("__timestamp", 200), ("n", 9), ("x", 3)])
     values: list[Any] = sorted(rng.randint(-1, top) for _ in range(2))
     if name == "__timestamp":
         values = [BEGIN + timedelta(milliseconds=value + rng.choice([0, 0.5])) for value in values]
-    column, (low, high) = pl.col(name), (f"'{value}'" for value in values)
+    column = pl.col(name)
+    (low, high) = (f"'{value}'" for value in values)
     signs = {"<": "lt", "<=": "le", ">": "gt", ">=": "ge", "=": "eq", "<>": "ne"}
     sign, compare = rng.choice([(sign, getattr(operator, call)) for sign, call in signs.items()])
     forms = [
@@ -594,9 +599,12 @@ def compare_random_queries(target: Any, topic: str, folder: Path, count: int) ->
     frames = [Topic(topic, target).lazy(include_metadata=True, lake=lake) for lake in (None, folder / "2")]
     eager = [scan.to_polars() for scan in scans]
     for _ in range(count):
-        (one, first), (other, second) = random_condition(rng), random_condition(rng)
-        names, limit = rng.sample(["__key", "n", "s", "__partition", "__offset", "__timestamp"], 2), rng.randrange(60)
-        columns, source = '"' + '", "'.join(names) + '"', f'FROM "{topic}" WHERE'
+        (one, first) = random_condition(rng)
+        (other, second) = random_condition(rng)
+        names = rng.sample(["__key", "n", "s", "__partition", "__offset", "__timestamp"], 2)
+        limit = rng.randrange(60)
+        columns = '"' + '", "'.join(names) + '"'
+        source = f'FROM "{topic}" WHERE'
         query = rng.choice(
             [
                 f"SELECT {columns} {source} {one}",
@@ -607,10 +615,12 @@ def compare_random_queries(target: Any, topic: str, folder: Path, count: int) ->
                 f"SELECT {columns} {source} __offset IN (SELECT s.a {source} {one})",
             ]
         )
-        has_lake, query = rng.random() < 0.3, f"FROM ({query}) ORDER BY ALL"
+        has_lake = rng.random() < 0.3
+        query = f"FROM ({query}) ORDER BY ALL"
         assert rows(query, target, lake=folder / "2" if has_lake else None) == reference.sql(query).fetchall(), query
         steps = [("filter", first), *rng.sample([("filter", second), ("head", limit), ("slice", 3, limit)], 1)]
-        lazy, expected = frames[has_lake], eager[has_lake]
+        lazy = frames[has_lake]
+        expected = eager[has_lake]
         for name, *arguments in [*rng.sample(steps, 2), ("select", names)]:
             lazy, expected = (getattr(frame, name)(*arguments) for frame in (lazy, expected))
         assert lazy.collect(engine=rng.choice(["streaming", "in-memory"])).rows() == expected.rows(), lazy.explain()
@@ -687,7 +697,8 @@ def test_the_command(broker: Any, topic: str, tmp_path: Path, capfd: Any) -> Non
         return capfd.readouterr().out
 
     send(broker, topic, [{"n": 1}, {"n": 2}])
-    query, file = f'SELECT n FROM "{topic}"', tmp_path / "it's.parquet"
+    query = f'SELECT n FROM "{topic}"'
+    file = tmp_path / "it's.parquet"
     assert "│     2 │" in run(query)
     assert run(query, "--format", "csv", "--start", "-1") == "n\n2\n"
     assert run(query, "--format=json", "--topic-option", f"{topic}:value-schema=n string") == '{"n":"1"}\n{"n":"2"}\n'
@@ -735,7 +746,8 @@ def test_the_prompt_survives_errors_and_ctrl_c(broker: Any, topic: str) -> None:
 
 
 def send_prices(broker: headwater.Broker, topic: str, *texts: str) -> None:
-    kind, prices = pa.decimal256(65, 30), list(map(Decimal, texts))
+    kind = pa.decimal256(65, 30)
+    prices = list(map(Decimal, texts))
     nested = pa.array([[{"price": price}, None] for price in prices], pa.list_(pa.struct({"price": kind})))
     table = pa.table({"id": range(len(prices)), "price": pa.array(prices, kind), "items": nested})
     with headwater.Producer(broker) as producer:

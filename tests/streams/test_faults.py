@@ -24,7 +24,8 @@ class Instances:
     """Processes that run the flights job, and the faults that hit them."""
 
     def __init__(self, address: str) -> None:
-        self.address, self.admin = address, headwater.Admin(address)
+        self.address = address
+        self.admin = headwater.Admin(address)
         self.running: list[subprocess.Popen[bytes]] = []
 
     def members(self) -> set[str]:

@@ -35,7 +35,8 @@ def current(stream: streams.Stream, data: Any = DATA) -> Counter[tuple]:
 
 def grouped(kind: str, emit: str, batch_size: int) -> tuple[Any, dict[tuple, list[tuple]]]:
     """Returns what has `agg` and `top`, and the times and values of each of its groups."""
-    stream, groups = merged(batch_size), defaultdict(list)
+    stream = merged(batch_size)
+    groups = defaultdict(list)
     for k, t, value, clock in ROWS:
         if kind == "key":
             groups[k,].append((t, value))
@@ -76,7 +77,8 @@ def test_aggregates(batch_size: int, kind: str, emit: str) -> None:
     windows, groups = grouped(kind, emit, batch_size)
     expected = []
     for group, rows in groups.items():
-        known, large = [row for row in rows if row[1] is not None], [x for _, x in rows if x and x > 2]
+        known = [row for row in rows if row[1] is not None]
+        large = [x for _, x in rows if x and x > 2]
         times = (best(known, key=lambda row: row[1], default=[None])[0] for best in (min, max))
         counts = len({x for _, x in known}), len(set(large)), len(large)
         expected.append((*group, *times, *counts, sum(large), [*large, None][0], [None, *large][-1]))
@@ -145,7 +147,8 @@ def test_a_leader_that_falls_back(batch_size: int) -> None:
 @any_batches
 def test_a_join_without_a_time_limit_and_a_window_after_it(batch_size: int) -> None:
     slow, fast = (stream.key_by("k") for stream in both(batch_size))
-    joined, expected = slow.join(fast, within=None), DATA["slow"].join(DATA["fast"], on="k")
+    joined = slow.join(fast, within=None)
+    expected = DATA["slow"].join(DATA["fast"], on="k")
     assert_same_rows(joined.test(DATA), expected)
     counts = expected.group_by("k", window_start=pl.max_horizontal("t", "t_right") // 10 * 10).len()
     windows = joined.window("10ms", grace="40ms").agg(len=streams.count())
@@ -184,8 +187,10 @@ any_clock_change = pytest.mark.parametrize(
 def test_windows_follow_the_clocks(zone: str, day: str, hours: tuple[float, ...]) -> None:
     # https://github.com/confluentinc/ksql/issues/4460, https://github.com/apache/flink/pull/28006
     size, every, offset = (timedelta(hours=each) for each in hours)
-    monday, times = datetime.fromisoformat("1900-01-01"), quarter_hours(day)
-    groups, shown = defaultdict(list), monday
+    monday = datetime.fromisoformat("1900-01-01")
+    times = quarter_hours(day)
+    groups = defaultdict(list)
+    shown = monday
     for t in times:
         shown = max(shown, datetime.fromtimestamp(t / 1000, ZoneInfo(zone)).replace(tzinfo=None))
         start = shown - (shown - monday - offset) % every
@@ -227,7 +232,8 @@ def test_days_follow_the_newest_rules_of_a_time_zone(
 
 
 def test_a_day_of_25_hours_closes_at_its_end() -> None:
-    midnight, hour = 1_729_980_000_000, 3_600_000
+    midnight = 1_729_980_000_000
+    hour = 3_600_000
     days = keyed(batch_size=1).window("1d", time_zone="Europe/Berlin").agg(n=streams.count())
     days = days.select(pl.col("window_start").dt.date(), "n")
     rows = events(*(("a", midnight + t, 0) for t in (0, 25 * hour - 1, 1, 25 * hour, 2)))

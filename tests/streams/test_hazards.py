@@ -92,7 +92,8 @@ def test_dead_letters_keep_their_headers(broker: Broker, monkeypatch: pytest.Mon
     job = streams.Job("job", broker, dead_letters="dead", config={"max_partition_fetch_bytes": 1} if not gap else {})
     stream = job.stream("two", "k string, v long, headers string").key_by("k")
     stream.with_columns(pl.col("v").cast(pl.Int8)).to("out")
-    progress, letters = job.catch_up(), dead_letters(broker)
+    progress = job.catch_up()
+    letters = dead_letters(broker)
     assert progress.dead_letters == len(letters) == 12
     for letter in letters:
         added = dict(letter.headers[2:])

@@ -38,7 +38,8 @@ def test_flights_with_restarts_and_partitions_that_arrive_one_after_another(brok
 @pytest.mark.long
 def test_state_moves_between_instances(broker: Broker) -> None:
     # https://github.com/robinhood/faust/issues/658, https://github.com/robinhood/faust/pull/542
-    (first, result), (second, _) = totals(broker, "two"), totals(broker, "two")
+    (first, result) = totals(broker, "two")
+    (second, _) = totals(broker, "two")
     with first.start():
         add(broker, 1, "abcdef", "two")
         first.catch_up()
@@ -260,7 +261,8 @@ def test_a_changed_job_is_rejected_until_it_is_reset(broker: Broker) -> None:
 
 def test_changes_of_topics_are_reported(broker: Broker) -> None:
     # https://github.com/quixio/quix-streams/issues/1114, https://github.com/faust-streaming/faust/issues/597
-    (job, _), admin = totals(broker), Admin(broker)
+    (job, _) = totals(broker)
+    admin = Admin(broker)
     job.catch_up()
     add(broker, 1, "aaa")
     admin.delete_records({("one", 0): 2})

@@ -12,7 +12,8 @@ from support.java import java_process
 from support.server import QUICK_GROUPS
 from support.stream_jobs import assert_same_rows, create, flights_and_weather, read, send
 
-WINDOW, PAIR = "origin string, window_start timestamp, n long", "id long, temp double"
+WINDOW = "origin string, window_start timestamp, n long"
+PAIR = "id long, temp double"
 RESULTS = {"tumbling": WINDOW, "hopping": WINDOW, "inner": PAIR, "left": PAIR, "table": "id long, name string"}
 
 
@@ -40,7 +41,8 @@ def test_the_same_results_as_kafka_streams(tmp_path: Path) -> None:
             last = rows[-1].with_columns(origin=pl.lit(topic), t=pl.col("t") + 30 * 86_400_000)
             send(broker, topic, pl.concat([rows, last]), key="origin", timestamp="t")
         assert run_job(broker).late > 100
-        source, admin = str(Path(__file__).with_name("WindowsAndJoins.java")), headwater.Admin(broker)
+        source = str(Path(__file__).with_name("WindowsAndJoins.java"))
+        admin = headwater.Admin(broker)
         total = sum(len(rows) + 1 for rows in inputs.values())
         with java_process(tmp_path / "log", source, broker.bootstrap_servers, str(tmp_path / "state")) as java:
             java.until(lambda: sum(at.offset for at in admin.list_group_offsets("java").values()) == total)

@@ -62,7 +62,8 @@ def test_an_event_time_in_seconds(
 
 def test_a_second_output_to_the_same_topic(caplog: pytest.LogCaptureFixture) -> None:
     job = streams.Job("job")
-    one, two = job.stream("one", EVENTS), job.stream("two", EVENTS)
+    one = job.stream("one", EVENTS)
+    two = job.stream("two", EVENTS)
     table = job.table("names", "name string", key="k")
     one.join_table(table).to("out")
     two.join_table(table).to("out")

@@ -98,7 +98,8 @@ def send_where(target: Any, data: dict[str, pl.DataFrame], condition: pl.Expr) -
 
 
 def compare(target: Any, data: dict[str, pl.DataFrame], queries: dict[str, Any]) -> None:
-    database, texts = duckdb.connect(), APPENDED | FINAL | UPDATED
+    database = duckdb.connect()
+    texts = APPENDED | FINAL | UPDATED
     assert texts.keys() == queries.keys() == {f"q{number}" for number in range(23)}
     naive = pl.selectors.datetime().cast(pl.Datetime("us"))
     for topic, rows in data.items():
@@ -111,7 +112,8 @@ def compare(target: Any, data: dict[str, pl.DataFrame], queries: dict[str, Any])
 
 def test_with_a_restart_and_partitions_that_arrive_one_after_another() -> None:
     with headwater.Broker(config=QUICK_GROUPS) as broker:
-        data, (jobs, queries) = prepare(broker, 700), NEXMARK["define"](broker)
+        data = prepare(broker, 700)
+        (jobs, queries) = NEXMARK["define"](broker)
         send_where(broker, data, pl.col("part") == 1)
         jobs[0].catch_up()
         send_where(broker, data, pl.col("part") == 0)
@@ -135,7 +137,8 @@ def test_with_kills(tmp_path: Path) -> None:
             latest = {(topic, partition): "latest" for topic in topics for partition in range(2)}
             return sum(admin.list_offsets(latest, isolation_level=isolation).values())
 
-        data, (jobs, queries) = prepare(broker.bootstrap, 1200), NEXMARK["define"](broker.bootstrap)
+        data = prepare(broker.bootstrap, 1200)
+        (jobs, queries) = NEXMARK["define"](broker.bootstrap)
         create(broker.bootstrap, **dict.fromkeys(queries, 2))
         for turn, topic in enumerate(["q9", "q4", "q19"]):
             send_where(broker.bootstrap, data, pl.col("number") * 3 // pl.len() == turn)

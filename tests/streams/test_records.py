@@ -87,7 +87,8 @@ def test_only_a_result_that_was_written_gets_a_tombstone(broker: Broker) -> None
 
 
 def test_each_group_has_its_own_row_in_the_current_state(broker: Broker) -> None:
-    job, groups = streams.Job("job", broker), [None, float("nan"), float("inf"), -0.0, 0.0]
+    job = streams.Job("job", broker)
+    groups = [None, float("nan"), float("inf"), -0.0, 0.0]
     keyed = job.stream("one", EVENTS).select(v, g=v.replace_strict(range(5), groups)).key_by("g")
     keyed.agg(v=streams.max("v")).to("out")
     keyed.top(1, by="v").to("top")
@@ -142,7 +143,8 @@ def test_merged_sessions_in_tables(broker: Broker, tmp_path: Path) -> None:
     assert_same_rows(read_current(broker, "out", sessions.schema), expected)
     assert_same_rows(read_current(broker, "longest", sessions.schema), expected[:2])
 
-    reader, key = streams.Job("reader", broker), ["k", "window_start", "window_end"]
+    reader = streams.Job("reader", broker)
+    key = ["k", "window_start", "window_end"]
     assert_same_rows(reader.table("out", sessions.schema, key=key).state(), expected)
     assert reader.table("days", days.schema, key=key).state()["n"].to_list() == [5, 5]
     sink = connect.SqlSink(topic="out", url=f"sqlite:///{tmp_path}/db", table="sessions", mode="upsert")

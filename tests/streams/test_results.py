@@ -13,7 +13,8 @@ from headwater import Broker, streams
 from support.stream_jobs import EVENTS, create, events, read, send
 
 pytestmark = pytest.mark.filterwarnings("error:.*value_schema.* has the field")
-HOUR, DAY = 3_600_000, 86_400_000
+HOUR = 3_600_000
+DAY = 86_400_000
 
 
 @pytest.mark.long

@@ -17,7 +17,9 @@ def test_rows_with_empty_chunks_get_ids(lengths):
 
 def test_a_search_by_another_column_finds_exactly_the_current_rows():
     schema = pl.Schema({"color": pl.String(), ID: pl.String(), UNTIL: pl.Int64()})
-    store, draw, colors = Store(schema), random.Random(0), [None, *map(str, range(50))]
+    store = Store(schema)
+    draw = random.Random(0)
+    colors = [None, *map(str, range(50))]
     current: dict[str, str | None] = {}
     # The first batch stays a run of its own, in which later ones replace rows.
     for count in [6000, *[40] * 10]:

@@ -13,7 +13,8 @@ from headwater import Broker, Producer, streams
 from headwater.errors import MisuseError
 from support.stream_jobs import assert_same_rows, create, read_current
 
-ORDERS, CUSTOMERS = "id long, customer long, price long", "id long, country string, boss long"
+ORDERS = "id long, customer long, price long"
+CUSTOMERS = "id long, country string, boss long"
 
 
 def history(seed: int, keys: int, count: int, **fields: Callable[[random.Random], Any]) -> pl.DataFrame:
@@ -37,7 +38,8 @@ DATA = {
     "orders": history(1, 40, 150, customer=customer, price=lambda draw: draw.randrange(100)),
     "customers": history(2, 12, 60, country=lambda draw: draw.choice(["DE", "FR", "NO"]), boss=customer),
 }
-O, C = current(DATA["orders"]), current(DATA["customers"])  # noqa: E741
+O = current(DATA["orders"])  # noqa: E741
+C = current(DATA["customers"])
 TOTAL = {"price": streams.sum("price")}
 # Each query, and the same in Polars.
 QUERIES: dict[str, tuple[Callable[[Any, Any], Any], pl.DataFrame]] = {
@@ -142,7 +144,8 @@ def test_a_change_of_other_columns_writes_nothing() -> None:
 
 def test_mistakes() -> None:
     job = streams.Job("job")
-    (orders, customers), events = tables(job), job.stream("one", ORDERS)
+    (orders, customers) = tables(job)
+    events = job.stream("one", ORDERS)
     for mistake, message in [
         (lambda: orders.join(customers, on="customer"), "join_table"),
         (lambda: orders.join_table(events), "expects a table"),

@@ -36,7 +36,9 @@ def write(broker: Broker, topic: str, *rows: tuple, partition: int | None = None
 
 def history() -> tuple[pl.DataFrame, pl.DataFrame]:
     """Returns random changes with a truncation, and the rows that remain."""
-    draw, records, rows = random.Random(1), [], {}
+    draw = random.Random(1)
+    records = []
+    rows = {}
     for n in range(200):
         key = draw.randrange(60)
         if n == 90:
@@ -46,7 +48,8 @@ def history() -> tuple[pl.DataFrame, pl.DataFrame]:
             records.append(("d", key, None, None))
             rows.pop(key, None)
         else:
-            group, value = draw.choice(["a", "b", "#", None, f"rare {n}"]), draw.choice([None, *range(-3, 9)])
+            group = draw.choice(["a", "b", "#", None, f"rare {n}"])
+            value = draw.choice([None, *range(-3, 9)])
             rows[key] = ("u" if key in rows else "c", key, group, value)
             records.append(rows[key])
     return changes(*records), changes(*rows.values()).drop("__op")
@@ -82,7 +85,8 @@ def test_group_by(batch_size: int, is_compacted: bool, aggregates: dict[str, Any
 
 @pytest.mark.long
 def test_other_transformations() -> None:
-    (records, rows), source = history(), table(streams.Job("job", batch_size=37))
+    (records, rows) = history()
+    source = table(streams.Job("job", batch_size=37))
     twice = source.with_columns(v=pl.concat_list(v, v)).explode("v")
     sizes = source.key_by("k").agg(n=streams.count()).key_by("n").agg(len=streams.count())
     for result, expected in [

@@ -44,7 +44,8 @@ def with_state(size: int) -> str:
 class Node(SecuredServer):
     def __init__(self, server: Server, stack: ExitStack) -> None:
         super().__init__("headwater", {"internal": server.bootstrap})
-        self.server, self.stack = server, stack
+        self.server = server
+        self.stack = stack
         stack.enter_context(self.admin)
 
     def connect(self, user: str = "mallory") -> Connection:
@@ -142,7 +143,8 @@ def normal_user(node: Node) -> Iterator[None]:
     """Works as `alice` during the block and once after it."""
     builder = DefaultRecordBatchBuilder(2, DefaultRecordBatchBuilder.CODEC_LZ4, False, -1, -1, -1, MIB)
     builder.append(0, timestamp=None, key=None, value=random.Random(0).randbytes(80_000) + bytes(80_000), headers=[])
-    records, done = bytes(builder.build()), threading.Event()
+    records = bytes(builder.build())
+    done = threading.Event()
 
     def work() -> None:
         with node.login("alice") as alice:
@@ -199,7 +201,8 @@ SMALL_STATE: dict[str, tuple[str, int, Callable[[int], Message]]] = {
 
 def add_state(node: Node, kind: str, numbers: range) -> bool:
     """Returns whether there was room for all."""
-    mallory, (api, version, request) = node.connect(), SMALL_STATE[kind]
+    mallory = node.connect()
+    (api, version, request) = SMALL_STATE[kind]
     for start in range(0, len(numbers), 100):
         frames = [mallory.encode(api, version, **request(number)) for number in numbers[start : start + 100]]
         mallory.socket.sendall(b"".join(struct.pack(">i", len(frame)) + frame for frame in frames))
@@ -210,7 +213,8 @@ def add_state(node: Node, kind: str, numbers: range) -> bool:
 
 def bomb(size: int) -> bytes:
     """Returns a zstd batch with the largest window, and one record of `size` zeros."""
-    start, length = bytearray(b"\0\0\0\x02k"), bytearray()
+    start = bytearray(b"\0\0\0\x02k")
+    length = bytearray()
     encode_varint(size, start.append)
     encode_varint(len(start) + size + 1, length.append)
     parameters = zstandard.ZstdCompressionParameters.from_level(1, window_log=27)
@@ -299,7 +303,8 @@ def idle_http_connections(node: Node, count: int = 1100) -> None:
 
 
 def stalled_http_reads(node: Node) -> None:
-    mallory, records = node.connect(), bomb(MIB)
+    mallory = node.connect()
+    records = bomb(MIB)
     for _ in range(50):
         mallory.call_until_ok("Produce", 9, **produce_request("mine", records))
     for path in ["records.arrow", "records", "tail?start=earliest"] * 70:

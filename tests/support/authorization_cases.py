@@ -17,7 +17,9 @@ EXISTING = ["mine", "other"]
 MISSING = ["mine-missing", "other-missing"]
 NAMES = EXISTING + MISSING
 TIMEOUT = {"timeout_ms": 60_000}
-TOPIC, BROKER, GROUP = 2, 4, 32
+TOPIC = 2
+BROKER = 4
+GROUP = 32
 
 
 class Resources:

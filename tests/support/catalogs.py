@@ -109,7 +109,8 @@ class Gateway(ThreadingHTTPServer):
 
     def __init__(self, server: str) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
-        self.target, self.url = server, f"http://127.0.0.1:{self.server_port}"
+        self.target = server
+        self.url = f"http://127.0.0.1:{self.server_port}"
         self.rule: Callable[[Request], Response | None] = lambda _: None
         threading.Thread(target=self.serve_forever, args=[0.05], daemon=True).start()
 

@@ -37,7 +37,8 @@ def issue(
     folder: Path, name: str, *extensions: Any, by: str = "ca", days: int = 2, starts_in: int = -2, key: Any = None
 ) -> None:
     """Writes `NAME.key`, `NAME.crt`, and `NAME.pem` with both. The certificate expires in `days`."""
-    key, now = key or ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
+    key = key or ec.generate_private_key(ec.SECP256R1())
+    now = datetime.now(UTC)
     text = key.private_bytes(Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
     (folder / f"{name}.key").write_bytes(text)
     signer = read_key(folder, by)
@@ -81,7 +82,8 @@ def make_certificates(folder: Path) -> None:
 
 
 def pkcs12_key_store(folder: Path, name: str, password: str) -> bytes:
-    key, certificate = read_key(folder, name), read_certificate(folder, name)
+    key = read_key(folder, name)
+    certificate = read_certificate(folder, name)
     encryption = serialization.BestAvailableEncryption(password.encode())
     return pkcs12.serialize_key_and_certificates(None, key, certificate, None, encryption)
 

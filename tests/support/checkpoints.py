@@ -67,7 +67,9 @@ class World:
 
     def switch(self) -> None:
         """Moves the topic, and those of its readers, to a new cluster with a planned promotion."""
-        old, self.cluster, names = self.cluster, self.another_cluster(), f"*{self.topic}*"
+        old = self.cluster
+        self.cluster = self.another_cluster()
+        names = f"*{self.topic}*"
         headwater.copies.Mirror(names, self.cluster, source=old, groups=names).catch_up()
         copies.promote(names, self.cluster, source=old)
 
@@ -92,7 +94,8 @@ class World:
 @contextmanager
 def _reports() -> Iterator[io.StringIO]:
     """Collects Python's warnings, our log, and Spark's."""
-    text, logger = io.StringIO(), logging.getLogger("headwater")
+    text = io.StringIO()
+    logger = logging.getLogger("headwater")
     with warnings.catch_warnings(record=True) as caught, redirect_stderr(text), ExitStack() as exits:
         warnings.simplefilter("always")
         logger.addHandler(handler := logging.StreamHandler(text))
@@ -280,7 +283,8 @@ def cloned(world: World) -> None:
     world.readers = [reader for reader in world.readers if reader is not job]
     _begin(world, 10)
     world.write([10, 11])
-    source, world.cluster = world.cluster, world.another_cluster()
+    source = world.cluster
+    world.cluster = world.another_cluster()
     headwater.copies.clone(world.topic, world.cluster, source=source)
     world.expect(range(12))
 
@@ -300,7 +304,8 @@ def missing_in_a_restored_topic(world: World) -> None:
     world.write([2, 3])
     world.expect(range(4))
     # Only Headwater can restore a backup.
-    source, world.cluster = world.cluster, world.another_cluster()
+    source = world.cluster
+    world.cluster = world.another_cluster()
     headwater.copies.clone(f"*{world.topic}*", world.cluster, source=source)
     world.delete()
     headwater.copies.restore(world.folder / "backup", world.cluster, topics=world.topic)

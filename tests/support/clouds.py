@@ -40,7 +40,8 @@ class Clouds:
     """The services of all three clouds, and a broker at `address` that accepts their tokens."""
 
     def __init__(self, folder: Path, stack: ExitStack) -> None:
-        self.folder, self.issuer = folder, Issuer()
+        self.folder = folder
+        self.issuer = Issuer()
         make_certificates(folder)
         self.lifetime = 600
         self.is_down = False
@@ -122,7 +123,9 @@ class Clouds:
         return (200, b"project") if target.path == "/" or "project-id" in target.path else (404, {})
 
     def _aws(self, fields: dict[str, str]) -> Answer:
-        name, secret, expiry = secrets.token_hex(10), secrets.token_hex(20), int(time.time()) + self.lifetime
+        name = secrets.token_hex(10)
+        secret = secrets.token_hex(20)
+        expiry = int(time.time()) + self.lifetime
         self.keys[name] = secret, expiry
         keys = {
             "AccessKeyId": name,
@@ -160,7 +163,8 @@ class Clouds:
             user, expiry = self._check_signed_url(decoded(token).decode())
         else:
             header, claims, signature = map(decoded, token.split("."))
-            user, expiry = "alice", self.issuer.issued.get(token, 0)
+            user = "alice"
+            expiry = self.issuer.issued.get(token, 0)
             if json.loads(header)["alg"] == "GOOG_OAUTH2_TOKEN" and json.loads(claims)["sub"] == ACCOUNT:
                 expiry = min(json.loads(claims)["exp"], self.issuer.issued.get(signature.decode(), 0))
         if expiry > time.time():
@@ -170,7 +174,8 @@ class Clouds:
     def _check_signed_url(self, url: str) -> tuple[str, float]:
         """Checks a Signature Version 4. Each key is another user, as each session of a role is for MSK."""
         query = dict(parse_qsl(urlsplit(url).query))
-        signature, _ = query.pop("X-Amz-Signature"), query.pop("User-Agent")
+        signature = query.pop("X-Amz-Signature")
+        _ = query.pop("User-Agent")
         name, day, *_ = query["X-Amz-Credential"].split("/")
         secret, expiry = self.keys.get(name, ("", 0))
         scope = [day, REGION, "kafka-cluster", "aws4_request"]
@@ -215,7 +220,8 @@ def _gate(address: str, broker: str, pem: Path, swap: Callable[[str], str]) -> I
         await asyncio.to_thread(stopped.wait)
         server.close()
 
-    started, stopped = threading.Event(), threading.Event()
+    started = threading.Event()
+    stopped = threading.Event()
     thread = threading.Thread(target=lambda: asyncio.run(listen()), daemon=True)
     thread.start()
     started.wait()

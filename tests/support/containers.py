@@ -106,7 +106,8 @@ class Network:
     def connect(self, name: str) -> list[str]:
         """Gives a container a new address, and returns the start of the command that runs it."""
         number = next(self.numbers)
-        space, self.addresses[name] = f"host{number}", f"10.77.0.{number}"
+        space = f"host{number}"
+        self.addresses[name] = f"10.77.0.{number}"
         run("ip", "netns", "add", space)
         commands = f"link add {space} type veth peer eth0 netns {space}\nlink set {space} master hub up"
         run("ip", "-n", "hub", "-batch", "-", stdin=commands)

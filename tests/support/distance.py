@@ -28,7 +28,8 @@ class Relay:
     """
 
     def __init__(self, delay_seconds: float) -> None:
-        self.target, self._delay = "", delay_seconds
+        self.target = ""
+        self._delay = delay_seconds
         self.reset()
         self._loop = asyncio.new_event_loop()
         self._server = self._loop.run_until_complete(asyncio.start_server(self._serve, "127.0.0.1", 0))
@@ -40,7 +41,8 @@ class Relay:
 
     async def _serve(self, requests: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
         self.connections += 1
-        depths, due = asyncio.Queue[int](), asyncio.Queue[tuple[float, int, bytes]]()
+        depths = asyncio.Queue[int]()
+        due = asyncio.Queue[tuple[float, int, bytes]]()
 
         async def frame(stream: asyncio.StreamReader) -> bytes:
             return (size := await stream.readexactly(4)) + await stream.readexactly(int.from_bytes(size))
@@ -59,7 +61,8 @@ class Relay:
             while True:
                 at, depth, answer = await due.get()
                 await asyncio.sleep(at - time.monotonic())
-                self.round_trips, self.received_bytes = max(self.round_trips, depth), self.received_bytes + len(answer)
+                self.round_trips = max(self.round_trips, depth)
+                self.received_bytes = self.received_bytes + len(answer)
                 client.write(answer)
 
         handshake = self.round_trips + 1

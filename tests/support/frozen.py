@@ -86,7 +86,8 @@ def run_mirror(broker: headwater.Broker) -> int:
 def run_spark(spark: Any, broker: headwater.Broker, folder: Path) -> list[int]:
     """Returns the prices of the new orders."""
     options = {"kafka.bootstrap.servers": broker.bootstrap_servers, "subscribe": "orders", "valueFormat": "avro"}
-    orders, rows = spark.readStream.format("headwater").load(**options, startingOffsets="earliest"), []
+    orders = spark.readStream.format("headwater").load(**options, startingOffsets="earliest")
+    rows = []
     writer = orders.writeStream.foreachBatch(lambda batch, _: rows.extend(batch.collect()))
     writer.trigger(availableNow=True).start(checkpointLocation=str(folder / "spark")).awaitTermination()
     return [row.price for row in rows]
@@ -124,7 +125,11 @@ def pack(folder: Path) -> None:
 
 
 def _without_owner(member: tarfile.TarInfo) -> tarfile.TarInfo:
-    member.uid, member.gid, member.uname, member.gname, member.mtime = 0, 0, "", "", int(member.mtime)
+    member.uid = 0
+    member.gid = 0
+    member.uname = ""
+    member.gname = ""
+    member.mtime = int(member.mtime)
     return member
 
 

@@ -37,7 +37,8 @@ class _Owner:
 
 class IcebergOwner(_Owner):
     def __init__(self, topic: Lake, catalog: Catalog, name: str) -> None:
-        self.lake, self.catalog = replace(topic, to=name, format="iceberg"), catalog
+        self.lake = replace(topic, to=name, format="iceberg")
+        self.catalog = catalog
         self.options = {"catalog": catalog}
 
     def table(self) -> Table:
@@ -90,7 +91,8 @@ class IcebergOwner(_Owner):
 
     def hide_first_row(self, scratch: Path) -> None:
         """Adds a delete file for a table with one data file. pyiceberg only reads such files."""
-        table, path = self.table(), scratch / "deletes.parquet"
+        table = self.table()
+        path = scratch / "deletes.parquet"
         (task,) = table.scan().plan_files()
         pq.write_table(pa.table({"file_path": [task.file.file_path], "pos": [0]}), path)
         about = {"file_path": str(path), "record_count": 1, "file_size_in_bytes": path.stat().st_size}
@@ -113,7 +115,8 @@ class DeltaOwner(_Owner):
     """Writes the entries of the log itself where deltalake lacks an operation that Spark has."""
 
     def __init__(self, topic: Lake) -> None:
-        self.lake, self.options = replace(topic, format="delta"), {}
+        self.lake = replace(topic, format="delta")
+        self.options = {}
         self._log = Path(topic.to, "_delta_log")
 
     def table(self) -> deltalake.DeltaTable:
@@ -180,7 +183,8 @@ class DeltaOwner(_Owner):
 
     def remove_partitioning(self, _column: str) -> None:
         """Delta only changes its partitioning together with all files."""
-        rows, files = self.read(), pa.table(self.table().get_add_actions())["path"].to_pylist()
+        rows = self.read()
+        files = pa.table(self.table().get_add_actions())["path"].to_pylist()
         pq.write_table(rows, path := Path(self.lake.to, "all.parquet"))
         added = {"path": path.name, "size": path.stat().st_size, "stats": json.dumps({"numRecords": len(rows)})}
         self.commit(

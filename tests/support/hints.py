@@ -32,7 +32,8 @@ class Topic(Pipeline):
 
     def __init__(self, pipeline: Pipeline, folder: Path, database: Any = None) -> None:
         super().__init__(pipeline.target, pipeline.name)
-        self.folder, self.database = folder, database or SqliteFile(folder / "db")
+        self.folder = folder
+        self.database = database or SqliteFile(folder / "db")
         self.admin = headwater.Admin(self.target)
         self.admin.create_topic(self.name, partitions=1, topic_config={"retention.ms": -1})
         self.send(row(1, 1))

@@ -31,7 +31,9 @@ class Kubernetes:
     """Has four machines in three zones. The namespace `default` enforces the restricted Pod Security level."""
 
     def __init__(self, folder: Path, network: Network, cleanup: ExitStack) -> None:
-        self.folder, self.network, self.cleanup = folder, network, cleanup
+        self.folder = folder
+        self.network = network
+        self.cleanup = cleanup
         self.config = f"--kubeconfig={folder}/kubeconfig"
         self.pods: dict[str, Any] = {}
         self.ready: set[str] = set()
@@ -52,7 +54,8 @@ class Kubernetes:
         self.cleanup.callback(process.kill)
 
     def _start_control_plane(self) -> None:
-        port, token = free_port(3), secrets.token_hex()
+        port = free_port(3)
+        token = secrets.token_hex()
         etcd, peers = (f"http://127.0.0.1:{port + step}" for step in (1, 2))
         (self.folder / "tokens").write_text(f"{token},test,test,system:masters\n")
         run("openssl", "genrsa", "-out", self.folder / "accounts.key")
@@ -146,7 +149,8 @@ class Kubernetes:
         for name in self.pods.keys() & self.network.addresses:
             pod = self.pods[name]
             for service in services:
-                spec, host = service["spec"], service["metadata"]["name"]
+                spec = service["spec"]
+                host = service["metadata"]["name"]
                 is_selected = spec["selector"].items() <= pod["metadata"]["labels"].items()
                 if is_selected and (name in self.ready or spec.get("publishNotReadyAddresses")):
                     prefix = f"{name}." if pod["spec"].get("subdomain") == host else ""
@@ -154,7 +158,8 @@ class Kubernetes:
         self.network.publish(names)
 
     def _start(self, name: str, pod: Any) -> None:
-        (container,), user = pod["spec"]["containers"], pod["spec"]["securityContext"]
+        (container,) = pod["spec"]["containers"]
+        user = pod["spec"]["securityContext"]
         command = [*self.network.connect(name), "--detach", f"--user={user['runAsUser']}:{user['runAsGroup']}"]
         command += ["--read-only", "--read-only-tmpfs=false", "--cap-drop=all", "--security-opt=no-new-privileges"]
         fields = {f"metadata.labels['{key}']": value for key, value in pod["metadata"]["labels"].items()}

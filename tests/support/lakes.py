@@ -60,7 +60,9 @@ class Minio(Service):
     def __init__(self) -> None:
         assert S3_SERVER.exists(), "MinIO is not installed: run `make s3-server`"
         super().__init__()
-        address, user, password = f"127.0.0.1:{self.port}", "tester", "tester-secret"
+        address = f"127.0.0.1:{self.port}"
+        user = "tester"
+        password = "tester-secret"
         self.command = [str(S3_SERVER), "server", "data", "--address", address, "--certs-dir", "certs"]
         settings = {"ROOT_USER": user, "ROOT_PASSWORD": password, "BROWSER": "off", "UPDATE": "off"}
         own = {f"MINIO_{name}": value for name, value in settings.items()}
@@ -95,7 +97,8 @@ class Lake:
         days = list(days)
         with headwater.Producer(self.target) as producer:
             for value in [{}] * values if isinstance(values, int) else values:
-                text, time_ms = json.dumps({"n": self.sent} | value), MARCH_1_MS + days[self.sent % len(days)] * DAY_MS
+                text = json.dumps({"n": self.sent} | value)
+                time_ms = MARCH_1_MS + days[self.sent % len(days)] * DAY_MS
                 producer.produce(self.topic, text, partition=self.sent % 2, timestamp=time_ms, headers=[("h", b"v")])
                 self.sent += 1
 
@@ -106,7 +109,8 @@ class Lake:
 
     def export(self, before_commit: Callable[[], object] | None = None, **options: Any) -> lake.Progress:
         """Runs `before_commit` once, after the exporter has written its files."""
-        append, actions = Commit.append, [before_commit]
+        append = Commit.append
+        actions = [before_commit]
 
         def append_and_act(commit: Commit, batches: Any) -> None:
             append(commit, batches)

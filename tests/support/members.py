@@ -19,7 +19,9 @@ class Member:
     """A member of a group of the type `kind`, on a server with one node."""
 
     def __init__(self, connection: Connection, kind: str, group: str, topic: str) -> None:
-        self.connection, self.kind, self.topic = connection, kind, topic
+        self.connection = connection
+        self.kind = kind
+        self.topic = topic
         self.ids = {"group_id": group, "member_id": member_id()}
         self.epoch = self.interval_ms = 0
         self.assigned: list[Message] = []
@@ -33,7 +35,8 @@ class Member:
     def heartbeat(self) -> list[Message]:
         """Returns the assignment."""
         response = self.connection.call_until_ok(f"{self.kind.title()}GroupHeartbeat", 1, **self.request())
-        self.epoch, self.interval_ms = response["member_epoch"], response["heartbeat_interval_ms"]
+        self.epoch = response["member_epoch"]
+        self.interval_ms = response["heartbeat_interval_ms"]
         if response["assignment"]:
             self.assigned = response["assignment"]["topic_partitions"]
         return self.assigned

@@ -37,7 +37,9 @@ class Output(dict[str, Any]):
 
 class Notebook:
     def __init__(self, client: Any) -> None:
-        self._client, self._outputs, self._idle = client, dict[str, list[Output]](), set[str]()
+        self._client = client
+        self._outputs = dict[str, list[Output]]()
+        self._idle = set[str]()
         self._displays: dict[str, list[Output]] = {}
 
     def run(self, code: str, cell: str = "") -> list[Output]:
@@ -67,7 +69,9 @@ class Notebook:
         self.until(lambda: re.search(pattern, output.text), lambda: output.text)
 
     def _receive(self, message: dict[str, Any]) -> None:
-        kind, content, request = message["msg_type"], message["content"], message["parent_header"].get("msg_id")
+        kind = message["msg_type"]
+        content = message["content"]
+        request = message["parent_header"].get("msg_id")
         display = self._displays.setdefault(content.get("transient", {}).get("display_id"), [])
         if kind == "status" and content["execution_state"] == "idle":
             self._idle.add(request)

@@ -15,7 +15,8 @@ from headwater import connect
 
 class SqliteFile:
     def __init__(self, path: Path) -> None:
-        self.path, self.url = path, f"sqlite:///{path}"
+        self.path = path
+        self.url = f"sqlite:///{path}"
 
     def __call__(self, sql: str) -> list[tuple[Any, ...]]:
         with closing(sqlite3.connect(self.path, timeout=60)) as connection, connection:
@@ -26,7 +27,9 @@ class Pipeline:
     """A name for a pipeline and for its topic."""
 
     def __init__(self, target: Any, name: str) -> None:
-        self.target, self.name, self.dead = target, name, f"{name}-dead"
+        self.target = target
+        self.name = name
+        self.dead = f"{name}-dead"
 
     def run(self, connector: connect.Connector, suffix: str = "") -> connect.Status:
         name = self.name + suffix
@@ -54,7 +57,8 @@ class Pipeline:
                 producer.produce(self.name, value, key=key, partition=0)
 
     def records(self, topic: str = "") -> list[headwater.Record]:
-        partition, records = (topic or self.name, 0), []
+        partition = (topic or self.name, 0)
+        records = []
         with headwater.Admin(self.target) as admin:
             end = admin.list_offsets([partition])[partition]
         with headwater.Consumer(self.target, isolation_level="read_committed") as consumer:

@@ -80,7 +80,8 @@ class FetchProxy(Tunnel):
 
     def __init__(self, change: Callable[[Message, int], None], alignment: int = 1) -> None:
         super().__init__()
-        self._change, self._alignment = change, alignment
+        self._change = change
+        self._alignment = alignment
 
     @property
     def broker_settings(self) -> dict[str, Any]:

@@ -76,7 +76,8 @@ def _text(hint: Any) -> str:
 
 
 def _parameters(thing: Any) -> Iterator[str]:
-    types, is_named = _native_types(thing), False
+    types = _native_types(thing)
+    is_named = False
     for each in inspect.signature(thing).parameters.values():
         if each.kind is each.KEYWORD_ONLY and not is_named:
             yield "*"
@@ -100,7 +101,8 @@ def _describe(name: str, thing: Any) -> str:
     if inspect.isclass(thing):
         is_builtin = issubclass(thing, list | dict) and not inspect.isfunction(thing.__init__)
         parameters = [] if is_builtin or thing.__name__ in NOT_CONSTRUCTED else list(_parameters(thing))
-        head, result = "class", ""
+        head = "class"
+        result = ""
     else:
         head = "async def" if inspect.iscoroutinefunction(thing) else "def"
         parameters = list(_parameters(thing))

@@ -24,7 +24,8 @@ class Rest:
     """Calls one server. A path without a leading slash is below `/api/v1/`. `options` are those of requests."""
 
     def __init__(self, url: str, **options: Any) -> None:
-        self.url, self.options = url, options
+        self.url = url
+        self.options = options
 
     def send(self, method: str, path: str, body: object = None, **options: Any) -> requests.Response:
         url = self.url + (path if path.startswith("/") else f"/api/v1/{path}")

@@ -188,11 +188,14 @@ class _TokenRequest(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         self.server.bodies.append(self.rfile.read(int(self.headers["Content-Length"])))
-        status, answer = 200, {"access_token": unsigned_token(), "expires_in": 600}
+        status = 200
+        answer = {"access_token": unsigned_token(), "expires_in": 600}
         if len(self.server.bodies) <= self.server.outages:
-            status, answer = 503, {}
+            status = 503
+            answer = {}
         elif self.headers["Authorization"] != "Basic " + base64.b64encode(f"app:{PASSWORD}".encode()).decode():
-            status, answer = 401, {"error": "invalid_client"}
+            status = 401
+            answer = {"error": "invalid_client"}
         self.send_response(status)
         self.end_headers()
         self.wfile.write(json.dumps(answer).encode())

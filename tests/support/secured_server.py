@@ -130,7 +130,8 @@ def operations(bits: int) -> list[str]:
 
 
 def scram_credential(user: str, mechanism: str = "SCRAM-SHA-256", password: str = PASSWORD) -> Message:
-    salt, iterations = b"a salt of 20 bytes..", 4096
+    salt = b"a salt of 20 bytes.."
+    iterations = 4096
     salted = hashlib.pbkdf2_hmac(f"sha{mechanism[-3:]}", password.encode(), salt, iterations)
     code = SCRAM_MECHANISMS[mechanism]
     return {"name": user, "mechanism": code, "iterations": iterations, "salt": salt, "salted_password": salted}

@@ -89,7 +89,8 @@ class Database:
     """A database of a `Postgres`. Calling it runs SQL as one transaction and returns the rows."""
 
     def __init__(self, port: int, name: str) -> None:
-        self.port, self.name = port, name
+        self.port = port
+        self.name = name
         self.url = f"postgresql://postgres@127.0.0.1:{port}/{name}"
 
     def __call__(self, sql: str) -> list[tuple[Any, ...]]:

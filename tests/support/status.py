@@ -7,7 +7,9 @@ import re
 from support.cluster import until
 from support.server import headwater
 
-HEALTHY, DEGRADED, UNAVAILABLE = 0, 3, 4
+HEALTHY = 0
+DEGRADED = 3
+UNAVAILABLE = 4
 
 
 def until_status(bootstrap: str, code: int, headline: str) -> str:

@@ -69,13 +69,16 @@ class HttpServer:
 
     def __init__(self, answer: Callable[[Call], Answer], certificate: Path | None = None) -> None:
         self.calls: list[Call] = []
-        calls, lock = self.calls, threading.Lock()
+        calls = self.calls
+        lock = threading.Lock()
 
         class Handler(BaseHTTPRequestHandler):
-            protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
+            protocol_version = "HTTP/1.1"
+            disable_nagle_algorithm = True
 
             def serve(self) -> None:
-                url, size = urlsplit(self.path), int(self.headers.get("Content-Length", 0))
+                url = urlsplit(self.path)
+                size = int(self.headers.get("Content-Length", 0))
                 query = dict(parse_qsl(url.query, keep_blank_values=True))
                 call = Call(self.command, unquote(url.path), query, self.headers, self.rfile.read(size))
                 if len(call.body) < size:
@@ -159,7 +162,8 @@ class GoogleStorage(HttpServer):
         return self._read(key, call)
 
     def _read(self, key: str, call: Call) -> Answer:
-        content, headers = self._objects[key][1], self._headers(key)
+        content = self._objects[key][1]
+        headers = self._headers(key)
         if not (wanted := re.fullmatch(r"bytes=(\d*)-(\d*)", call.headers.get("Range", ""))):
             return 200, headers, content
         first, last = wanted.groups()
@@ -176,11 +180,13 @@ class GoogleStorage(HttpServer):
 
     def _headers(self, key: str) -> dict[str, str]:
         generation, content = self._objects[key]
-        tag, time = f'"{hashlib.md5(content).hexdigest()}"', "Sun, 01 Mar 2026 00:00:00 GMT"
+        tag = f'"{hashlib.md5(content).hexdigest()}"'
+        time = "Sun, 01 Mar 2026 00:00:00 GMT"
         return {"ETag": tag, "Last-Modified": time, "x-goog-generation": str(generation)}
 
     def _write(self, key: str, call: Call) -> Answer:
-        content, answer = call.body, ""
+        content = call.body
+        answer = ""
         if "uploads" in call.query:
             self._uploads[upload := str(next(self._generations))] = {}
             return 200, {}, xml("InitiateMultipartUploadResult", UploadId=upload).encode()
@@ -202,7 +208,8 @@ class GoogleStorage(HttpServer):
         return 200, self._headers(key), answer.encode()
 
     def _list(self, query: dict[str, str]) -> Answer:
-        prefix, after = query.get("prefix", ""), query.get("continuation-token") or query.get("start-after", "")
+        prefix = query.get("prefix", "")
+        after = query.get("continuation-token") or query.get("start-after", "")
         entries = {}
         for key, (_, content) in self._objects.items():
             folder, slash, _ = key.removeprefix(prefix).partition("/")

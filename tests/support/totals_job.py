@@ -33,7 +33,8 @@ def changelog(broker: Broker) -> pl.DataFrame:
 @contextmanager
 def stuck_instance(broker: Broker, **options: Any) -> Iterator[streams.Job]:
     """Starts an instance of `totals` that hangs in a batch with the value 1, until the end of the block."""
-    paused, resume = threading.Event(), threading.Event()
+    paused = threading.Event()
+    resume = threading.Event()
 
     def pause(batch: pl.DataFrame) -> pl.DataFrame:
         if len(batch):

@@ -69,7 +69,8 @@ def version_range(text: str) -> range:
 
 def _parse_field(line: str) -> Field:
     name, declared, *_ = line.split()
-    kind, is_array = declared.removeprefix("[]").split("?")[0], declared.startswith("[]")
+    kind = declared.removeprefix("[]").split("?")[0]
+    is_array = declared.startswith("[]")
     parsed = Field(name, kind, is_array, default=[] if is_array else _EMPTY.get(kind, 0))
     if versions := re.match(r" *\S+ +\S+ +(\d\S*)", line):
         parsed.versions = version_range(versions[1])
@@ -88,7 +89,8 @@ def _parse_api(text: str) -> Iterator[tuple[str, Api]]:
     for line in filter(str.strip, lines):
         depth = (len(line) - len(line.lstrip())) // 2
         if depth == 0:
-            parents, structures = [getattr(api, line.strip())], {}
+            parents = [getattr(api, line.strip())]
+            structures = {}
             continue
         parsed = _parse_field(line)
         parsed.fields = structures.setdefault(parsed.type, [])
@@ -151,7 +153,8 @@ class _Codec:
         fields = [f for f in fields if self.version in f.versions]
         message = {f.name: self._decode(f, source, f.is_array) for f in fields if f.tag is None}
         for _ in range(_read_varint(source) if self.is_flexible else 0):
-            tag, data = _read_varint(source), io.BytesIO(source.read(_read_varint(source)))
+            tag = _read_varint(source)
+            data = io.BytesIO(source.read(_read_varint(source)))
             message |= {f.name: self._decode(f, data, f.is_array) for f in fields if f.tag == tag}
         return message
 

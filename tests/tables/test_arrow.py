@@ -245,6 +245,7 @@ def test_a_relative_directory_stays_the_same_after_chdir(tmp_path: Path, monkeyp
     with headwater.Broker(tmp_path / "data", listen=None) as broker, headwater.Producer(broker) as producer:
         producer.produce("t", "kept")
     monkeypatch.chdir(tmp_path)
-    scan, topic = headwater.scan("t", Path("data")), headwater.Topic("t", Path("data"))
+    scan = headwater.scan("t", Path("data"))
+    topic = headwater.Topic("t", Path("data"))
     monkeypatch.chdir(tmp_path / "data")
     assert scan.count() == topic.count() == 1

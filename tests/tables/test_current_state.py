@@ -55,11 +55,13 @@ def current(target: Any, topic: str, where: str = "true", **options: Any) -> lis
 )
 def test_random_changes(broker: Any, topic: str, tmp_path: Path, monkeypatch: Any, options: Any) -> None:
     monkeypatch.setattr(changes, "PENDING_BYTES_MIN", 0)
-    rng, table = random.Random(1), {}
+    rng = random.Random(1)
+    table = {}
     for half in (0, 100):
         records = []
         for n in range(half, half + 100):
-            key, op = rng.randrange(50), rng.choice(["u", "u", "d", None])
+            key = rng.randrange(50)
+            op = rng.choice(["u", "u", "d", None])
             table[key] = n if op == "u" else None
             value = (op and event(op, n)) if "envelope" in options else {"n": n} if op == "u" else None
             records.append((key % 3, {"id": key // 2, "part": key % 2}, value))
@@ -179,7 +181,8 @@ def test_the_schema_id_of_a_key_is_ignored_if_the_registry_has_it(broker: Any, t
         for n, id in enumerate([b"\1", b"\2"]):
             producer.produce(topic, json.dumps({"n": n}), key=b"\0\0\0\0" + id + b"\x0e", partition=0)
     assert current(broker, topic, **options) == [0, 1]
-    url, body = f"{broker.schema_registry_url}/subjects/{topic}-key/versions", json.dumps({"schema": '"long"'})
+    url = f"{broker.schema_registry_url}/subjects/{topic}-key/versions"
+    body = json.dumps({"schema": '"long"'})
     urlopen(Request(url, body.encode(), {"Content-Type": "application/json"})).close()
     assert current(broker, topic, **options) == [1]
 
@@ -216,7 +219,8 @@ def test_incomplete_change_events_are_reported(broker: Any, topic: str) -> None:
 
 def test_a_second_read_notices_compaction(broker: Any, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
     send(broker, topic, (0, "a", 1), (0, "b", 2))
-    scan, batches = headwater.scan(topic, broker, current_state=True), TopicSource.batches
+    scan = headwater.scan(topic, broker, current_state=True)
+    batches = TopicSource.batches
     assert scan.count() == scan.count() == 2
     monkeypatch.setattr(TopicSource, "batches", lambda part: (pa.record_batch(rows)[1:] for rows in batches(part)))
     with pytest.raises(headwater.errors.OffsetError, match="compaction has removed"):
@@ -232,7 +236,8 @@ def test_memory_depends_on_the_keys(broker: Any, topic: str, monkeypatch: pytest
 
     with headwater.Producer(broker) as producer:
         producer.produce_many(topic, [bytes(1000)] * 5000, keys=[str(n % 20) for n in range(5000)])
-    used, batches = list[int](), TopicSource.batches
+    used = list[int]()
+    batches = TopicSource.batches
     monkeypatch.setattr(TopicSource, "batches", measured)
     monkeypatch.setattr(changes, "PENDING_BYTES_MIN", 200_000)
     assert len(Topic(topic, broker).to_arrow(value_format="bytes", current_state=True, batch_size=100)) == 20

@@ -13,7 +13,8 @@ from support.server import HEADWATER
 
 pytestmark = pytest.mark.strict_warnings
 
-SETTING, LIMIT = "headwater.decoded.bytes.max", 1 << 20
+SETTING = "headwater.decoded.bytes.max"
+LIMIT = 1 << 20
 CONFIG = {SETTING: LIMIT}
 
 

@@ -111,7 +111,8 @@ def check_mutations(broker, topic, rng, values, **options):
         producer.produce_many(topic, values * 5 + mixed, partition=0)
     table = pa.table(headwater.scan(topic, broker, columns=["__fields"], bad_rows="column", **options))
     table.validate(full=True)
-    clean, table = table[: len(values) * 5], table[len(values) * 5 :]
+    clean = table[: len(values) * 5]
+    table = table[len(values) * 5 :]
     assert table[::2].equals(clean)
     raw = table["__value_raw"].to_pylist()
     assert any(raw)
@@ -138,13 +139,16 @@ def test_avro_versions_in_one_topic_equal_fastavro(broker, topic, seed):
     union = [record(name, inner=kind) for name, (kind, _) in parts.items()]
     defaults = [("long", 7), ("double", 0.1), ("boolean", True), ("string", "ß"), (["null", "int"], None)]
     added = [{"name": f"d{index}", "type": kind, "default": value} for index, (kind, value) in enumerate(defaults)]
-    old, new = record("R", either=union, was="int"), record("R", either=union)
+    old = record("R", either=union, was="int")
+    new = record("R", either=union)
     new["fields"] = [*added, {"name": "now", "type": "long", "aliases": ["was"]}, *new["fields"]]
     with SchemaRegistryClient({"url": broker.schema_registry_url}) as registry:
         ids = [registry.register_schema(f"{topic}-value", Schema(json.dumps(one), "AVRO")) for one in (old, new)]
-    values, expected = [], []
+    values = []
+    expected = []
     for n in range(60):
-        (number, writer), name = rng.choice(list(zip(ids, (old, new), strict=True))), rng.choice(list(parts))
+        (number, writer) = rng.choice(list(zip(ids, (old, new), strict=True)))
+        name = rng.choice(list(parts))
         row = {"either": (name, {"inner": parts[name][1]()}), "was": n, "now": -n, "d0": n, "d2": False, "d4": n}
         values.append(b"\0" + number.to_bytes(4, "big") + avro(writer, row))
         row = fastavro.schemaless_reader(io.BytesIO(values[-1][5:]), writer, new)
@@ -277,7 +281,9 @@ WELL_KNOWN = {
 
 def proto_message(rng, name, depth):
     """Returns the text of a random message, and a function that makes the arguments of its class."""
-    lines, members, makers = [], [], {}
+    lines = []
+    members = []
+    makers = {}
     for number in rng.sample([*range(1, 20), 300, 70_000], 3 if depth else 16):
         if depth < 2 and rng.random() < 0.3:
             kind = f"M{number}"

@@ -36,7 +36,8 @@ def filled(cluster: Any, partitions: int, text: str = "") -> str:
 
 @pytest.mark.parametrize("name", READS)
 def test_round_trips_do_not_grow_with_the_partitions(distant: Any, name: str, tmp_path: Path) -> None:
-    (broker, relay), trips = distant, []
+    (broker, relay) = distant
+    trips = []
     for partitions in (1, 60):
         topic = filled(broker, partitions)
         relay.reset()

@@ -251,7 +251,8 @@ def test_the_rest_api(broker, orders):
 def test_a_registry_with_tls_and_login(broker, topic):
     with headwater.Broker(secure=True) as other:
         settings = other.client_settings()
-        url, trust = {"url": other.schema_registry_url}, {"ssl.ca.location": settings["ssl_cafile"]}
+        url = {"url": other.schema_registry_url}
+        trust = {"ssl.ca.location": settings["ssl_cafile"]}
         login = {"basic.auth.user.info": f"admin:{settings['sasl_plain_password']}"}
         options = {"value_format": "avro", "schema_registry": url | trust | login}
         with headwater.Producer(broker) as producer:

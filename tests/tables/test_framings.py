@@ -124,7 +124,8 @@ def test_json_needs_no_schema(framing: str, write: Any, read: Any) -> None:
 def test_protobuf_messages_are_found_by_rank_or_name(write: Any, read: Any, tmp_path: Path) -> None:
     payload = message_class(tmp_path / "p.proto", PROTO, "p.B.C")(n=5).SerializeToString()
     # In order: p.A, p.B, p.B.AEntry, p.B.C.
-    ranked, named = b"\3" + payload, b"\3\n\1C" + payload
+    ranked = b"\3" + payload
+    named = b"\3\n\1C" + payload
     write(glue(ranked), glue(ranked, compressed=True), b"\0" + (9).to_bytes(8) + named, b"\0\0\0\x7f\0" + named)
     write(FRAMINGS["global id"][1](payload), glue(b"\0\n\1x"))
     rows = read(value_schema=f"{tmp_path}/p.proto#B.C")

@@ -33,7 +33,9 @@ def fill(broker: headwater.Broker, topic: str, values: list[Any], day: int = 1) 
 
 def test_a_late_surprise(broker: headwater.Broker, topic: str) -> None:
     # rust/headwater-arrow/tests/it/bad_values.rs has more cases.
-    usual, late, problem = {"id": 1}, {"id": 2, "coupon": "A"}, "field `coupon` is not in the inferred schema"
+    usual = {"id": 1}
+    late = {"id": 2, "coupon": "A"}
+    problem = "field `coupon` is not in the inferred schema"
     fill(broker, topic, [usual] * 1_500)
     guess = pickle.loads(pickle.dumps(headwater.infer_schema(topic, broker)))
     fill(broker, topic, [late])
@@ -196,7 +198,8 @@ def test_the_days_of_a_table_are_widened(broker: headwater.Broker, topic: str, t
         expected = broker.topics[topic].to_arrow(
             columns=["__fields", "__partition", "__offset", "__timestamp"], value_format="json"
         )
-    names, files = expected.schema.names, f"{tmp_path}/**/*.parquet"
+    names = expected.schema.names
+    files = f"{tmp_path}/**/*.parquet"
     assert (
         ds.dataset(tmp_path).to_table().drop_columns("__action").sort_by("__offset").to_pylist() == expected.to_pylist()
     )
@@ -301,7 +304,8 @@ def test_forms_of_times_and_decimals(broker: headwater.Broker, topic: str, tmp_p
 def test_a_schema_can_fix_only_some_fields(broker: Any, topic: str, schema: Any, value_format: Any) -> None:
     with headwater.Producer(broker) as producer:
         producer.send_arrow(topic, pa.table({"n": [1], "price": [1.5]}), value_format=value_format)
-    address, options = broker.bootstrap_servers, {"value_format": value_format, "value_schema": schema}
+    address = broker.bootstrap_servers
+    options = {"value_format": value_format, "value_schema": schema}
     scan = headwater.scan(topic, address, **options)
     with headwater.Consumer(broker, topic) as consumer:
         tables = [scan, pickle.loads(pickle.dumps(scan)), consumer.poll_arrow(**options)]

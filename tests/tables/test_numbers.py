@@ -114,7 +114,8 @@ def test_the_output_of_a_job_keeps_its_types(broker: Any, topic: str, tmp_path: 
     with headwater.Producer(broker) as producer:
         producer.produce_many(topic, ['{"price":9.5,"data":"AP8="}', '{"price":100}'], partition=0)
     schema = "price decimal(10, 2), data binary, `odd ``name` long, day date, note string, prices array<decimal(5, 0)>"
-    job, output = streams.Job(f"{topic}-job", broker), f"{topic}-out"
+    job = streams.Job(f"{topic}-job", broker)
+    output = f"{topic}-out"
     job.stream(topic, schema).to(output)
     job.catch_up()
     scan = headwater.scan(output, broker, value_format=value_format)

@@ -103,7 +103,8 @@ def test_a_frame_that_was_read_can_be_sent(broker: Any, topic: str, seed: int, v
     assert differences(table, copy, nan_is_null=method == "to_pandas") == []
 
 
-ID, DAY = UUID(int=2**127 + 255), dt.datetime(2026, 3, 1)
+ID = UUID(int=2**127 + 255)
+DAY = dt.datetime(2026, 3, 1)
 IDS = pa.array([ID.bytes, None], pa.uuid())
 LISTS = [[1, None], None]
 #: The types that `random_table` lacks: a column with a value and a null, the type to read it as, and the value. Without

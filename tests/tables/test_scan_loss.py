@@ -11,7 +11,8 @@ import pytest
 
 pytestmark = pytest.mark.strict_warnings
 
-PARTITIONS, COUNT = 6, 1_000
+PARTITIONS = 6
+COUNT = 1_000
 
 
 def begun(broker: headwater.Broker, topic: str, **config: object) -> Iterator[pa.RecordBatch]:

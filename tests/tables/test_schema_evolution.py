@@ -31,7 +31,9 @@ class Subject:
     """A topic and its schemas. The registry checks each version for backward compatibility."""
 
     def __init__(self, broker, producer, topic):
-        self.broker, self.producer, self.topic = broker, producer, topic
+        self.broker = broker
+        self.producer = producer
+        self.topic = topic
 
     def call(self, method, path, **body):
         response = requests.request(method, f"{self.broker.schema_registry_url}/{path}", json=body or None, timeout=120)
@@ -98,8 +100,10 @@ def enum(*symbols, **more):
     return {"type": "enum", "name": "E", "symbols": list(symbols), **more}
 
 
-OLD, NEW = record(field("a"), name="In"), record(field("b", aliases=["a"]), field("c", default=7), name="In")
-BEFORE, AFTER = {"b": 1, "c": 7}, {"b": 2, "c": 3}
+OLD = record(field("a"), name="In")
+NEW = record(field("b", aliases=["a"]), field("c", default=7), name="In")
+BEFORE = {"b": 1, "c": 7}
+AFTER = {"b": 2, "c": 3}
 CREATED, UPDATED, BILLED = (
     record(field("n"), name=name) for name in ("shop.Created", "shop.Updated", "billing.Created")
 )
@@ -158,7 +162,8 @@ def test_defaults_of_all_types(subject):
 @pytest.mark.long
 def test_names_that_are_in_use_stay(subject):
     subject.avro(record(field("a")), {"a": 1})
-    inferred, stored = pickle.loads(pickle.dumps(subject.scan().value_schema)), source_of(subject.scan()).plan.inference
+    inferred = pickle.loads(pickle.dumps(subject.scan().value_schema))
+    stored = source_of(subject.scan()).plan.inference
     with headwater.Consumer(subject.broker, [subject.topic]) as consumer:
         consumer.poll_arrow(value_format="avro")
         subject.frame(record(field("b", aliases=["a"])))

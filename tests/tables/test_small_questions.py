@@ -27,7 +27,9 @@ pytestmark = pytest.mark.filterwarnings("ignore:no type holds all values", "igno
 
 PARTITIONS = 4
 BEGIN_MS = 1_700_000_000_000
-SMALL, LARGE, VALUE_BYTES = 2_000, 20_000, 2_000
+SMALL = 2_000
+LARGE = 20_000
+VALUE_BYTES = 2_000
 CHOSEN: dict[str, Any] = {"value_schema": "n long", "columns": ["n"]}
 KEPT_FOREVER = {"retention.ms": "-1"}
 
@@ -40,13 +42,15 @@ def new_topic(cluster: Any, partitions: int = PARTITIONS, **config: str) -> str:
 
 def filled(cluster: Any, count: int) -> str:
     """Record `n` is `n` seconds after the beginning. One in the middle has a further field and a wider type."""
-    topic, text = new_topic(cluster), "x" * VALUE_BYTES
+    topic = new_topic(cluster)
+    text = "x" * VALUE_BYTES
     odd = {"zip": "K1A", "rare": True}
     with headwater.Producer(cluster, config=SMALL_BATCHES) as producer:
         for partition in range(PARTITIONS):
             numbers = range(partition, count, PARTITIONS)
             values = [json.dumps({"n": n, "zip": n, "text": text} | (odd if n == count // 2 else {})) for n in numbers]
-            keys, times = [f"user-{n % 400}" for n in numbers], [BEGIN_MS + 1000 * n for n in numbers]
+            keys = [f"user-{n % 400}" for n in numbers]
+            times = [BEGIN_MS + 1000 * n for n in numbers]
             producer.produce_many(topic, values, keys, partition=partition, timestamps=times)
     return topic
 
@@ -84,7 +88,8 @@ def condition_with_grace(topic: str, address: str, _: int) -> None:
 def test_ten_times_the_records_cost_no_more_bytes(
     distant: Any, topics: dict[int, str], question: Callable[[str, str, int], None]
 ) -> None:
-    relay, fetched = distant[1], []
+    relay = distant[1]
+    fetched = []
     for count, topic in topics.items():
         relay.reset()
         question(topic, relay.address, count)
@@ -110,7 +115,8 @@ def test_a_look_reads_a_sample_and_says_so(
 
 
 def test_the_rows_of_a_look_fit_its_types(distant: Any, topics: dict[int, str]) -> None:
-    broker, topic = distant[0], topics[LARGE]
+    broker = distant[0]
+    topic = topics[LARGE]
     assert numbers(opened(topic, broker).look(3)) == [0, 4, 8]
     rows = pa.table(opened(topic, broker).look(LARGE // 4 + 1))
     assert (len(rows), rows["zip"].type, rows["rare"].null_count) == (LARGE // 4 + 1, pa.string(), LARGE // 4)
@@ -161,7 +167,8 @@ def test_a_record_with_another_key_is_not_parsed(broker: headwater.Broker) -> No
     strict = headwater.scan(topic, str(broker.bootstrap_servers), value_schema="n long", bad_rows="fail")
     with pytest.raises(CorruptRecordError):
         strict.to_arrow()
-    key, source = pl.col("__key"), source_of(strict)
+    key = pl.col("__key")
+    source = source_of(strict)
     for condition, expected in [
         (key == "a", [0, 1, 2, 3]),
         (key.is_in(["", "c"]) & (pl.col("n") > 0), [8] * 4),
@@ -189,7 +196,8 @@ def test_keys_are_read_without_the_values(broker: headwater.Broker, capsys: pyte
 
 def untidy(cluster: Any, topic: str, seed: int) -> None:
     """Adds transactions, some aborted, with ties, late and early records, tombstones and bad values."""
-    choices, now = random.Random(seed), BEGIN_MS + 1000 * seed
+    choices = random.Random(seed)
+    now = BEGIN_MS + 1000 * seed
     with headwater.Producer(cluster, transactional_id=topic) as producer:
         producer.init_transactions()
         for _ in range(12):
@@ -292,7 +300,8 @@ def timed(bootstrap: str) -> Callable[..., str]:
 
 
 def test_a_range_of_time_is_exact_unless_it_has_a_grace(bootstrap: str, timed: Callable[..., str]) -> None:
-    topic, end = timed([*range(110), 99, *range(110, 500), 98]), f"@{BEGIN_MS + 100_000}"
+    topic = timed([*range(110), 99, *range(110, 500), 98])
+    end = f"@{BEGIN_MS + 100_000}"
     assert numbers(opened(topic, bootstrap, end=end)) == sorted([*range(100), 98, 99])
     assert numbers(opened(topic, bootstrap, end=end, grace="10s")) == [*range(100), 99]
     assert headwater.scan(topic, bootstrap, end=end, grace="10s").end_offsets == {0: 100}

@@ -20,7 +20,8 @@ from headwater._headwater import forget_inferences
 from headwater.errors import CorruptRecordError, MisuseError
 from support.protos import message_class
 
-THREADS, COUNT = (1, 2, 16), 24_000
+THREADS = (1, 2, 16)
+COUNT = 24_000
 PROTO = 'syntax = "proto3"; message M { int64 n = 1; string text = 2; repeated double xs = 3; M inner = 4; }'
 
 
@@ -31,12 +32,14 @@ def row(n: int) -> dict[str, Any]:
 @pytest.fixture(scope="module", params=["json", "avro", "protobuf"])
 def filled(request: pytest.FixtureRequest, broker: Any, tmp_path_factory: Any) -> tuple[str, dict[str, Any]]:
     """A topic with two partitions and two bad records, and the options that read it. Its JSON widens late."""
-    topic, rows = request.param, list(map(row, range(COUNT)))
+    topic = request.param
+    rows = list(map(row, range(COUNT)))
     options = {"value_format": topic}
     headwater.Admin(broker).create_topic(topic, partitions=2)
     if topic == "protobuf":
         kind = message_class(file := tmp_path_factory.mktemp("proto") / "m.proto", PROTO, "M")
-        values, options["value_schema"] = [kind(**each).SerializeToString() for each in rows], str(file)
+        values = [kind(**each).SerializeToString() for each in rows]
+        options["value_schema"] = str(file)
     else:
         values = [json.dumps(each | {"n": 0.5, "late": 1} if each["n"] == 20_000 else each).encode() for each in rows]
     with headwater.Producer(broker, compression_type="lz4") as producer:
@@ -64,7 +67,8 @@ def observed(read: Any, threads: int) -> tuple[Any, list[str]]:
 
 @pytest.mark.long
 def test_rows_warnings_and_the_first_error(target: Any, filled: Any) -> None:
-    topic, options = Topic(filled[0], target), filled[1]
+    topic = Topic(filled[0], target)
+    options = filled[1]
     for bad_rows in ("column", "fail"):
         first, *others = (
             observed(lambda threads, how=bad_rows: topic.to_arrow(**options, bad_rows=how, threads=threads), threads)
@@ -76,7 +80,8 @@ def test_rows_warnings_and_the_first_error(target: Any, filled: Any) -> None:
 
 @pytest.mark.long
 def test_unselected_fields_change_no_value(broker: Any, filled: Any) -> None:
-    topic, options = Topic(filled[0], broker), filled[1] | {"bad_rows": "column"}
+    topic = Topic(filled[0], broker)
+    options = filled[1] | {"bad_rows": "column"}
     whole = topic.to_arrow(**options)
     for name in ("n", "text", "xs"):
         assert topic.to_arrow(**options, columns=[name]).select([name, "__value_raw"]) == whole.select(
@@ -86,7 +91,8 @@ def test_unselected_fields_change_no_value(broker: Any, filled: Any) -> None:
 
 @pytest.mark.long
 def test_queries_and_exports(broker: Any, filled: Any, tmp_path: Path) -> None:
-    topic, options = filled[0], filled[1] | {"bad_rows": "column"}
+    topic = filled[0]
+    options = filled[1] | {"bad_rows": "column"}
     expected = (
         Topic(topic, broker)
         .to_arrow(**options, include_metadata=True, threads=1)
@@ -106,7 +112,8 @@ def test_queries_and_exports(broker: Any, filled: Any, tmp_path: Path) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("value_format", ["json", "avro"])
 def test_sent_records(broker: Any, value_format: str) -> None:
-    table, sent = pa.Table.from_pylist(list(map(row, range(COUNT)))), []
+    table = pa.Table.from_pylist(list(map(row, range(COUNT))))
+    sent = []
     with headwater.Producer(broker) as producer:
         for threads in THREADS:
             headwater.Admin(broker).create_topic(topic := f"sent-{value_format}-{threads}", partitions=3)
@@ -135,7 +142,8 @@ def test_a_scan_needs_the_gil_only_at_its_ends(broker: Any, filled: Any) -> None
     """Another thread keeps the GIL as long as it may, and counts how often it has to give it up."""
     import resource
 
-    is_done, switches = threading.Event(), 0
+    is_done = threading.Event()
+    switches = 0
 
     def spin() -> None:
         nonlocal switches

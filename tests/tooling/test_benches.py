@@ -28,7 +28,8 @@ pytestmark = pytest.mark.strict_warnings
 
 def runs_until_warm(runs: Iterable[Run]) -> int | None:
     """Returns the number of runs after which the warm-up ends, or `None` if 30 are not enough."""
-    remaining, done = iter(runs), []
+    remaining = iter(runs)
+    done = []
 
     def run() -> Run:
         done.append(next(remaining))
@@ -190,7 +191,9 @@ def test_a_stall_of_the_probe_skips_no_record(monkeypatch: pytest.MonkeyPatch) -
 
 
 def test_latency_counts_the_records_that_were_due_during_the_work() -> None:
-    before, prompt, late = [(0, 50)], [(1, 1.001)] * 98, [(2, 2.5), (2, 9)]
+    before = [(0, 50)]
+    prompt = [(1, 1.001)] * 98
+    late = [(2, 2.5), (2, 9)]
     values = latency.percentiles(before + prompt + late, 1, 2) | {"seconds": 1}
     row = latency.table([Sample("idle", "Headwater", values)]).splitlines()[2]
     assert row == "| nothing | 1.0 / 500.0 / 7000 (1.0 s) |"

@@ -82,7 +82,8 @@ def test_a_release_needs_the_right_tag_and_gets_absolute_links(tmp_path: Path) -
         shutil.copytree(REPOSITORY / name, tmp_path / name)
     for name in ("Cargo.toml", "pyproject.toml", "README.md", "CHANGELOG.md"):
         shutil.copy(REPOSITORY / name, tmp_path)
-    command, tag = [sys.executable, REPOSITORY / "tools/scripts/prepare-release", "a/b"], f"v{headwater.__version__}"
+    command = [sys.executable, REPOSITORY / "tools/scripts/prepare-release", "a/b"]
+    tag = f"v{headwater.__version__}"
     wrong = subprocess.run([*command, "v99.0.0"], cwd=tmp_path, capture_output=True, text=True, check=False)
     assert "the tag is `v99.0.0`" in wrong.stderr
     assert subprocess.check_output([*command, tag], cwd=tmp_path).strip()

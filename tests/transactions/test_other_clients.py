@@ -129,7 +129,9 @@ def copy_with_java(bootstrap: str, source: str, target: str, group: str, last: i
     ],
 )
 def test_a_topic_is_copied_exactly_once(copy: Copy, bootstrap: str, fresh: Callable[[str], str]) -> None:
-    source, target, group = fresh("source"), fresh("target"), fresh("copy")
+    source = fresh("source")
+    target = fresh("target")
+    group = fresh("copy")
     admin = KafkaAdminClient(bootstrap_servers=bootstrap)
     admin.create_topics([NewTopic(topic, num_partitions=1, replication_factor=1) for topic in (source, target)])
     admin.close()

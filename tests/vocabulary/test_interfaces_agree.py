@@ -124,7 +124,8 @@ def test_bad_rows(broker: headwater.Broker, topic: str) -> None:
     with headwater.Producer(broker) as producer:
         producer.produce(topic, b"\0\0\0\0\x09unknown")
     consume = ("consume", topic, "--value-format", "avro", "--bad-rows")
-    failed, kept = command(broker, *consume, "fail"), command(broker, *consume, "column")
+    failed = command(broker, *consume, "fail")
+    kept = command(broker, *consume, "column")
     assert (failed.returncode, failed.stdout, kept.returncode, kept.stdout[5:]) == (1, "", 0, "unknown\n")
     assert "unknown schema id 9" in kept.stderr
     typed = {"value_format": "avro", "value_schema": "n long"}

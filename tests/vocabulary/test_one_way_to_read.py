@@ -178,7 +178,8 @@ COMMANDS: dict[str, Callable[[Case, dict[str, Any]], Any]] = {
 def compare(case: Case, options: dict[str, Any], readers: dict[str, Callable[[Case, dict[str, Any]], Any]]) -> None:
     options = options | {"include_metadata": True}
     scan = headwater.scan(case.topic, case.broker, **options)
-    rows, is_state = comparable(scan.to_arrow()), bool(options.get("current_state"))
+    rows = comparable(scan.to_arrow())
+    is_state = bool(options.get("current_state"))
     is_decoded = case.kind != "text" and options.get("value_format") != "bytes"
     assert ("value" in rows[0] or "__value" in rows[0]) != is_decoded, options
     if is_decoded and options.get("envelope") != "none":
@@ -249,7 +250,8 @@ def test_a_plan_rejects_unknown_needs() -> None:
 def test_the_signatures_have_the_same_names_and_defaults() -> None:
     defaults = {field.name: field.default for field in dataclasses.fields(ReadOptions)}
     assert defaults.keys() == ScanOptions.__annotations__.keys()
-    topic, formats = headwater.Topic, {"value_format", "key_format", "envelope", "schema_registry"}
+    topic = headwater.Topic
+    formats = {"value_format", "key_format", "envelope", "schema_registry"}
     of_exports = defaults.keys() - {"grace", "sample", "lake"}
     expected: list[tuple[Any, Any]] = [
         *((call, defaults) for call in (headwater.scan, headwater.infer_schema, headwater.sql, headwater.watch_sql)),

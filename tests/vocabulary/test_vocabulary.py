@@ -99,7 +99,8 @@ def python() -> Calls:
 @pytest.fixture
 def cli(capfd: pytest.CaptureFixture[str]) -> Calls:
     """The options of each command, spelled as in Python, with the names of their values."""
-    calls, unread = {}, [""]
+    calls = {}
+    unread = [""]
     while unread:
         command = unread.pop()
         assert _headwater.run_cli([*command.split(), "-h"]) == 0
@@ -119,7 +120,8 @@ def openapi() -> Any:
 @pytest.fixture(scope="module")
 def rest(openapi: Any) -> Calls:
     """The parameters of our own API. The other paths are Confluent's."""
-    calls, shared = {}, openapi["components"]["parameters"]
+    calls = {}
+    shared = openapi["components"]["parameters"]
     for path, methods in openapi["paths"].items():
         if path.startswith("/api/") and "get" in methods:
             given = [

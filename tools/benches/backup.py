@@ -27,7 +27,8 @@ TOPIC = "saved"
 PARTITIONS = 6
 RECORD_BYTES = 100
 COPY = "`cp` and `sync`"
-BROKER_SCAN, BACKUP_SCAN = "`scan` of the broker", "`scan` of the backup"
+BROKER_SCAN = "`scan` of the broker"
+BACKUP_SCAN = "`scan` of the backup"
 
 
 def fill(server: Headwater, records: int) -> None:
@@ -70,7 +71,8 @@ def measure(binary: Path, source: Headwater, folder: Path, records: int) -> tupl
         stack.callback(shutil.rmtree, scratch)
         target = Headwater(binary, scratch / "target", 1)
         stack.callback(target.stop)
-        location, logs = scratch / "backup", sorted((folder / "source").rglob(f"{TOPIC}-?"))
+        location = scratch / "backup"
+        logs = sorted((folder / "source").rglob(f"{TOPIC}-?"))
         times = {
             COPY: seconds(["cp", "-r", "--reflink=never", *logs, scratch], ["sync"]),
             "`headwater backup`": seconds([binary, "backup", location, "--json", "-b", source.bootstrap]),

@@ -62,7 +62,8 @@ def avro_type(name: str, kind: pa.DataType) -> Any:
 
 def as_avro(rows: pa.Table, _: Path) -> Encoded:
     schema = avro_type("order", pa.struct(rows.schema))
-    parsed, text = fastavro.parse_schema(schema), json.dumps(schema)
+    parsed = fastavro.parse_schema(schema)
+    text = json.dumps(schema)
 
     def encode(row: dict[str, Any]) -> bytes:
         fastavro.schemaless_writer(out := io.BytesIO(), parsed, row)
@@ -91,13 +92,15 @@ def as_protobuf(rows: pa.Table, folder: Path) -> Encoded:
         f'syntax = "proto3"; import "google/protobuf/timestamp.proto"; {message_text("Order", pa.struct(rows.schema))}'
     )
     (folder / "order.proto").write_text(text)
-    compiled, built_in = folder / "order.bin", Path(protoc.__file__).with_name("_proto")
+    compiled = folder / "order.bin"
+    built_in = Path(protoc.__file__).with_name("_proto")
     protoc.main(["protoc", "--include_imports", f"-I{folder}", f"-I{built_in}", f"-o{compiled}", "order.proto"])
     pool = descriptor_pool.DescriptorPool()
     for file in descriptor_pb2.FileDescriptorSet.FromString(compiled.read_bytes()).file:
         pool.Add(file)
     descriptor = pool.FindMessageTypeByName("Order")
-    order, handler = message_factory.GetMessageClass(descriptor), ptars.HandlerPool([descriptor.file])
+    order = message_factory.GetMessageClass(descriptor)
+    handler = ptars.HandlerPool([descriptor.file])
 
     def decode(values: list[bytes]) -> int:
         return len(handler.get_for_message(descriptor).list_to_record_batch(values))
@@ -112,7 +115,8 @@ def timed(work: Callable[[], int], rows: int) -> tuple[float, float]:
     """Returns the seconds and the CPU time."""
     forget_inferences()
     gc.collect()
-    start, cpu = time.perf_counter(), time.process_time()
+    start = time.perf_counter()
+    cpu = time.process_time()
     assert work() == rows
     return time.perf_counter() - start, time.process_time() - cpu
 

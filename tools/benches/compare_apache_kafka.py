@@ -164,9 +164,11 @@ def warm_up_jvms(pids: Sequence[int], workload: Callable[[], list[Sample]], seco
     """Repeats a workload until its rate has stopped rising. Returns false if that takes over `seconds_max`."""
 
     def run() -> Run:
-        cpu, compiler = sum(map(cpu_seconds, pids)), compiler_seconds(pids)
+        cpu = sum(map(cpu_seconds, pids))
+        compiler = compiler_seconds(pids)
         samples = workload()
-        cpu, compiling = sum(map(cpu_seconds, pids)) - cpu, (compiler_seconds(pids) - compiler).total()
+        cpu = sum(map(cpu_seconds, pids)) - cpu
+        compiling = (compiler_seconds(pids) - compiler).total()
         rates = [sample.values["rate"] for sample in samples]
         shown = ", ".join(f"{sample.workload} {sample.values['rate']:,.0f}/s" for sample in samples)
         print(f"  warm-up: {shown}; compiling for {compiling:.2f} of {cpu:.2f} s of CPU time", flush=True)
@@ -349,7 +351,8 @@ class Bench:
     def take_from_queue(self, contestant: Contestant, topic: str, records: int) -> dict[str, float]:
         """Takes and accepts all records of a topic in a new share group."""
         self.groups += 1
-        server, group = contestant.server, f"queue-{self.groups}"
+        server = contestant.server
+        group = f"queue-{self.groups}"
 
         def command(*arguments: str) -> bytes:
             return subprocess.check_output([self.binary, *arguments, "-b", server.bootstrap], stderr=subprocess.DEVNULL)
@@ -437,7 +440,8 @@ def measure(bench: Bench, contestants: list[Contestant], arguments: argparse.Nam
 def measure_share_groups(
     bench: Bench, contestants: list[Contestant], folder: Path, arguments: argparse.Namespace
 ) -> list[Sample]:
-    records, topics = int(SHARE_RECORDS * arguments.size), {}
+    records = int(SHARE_RECORDS * arguments.size)
+    topics = {}
 
     def workload(contestant: Contestant) -> list[Sample]:
         values = bench.take_from_queue(contestant, topics[contestant.name], records)
@@ -527,7 +531,8 @@ def save(samples: list[Sample]) -> None:
 
 
 def table(samples: list[Sample]) -> str:
-    reference, cold = Kafka.name, {sample.workload for sample in samples if not sample.is_warm}
+    reference = Kafka.name
+    cold = {sample.workload for sample in samples if not sample.is_warm}
     others = sorted({sample.server for sample in samples} - {reference})
     lines = [
         "| workload | measured | " + " | ".join([reference, *(x for name in others for x in (name, "ratio"))]) + " |"
@@ -602,7 +607,8 @@ def main() -> None:
     parser.add_argument("--binary", type=Path, default=REPOSITORY / "target/release/headwater", help="the server")
     arguments = parser.parse_args()
     if arguments.quick:
-        arguments.rounds, arguments.size = 2, 0.2
+        arguments.rounds = 2
+        arguments.size = 0.2
     with data_folder() as folder:
         samples = [] if arguments.only == "share" else start_times(folder, arguments)
         settings, client_file = (

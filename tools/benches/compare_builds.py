@@ -57,7 +57,9 @@ def export(topic: str, address: str, **options: str | None) -> None:
 
 
 def record_workloads(address: str, records: int, record_bytes: int) -> Workloads:
-    topic, value, count = f"bytes-{record_bytes}", os.urandom(record_bytes), records * 100 // record_bytes
+    topic = f"bytes-{record_bytes}"
+    value = os.urandom(record_bytes)
+    count = records * 100 // record_bytes
     headwater.Admin(address).create_topic(topic, partitions=PARTITIONS)
     clients.produce_many(address, topic, value, count)
     workloads = {
@@ -120,7 +122,8 @@ def work(arguments: argparse.Namespace) -> None:
     assert Path(headwater.__file__).is_relative_to(arguments.worker), "another wheel was imported"
     # Each scan would print the schema that it has inferred.
     with clients.Server(arguments.worker / "data") as server, redirect_stderr(io.StringIO()):
-        address, records = server.bootstrap, arguments.records
+        address = server.bootstrap
+        records = arguments.records
         workloads = load_workloads(address, arguments.generator, records)
         workloads |= record_workloads(address, records, 100) | record_workloads(address, records, 1000)
         workloads |= table_workloads(address, server.http_url, records)
@@ -139,7 +142,8 @@ def worker(wheel: Path) -> Iterator[subprocess.Popen[str]]:
     """Starts this program again, with `wheel` first on its import path."""
     with tempfile.TemporaryDirectory() as folder, zipfile.ZipFile(wheel) as archive:
         archive.extractall(folder)
-        command, variables = [sys.executable, *sys.argv, "--worker", folder], os.environ | {"PYTHONPATH": folder}
+        command = [sys.executable, *sys.argv, "--worker", folder]
+        variables = os.environ | {"PYTHONPATH": folder}
         with subprocess.Popen(
             command, env=variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         ) as process:

@@ -118,7 +118,8 @@ class Copier:
 
     def measure_backlog(self, end: int, records: int) -> float:
         """Copies the last `records` up to `end`, and returns the records per second."""
-        cpu, began = cpu_seconds(self.process.pid), time.perf_counter()
+        cpu = cpu_seconds(self.process.pid)
+        began = time.perf_counter()
         with self.running():
             self.wait_for(end)
         rate = records / (time.perf_counter() - began)
@@ -188,7 +189,8 @@ def measure(ours: Copier, theirs: Copier, source: str, records: int, rounds: int
 def report(ours: Copier, theirs: Copier, records: int, rounds: int, *, is_warm: bool) -> str:
     lines = ["| | `headwater mirror` | MirrorMaker 2 | Ratio |", "|---|---|---|---|"]
     for name in ours.samples:
-        own, other = median(ours.samples[name]), median(theirs.samples[name])
+        own = median(ours.samples[name])
+        other = median(theirs.samples[name])
         ratio = f"{own / other:.2f}" if is_warm else COLD
         lines.append(f"| {name} | {own:,.2f} | {other:,.2f} | {ratio} |")
     method = f"Medians of {rounds} rounds with {records:,} records each."
@@ -201,13 +203,16 @@ def main() -> None:
     parser.add_argument("--quick", action="store_true", help="a twentieth of the records")
     parser.add_argument("--binary", type=Path, default=REPOSITORY / "target/release/headwater", help="the command")
     arguments = parser.parse_args()
-    binary, records = arguments.binary, RECORDS // 20 if arguments.quick else RECORDS
+    binary = arguments.binary
+    records = RECORDS // 20 if arguments.quick else RECORDS
     with data_folder() as folder, ExitStack() as stack:
         kafka = Kafka(folder / "kafka", 1)
         stack.callback(kafka.stop)
         server = Headwater(binary, folder / "headwater", 1)
         stack.callback(server.stop)
-        source, target, properties = kafka.bootstrap, server.bootstrap, folder / "mirror.properties"
+        source = kafka.bootstrap
+        target = server.bootstrap
+        properties = folder / "mirror.properties"
         subprocess.run([binary, "topic", "create", TOPIC, "-p", str(PARTITIONS), "-b", source], check=True)
         properties.write_text(mirror_maker_settings(source, target))
         ours = Copier([binary, "mirror", TOPIC, "--quiet", "--source", source, "-b", target], kafka.env, TOPIC, target)

@@ -451,7 +451,8 @@ def idle(server: Server) -> None:
 
     # Blocking threads end after ten idle seconds; count only the others.
     time.sleep(15)
-    seconds, before = 10, switches()
+    seconds = 10
+    before = switches()
     time.sleep(seconds)
     after = switches()
     wakes = sum(after[thread] - count for thread, count in before.items() if thread in after) / seconds

@@ -48,7 +48,8 @@ def fill(producer: headwater.Producer, topic: str, rows: int) -> None:
 def follow(address: str, to: str, format: str, seconds: int) -> tuple[int, float]:
     """Returns the largest lag in records, and the peak memory in MB."""
     with lake.Exporter("lake", address, to, format=format, commit_interval="30s") as exporter:
-        lags, end = [0], time.monotonic() + seconds
+        lags = [0]
+        end = time.monotonic() + seconds
         while time.monotonic() < end:
             time.sleep(1)
             lags.append(headwater.scan("lake", address, start=dict(exporter.progress.end_offsets) or "latest").count())
@@ -71,7 +72,8 @@ def join(address: str) -> float:
         job.start()
         while not job.progress.records:
             time.sleep(0.01)
-        began, done = time.process_time(), job.progress.records
+        began = time.process_time()
+        done = job.progress.records
         job.catch_up(progress=False)
         return float((job.progress.records - done) / (time.process_time() - began))
 
@@ -100,7 +102,8 @@ def main() -> None:
                 to,
             ).result()
             print(f"first export: {options.rows:,} rows in {time.monotonic() - began:.1f} s")
-            following, due = in_process(follow, address, to, options.format, options.seconds), time.monotonic()
+            following = in_process(follow, address, to, options.format, options.seconds)
+            due = time.monotonic()
             while not following.done():
                 send_orders(producer, "lake", random.integers(options.rows, size=options.rate))
                 time.sleep(max((due := due + 1) - time.monotonic(), 0))

@@ -43,9 +43,12 @@ def with_confluent(address, topic, count, deserialize, getter, *, schema):
         {"bootstrap.servers": address, "group.id": topic, "enable.auto.commit": False, "fetch.queue.backoff.ms": 10}
     )
     consumer.assign([confluent_kafka.TopicPartition(topic, 0, 0)])
-    context, fields = SerializationContext(topic, "value"), getter(*schema.names)
+    context = SerializationContext(topic, "value")
+    fields = getter(*schema.names)
     deserialize(consumer.poll().value(), context)
-    batches, left, started = [], count - 1, time.perf_counter()
+    batches = []
+    left = count - 1
+    started = time.perf_counter()
     while left:
         rows = [fields(deserialize(one.value(), context)) for one in consumer.consume(min(left, 5000))]
         batches.append(pa.record_batch(list(zip(*rows, strict=True)), schema=schema))
@@ -87,7 +90,8 @@ def main():
             )
             started = time.perf_counter()
             ours = pa.table(headwater.scan(name, address, value_format=name, columns=["__fields"]))
-            rate, other = count / (time.perf_counter() - started), len(theirs) / seconds
+            rate = count / (time.perf_counter() - started)
+            other = len(theirs) / seconds
             assert len(ours) == count
             assert ours.slice(1, len(theirs)).equals(theirs)
             print(f"{name}: {rate:,.0f} records/s, confluent-kafka {other:,.0f}: {rate / other:.1f}x (aim: {aim}x)")

@@ -35,7 +35,9 @@ QUERIES = {
 START_MS = 1_767_225_600_000
 INTERVAL_MS = 100
 UNEXPORTED_ROWS = 10_000
-TOPIC, LAKE, FILES = "the topic", "with `lake=`", "DuckDB on the files"
+TOPIC = "the topic"
+LAKE = "with `lake=`"
+FILES = "DuckDB on the files"
 
 
 def send(broker: headwater.Broker, numbers: range) -> None:

@@ -53,9 +53,11 @@ class Cluster:
     """A running cluster with the topic of the probe, and the size of the cases."""
 
     def __init__(self, server: Kafka | Headwater, seconds: float, megabytes: int) -> None:
-        self.server, self.seconds = server, seconds
+        self.server = server
+        self.seconds = seconds
         self.stored_records = megabytes * 1_000_000 // STORED_RECORD_BYTES
-        self.nodes, self.topics = len(server.pids), 0
+        self.nodes = len(server.pids)
+        self.topics = 0
         self.config = {"bootstrap.servers": server.bootstrap, "log_level": 0}
         self.admin = AdminClient(self.config)
         until(lambda: len(self.admin.list_topics(timeout=TIMEOUT_SECONDS).brokers) == self.nodes, "all nodes serve")
@@ -120,7 +122,8 @@ class Cluster:
     def old_topic(self, replicas: int) -> Iterator[str]:
         """Creates a large topic that is on the disk and not in the page cache."""
         with self.topic(PARTITIONS, replicas, {}) as topic:
-            (producer, flush), value = self.producer(), os.urandom(STORED_RECORD_BYTES)
+            (producer, flush) = self.producer()
+            value = os.urandom(STORED_RECORD_BYTES)
             for number in range(self.stored_records):
                 producer.produce(topic, value, partition=number % PARTITIONS)
                 if number % 500 == 0:
@@ -146,14 +149,16 @@ def writer(
     cluster: Cluster, per_second: int, record_bytes: int, partitions: int, config: Mapping[str, str] | None = None
 ) -> Iterator[Work]:
     """Writes to all partitions in turn. Keys repeat after a second."""
-    (producer, flush), value = cluster.producer(), os.urandom(record_bytes)
+    (producer, flush) = cluster.producer()
+    value = os.urandom(record_bytes)
 
     def send(first: int, count: int) -> None:
         for number in range(first, first + count):
             producer.produce(topic, value, str(number % per_second), number % partitions)
 
     def write() -> None:
-        count, end = per_second // BURSTS_PER_SECOND, time.monotonic() + cluster.seconds
+        count = per_second // BURSTS_PER_SECOND
+        end = time.monotonic() + cluster.seconds
         for burst, _ in enumerate(on_schedule(BURSTS_PER_SECOND, lambda due: due >= end)):
             send(burst * count, count)
         flush()
@@ -263,7 +268,8 @@ def measure_server(
 ) -> list[Sample]:
     """Runs the cases, and stops the server."""
     try:
-        cluster, samples = Cluster(server, arguments.seconds, arguments.megabytes), []
+        cluster = Cluster(server, arguments.seconds, arguments.megabytes)
+        samples = []
         if isinstance(server, Kafka) and not server.warm_up(partial(warm_up_run, cluster), arguments.warm_up_seconds):
             name += ", still warming up"
         for case in cases * arguments.rounds:
@@ -290,7 +296,8 @@ def table(samples: list[Sample]) -> str:
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    add, built = parser.add_argument, f"{Headwater.name}={REPOSITORY}/target/release/headwater"
+    add = parser.add_argument
+    built = f"{Headwater.name}={REPOSITORY}/target/release/headwater"
     add("--only", nargs="+", choices=CASES, default=list(CASES), help="the cases to run; `rebuild` needs three nodes")
     add("--nodes", nargs="+", type=int, choices=[1, 3], default=[1, 3], help="cluster sizes (default both)")
     add("--server", nargs="+", default=[built], metavar="[NAME=]FILE", help="executables (default: the release build)")

@@ -68,7 +68,9 @@ def main(bootstrap: str, topic: str, per_second: str) -> None:
     with closing(consumer), ThreadPoolExecutor() as pool:
         ends = {p: consumer.get_watermark_offsets(TopicPartition(topic, p), TIMEOUT_SECONDS)[1] for p in partitions}
         consumer.assign([TopicPartition(topic, partition, end) for partition, end in ends.items()])
-        sent, silent, last = pool.submit(send), set(partitions), time.monotonic()
+        sent = pool.submit(send)
+        silent = set(partitions)
+        last = time.monotonic()
         while not sent.done() or len(received) < sent.result():
             if (message := consumer.poll(0.1)) is None or message.error():
                 if time.monotonic() > last + TIMEOUT_SECONDS:

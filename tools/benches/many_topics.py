@@ -22,7 +22,8 @@ FIRST_RECORDS = 100
 
 def processor_seconds(pid: int) -> float:
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    user_ticks, system_ticks = int(fields[11]), int(fields[12])
+    user_ticks = int(fields[11])
+    system_ticks = int(fields[12])
     return (user_ticks + system_ticks) / os.sysconf("SC_CLK_TCK")
 
 

@@ -49,7 +49,8 @@ RUN_BYTES_MAX = 500_000_000
 #: Topics are kept until the end, because Kafka deletes files a minute later, which would disturb other runs.
 FREE_BYTES_MIN = 30_000_000_000
 OVERWRITTEN_BYTES = 32 << 20
-APPEND, OVERWRITE = "disk, appending", "disk, overwriting"
+APPEND = "disk, appending"
+OVERWRITE = "disk, overwriting"
 KAFKA_FSYNC = "Apache Kafka, fsync"
 #: The contestants that sync before they acknowledge.
 DURABLE = (Headwater.name, KAFKA_FSYNC)
@@ -93,7 +94,8 @@ def generate(
     """Runs the generator once. CPU times are in cores."""
     options = workload.options(seconds=seconds, requests=RUN_BYTES_MAX // workload.request_bytes)
     command = [generator, contestant.server.bootstrap, topic, *options]
-    server_cpu, generator_cpu = contestant.server.cpu_seconds(), children_cpu_seconds()
+    server_cpu = contestant.server.cpu_seconds()
+    generator_cpu = children_cpu_seconds()
     result = json.loads(subprocess.check_output(command))
     return {
         "rate": result["records"] / result["seconds"],
@@ -117,7 +119,8 @@ def write_synchronously(path: Path, workload: Workload, seconds: float, *, overw
             for _ in range(blocks_max):
                 file.write(block)
         os.fsync(file.fileno())
-        latencies, started = [], time.perf_counter()
+        latencies = []
+        started = time.perf_counter()
         while not latencies or time.perf_counter() - started < seconds:
             position = len(latencies) % blocks_max if overwrites else len(latencies)
             began = time.perf_counter()

@@ -102,7 +102,10 @@ OVERVIEW_CAPTIONS = {"one-node": "start, memory", "load": "writes", "tables": "t
 JVMS = (KAFKA, KAFKA_FSYNC, "MirrorMaker 2")
 #: These come first, in this order, so that servers with the same guarantee are neighbours.
 COLORS = {"Headwater": "#00796b", KAFKA_FSYNC: "#616161", "Headwater, no fsync": "#80cbc4"}
-PANEL_WIDTH, LABEL_WIDTH, BAR_WIDTH, LINE_HEIGHT = 440, 140, 210, 20
+PANEL_WIDTH = 440
+LABEL_WIDTH = 140
+BAR_WIDTH = 210
+LINE_HEIGHT = 20
 
 
 class Row(NamedTuple):
@@ -125,7 +128,8 @@ class Row(NamedTuple):
         """Returns the median and the range."""
         if name not in self.values:
             return ""
-        low, high = number(min(self.values[name])), number(max(self.values[name]))
+        low = number(min(self.values[name]))
+        high = number(max(self.values[name]))
         return self.figure(name) + (f" <small>({low} to {high})</small>" if low != high else "")
 
 
@@ -175,7 +179,8 @@ def table(rows: list[Row]) -> str:
 
 def plot(rows: list[Row], captions: list[str]) -> str:
     """Returns an SVG image with a panel of bars for each row. Each panel has its own scale, which starts at zero."""
-    shapes, top = [], 28
+    shapes = []
+    top = 28
 
     def text(x: float, y: float, content: str, style: str = "") -> None:
         shapes.append(f'<text x="{x:.0f}" y="{y}"{style}>{escape(content)}</text>')
@@ -183,12 +188,15 @@ def plot(rows: list[Row], captions: list[str]) -> str:
     for first in range(0, len(rows), 2):
         pair = rows[first : first + 2]
         for column, row in enumerate(pair):
-            left, longest = 16 + column * PANEL_WIDTH, max(map(median, row.values.values()))
+            left = 16 + column * PANEL_WIDTH
+            longest = max(map(median, row.values.values()))
             text(left, top, row.workload[0].upper() + row.workload[1:], ' font-weight="bold"')
             text(left, top + 17, f"{row.unit} ({'more' if '/s' in row.unit else 'less'} is better)", ' fill="#555"')
             for line, name in enumerate(contestants([row]), start=2):
-                x, y = left + LABEL_WIDTH, top + line * LINE_HEIGHT
-                width, color = max(1, BAR_WIDTH * median(row.values[name]) / longest), COLORS.get(name, "#9e9e9e")
+                x = left + LABEL_WIDTH
+                y = top + line * LINE_HEIGHT
+                width = max(1, BAR_WIDTH * median(row.values[name]) / longest)
+                color = COLORS.get(name, "#9e9e9e")
                 text(left, y, name)
                 shapes.append(f'<rect x="{x}" y="{y - 12}" width="{width:.0f}" height="15" fill="{color}"/>')
                 text(x + width + 6, y, row.figure(name))
@@ -202,7 +210,8 @@ def plot(rows: list[Row], captions: list[str]) -> str:
 
 
 def overview() -> str:
-    rows, sources = [], {}
+    rows = []
+    sources = {}
     for name, pattern in OVERVIEW.items():
         source, found = load(name, pattern)
         sources.setdefault(source, []).append(OVERVIEW_CAPTIONS[name])
@@ -217,7 +226,8 @@ def overview() -> str:
 
 def summary() -> list[str]:
     """Returns the paragraphs of the summary. It leaves out the parts that have no results."""
-    lines, rows = ["|  | Headwater | Compared with |", "| --- | --- | --- |"], []
+    lines = ["|  | Headwater | Compared with |", "| --- | --- | --- |"]
+    rows = []
     for headline in SUMMARY:
         if not is_measured(headline.part):
             continue
@@ -239,13 +249,15 @@ def summary() -> list[str]:
 
 def with_block(page: str, name: str, paragraphs: list[str]) -> str:
     """Replaces the text between the two markers of a block."""
-    begin, end = f"<!-- begin: {name} -->", f"<!-- end: {name} -->"
+    begin = f"<!-- begin: {name} -->"
+    end = f"<!-- end: {name} -->"
     return "\n\n".join([page[: page.index(begin)] + begin, *paragraphs, page[page.index(end) :]])
 
 
 def render() -> dict[Path, str]:
     """Returns the content of the page and of each plot."""
-    page, files = PAGE.read_text(), {PLOTS / "overview.svg": overview()}
+    page = PAGE.read_text()
+    files = {PLOTS / "overview.svg": overview()}
     page = with_block(page, "summary", summary())
     for name, part in PARTS.items():
         if not is_measured(name):

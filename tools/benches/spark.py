@@ -166,7 +166,8 @@ class ReadyMadeReader(DataSourceReader):
     def read(self, partition: InputPartition) -> Iterator[object]:
         import pyarrow as pa
 
-        rows, partitions = 65_536, self.options["partitions"]
+        rows = 65_536
+        partitions = self.options["partitions"]
         left = (self.options["records"] + partition.value) // partitions
         value = os.urandom(self.options["value_bytes"])
         batch = pa.record_batch(
@@ -297,13 +298,16 @@ def best(workload: str, source_name: str, topic: Topic, repeat: int, run: Callab
     server = topic.server if source_name in ("headwater", "kafka") else "-"
     rows = []
     for _ in range(repeat):
-        began, cpu_began = time.perf_counter(), cpu_seconds_of_all(topic)
+        began = time.perf_counter()
+        cpu_began = cpu_seconds_of_all(topic)
         done = run()
-        seconds, cpu = time.perf_counter() - began, cpu_seconds_of_all(topic) - cpu_began
+        seconds = time.perf_counter() - began
+        cpu = cpu_seconds_of_all(topic) - cpu_began
         if isinstance(done, tuple):
             done, seconds = done
         rows.append(Row(workload, source_name, server, done, seconds, cpu))
-    fastest, most_efficient = max(row.rate for row in rows), max(rows, key=lambda row: row.cpu_rate)
+    fastest = max(row.rate for row in rows)
+    most_efficient = max(rows, key=lambda row: row.cpu_rate)
     row = most_efficient._replace(seconds=most_efficient.count / fastest)
     rates = f"{row.rate:>12,.1f} /s {row.cpu_rate:>12,.1f} /s of CPU {row.seconds:>7.2f} s"
     print(f"  {workload:<9} {source_name:<17} {server:<13} {rates}", flush=True)
@@ -360,7 +364,8 @@ def cpu_seconds_of_all(topic: Topic) -> float:
 
 def cpu_seconds_of_descendants() -> float:
     """Returns the CPU time of all descendants of this process: the JVM, its workers and the servers."""
-    found, total = [os.getpid()], 0.0
+    found = [os.getpid()]
+    total = 0.0
     for pid in found:
         for children in Path(f"/proc/{pid}/task").glob("*/children"):
             found += map(int, children.read_text().split())
@@ -372,7 +377,8 @@ def cpu_seconds_of_descendants() -> float:
 def export(server: Server, topic: Topic, exported: Path) -> float:
     """Exports the topic in a separate process and returns MB of log per CPU second of all processes together."""
     log = sum(path.stat().st_size for path in server.data.glob(f"{TOPIC}-*/*.log"))
-    children, served = resource.getrusage(resource.RUSAGE_CHILDREN), cpu_seconds(server.pid)
+    children = resource.getrusage(resource.RUSAGE_CHILDREN)
+    served = cpu_seconds(server.pid)
     began = time.perf_counter()
     command = [sys.executable, "-m", "headwater", "export", TOPIC, "--value-format=bytes", "--to", str(exported)]
     subprocess.run([*command, "--bootstrap", topic.bootstrap], check=True, stdout=subprocess.DEVNULL)

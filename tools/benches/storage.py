@@ -43,7 +43,8 @@ VALUES = [random.randbytes(RECORD_BYTES) for _ in range(500)]
 PRODUCER = {"batch.size": 128 << 10, "linger.ms": 20}
 FETCH_VERSION = 12
 #: Room for headers, indexes, the journal and the node's disk reserve.
-SPARE_SHARE, SPARE_BYTES = 0.05, 2e9
+SPARE_SHARE = 0.05
+SPARE_BYTES = 2e9
 
 
 def append(server: Server, size: float) -> float:
@@ -103,7 +104,8 @@ def read_at_random(server: Server, reads: int) -> tuple[list[float], list[float]
     # Freeing gigabytes of memory can stall a virtual disk, so this is not left to the evictions between the reads.
     evict(path for paths in segments for path in paths)
     os.sync()
-    cold, cached = [], []
+    cold = []
+    cached = []
     with Connection(server.bootstrap) as connection:
         for _ in range(reads):
             partition = random.randrange(PARTITIONS)

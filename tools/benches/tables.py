@@ -37,7 +37,8 @@ from results import record
 
 GROUP_BY = "SELECT country, status, sum(amount) FROM {} GROUP BY ALL ORDER BY ALL"
 #: The first event of `--questions`. Each hour has the same number of events, however large the topic is.
-START, EVENTS_PER_HOUR = datetime(2026, 1, 1, tzinfo=UTC), 18_000
+START = datetime(2026, 1, 1, tzinfo=UTC)
+EVENTS_PER_HOUR = 18_000
 QUESTIONS: dict[str, tuple[str, dict[str, Any]]] = {
     "DESCRIBE": ("DESCRIBE events", {}),
     "the newest rows": ("FROM events ORDER BY __timestamp DESC LIMIT 10", {}),
@@ -84,7 +85,8 @@ def shape_of(table: Any) -> tuple[int, int]:
 
 
 def tasks(topic: str, cluster: Any, file: Path, threads: int | None, json_options: str = "") -> list[Task]:
-    table, out = headwater.Topic(topic, cluster), file.with_name("out")
+    table = headwater.Topic(topic, cluster)
+    out = file.with_name("out")
     lines = f"read_json('{file}'{json_options})"
     options = {"columns": ["__fields"], "threads": threads}
 
@@ -118,7 +120,8 @@ def timed(work: Callable[[], Any], folder: Path) -> tuple[Any, float, float]:
     shutil.rmtree(folder / "out", ignore_errors=True)
     (folder / "out").mkdir()
     forget_inferences()
-    start, cpu = time.perf_counter(), time.process_time()
+    start = time.perf_counter()
+    cpu = time.process_time()
     with contextlib.redirect_stderr(io.StringIO()):
         result = work()
     seconds = time.perf_counter() - start
@@ -157,12 +160,17 @@ def compare(label: str, task: Task, folder: Path, rounds: int) -> float:
     """Returns how many times as fast as DuckDB the task is."""
     # This run comes first, so that it also imports what the task needs.
     share = 100 * serial_share(task.ours, folder) if Path("/proc/self/schedstat").exists() else math.nan
-    ours, theirs, cores = [], [], []
+    ours = []
+    theirs = []
+    cores = []
     for _ in range(rounds):
-        (answer, seconds, busy), (expected, other, _) = timed(task.ours, folder), timed(task.theirs, folder)
+        (answer, seconds, busy) = timed(task.ours, folder)
+        (expected, other, _) = timed(task.theirs, folder)
         cells = zip(chain(*answer), chain(*expected), strict=True)
         assert all(one == two or math.isclose(one, two) for one, two in cells), (answer, expected)
-        ours, theirs, cores = [*ours, seconds], [*theirs, other], [*cores, busy]
+        ours = [*ours, seconds]
+        theirs = [*theirs, other]
+        cores = [*cores, busy]
     workload = f"{label}, {task.name}"
     print(
         f"{workload}: {median(ours):.3f} s, DuckDB {median(theirs):.3f} s: {median(theirs) / median(ours):.2f}x, "
@@ -175,7 +183,8 @@ def compare(label: str, task: Task, folder: Path, rounds: int) -> float:
 
 def compare_shape(shape: str, options: argparse.Namespace) -> list[float]:
     """Runs all tasks on one shape, and returns the results of `compare`."""
-    codec, ratios = SHAPES[shape].codec, []
+    codec = SHAPES[shape].codec
+    ratios = []
     rows = rows_in(shape, options.megabytes) if options.megabytes else options.rows
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
@@ -198,7 +207,8 @@ def compare_shape(shape: str, options: argparse.Namespace) -> list[float]:
 def ask_questions(options: argparse.Namespace) -> None:
     """Times each question on a topic with keys and 12 partitions, and again when it is ten times as large."""
     lines = lines_of("flat JSON", rows_in("flat JSON", options.megabytes or 150))
-    keys, step = [f"user-{at % 50_000}" for at in range(len(lines))], 3_600_000 // EVENTS_PER_HOUR
+    keys = [f"user-{at % 50_000}" for at in range(len(lines))]
+    step = 3_600_000 // EVENTS_PER_HOUR
     seconds: dict[str, dict[str, list[float]]] = {question: {} for question in QUESTIONS}
     with (
         tempfile.TemporaryDirectory() as name,
@@ -227,7 +237,9 @@ def ask_questions(options: argparse.Namespace) -> None:
 
 def compare_sending(file: Path, rounds: int) -> None:
     """Compares `send_arrow` without fsync with writing the same frame as JSON lines."""
-    frame, ours, theirs = pl.DataFrame(rows_of(file)), [], []
+    frame = pl.DataFrame(rows_of(file))
+    ours = []
+    theirs = []
     for _ in range(rounds):
         with (
             tempfile.TemporaryDirectory() as folder,

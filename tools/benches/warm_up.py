@@ -39,7 +39,8 @@ def is_warm(runs: Sequence[Run]) -> bool:
     """Returns whether the runs so far satisfy `RULE`."""
     if len(runs) < 2 * WINDOW:
         return False
-    before, last = runs[-2 * WINDOW : -WINDOW], runs[-WINDOW:]
+    before = runs[-2 * WINDOW : -WINDOW]
+    last = runs[-WINDOW:]
     if sum(run.compiler_seconds for run in last) > COMPILER_SHARE_MAX * sum(run.cpu_seconds for run in last):
         return False
     return all(

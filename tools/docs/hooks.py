@@ -67,12 +67,14 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
     source = PurePosixPath(SOURCES.get(here, f"docs/{here}"))
 
     def resolve(link: re.Match[str]) -> str:
-        target, anchor = link["target"], link["anchor"] or ""
+        target = link["target"]
+        anchor = link["anchor"] or ""
         if "://" in target or target.startswith("mailto:"):
             return link[0]
         path = os.path.normpath(source.parent / target)
         if PurePosixPath(path).match("examples/*.py") and (ROOT / path).exists():
-            path, anchor = "examples/README.md", f"#{PurePosixPath(path).stem}"
+            anchor = f"#{PurePosixPath(path).stem}"
+            path = "examples/README.md"
         uri = PAGES.get(path, path.removeprefix("docs/") if path.startswith("docs/") else None)
         if uri is not None and files.get_file_from_path(uri):
             relative = os.path.relpath(uri, PurePosixPath(here).parent)
@@ -84,7 +86,8 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
         return link["text"] if path.rstrip("/") in link["text"] else f"{link['text']} (`{path}`)"
 
     # Skip links inside code blocks.
-    parts, end = [], 0
+    parts = []
+    end = 0
     for code in _CODE.finditer(markdown):
         parts += [_LINK.sub(resolve, markdown[end : code.start()]), code[0]]
         end = code.end()

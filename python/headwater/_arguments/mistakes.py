@@ -43,7 +43,8 @@ def wrong_arguments(function: Callable[..., Any], count: int, keywords: Collecti
     name = re.sub(r"\.__init__$", "", function.__qualname__)
     parameters = list(inspect.signature(function).parameters.values())
     if parameters and parameters[0].name == "self":
-        parameters, count = parameters[1:], count - 1
+        parameters = parameters[1:]
+        count = count - 1
     kinds = {each.kind for each in parameters}
     positional = [each for each in parameters if each.kind is each.POSITIONAL_OR_KEYWORD]
     named = [each.name for each in parameters if each.kind is each.KEYWORD_ONLY]
@@ -73,7 +74,8 @@ def check_client(
     client: type, cluster: object, topics: object, extra: Sequence[object], settings: Mapping[str, Any] | None
 ) -> None:
     """Refuses the ways in which other libraries create a client. `extra` has the surplus positional arguments."""
-    name, settings = client.__name__, settings or {}
+    name = client.__name__
+    settings = settings or {}
     rest = ', "orders"' if name.endswith("Consumer") else ""
     if isinstance(cluster, Mapping):
         address = cluster.get("bootstrap.servers", "localhost:9092")

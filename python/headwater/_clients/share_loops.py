@@ -42,7 +42,8 @@ class Loop:
         self._record: Record | None = None
 
     def _check_acknowledged(self) -> None:
-        record, self._record = self._record, None
+        record = self._record
+        self._record = None
         if record is not None and self._consumer._abandon(record):
             raise MisuseError(
                 f"the loop did not acknowledge the record at offset {record.offset} of "

@@ -48,7 +48,8 @@ class Offsets(dict[int, int]):
         last_records: Mapping[int, str] | None = None,
     ) -> None:
         super().__init__(offsets)
-        self.topic_id, self.last_records = topic_id, dict(last_records or {})
+        self.topic_id = topic_id
+        self.last_records = dict(last_records or {})
 
     @property
     def text(self) -> str:
@@ -471,7 +472,8 @@ class Records(list["Record"]):
     def _repr_html_(self) -> str:
         from headwater._display.record_tables import records_table
 
-        topics, shown = {record.topic for record in self}, self[: html.SHOWN_ROWS]
+        topics = {record.topic for record in self}
+        shown = self[: html.SHOWN_ROWS]
         subtitle = f"topic {next(iter(topics))}" if len(topics) == 1 else ""
         title = html.heading("", html.counted(len(self), "record"), subtitle)
         note = f"showing the first {len(shown)}" if len(self) > len(shown) else ""

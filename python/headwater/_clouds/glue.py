@@ -15,7 +15,8 @@ _has_answered: set[str] = set()
 
 def schema_version(region: str, version_id: str) -> tuple[str, str] | None:
     """Returns the format and the text of a version, or None if it does not exist. An empty region is that of boto3."""
-    boto3, errors = require("boto3", "aws"), require("botocore.exceptions", "aws")
+    boto3 = require("boto3", "aws")
+    errors = require("botocore.exceptions", "aws")
     config = require("botocore.config", "aws").Config(connect_timeout=5, read_timeout=15, retries={"max_attempts": 2})
     try:
         # A session must not be shared between threads or survive a fork, and look-ups are rare.
@@ -38,7 +39,8 @@ def _class_of(error: Any, errors: Any, region: str) -> type[HeadwaterError]:
     if not isinstance(error, errors.ClientError):
         is_down = isinstance(error, errors.ConnectionError | errors.HTTPClientError)
         return ConnectionFailedError if is_down and not isinstance(error, errors.SSLError) else login_error
-    code, status = error.response["Error"]["Code"], error.response["ResponseMetadata"]["HTTPStatusCode"]
+    code = error.response["Error"]["Code"]
+    status = error.response["ResponseMetadata"]["HTTPStatusCode"]
     if status >= 500 or status in (408, 429) or code.startswith(_BUSY):
         return ConnectionFailedError
     if code.startswith("ExpiredToken"):

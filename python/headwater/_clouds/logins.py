@@ -207,7 +207,8 @@ class _Azure(_Source):
         if "clientSecret" in self.options:
             return identity.ClientSecretCredential(tenant or "", client or "", self.options["clientSecret"])
         if "certificate" in self.options:
-            path, password = self.options["certificate"], option("certificatePass")
+            path = self.options["certificate"]
+            password = option("certificatePass")
             return identity.CertificateCredential(tenant or "", client or "", path, password=password)
         return identity.DefaultAzureCredential(
             managed_identity_client_id=client,

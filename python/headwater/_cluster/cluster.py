@@ -114,7 +114,8 @@ class Cluster:
 
         They run in this process, so they keep working whichever nodes fail.
         """
-        servers, key_file = self.bootstrap_servers, self._nodes.secrets.key_file if self._nodes.secrets else None
+        servers = self.bootstrap_servers
+        key_file = self._nodes.secrets.key_file if self._nodes.secrets else None
         return self._nodes.console.link_to_cluster(servers, self.client_settings(), key_file, listen, insecure)
 
     @property
@@ -149,7 +150,8 @@ class Cluster:
         Raises:
             BrokerError: one of `topics` does not exist.
         """
-        events, last = deque[str](maxlen=EVENTS_MAX), list[ClusterStatus]()
+        events = deque[str](maxlen=EVENTS_MAX)
+        last = list[ClusterStatus]()
 
         def draw() -> Picture:
             status = self.status(*topics)

@@ -125,7 +125,8 @@ class Nodes:
         self._start_supervisor()
 
     def _own_settings(self, node: int) -> dict[str, Any]:
-        ports, address = self._ports[node], self.addresses[node]
+        ports = self._ports[node]
+        address = self.addresses[node]
         protocol = "SASL_SSL" if self.secrets else "PLAINTEXT"
         return {
             **(self.secrets.broker_settings(address, _NODE_LISTENER) if self.secrets else {}),

@@ -128,7 +128,8 @@ def changes(before: ClusterStatus, after: ClusterStatus) -> list[str]:
     # Partitions with the same change share a line.
     changed: dict[str, list[str]] = {}
     for new in after.partitions:
-        old, name = earlier.get((new.topic, new.partition), new), f"{new.topic}-{new.partition}"
+        old = earlier.get((new.topic, new.partition), new)
+        name = f"{new.topic}-{new.partition}"
         if new.leader != old.leader:
             changed.setdefault("no node leads" if new.leader is None else f"node {new.leader} now leads", []).append(
                 name
@@ -213,7 +214,11 @@ def _high_watermarks(
 # The picture in notebooks
 
 # These colors are readable on light and dark pages. Each state is also shown as text.
-_GREEN, _BLUE, _AMBER, _RED, _GRAY = "46,160,67", "56,139,253", "219,143,0", "229,72,77", "128,128,128"
+_GREEN = "46,160,67"
+_BLUE = "56,139,253"
+_AMBER = "219,143,0"
+_RED = "229,72,77"
+_GRAY = "128,128,128"
 _STATES = {
     "running": ("●", _GREEN),
     "starting": ("◌", _GRAY),

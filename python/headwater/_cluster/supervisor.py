@@ -156,7 +156,9 @@ class Supervisor:
         node.relay.close()
         node.process.kill()
         node.exit_code = node.process.wait()
-        node.process, node.is_serving, node.is_paused = None, False, False
+        node.process = None
+        node.is_serving = False
+        node.is_paused = False
         if node.is_isolated:
             self._reconnect(node)
 
@@ -168,7 +170,8 @@ class Supervisor:
             # Links that arrive together are checked together. A check is slow on a busy machine, and with one for each
             # link, the nodes would reconnect faster than their links are checked.
             await asyncio.sleep(0)
-            new_links, self._new_links = self._new_links, []
+            new_links = self._new_links
+            self._new_links = []
             self._cut(new_links, [node for node in self.nodes if node.is_isolated])
             if link.is_cut:
                 await link.forward(reader, writer)

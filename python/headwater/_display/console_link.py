@@ -21,7 +21,8 @@ class ConsoleLink(str):
 
     def __new__(cls, link: str, url: str = "", token: str | None = None) -> ConsoleLink:
         self = super().__new__(cls, link)
-        self.url, self.token = url, token
+        self.url = url
+        self.token = token
         return self
 
     @property

@@ -66,7 +66,8 @@ class _StatusLine:
 
     def _show(self, text: str) -> bool:
         if (shell := notebook.shell()) is not None:
-            is_update, self._display_id = self._display_id is not None, self._display_id or uuid.uuid4().hex
+            is_update = self._display_id is not None
+            self._display_id = self._display_id or uuid.uuid4().hex
             bundle = notebook.small_print(text)
             shell.display_pub.publish(bundle, transient={"display_id": self._display_id}, update=is_update)
         elif (marimo := notebook.marimo()) is not None:
@@ -80,7 +81,8 @@ class _StatusLine:
         return True
 
     def remove(self) -> None:
-        display_id, self._display_id = self._display_id, None
+        display_id = self._display_id
+        self._display_id = None
         self._drawn_at = -_REDRAW_SECONDS
         with suppress(OSError, ValueError):
             if display_id and (shell := notebook.shell()) is not None:
@@ -137,7 +139,8 @@ class Meter:
     """
 
     def __init__(self, activity: str, name: str, seconds: float = 0.0) -> None:
-        self._activity, self._label = activity, _LABELS[activity].format(name)
+        self._activity = activity
+        self._label = _LABELS[activity].format(name)
         self._began = time.monotonic() - seconds
         self._share = 0.0
         self._bytes = 0

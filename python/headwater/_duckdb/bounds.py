@@ -39,7 +39,8 @@ class Bounds:
     """
 
     def __init__(self, connection: Any, params: Any, show: Callable[[Source], str]) -> None:
-        self._connection, self._show = connection, show
+        self._connection = connection
+        self._show = show
         self.key_types: set[pa.DataType] = set()
         given = params.items() if isinstance(params, Mapping) else enumerate(params or (), 1)
         self._params = {str(name).lower(): value for name, value in given}
@@ -50,7 +51,8 @@ class Bounds:
         With `searches_keys`, it may read the keys of all records, which costs much less than parsing their values.
         """
         parts = [self._where(source, conditions, searches_keys=searches_keys) for conditions in filters]
-        partitions, keys = _union([part.partitions for part in parts]), _union([part.keys for part in parts])
+        partitions = _union([part.partitions for part in parts])
+        keys = _union([part.keys for part in parts])
         return Where(
             None if partitions is None else tuple(number for number in source.pin() if number in partitions),
             _span([part.offsets for part in parts]),

@@ -71,7 +71,8 @@ def main(
     if has_prompt:
         _prompt(session, format)
         return 0
-    script, is_one_file = statements(sys.stdin.read() if query is None else query), to or format == "parquet"
+    script = statements(sys.stdin.read() if query is None else query)
+    is_one_file = to or format == "parquet"
     try:
         for number, statement in enumerate(script, 1):
             result = session.run(statement)

@@ -59,9 +59,12 @@ class Executor:
         expects_merges: bool,
     ) -> None:
         self._expects_merges = expects_merges
-        self._connection, self._views = views.connection, views
-        self._text, self._params = text, params
-        self._open_view, self._watch = open_view, watch
+        self._connection = views.connection
+        self._views = views
+        self._text = text
+        self._params = params
+        self._open_view = open_view
+        self._watch = watch
         # The exceptions of reads, of which DuckDB only passes on the text.
         self._failures: list[Any] = []
         self._names = views.used_names(text)

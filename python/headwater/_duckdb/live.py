@@ -80,12 +80,10 @@ def watch_sql(
 
 class _Query:
     def __init__(self, text: str, cluster: Any, chart: Callable[..., Any] | None, options: dict[str, Any]) -> None:
-        self._text, self._cluster, self._chart, self._options = (
-            text,
-            pinned(cluster, options.get("storage_options")),
-            chart,
-            options,
-        )
+        self._text = text
+        self._cluster = pinned(cluster, options.get("storage_options"))
+        self._chart = chart
+        self._options = options
         self._config = Clients(
             cluster, {"default_api_timeout_ms": TIMEOUT_MS, **(options.get("config") or {})}
         ).for_scans
@@ -97,7 +95,8 @@ class _Query:
         self._took = 0.0
 
     def is_due(self) -> bool:
-        before, self._offsets = self._offsets, self._look_up()
+        before = self._offsets
+        self._offsets = self._look_up()
         return self._offsets != before or time.monotonic() >= self._due_at
 
     def draw(self) -> Picture:
@@ -134,7 +133,8 @@ class _Query:
 
     def _drawn(self, result: Any, took: float) -> Picture:
         # DuckDB has a text for each of its types.
-        count, rows = len(result), result.limit(SHOWN_ROWS).project("COLUMNS(*)::VARCHAR").fetchall()
+        count = len(result)
+        rows = result.limit(SHOWN_ROWS).project("COLUMNS(*)::VARCHAR").fetchall()
         kinds = [record_tables.NumberText if NUMBERS.fullmatch(str(kind)) else str for kind in result.types]
         columns: record_tables.Columns = [
             (name, [row[at] and kinds[at](row[at]) for row in rows]) for at, name in enumerate(result.columns)

@@ -30,7 +30,9 @@ from headwater._sources.names import DECODED, RecordColumns
 from headwater._sources.pushdown import ALL, Where
 
 # The rows of a `LIMIT` with conditions are first sought in few records, then in more, and finally in all.
-SEARCHED_MIN, SEARCHED_MAX, SEARCHED_FACTOR = 1000, 1_000_000, 30
+SEARCHED_MIN = 1000
+SEARCHED_MAX = 1_000_000
+SEARCHED_FACTOR = 30
 _RECORD_COLUMNS = {*DECODED} - {DECODED.value}
 
 # Conditions that must all be true.

@@ -49,7 +49,8 @@ class Reader:
     """
 
     def __init__(self, open_view: Callable[[View], Source], new_bounds: Callable[[], Bounds]) -> None:
-        self._open_view, self._new_bounds = open_view, new_bounds
+        self._open_view = open_view
+        self._new_bounds = new_bounds
         # Attempts share these results, so that they neither fetch nor report the same twice.
         self._restrict = cache(_restrict)
         self._first_rows = cache(_first_rows)

@@ -36,7 +36,8 @@ class Rows:
         watch: Callable[[], None],
         failures: list[Any],
     ) -> None:
-        self._watch, self._failures = watch, failures
+        self._watch = watch
+        self._failures = failures
         # SQL ignores case, so fields that differ only in case get other names.
         distinct = dict(zip(source.columns, pa.schema(TableColumns(source).distinct()), strict=True))
         wanted = names if columns is None else columns

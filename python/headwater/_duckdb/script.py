@@ -23,7 +23,8 @@ _ALL_TABLES = f"""
 
 def tokens(text: str) -> list[str]:
     """Returns the tokens of a text, each with the spaces and comments that follow it."""
-    engine, data = require("duckdb", "sql"), text.encode()
+    engine = require("duckdb", "sql")
+    data = text.encode()
     starts = [start for start, kind in engine.tokenize(text) if kind != engine.token_type.comment]
     return [data[start:end].decode() for start, end in pairwise([*starts, len(data)])]
 

@@ -181,7 +181,8 @@ class Session:
         return self._run_once(text, params, expects_merges=True)
 
     def _run_once(self, text: str, params: Any, *, expects_merges: bool) -> duckdb.DuckDBPyRelation | None:
-        topics, interruption = self.topics(), Interruption()
+        topics = self.topics()
+        interruption = Interruption()
         try:
             return interruption.run(
                 lambda: self._run(text, params, topics, interruption, expects_merges=expects_merges), self.connection
@@ -222,7 +223,9 @@ class Session:
                 f"SQL cannot tell the topics `{name}` and `{others[0]}` apart",
                 hint=f'use one in its exact spelling, or rename one in Python: `tables={{"a": Topic("{name}", …)}}`',
             )
-        table, own, options = self._scans.get(name), self.topic_options.get(name, {}), self._options
+        table = self._scans.get(name)
+        own = self.topic_options.get(name, {})
+        options = self._options
         if name in self._lake_of and (location := self._lake_of[name].table_of(name)):
             own = {**own, "lake": location, "catalog": self._catalog}
         elif self._lakes and table is None:

@@ -62,7 +62,9 @@ class Parser:
     """
 
     def __init__(self, connection: Any, views: Mapping[str, str], macros: set[str], *, finds_scalars: bool) -> None:
-        self._connection, self._views, self._macros = connection, views, macros
+        self._connection = connection
+        self._views = views
+        self._macros = macros
         self._finds_scalars = finds_scalars
 
     def parse(self, statement: str) -> Query | None:
@@ -134,7 +136,8 @@ class Parser:
         _require(not node["sample"])
         if node["type"] == "JOIN":
             _require(not node["alias"] and node["ref_type"] != "NATURAL")
-            left, right = self._inputs(node["left"], scope), self._inputs(node["right"], scope)
+            left = self._inputs(node["left"], scope)
+            right = self._inputs(node["right"], scope)
             is_regular = node["ref_type"] in ("REGULAR", "CROSS")
             if not (is_regular and node["join_type"] in ("INNER", "LEFT", "RIGHT", "FULL")):
                 right = tuple(each._replace(can_filter=False) for each in right)
@@ -183,7 +186,9 @@ def _table_function(call: Any) -> Query | str:
 
 
 def _select(node: Any, inputs: tuple[Input, ...], subqueries: tuple[Query, ...]) -> Query:
-    items, orders, other_modifiers = node["select_list"], _orders(node), _other_modifiers(node)
+    items = node["select_list"]
+    orders = _orders(node)
+    other_modifiers = _other_modifiers(node)
     keys = [order["expression"] for order in orders]
     outputs = tuple(map(_output, items))
     clauses = node | {"select_list": [], "modifiers": other_modifiers}

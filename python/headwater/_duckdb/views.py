@@ -45,7 +45,8 @@ class Views:
     """Creates the views for each statement of a connection. `frames` are the names of the user's DataFrames."""
 
     def __init__(self, connection: duckdb.DuckDBPyConnection, frames: Collection[str]) -> None:
-        self.connection, self._frames = connection, set(map(str.lower, frames))
+        self.connection = connection
+        self._frames = set(map(str.lower, frames))
         # The views of the running statement.
         self.current: list[View] = []
         # The Arrow streams of the running attempt, and the views over them.
@@ -138,7 +139,8 @@ class Views:
     def _mentioned(self, text: str, topics: list[str]) -> list[View]:
         """Skips the topics whose names occur nowhere, because thousands of views would take seconds."""
         hidden = self._frames | {name.lower() for (name,) in self._look_up("SHOW TABLES")}
-        all_text, shows_all = (self._definitions + text).lower(), _shows_tables(text)
+        all_text = (self._definitions + text).lower()
+        shows_all = _shows_tables(text)
         spellings: dict[str, list[str]] = {}
         for topic in topics:
             if topic.lower() not in hidden and (shows_all or topic.lower() in all_text):

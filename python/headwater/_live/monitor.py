@@ -26,7 +26,8 @@ GROUPS_MAX = 3
 # How many other groups each poll asks whether they read the topic.
 CANDIDATES_MAX = 5
 # The offsets that are read at the start and at the end of a partition.
-FIRST_OFFSETS, LAST_OFFSETS = 3, 9
+FIRST_OFFSETS = 3
+LAST_OFFSETS = 9
 NEWEST_RECORDS = 5
 KEY_BYTES_MAX = 500
 # Compaction changes records without changing the ends of their partition.

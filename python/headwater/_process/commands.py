@@ -16,7 +16,9 @@ from headwater._headwater import BackupSnapshot
 from headwater._process.platforms import use_utf8
 from headwater.errors import ConfigError, HeadwaterError, MisuseError
 
-FAILED, USAGE, INTERRUPTED = 1, 2, 130
+FAILED = 1
+USAGE = 2
+INTERRUPTED = 130
 _FLAGS = {
     "config": "client-config",
     "cluster": "bootstrap",

@@ -103,10 +103,12 @@ def start_python(arguments: list[Any], variables: dict[str, str], **options: Any
     """Starts this interpreter with further environment variables. Ctrl-C and notebook interrupts do not reach it."""
     import subprocess
 
-    program, environment = sys.executable, {**os.environ, **variables}
+    program = sys.executable
+    environment = {**os.environ, **variables}
     if sys.platform == "win32":
         # In a virtual environment, `sys.executable` only starts the interpreter, which then has another process id.
-        program, environment["__PYVENV_LAUNCHER__"] = getattr(sys, "_base_executable", program), program
+        environment["__PYVENV_LAUNCHER__"] = program
+        program = getattr(sys, "_base_executable", program)
         options["creationflags"] = subprocess.CREATE_NEW_PROCESS_GROUP | subprocess.CREATE_NO_WINDOW
     return subprocess.Popen([program, *arguments], env=environment, start_new_session=True, **options)
 
@@ -127,7 +129,9 @@ if sys.platform == "win32":
         return float(_kernel.GetTickCount64()) / 1000
 
     def open_shared(path: Path) -> BinaryIO:
-        generic_read, share_all, open_existing = 0x80000000, 7, 3
+        generic_read = 0x80000000
+        share_all = 7
+        open_existing = 3
         handle = _kernel.CreateFileW(str(path), wintypes.DWORD(generic_read), share_all, None, open_existing, 0, None)
         if handle == wintypes.HANDLE(-1).value:
             code = ctypes.get_last_error()
@@ -153,9 +157,11 @@ if sys.platform == "win32":
     @functools.cache
     def end_with_this_process() -> dict[str, Any]:
         # Children join the job of their parent. Its only handle closes when this process ends, which kills them.
-        extended_limits, kill_on_close = 9, 0x2000
+        extended_limits = 9
+        kill_on_close = 0x2000
         limits = (ctypes.c_uint32 * 36)(0, 0, 0, 0, kill_on_close)
-        job, this = wintypes.HANDLE(_kernel.CreateJobObjectW(None, None)), wintypes.HANDLE(-1)
+        job = wintypes.HANDLE(_kernel.CreateJobObjectW(None, None))
+        this = wintypes.HANDLE(-1)
         if not (
             _kernel.SetInformationJobObject(job, extended_limits, limits, ctypes.sizeof(limits))
             and _kernel.AssignProcessToJobObject(job, this)

@@ -68,9 +68,11 @@ def dead_letter(record: BadRecord, bytes_max: int, missing: Collection[str] = ()
 
     A header names the parts that were cut, and those that the record is already `missing`.
     """
-    key, value = record.key, record.value
+    key = record.key
+    value = record.value
     if (size := len(key or b"") + len(value or b"")) > bytes_max:
-        key, value = key and key[: bytes_max // 2], value and value[: bytes_max // 2]
+        key = key and key[: bytes_max // 2]
+        value = value and value[: bytes_max // 2]
     headers = [(name, data.encode() if isinstance(data, str) else data) for name, data in record.headers]
     room = _ORIGINAL_HEADERS_BYTES + max(bytes_max - size, 0)
     if sum(len(name.encode()) + len(data or b"") + _HEADER_FRAMING_BYTES for name, data in headers) > room:

@@ -158,7 +158,8 @@ class Runnable(ABC, Generic[W, R]):
 
     @contextmanager
     def _display(self, requested: bool | Callable[[R], object]) -> Iterator[Display[R]]:
-        display, succeeded = Display(self._label, requested), False
+        display = Display(self._label, requested)
+        succeeded = False
         try:
             yield display
             display.show(self.progress)

@@ -54,7 +54,9 @@ class Waits:
         redact: Callable[[str], str] = str,
     ) -> None:
         self._log = log
-        self._name, self.stopping, self._redact = name, stopping or threading.Event(), redact
+        self._name = name
+        self.stopping = stopping or threading.Event()
+        self._redact = redact
         self.open: list[_Wait] = []
         self.stop_check: Callable[[], None] | None = None
         self._noted = self._logged = ""
@@ -82,7 +84,8 @@ class Waits:
             self._noted = self._logged = ""
             self._progressed_at = self._noted_at = now
         elif now >= self._noted_at + _DESCRIBE_SECONDS:
-            self._noted, self._noted_at = self._redact(obstacle() if callable(obstacle) else obstacle), now
+            self._noted = self._redact(obstacle() if callable(obstacle) else obstacle)
+            self._noted_at = now
             if now >= self._progressed_at + GROUP_SILENT_SECONDS_MAX and self._noted != self._logged:
                 self._logged = self._noted
                 self._log.warning("%s: waiting for %s", self._name, self._noted)
@@ -91,7 +94,8 @@ class Waits:
         """Logs long waits until `ended` is set, and cancels them once `stopping` is set."""
         what = None
         while not ended.wait(_WATCH_SECONDS):
-            logged, what = what, self.blocking_call()
+            logged = what
+            what = self.blocking_call()
             if what not in (None, logged):
                 self._log.warning("%s: waiting for %s", self._name, what)
             if self.stopping.is_set():
@@ -119,7 +123,8 @@ def waiting(what: str, cancel: Callable[[], object] | None = None, after: float 
 
     `after` is the number of seconds that are still normal for this call.
     """
-    waits, wait = _waits(), _Wait(what, cancel, time.monotonic() + (after or SILENT_SECONDS_MAX))
+    waits = _waits()
+    wait = _Wait(what, cancel, time.monotonic() + (after or SILENT_SECONDS_MAX))
     waits.open.append(wait)
     try:
         yield
@@ -149,7 +154,8 @@ def interruptible(*, only_long_waits: bool = False) -> Iterator[None]:
         if waits.stopping.is_set() and (not only_long_waits or waits.blocking_call()):
             raise Stopped
 
-    outer, waits.stop_check = waits.stop_check, check
+    outer = waits.stop_check
+    waits.stop_check = check
     set_stop_check(check)
     try:
         yield
@@ -166,7 +172,8 @@ def wait_while(is_blocked: Callable[[], object], what: str) -> None:
 
 def watched(name: str, action: Callable[[], T], log: logging.Logger) -> T:
     """Runs `action` in another thread, so that the calling one can report its waits and receive Ctrl-C."""
-    waits, ended = Waits(name, log), threading.Event()
+    waits = Waits(name, log)
+    ended = threading.Event()
     results: list[T] = []
     errors: list[BaseException] = []
 

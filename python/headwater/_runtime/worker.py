@@ -49,15 +49,20 @@ class Worker(ABC):
     def __init__(
         self, name: str, log: logging.Logger, *, retries: int | None = None, redact: Callable[[str], str] = str
     ) -> None:
-        self.name, self.log, self.retries = name, log, retries
-        self.stopping, self.ended = threading.Event(), threading.Event()
+        self.name = name
+        self.log = log
+        self.retries = retries
+        self.stopping = threading.Event()
+        self.ended = threading.Event()
         self.waits = Waits(name, log, self.stopping, redact)
-        self.is_following, self.state = True, "starting"
+        self.is_following = True
+        self.state = "starting"
         self.error: BaseException | None = None
         self.goals: list[Goal] = []
         # Whether a caller is waiting who will raise `error`, so that it need not be logged.
         self.is_watched = False
-        self._failures, self._backoff_seconds = 0, BACKOFF_SECONDS_MIN
+        self._failures = 0
+        self._backoff_seconds = BACKOFF_SECONDS_MIN
         self._wake = threading.Condition()
 
     @abstractmethod
@@ -103,7 +108,8 @@ class Worker(ABC):
     def succeeded(self) -> None:
         """Records progress, so that the next failure counts as the first."""
         self.state = "running"
-        self._failures, self._backoff_seconds = 0, BACKOFF_SECONDS_MIN
+        self._failures = 0
+        self._backoff_seconds = BACKOFF_SECONDS_MIN
 
     def pause(self, seconds: float) -> None:
         """Sleeps, but wakes up for `stop` and for a goal."""

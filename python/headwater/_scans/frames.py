@@ -192,7 +192,8 @@ def _comparison(predicate: Any, schema: Any, record: RecordColumns, left: Any, r
     if not (is_greater or predicate.meta.eq(left < right) or predicate.meta.eq(left <= right)):
         return _always
     if not left.meta.root_names():
-        left, right, is_greater = right, left, not is_greater
+        left, right = right, left
+        is_greater = not is_greater
     if right.meta.root_names() or not _is_monotonic(left, record):
         return _always
     (name,) = left.meta.root_names()

@@ -35,7 +35,8 @@ from headwater.errors import CorruptRecordError
 # New rows are collected until they are as large as the state, but at least this large.
 PENDING_BYTES_MIN = 8 << 20
 # The columns that a change has besides those of its record. Fields never have these names, in any case.
-KEY, IS_DELETED = "__KEY", "__TOMBSTONE"
+KEY = "__KEY"
+IS_DELETED = "__TOMBSTONE"
 KEEP_BAD_ROWS = '`bad_rows="column"` keeps such records as rows of nulls, with the reason in `__value_error`'
 
 # The hints if all records are bad, so that keeping them would not help.

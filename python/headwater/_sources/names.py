@@ -11,11 +11,16 @@ _LISTED_MAX = 4
 
 # In `columns`, stands for all columns that come from the value.
 ALL_FIELDS = "__fields"
-VALUE_ERRORS, KEY_ERRORS = ("__value_error", "__value_raw"), ("__key_error", "__key_raw")
-OPERATION, SOURCE_TIME, TOMBSTONE = "__op", "__source_ts_ms", "__tombstone"
+VALUE_ERRORS = ("__value_error", "__value_raw")
+KEY_ERRORS = ("__key_error", "__key_raw")
+OPERATION = "__op"
+SOURCE_TIME = "__source_ts_ms"
+TOMBSTONE = "__tombstone"
 # The column that says what a record does to its table, and its values. It is null if that is unknown.
 ACTION = "__action"
-UPSERT, IS_TOMBSTONE, TRUNCATE = "upsert", "tombstone", "truncate"
+UPSERT = "upsert"
+IS_TOMBSTONE = "tombstone"
+TRUNCATE = "truncate"
 # A table of change events has these fields, also if its schema does not name them.
 EVENT_FIELDS = (OPERATION, SOURCE_TIME)
 # Either of these fields makes a row a flattened change event.

@@ -9,7 +9,8 @@ from typing import NamedTuple
 from headwater._sources.names import RecordColumns
 
 # Where we search for the bounds of a condition. The times, in ms, end in the year 2248 and so fit into nanoseconds.
-OFFSETS, TIMES = range(2**62), range(2**43)
+OFFSETS = range(2**62)
+TIMES = range(2**43)
 
 # A first value and an exclusive end; None is no limit.
 Interval = tuple[int | None, int | None]

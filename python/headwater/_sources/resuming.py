@@ -32,7 +32,9 @@ class History:
     """The last records of the polls of one topic, for the checkpoints of a reader that keeps running."""
 
     def __init__(self, clients: Clients, consumer: Consumer, topic: str) -> None:
-        self._clients, self._consumer, self._topic = clients, consumer, topic
+        self._clients = clients
+        self._consumer = consumer
+        self._topic = topic
         self._reconnects, _ = consumer._history()
         # Oldest first. A consumer is ahead of the checkpoint, so the newest record may not be part of it yet.
         self._records: dict[int, deque[str]] = defaultdict(deque)

@@ -214,7 +214,8 @@ class _Callbacks:
     def raise_failure(self) -> None:
         if self._task is None or self._running():
             return
-        task, self._task = self._task, None
+        task = self._task
+        self._task = None
         # A `CancelledError` would silently end the task that polls.
         if task.cancelled() or not task.done():
             raise MisuseError("a rebalance callback was cancelled", hint="check the positions before you poll again")

@@ -25,7 +25,8 @@ class _Waiting:
         self.operations: dict[int, tuple[Operation, asyncio.Future[None]]] = {}
         weakref.finalize(self, reader.close).atexit = False
         # Weak, because a thread may wait for the socket until this object is dropped.
-        wake, process = weakref.WeakMethod(self._wake), os.getpid()
+        wake = weakref.WeakMethod(self._wake)
+        process = os.getpid()
 
         def read() -> bytes:
             if os.getpid() != process:
@@ -56,7 +57,8 @@ async def run(operation: Any) -> Any:
     """Returns the result of a native method, which is either an `Operation` or already the result."""
     if type(operation) is not Operation:
         return operation
-    loop, number = asyncio.get_running_loop(), next(_numbers)
+    loop = asyncio.get_running_loop()
+    number = next(_numbers)
     if len(_by_loop) > 1 or loop not in _by_loop:
         _forget_closed_loops()
     waiting = _by_loop.get(loop) or _by_loop.setdefault(loop, _Waiting(loop))

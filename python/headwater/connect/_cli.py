@@ -53,7 +53,8 @@ def main(
 
 def _reset(cluster: str, config: dict[str, Any], file: str, names: Sequence[str]) -> dict[str, list[str]]:
     """Resets pipelines. For one that is no longer in the file, only clears the status."""
-    tables, statuses = read_tables(file), connect.status(cluster, config=config)
+    tables = read_tables(file)
+    statuses = connect.status(cluster, config=config)
     ended = {name for name, each in statuses.items() if each.state in ("stopped", "failed", "lost")}
     removed = [name for name in names if name in ended and name not in tables]
     if others := [name for name in names if name not in removed]:

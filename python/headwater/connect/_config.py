@@ -119,7 +119,8 @@ def validate(connector: Connector) -> None:
 
 
 def _described(hint: Any) -> str:
-    origin, arguments = get_origin(hint) or hint, get_args(hint)
+    origin = get_origin(hint) or hint
+    arguments = get_args(hint)
     if origin in (Union, UnionType):
         return " or ".join(_described(argument) for argument in arguments if argument is not type(None))
     if origin is Literal:
@@ -130,7 +131,8 @@ def _described(hint: Any) -> str:
 
 
 def fits(value: Any, hint: Any) -> bool:
-    origin, arguments = get_origin(hint) or hint, get_args(hint)
+    origin = get_origin(hint) or hint
+    arguments = get_args(hint)
     if origin in (Union, UnionType):
         return any(fits(value, argument) for argument in arguments)
     if origin is Literal:

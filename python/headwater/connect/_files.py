@@ -120,7 +120,8 @@ class FileSource(Source):
     def _read_file(
         self, file: BinaryIO, name: str, known: dict[str, Any] | None, context: Context
     ) -> Iterator[tuple[list[Message], dict[str, Any]]]:
-        version, rows = _version(os.fstat(file.fileno())), 0
+        version = _version(os.fstat(file.fileno()))
+        rows = 0
         if known and _checksum(file, known["size"]) == known["checksum"]:
             rows = known["rows"]
             if known["size"] != version[0]:
@@ -128,7 +129,8 @@ class FileSource(Source):
         elif known:
             context.warn(f"`{name}` was replaced, and is read from its start")
         entry = {"size": version[0], "checksum": _checksum(file, version[0])}
-        messages, size = [], 0
+        messages = []
+        size = 0
         for message in islice(self._messages(file, name, context), rows, None):
             rows += 1
             error = message.error and f"`{name}`, row {rows}: {message.error}"
@@ -136,7 +138,8 @@ class FileSource(Source):
             size += len(message.value)
             if len(messages) >= BATCH_RECORDS_MAX or size >= BATCH_BYTES_MAX:
                 yield messages, {**entry, "rows": rows}
-                messages, size = [], 0
+                messages = []
+                size = 0
         yield messages, {**entry, "rows": rows, "done": version}
 
     def _messages(self, file: BinaryIO, name: str, context: Context) -> Iterator[Message]:

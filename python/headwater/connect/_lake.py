@@ -123,7 +123,8 @@ def _export(
     sink: LakeSink, worker: PipelineWorker, send_dead_letters: Callable[[list[BadRecord]], None] | None
 ) -> None:
     """Runs the exporter's transfer in the pipeline's thread, which retries after errors."""
-    clients, counted = worker.cluster.clients, lake.Progress()
+    clients = worker.cluster.clients
+    counted = lake.Progress()
 
     def report() -> None:
         nonlocal counted

@@ -157,7 +157,8 @@ class LogSource(Source):
                             marks = [each.mark() for each in files if each.offset]
                             lag = sum(max(0, each.stat.st_size - each.offset) for each in files)
                             yield Batch([Message(self.topic, line, name) for line in lines], {"files": marks}, lag=lag)
-                earlier, marks = marks, [each.mark() for each in files if each.offset]
+                earlier = marks
+                marks = [each.mark() for each in files if each.offset]
                 yield Batch(position=None if marks == earlier else {"files": marks}, caught_up=True)
 
     def _with_ending(self, pattern: str) -> set[Path]:
@@ -188,7 +189,8 @@ class LogSource(Source):
 
     def _files(self) -> list[_File]:
         """Returns all files, the oldest first."""
-        listed, files = self._list(), []
+        listed = self._list()
+        files = []
         # The live file first: if it is already truncated, its copy is complete.
         for path in reversed(listed):
             with _opened(path) as descriptor:
@@ -211,7 +213,8 @@ class LogSource(Source):
             context.warn("a line is longer than `record_bytes_max`, and was split into several records")
         elif file.is_live or time.time() - file.stat.st_mtime < _COMPLETE_SECONDS:
             return []
-        file.offset, file.tail = file.offset + len(data), zlib.crc32((before + data[-_HEAD_BYTES:])[-_HEAD_BYTES:])
+        file.offset = file.offset + len(data)
+        file.tail = zlib.crc32((before + data[-_HEAD_BYTES:])[-_HEAD_BYTES:])
         return [line.removesuffix(b"\r") for line in data.removesuffix(b"\n").split(b"\n")]
 
 
@@ -226,7 +229,8 @@ def _recognize(files: list[_File], marks: list[_Mark], context: Context) -> list
     for mark in sorted(marks, key=certainty, reverse=True):
         if fitting := [file for file in files if file.fits(mark)]:
             file = max(fitting, key=lambda file: file.stat.st_ino == mark.inode)
-            file.offset, file.tail = mark.offset, mark.tail
+            file.offset = mark.offset
+            file.tail = mark.tail
         elif mark.may_have_more:
             context.warn(f"a file was removed, compressed or truncated; any lines after byte {mark.offset} are missing")
     last = files[-1]

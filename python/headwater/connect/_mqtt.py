@@ -200,7 +200,9 @@ class _Session:
         deadline = time.monotonic() + _POLL_SECONDS
         while not self._received and (left := deadline - time.monotonic()) > 0:
             self._step(left)
-        received, self._received, self._received_bytes = self._received, [], 0
+        received = self._received
+        self._received = []
+        self._received_bytes = 0
         return received, caught_up
 
     def close(self) -> None:

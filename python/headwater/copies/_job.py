@@ -98,7 +98,8 @@ class Copier(Runnable[_Watcher, Progress]):
         """The progress of the current or last run."""
         if not self._workers or not (job := self._workers[0].job):
             return Progress()
-        watcher, progress = self._workers[0], Progress(**json.loads(job.progress()))
+        watcher = self._workers[0]
+        progress = Progress(**json.loads(job.progress()))
         progress = replace(progress, stopped=tuple(progress.stopped), warnings=tuple(watcher.warnings))
         return self._with_result(replace(progress, state=watcher.state)) if watcher.ended.is_set() else progress
 

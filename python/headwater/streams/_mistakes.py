@@ -76,7 +76,8 @@ class Sample:
     """Watches the first records of a source for misspelled fields and for event times in seconds."""
 
     def __init__(self, job: str, source: Source) -> None:
-        self._job, self._source = job, source
+        self._job = job
+        self._source = source
         # The key column gets its values from the record's key.
         self._fields = [name for name in source.fields if name not in source.key]
         self._null_fields = [path for path, _ in _leaves(source.empty.select(self._fields))]

@@ -9,7 +9,10 @@ from headwater.streams._operators.inputs import Repartition, Source
 from headwater.streams._operators.node import Node
 from headwater.streams._operators.outputs import Sink
 
-_ROW, _HEIGHT, _GAP, _CHARACTER = 52, 28, 24, 8
+_ROW = 52
+_HEIGHT = 28
+_GAP = 24
+_CHARACTER = 8
 
 
 def draw(name: str, nodes: Sequence[Node]) -> str:
@@ -17,13 +20,15 @@ def draw(name: str, nodes: Sequence[Node]) -> str:
     width = max((len(node.label) for node in nodes), default=0) * _CHARACTER + _GAP
     places: dict[Node, tuple[int, int]] = {}
     continued: set[Node] = set()
-    shapes, right = [], 1
+    shapes = []
+    right = 1
     for node in nodes:
         y = max((places[parent][1] + _ROW for parent in node.parents), default=1)
         if node.parents and node.parents[0] not in continued:
             x = places[node.parents[0]][0]
         else:
-            x, right = right, right + width + _GAP
+            x = right
+            right = right + width + _GAP
         continued.update(node.parents)
         places[node] = x, y
         for from_x, from_y in (places[parent] for parent in node.parents):

@@ -57,7 +57,8 @@ class Stream:
     """
 
     def __init__(self, job: Job, node: Node) -> None:
-        self._job, self._node = job, node
+        self._job = job
+        self._node = node
         self._outputs: list[tuple[str, tuple[str, ...]]] = []
         job._add(node)
 
@@ -404,7 +405,8 @@ class Stream:
         `join` keeps, the rows of joined tables, or the rows that `deduplicate` remembers.
         Each partition is shown as of one commit.
         """
-        node, settings = self._node, self._job._settings
+        node = self._node
+        settings = self._job._settings
         if not node.stores or isinstance(node, Repartition):
             raise MisuseError(
                 "only the results of `agg`, `top`, `join`, `deduplicate` and a join of tables have a state"
@@ -412,7 +414,8 @@ class Stream:
         with settings.clients.admin() as admin:
             if settings.changelog not in admin.list_topics():
                 return node.state({name: Store(schema) for name, schema in node.stores.items()})
-            plan, waits = make_plan(admin, self._job._nodes), settings.waits()
+            plan = make_plan(admin, self._job._nodes)
+            waits = settings.waits()
             with closing(Restoration(admin, settings, plan, range(plan.count))) as restoration:
                 while not restoration.poll(waits.note):
                     pass
@@ -503,7 +506,8 @@ class Stream:
         ties: bool,
         rank: str,
     ) -> Stream:
-        kind, names = self._grouping("top", window), column_names(by)
+        kind = self._grouping("top", window)
+        names = column_names(by)
         require_sortable(self.schema, names)
         if not isinstance(n, int) or n < 1:
             raise MisuseError(f"`top` expects a number of rows of at least 1, got {n!r}")
@@ -589,7 +593,8 @@ class Windows:
     """The windows of a stream, from `Stream.window`, `Stream.session` or `Stream.per_window`."""
 
     def __init__(self, stream: Stream, window: Window) -> None:
-        self._stream, self._window = stream, window
+        self._stream = stream
+        self._window = window
 
     def agg(self, **aggregates: Aggregate) -> Stream:
         """Returns the key, `window_start`, `window_end` and the aggregates. With `emit="updates"`, this is a `Table`.
@@ -649,7 +654,8 @@ class Table(Stream):
         columns = column_names(on) or table.key
         require_columns(self.schema, columns)
         check_join(self._node, table._node, columns, how, suffix)
-        left, right = self._node, table._partitioned()._node
+        left = self._node
+        right = table._partitioned()._node
         name = self._job._next_name("table-join")
         if columns == self.key and _is_partitioned(left):
             return self._then(TableJoin(name, left, right, on=columns, how=how, suffix=suffix))
@@ -680,7 +686,10 @@ class TopicTable(Table):
     """The result of `Job.table`. A table that is only used for lookups needs no nodes for its updates."""
 
     def __init__(self, job: Job, source: TableSource) -> None:
-        self._job, self._settings, self._source, self._outputs = job, job._settings, source, []
+        self._job = job
+        self._settings = job._settings
+        self._source = source
+        self._outputs = []
 
     @property
     def schema(self) -> pl.Schema:
@@ -701,7 +710,8 @@ class TopicTable(Table):
 
     def state(self) -> pl.DataFrame:
         """Reads the topic, and returns its current rows in the order of their keys."""
-        output, waits = Output(self._settings.dead_letters), self._settings.waits()
+        output = Output(self._settings.dead_letters)
+        waits = self._settings.waits()
         with self._settings.clients.admin() as admin:
             reader = TableReader(self._settings, self._source, admin)
             with reader.consumer:

@@ -35,7 +35,8 @@ def run(
     if missing := set(topics) - set(frames):
         raise MisuseError(f"no data for the topic `{min(missing)}`", hint="pass a dict with a DataFrame for each topic")
     plan = JobPlan(node.lineage(), dict.fromkeys(topics, 1))
-    task, results = Task(plan, 0), [node.empty]
+    task = Task(plan, 0)
+    results = [node.empty]
     tables = {table.name: Store(table.store_schema) for table in plan.tables}
     counts: Counter[str] = Counter()
     warnings: set[str] = set()

@@ -19,7 +19,8 @@ DAY_MS = 86_400_000
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND = timedelta(milliseconds=1)
 # The years 2 to 9998, whose local times `datetime` can hold.
-_TIME_MS_MIN, _TIME_MS_MAX = -62_104_060_800_000, 253_370_764_799_999
+_TIME_MS_MIN = -62_104_060_800_000
+_TIME_MS_MAX = 253_370_764_799_999
 # Linux and `tzdata` have the first file, and macOS has the second.
 _VERSION_FILES = ("tzdata.zi", "+VERSION")
 
@@ -63,9 +64,11 @@ class Zone:
 
     def local_times(self, instants: pl.Series) -> pl.Series:
         """Returns what the local clocks show at these instants."""
-        starts, offsets = [], []
+        starts = []
+        offsets = []
         for day in (instants // DAY_MS).unique().sort():
-            start, last = day * DAY_MS, (day + 1) * DAY_MS - 1
+            start = day * DAY_MS
+            last = (day + 1) * DAY_MS - 1
             starts.append(start)
             offsets.append(self._offset_ms(start))
             if self._offset_ms(last) != offsets[-1]:

@@ -46,7 +46,8 @@ impl Acls {
         kind: ResourceKind,
         name: &str,
     ) -> bool {
-        let (mut has_acls, mut is_allowed) = (false, false);
+        let mut has_acls = false;
+        let mut is_allowed = false;
         for pattern in self.covering(kind, name) {
             has_acls = true;
             for acl in requester.select(pattern, operation) {
@@ -199,7 +200,9 @@ mod tests {
         Requester { principal: "User:alice", address: None, is_allowed_without_acls: false };
 
     fn acl(permission: Permission, operation: Operation, pattern: PatternKind, name: &str) -> Acl {
-        let (name, principal, host) = (name.to_owned(), ALICE.principal.to_owned(), WILDCARD.to_owned());
+        let name = name.to_owned();
+        let principal = ALICE.principal.to_owned();
+        let host = WILDCARD.to_owned();
         Acl { resource: ResourceKind::Topic, pattern, name, principal, host, operation, permission }
     }
 

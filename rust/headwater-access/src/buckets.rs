@@ -47,7 +47,8 @@ impl Buckets {
             self.buckets.retain(|_, bucket| bucket.used_at(now) > 0.0);
             self.sweep_at = (2 * self.buckets.len()).max(SWEEP_AT_MIN);
         }
-        let (mut key, per_second) = (self.hasher.hash_one(quota.account), quota.per_second);
+        let mut key = self.hasher.hash_one(quota.account);
+        let per_second = quota.per_second;
         if let Account::Client(kind, user, Some(_)) = quota.account
             && self.buckets.len() >= BUCKETS_MAX
             && !self.buckets.contains_key(&key)

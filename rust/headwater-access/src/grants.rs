@@ -35,7 +35,8 @@ impl Grants {
         if self.access.as_ptr() != Arc::as_ptr(access) {
             *self = Grants { access: Arc::downgrade(access), topics: BTreeMap::new() };
         }
-        let (bit, granted) = (1 << operation as u8, self.topics.get(topic).copied());
+        let bit = 1 << operation as u8;
+        let granted = self.topics.get(topic).copied();
         if granted.is_some_and(|granted| granted & bit != 0) {
             return true;
         }
@@ -72,7 +73,8 @@ mod tests {
 
     #[test]
     fn a_grant_covers_one_operation_on_one_topic_until_the_acls_change() {
-        let (mut access, mut grants) = (Arc::default(), Grants::default());
+        let mut access = Arc::default();
+        let mut grants = Grants::default();
         add(&mut access, Permission::Allow, "t");
         for _ in 0..2 {
             assert!(
@@ -87,7 +89,8 @@ mod tests {
 
     #[test]
     fn a_client_cannot_make_the_grants_large() {
-        let (mut access, mut grants) = (Arc::default(), Grants::default());
+        let mut access = Arc::default();
+        let mut grants = Grants::default();
         add(&mut access, Permission::Allow, "t");
         assert!(grants.allows(&access, ALICE, Write, &"t".repeat(TOPIC_BYTES_MAX + 1)));
         assert!(grants.topics.is_empty());

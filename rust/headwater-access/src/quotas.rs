@@ -206,8 +206,8 @@ impl Quotas {
         forms(EntityKind::User, user).iter().find_map(|by_user| {
             clients.iter().find_map(|by_client| {
                 let entity = Entity(by_user.iter().chain(by_client).cloned().collect());
-                let (user, client_id) =
-                    (by_user.as_ref().map(|_| user), by_client.as_ref().map(|_| client_id));
+                let user = by_user.as_ref().map(|_| user);
+                let client_id = by_client.as_ref().map(|_| client_id);
                 Some(Quota {
                     per_second: self.get(&entity, kind)?,
                     account: Account::Client(kind, user, client_id),
@@ -272,7 +272,8 @@ mod tests {
 
     #[test]
     fn the_most_specific_quota_applies() {
-        let (user, client) = ((User, Some("u".to_owned())), (ClientId, Some("c".to_owned())));
+        let user = (User, Some("u".to_owned()));
+        let client = (ClientId, Some("c".to_owned()));
         let least_specific_first = [
             (vec![(ClientId, None)], None, Some("c")),
             (vec![client.clone()], None, Some("c")),

@@ -109,8 +109,10 @@ fn run(options: &Options) -> Result<serde_json::Value> {
         .collect::<Result<Vec<_>>>()?;
     let pause_max = Duration::try_from_secs_f64(2.0 * options.pause_ms / 1e3)?;
 
-    let (duration, started) = (Duration::try_from_secs_f64(options.seconds)?, Instant::now());
-    let (requests_max, requests) = (options.requests.map_or(u64::MAX, NonZero::get), AtomicU64::new(0));
+    let duration = Duration::try_from_secs_f64(options.seconds)?;
+    let started = Instant::now();
+    let requests_max = options.requests.map_or(u64::MAX, NonZero::get);
+    let requests = AtomicU64::new(0);
     let may_send = || started.elapsed() < duration && requests.fetch_add(1, Ordering::Relaxed) < requests_max;
     let results = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..)
@@ -162,7 +164,8 @@ fn groups(options: &Options) -> Result<Vec<Group<'_>>> {
 
 fn encode_requests(options: &Options, partitions: &[i32]) -> Result<Vec<Vec<u8>>> {
     let now_ms = i64::try_from(SystemTime::UNIX_EPOCH.elapsed()?.as_millis())?;
-    let (mut random, mut value) = (SmallRng::seed_from_u64(0), vec![0; options.record_bytes.get() as usize]);
+    let mut random = SmallRng::seed_from_u64(0);
+    let mut value = vec![0; options.record_bytes.get() as usize];
     let mut partition_data = Vec::new();
     for &index in partitions {
         let mut batch = BatchBuilder::new(Compression::None);
@@ -216,7 +219,8 @@ impl<'a> Connection<'a> {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_write_timeout(Some(TIMEOUT))?;
-        let (reader, writer) = (BufReader::new(stream.try_clone()?), BufWriter::new(stream));
+        let reader = BufReader::new(stream.try_clone()?);
+        let writer = BufWriter::new(stream);
         let mut connection = Connection { reader, writer, group };
         let started = Instant::now();
         loop {
@@ -239,7 +243,9 @@ impl<'a> Connection<'a> {
         mut pause: impl FnMut(),
     ) -> Result<Vec<Acknowledgement>> {
         let frames = &self.group.frames;
-        let (mut acknowledgements, mut in_flight, mut next_id) = (Vec::new(), VecDeque::new(), 0);
+        let mut acknowledgements = Vec::new();
+        let mut in_flight = VecDeque::new();
+        let mut next_id = 0;
         loop {
             while in_flight.len() < frames.len() && may_send() {
                 pause();

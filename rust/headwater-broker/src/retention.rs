@@ -132,7 +132,8 @@ impl HeldRetention {
     async fn delete_expired(&self, replica: &Partition, passed: i64) {
         let now = self.env.time_range();
         if replica.log().held_segments(now).first().is_some_and(|oldest| oldest.end <= passed) {
-            let (log_dir, log) = (self.partitions.log_dir.clone(), replica.log().clone());
+            let log_dir = self.partitions.log_dir.clone();
+            let log = replica.log().clone();
             self.env.blocking(move || log_dir.release(&log, now, passed)).await;
             replica.notify_followers();
         }

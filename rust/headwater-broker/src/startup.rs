@@ -58,10 +58,12 @@ impl Startup {
     /// Logs the wait when it changes and at intervals, until the future is dropped.
     pub(crate) async fn log_waits(&self, env: &Env) -> Infallible {
         let began = env.now();
-        let (mut logged, mut logged_at) = (None, began);
+        let mut logged = None;
+        let mut logged_at = began;
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            let (current, now) = (self.waiting_for(), env.now());
+            let current = self.waiting_for();
+            let now = env.now();
             let is_due = current != logged || now - logged_at >= REPEAT_INTERVAL;
             let Some(wait) = current.as_ref().filter(|_| is_due) else { continue };
             let waited_s = (now - began).as_secs();
@@ -70,7 +72,8 @@ impl Startup {
             } else {
                 tracing::warn!(waited_s, "waiting for {wait}");
             }
-            (logged, logged_at) = (current, now);
+            logged = current;
+            logged_at = now;
         }
     }
 }

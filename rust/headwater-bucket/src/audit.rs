@@ -57,7 +57,8 @@ impl Backup {
     /// the index. An object can also be missing because a running writer has merged it since.
     pub fn audit<'a>(&'a self, state: &'a State, is_full: bool) -> Answer<'a, Audit> {
         Box::pin(async move {
-            let (index, mut listed) = (&*state.index, BTreeMap::new());
+            let index = &*state.index;
+            let mut listed = BTreeMap::new();
             for folder in [Folder::Data, Folder::Index, Folder::Catalogs] {
                 listed.append(&mut self.objects(folder).await?);
             }
@@ -67,7 +68,8 @@ impl Backup {
             for place in &places {
                 auditor.check_copies(place, is_full).await?;
             }
-            let (nodes, mut is_whole) = (self.nodes(index).await?, true);
+            let nodes = self.nodes(index).await?;
+            let mut is_whole = true;
             for segment in &index.segments {
                 let nodes = nodes.get(&segment.index.object).map_or(&[][..], Vec::as_slice);
                 match auditor.check_segment(segment, nodes).await {
@@ -94,7 +96,8 @@ impl Backup {
     /// Reads the directories of all partitions.
     pub(crate) async fn nodes(&self, index: &Index) -> Result<Nodes> {
         let Some(place) = &index.directories else { return Ok(Nodes::new()) };
-        let (bytes, mut nodes) = (self.read_place(place).await?, Nodes::new());
+        let bytes = self.read_place(place).await?;
+        let mut nodes = Nodes::new();
         for (log, root) in &index.roots {
             for directory in root.iter().filter(|extent| extent.is_node()) {
                 for node in directory.children(&directory.place.within(&bytes, 0))? {

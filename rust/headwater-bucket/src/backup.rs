@@ -179,13 +179,16 @@ impl Backup {
     }
 
     pub(crate) async fn last_until(&self, time_ms: i64, newest: &State) -> Result<State> {
-        let (mut numbers, mut found) = (self.manifests().await?, None);
-        let (mut low, mut high) = (0, numbers.len());
+        let mut numbers = self.manifests().await?;
+        let mut found = None;
+        let mut low = 0;
+        let mut high = numbers.len();
         while low < high {
             let middle = low + (high - low) / 2;
             match self.manifest(numbers[middle]).await {
                 Ok(state) if state.time_ms.min(newest.time_limit_of(state.number)) <= time_ms => {
-                    (low, found) = (middle + 1, Some(state))
+                    low = middle + 1;
+                    found = Some(state);
                 }
                 Ok(_) => high = middle,
                 Err(error) if error.is_damage() => {
@@ -211,7 +214,8 @@ impl Backup {
         if !is_missing(&moved) {
             return moved;
         }
-        let (new, moved) = (self.manifest_in(NEWEST, number).await, self.manifest_in(HISTORY, number).await);
+        let new = self.manifest_in(NEWEST, number).await;
+        let moved = self.manifest_in(HISTORY, number).await;
         if is_missing(&moved) && !is_missing(&new) { new } else { moved }
     }
 
@@ -302,7 +306,8 @@ impl Backup {
 
     /// Creates all copies of an object. Its key is random, so only an earlier attempt can have taken it.
     pub(crate) async fn store(&self, id: ObjectId, bytes: Vec<u8>) -> Result<Place> {
-        let (place, content) = (Place::of(id, 0, &bytes), [Bytes::from(bytes)]);
+        let place = Place::of(id, 0, &bytes);
+        let content = [Bytes::from(bytes)];
         for key in id.keys() {
             self.create(&key, &content).await?;
         }
@@ -335,7 +340,8 @@ impl Backup {
     }
 
     async fn retry<F: Future<Output = Result<T>>, T>(&self, request: &impl Fn() -> F) -> Result<T> {
-        let (mut backoff, mut first_failure) = (BACKOFF, None);
+        let mut backoff = BACKOFF;
+        let mut first_failure = None;
         loop {
             let error = match request().await {
                 Err(error @ Error::Unavailable(_)) => error,

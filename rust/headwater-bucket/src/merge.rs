@@ -131,7 +131,8 @@ impl Writer {
     }
 
     fn next_step(&self, retention: Duration) -> Option<Step> {
-        let (Index { segments, recent, .. }, now_ms) = (&*self.state.index, self.now_ms());
+        let Index { segments, recent, .. } = &*self.state.index;
+        let now_ms = self.now_ms();
         let between = |first: i64, last: i64| Duration::from_millis(last.saturating_sub(first).max(0) as u64);
         let is_readable = |segment: &Segment| !self.unreadable.contains(&segment.index.object);
         // Removing comes first, because a full store can take no merged objects.
@@ -205,7 +206,9 @@ impl Merge<'_> {
         }
         let used = self.usage();
         self.unused.extend(self.sizes.extract_if(.., |id, _| !used.contains_key(id)).map(|(id, _)| id));
-        let (mut builder, mut nodes, mut segment) = (self.index_builder(), Vec::new(), None);
+        let mut builder = self.index_builder();
+        let mut nodes = Vec::new();
+        let mut segment = None;
         for (log, mut pieces) in std::mem::take(&mut self.pieces) {
             pieces.sort_unstable_by_key(|piece| piece.offsets.start);
             nodes.extend(
@@ -233,13 +236,16 @@ impl Merge<'_> {
         let mut usage = BTreeMap::<_, (u64, u64)>::new();
         for piece in self.pieces.values().flatten() {
             let (count, size) = usage.entry(piece.place.object).or_default();
-            (*count, *size) = (*count + 1, size.saturating_add(piece.place.size));
+            *count = *count + 1;
+            *size = size.saturating_add(piece.place.size);
         }
         usage
     }
 
     fn objects_to_replace(&self) -> BTreeSet<ObjectId> {
-        let (mut replaced, mut small, mut room) = (BTreeSet::new(), Vec::new(), MERGED_BYTES_MAX);
+        let mut replaced = BTreeSet::new();
+        let mut small = Vec::new();
+        let mut room = MERGED_BYTES_MAX;
         for (id, (count, size)) in self.usage() {
             if self.sizes.get(&id) != Some(&size) {
                 replaced.insert(id);
@@ -255,7 +261,9 @@ impl Merge<'_> {
     }
 
     async fn move_batches(&mut self) -> Result<()> {
-        let (replaced, mut moving, mut size) = (self.objects_to_replace(), Vec::new(), 0_u64);
+        let replaced = self.objects_to_replace();
+        let mut moving = Vec::new();
+        let mut size = 0_u64;
         for (log, pieces) in std::mem::take(&mut self.pieces) {
             for piece in pieces {
                 if !replaced.contains(&piece.place.object) {
@@ -286,7 +294,8 @@ impl Merge<'_> {
             }
             continues
         });
-        let (mut contents, mut builder) = (Vec::new(), ObjectBuilder::default());
+        let mut contents = Vec::new();
+        let mut builder = ObjectBuilder::default();
         for ranges in ranges.chunks(REQUESTS_MAX) {
             let reads =
                 Vec::from_iter(ranges.iter().map(|(id, range)| backup.read_range(id.key(), range.clone())));
@@ -321,7 +330,8 @@ impl Merge<'_> {
     }
 
     async fn write_directories(&mut self, new_nodes: &[(LogId, Extent)]) -> Result<()> {
-        let (writer, mut builder) = (self.writer, self.index_builder());
+        let writer = self.writer;
+        let mut builder = self.index_builder();
         let mut directories = BTreeMap::<LogId, Vec<&Extent>>::new();
         for segment in &self.index.segments {
             for (log, node) in writer.nodes.get(&segment.index.object).map_or(new_nodes, Vec::as_slice) {

@@ -74,7 +74,8 @@ impl ObjectBuilder {
         state: &mut Partition,
         batches: Bytes,
     ) -> Result<()> {
-        let (mut next, mut added) = (state.clone(), Vec::<Extent>::new());
+        let mut next = state.clone();
+        let mut added = Vec::<Extent>::new();
         let mut filled =
             self.pieces.get(&log).and_then(|all| all.last()).map_or(0, |last| last.extent.size());
         let mut walk = headwater_record::batches(&batches);
@@ -92,10 +93,11 @@ impl ObjectBuilder {
                 continue;
             }
             let aborted = Vec::from_iter(advance(&mut next, &batch).map_err(invalid)?);
-            let (header, size) = (batch.header(), batch.bytes().len() as u64);
+            let header = batch.header();
+            let size = batch.bytes().len() as u64;
             let records = if header.is_control() { 0 } else { header.record_count.max(0) as u64 };
-            (next.records, next.size) =
-                (next.records.saturating_add(records), next.size.saturating_add(size));
+            next.records = next.records.saturating_add(records);
+            next.size = next.size.saturating_add(size);
             let piece = Extent {
                 offsets: offset..next.end,
                 records,
@@ -148,7 +150,8 @@ impl ObjectBuilder {
             self.pieces.values().flatten().map(|open| (open.parts.clone(), open.extent.timestamp_max));
         let pieces = Vec::from_iter(pieces);
         move || {
-            let (mut buffer, mut all) = (DecompressBuffer::new(), Vec::new());
+            let mut buffer = DecompressBuffer::new();
+            let mut all = Vec::new();
             for (parts, mut smallest) in pieces {
                 for batch in parts.iter().flat_map(|part| headwater_record::batches(part)).flatten() {
                     smallest = smallest.min(smallest_timestamp(&batch, &mut buffer).unwrap_or(i64::MIN));
@@ -161,7 +164,9 @@ impl ObjectBuilder {
 
     /// Returns the description and the content.
     pub(crate) fn finish(self, id: ObjectId, created_ms: i64) -> (Object, Vec<Bytes>) {
-        let (mut pieces, mut content, mut position) = (Vec::new(), Vec::new(), 0);
+        let mut pieces = Vec::new();
+        let mut content = Vec::new();
+        let mut position = 0;
         for (log, open) in self.pieces {
             for OpenPiece { mut extent, parts, digest } in open {
                 extent.place = Place { object: id, position, size: extent.size(), crc: digest.value() };

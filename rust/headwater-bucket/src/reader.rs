@@ -102,7 +102,8 @@ impl LogReader {
     pub fn offset_for_timestamp(&mut self, timestamp: i64) -> Answer<'_, Option<i64>> {
         Box::pin(async move {
             let found = self.reloading(move |reader| Box::pin(reader.find_timestamp(timestamp))).await?;
-            let (start, end) = (self.log.state.start, self.log.state.end);
+            let start = self.log.state.start;
+            let end = self.log.state.end;
             let found = found.filter(|offset| *offset < end);
             // Records that have expired since the manifest may have reached the time too. Reading them reports that.
             let kept = self.extents.first().map_or(end, |first| first.offsets.start);
@@ -151,7 +152,8 @@ impl LogReader {
     }
 
     async fn read_piece(&mut self, offsets: Range<i64>) -> Result<Batches> {
-        let (offset, end) = (offsets.start, self.log.stored_end);
+        let offset = offsets.start;
+        let end = self.log.stored_end;
         self.depth = if self.last_end == Some(offset) { FETCHES_MAX.min(self.depth + 1) } else { 1 };
         let mut current = match self.fetches.pop_front() {
             Some(fetch) if fetch.offsets.contains(&offset) => fetch,
@@ -190,7 +192,8 @@ impl LogReader {
     async fn find_timestamp(&mut self, timestamp: i64) -> Result<Option<i64>> {
         let mut offset = self.log.state.start;
         while let Some(extent) = self.extent_from(offset) {
-            let (offsets, first) = (&extent.offsets, extent.offsets.start.max(offset));
+            let offsets = &extent.offsets;
+            let first = extent.offsets.start.max(offset);
             if extent.timestamp_max >= timestamp {
                 if extent.timestamp_min >= timestamp && extent.records == offsets.end.abs_diff(offsets.start)
                 {
@@ -230,10 +233,11 @@ impl LogReader {
     }
 
     async fn count(&mut self, mut offset: i64) -> Result<u64> {
-        let (end, mut count) = (self.log.state.end, 0_u64);
+        let end = self.log.state.end;
+        let mut count = 0_u64;
         while let Some(extent) = self.extent_from(offset) {
-            let (all, wanted) =
-                (&extent.offsets, extent.offsets.start.max(offset)..extent.offsets.end.min(end));
+            let all = &extent.offsets;
+            let wanted = extent.offsets.start.max(offset)..extent.offsets.end.min(end);
             count = count.saturating_add(if wanted == *all {
                 extent.records
             } else if extent.records == all.end.abs_diff(all.start) {

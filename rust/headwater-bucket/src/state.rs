@@ -181,7 +181,8 @@ impl State {
 
     /// Returns the first offset that the backup keeps of a log; `None` if it keeps nothing.
     pub fn start_of(&self, log: LogId) -> Option<i64> {
-        let (topic, index) = (self.topics.get(&log.topic)?, log.partition as usize);
+        let topic = self.topics.get(&log.topic)?;
+        let index = log.partition as usize;
         if topic.copy == log.copy {
             return Some(topic.partitions.get(index)?.start);
         }

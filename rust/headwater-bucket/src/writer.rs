@@ -56,13 +56,16 @@ impl Writer {
             let id = backup.env.random_u64();
             for _ in 0..START_ATTEMPTS_MAX {
                 let (mut state, number) = starting_state(&backup).await?;
-                (state.number, state.writer, Arc::make_mut(&mut state.index).number) = (number, id, number);
+                state.number = number;
+                state.writer = id;
+                Arc::make_mut(&mut state.index).number = number;
                 if let Proposal::Accepted(_) = propose(&backup, &state).await? {
                     let nodes = backup.nodes(&state.index).await;
                     if nodes.is_err() {
                         check_last(&backup, number).await?;
                     }
-                    let (nodes, unreadable) = (nodes?, BTreeSet::new());
+                    let nodes = nodes?;
+                    let unreadable = BTreeSet::new();
                     return Ok(Writer {
                         backup,
                         state,
@@ -96,7 +99,9 @@ impl Writer {
 
     /// Stores a data object that is not empty. It becomes part of the backup when this writer commits it.
     pub fn upload(&self, builder: ObjectBuilder) -> Answer<'static, Object> {
-        let (backup, id, now_ms) = (self.backup.clone(), self.new_id(Folder::Data), self.now_ms());
+        let backup = self.backup.clone();
+        let id = self.new_id(Folder::Data);
+        let now_ms = self.now_ms();
         Box::pin(async move {
             let timestamps = backup.env.blocking(builder.smallest_timestamps());
             let (mut object, parts) = builder.finish(id, now_ms);
@@ -165,7 +170,8 @@ impl Writer {
     /// Takes back the times after `now_ms`, which a clock that was ahead has left. The next commit stores the change.
     /// Returns whether there were any.
     pub fn correct_times(&mut self, now_ms: i64) -> bool {
-        let (has_future, state) = (self.has_times_after(now_ms), &mut self.state);
+        let has_future = self.has_times_after(now_ms);
+        let state = &mut self.state;
         if state.time_ms > now_ms.saturating_add_unsigned(CLOCK_TOLERANCE_MS) {
             state.corrections.push((state.number, now_ms));
             state.corrections.drain(..state.corrections.len().saturating_sub(CORRECTIONS_MAX));
@@ -231,10 +237,14 @@ impl Writer {
         next.objects =
             index.segments.iter().map(|one| one.period).fold(index.recent.period, Period::and).objects;
         next.time_ms = next.time_ms.max(self.state.time_ms);
-        (next.writer, next.skipped, next.index) = (self.state.writer, None, Arc::new(index));
+        next.writer = self.state.writer;
+        next.skipped = None;
+        next.index = Arc::new(index);
         loop {
-            let (number, index) = (self.state.number + 1, Arc::make_mut(&mut next.index));
-            (next.number, index.number) = (number, number);
+            let number = self.state.number + 1;
+            let index = Arc::make_mut(&mut next.index);
+            next.number = number;
+            index.number = number;
             index.unused.extend(unused.iter().map(|id| (*id, number)));
             match propose(&self.backup, &next).await? {
                 Proposal::Taken(writer) if writer == Some(next.writer) => self.state.number = number,
@@ -287,7 +297,8 @@ async fn starting_state(backup: &Backup) -> Result<(State, u64)> {
 }
 
 async fn propose(backup: &Backup, next: &State) -> Result<Proposal> {
-    let (key, content) = (manifest::key(NEWEST, next.number), [manifest::encode(next)?]);
+    let key = manifest::key(NEWEST, next.number);
+    let content = [manifest::encode(next)?];
     if !backup.create(&key, &content).await? {
         match backup.read(&key, None).await {
             Ok(found) if found == content[0] => {}

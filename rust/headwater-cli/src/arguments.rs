@@ -20,12 +20,14 @@ const SUBJECTS: [(&str, &[&str]); 7] = [
 
 /// Lists the commands by subject in the help text. clap has headings only for options.
 pub(crate) fn with_subjects(root: clap::Command) -> clap::Command {
-    let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());
+    let header = *root.get_styles().get_header();
+    let literal = *root.get_styles().get_literal();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     for (subject, names) in SUBJECTS {
         template += &format!("\n{header}{subject} commands:{header:#}\n");
         for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
-            let (name, about) = (command.get_name(), command.get_about().unwrap_or_default());
+            let name = command.get_name();
+            let about = command.get_about().unwrap_or_default();
             template += &format!("  {literal}{name:7}{literal:#}  {about}\n");
         }
     }

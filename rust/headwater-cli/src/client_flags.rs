@@ -93,8 +93,8 @@ impl SourceFlags {
         })?;
         Bootstrap::parse(&servers)
             .map_err(|_| Failure::usage(format!("`--source` expects HOST:PORT, got `{servers}`")))?;
-        let (client_config_file, client_config) =
-            (self.source_config_file.clone(), self.source_config.clone());
+        let client_config_file = self.source_config_file.clone();
+        let client_config = self.source_config.clone();
         ClientFlags { bootstrap: Some(servers), client_config_file, client_config }.unchecked_admin(session)
     }
 

@@ -109,7 +109,8 @@ impl JobFlags {
         work: impl Future<Output = Result<T, Error>>,
         summary: impl FnOnce(&T, &Progress) -> String,
     ) -> Result<(), Failure> {
-        let (mut display, mut work) = (Display::new(self.quiet, job), pin!(work));
+        let mut display = Display::new(self.quiet, job);
+        let mut work = pin!(work);
         let result = loop {
             let outcome = tokio::time::timeout(DISPLAY_INTERVAL, &mut work).await;
             display.show(job);
@@ -120,7 +121,8 @@ impl JobFlags {
             }
         };
         display.bar.finish_and_clear();
-        let (result, progress) = (result?, job.progress());
+        let result = result?;
+        let progress = job.progress();
         if self.json {
             let mut all =
                 json!({"records": progress.records, "bytes": progress.bytes, "warnings": display.warnings});
@@ -173,7 +175,8 @@ impl Display {
         }
         self.bar.set_length(records.saturating_add(lag.unwrap_or(0)).max(1));
         self.bar.set_position(records);
-        let (records, lag) = (counted(records, "record"), table::or_dash(lag));
+        let records = counted(records, "record");
+        let lag = table::or_dash(lag);
         self.bar.set_message(format!("{state}: {records}, {}, lag {lag}", DecimalBytes(bytes)));
     }
 

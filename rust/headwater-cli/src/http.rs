@@ -203,7 +203,8 @@ impl HttpOptions {
         };
         let names = addresses.into_iter().map(|address| address.host).chain(self.http_host.clone());
         let hosts = names.filter(|name| !name.is_empty()).collect();
-        let (prefix, read_only) = (self.http_prefix.clone().unwrap_or_default(), self.read_only);
+        let prefix = self.http_prefix.clone().unwrap_or_default();
+        let read_only = self.read_only;
         Ok(Server::start(
             env,
             socket,

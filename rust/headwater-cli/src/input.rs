@@ -60,7 +60,8 @@ pub(crate) async fn read_file(env: &Env, path: &Path, bytes_max: usize) -> io::R
 
 #[expect(clippy::disallowed_methods, reason = "the `Env` has no pipes")]
 pub(crate) fn read_file_blocking(path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
-    let (mut bytes, limit) = (Vec::new(), bytes_max as u64 + 1);
+    let mut bytes = Vec::new();
+    let limit = bytes_max as u64 + 1;
     match path.to_str() {
         // Opening it fails if it is a socket, or belongs to another user.
         Some("/dev/stdin" | "-") => io::stdin().take(limit).read_to_end(&mut bytes)?,

@@ -88,7 +88,8 @@ where
             return self.format.format_event(context, writer, event);
         }
         #[expect(clippy::disallowed_methods, reason = "the log belongs to the process, which has no `Env`")]
-        let (subject, now) = (subject(event), Instant::now());
+        let subject = subject(event);
+        let now = Instant::now();
         let statement = event.metadata().callsite();
         let admitted =
             self.statements.lock().entry(statement).or_insert_with(|| Interval::new(now)).admit(subject, now);

@@ -101,7 +101,8 @@ pub(crate) fn run(
 fn listen_to_signals(session: &Session, force: CancellationToken) -> Result<(), Failure> {
     let mut signals =
         StopSignals::listen().map_err(|error| Failure::io("cannot listen for signals", &error))?;
-    let (first, name) = (session.interrupt.clone(), Arc::clone(&session.signal));
+    let first = session.interrupt.clone();
+    let name = Arc::clone(&session.signal);
     let listening = async move {
         loop {
             if name.set(signals.next().await).is_err() {

@@ -262,7 +262,9 @@ impl Client {
         newest: i16,
         build: impl Fn(i16) -> R + Sync,
     ) -> Result<Reply<R::Response>, ClientError> {
-        let (timeout, build, reply) = (self.config().request_timeout(), &build, Slot::new());
+        let timeout = self.config().request_timeout();
+        let build = &build;
+        let reply = Slot::new();
         let attempt = |connection: Arc<Connection>| {
             reply.fill(async move {
                 let version = connection.version_of::<R>(newest)?;
@@ -474,7 +476,8 @@ impl Client {
         lane: Lane,
         attempt: &(dyn Fn(Arc<Connection>) -> Attempt<'a> + Sync),
     ) -> Result<(), ClientError> {
-        let (pool, rejection) = (&self.inner.pool, &OnceLock::new());
+        let pool = &self.inner.pool;
+        let rejection = &OnceLock::new();
         let start = |(target, address): (Target, Address)| async move {
             match pool.get(target, lane, &address).await {
                 Ok(connection) => attempt(connection).await,
@@ -636,7 +639,8 @@ async fn refresh(client: Weak<Inner>, cache: Arc<MetadataCache>, closed: Cancell
         }
         let Some(inner) = client.upgrade() else { return };
         let client = Client { inner };
-        let (scope, to_create) = (cache.scope(), cache.to_create());
+        let scope = cache.scope();
+        let to_create = cache.to_create();
         let tracks_topics = scope != Scope::Topics(BTreeSet::new());
         let request = async {
             let is_all = matches!(&scope, Scope::Topics(topics) if *topics == to_create);

@@ -515,7 +515,8 @@ pub struct WrongCluster {
 impl WrongCluster {
     /// Returns the retriable error for an address that may only be outdated.
     pub(crate) fn as_unreachable(&self) -> ClientError {
-        let (expected, found) = (describe_id(&self.expected_id), describe_id(&self.found_id));
+        let expected = describe_id(&self.expected_id);
+        let found = describe_id(&self.found_id);
         let reason = format!("it belongs to another cluster ({found}) than {} ({expected})", self.bootstrap);
         ClientError::Unreachable { node: self.address.clone(), reason }
     }
@@ -524,7 +525,8 @@ impl WrongCluster {
 impl Explain for WrongCluster {
     fn explain(&self) -> Explanation {
         let Self { bootstrap, address, .. } = self;
-        let (expected, found) = (describe_id(&self.expected_id), describe_id(&self.found_id));
+        let expected = describe_id(&self.expected_id);
+        let found = describe_id(&self.found_id);
         format!(
             "the cluster at {bootstrap} ({expected}) advertises {address}, but a broker of another cluster ({found}) \
              answers there"
@@ -576,7 +578,8 @@ mod tests {
     fn unknown_topics_are_retried_briefly_and_leader_changes_without_a_limit() {
         let unknown = ClientError::rejected(ErrorCode::UnknownTopicOrPartition, "topic t");
         let moving = ClientError::rejected(ErrorCode::NotLeaderOrFollower, "t-0");
-        let (soon, late) = (Duration::from_millis(100), Duration::from_secs(50));
+        let soon = Duration::from_millis(100);
+        let late = Duration::from_secs(50);
         assert!(unknown.is_worth_retrying(soon) && !unknown.is_worth_retrying(late));
         assert!(moving.is_worth_retrying(soon) && moving.is_worth_retrying(late));
         assert!(!ClientError::Closed.is_worth_retrying(soon));

@@ -103,7 +103,8 @@ impl FakeBroker {
     /// Also accepts connections under this node id.
     pub(crate) fn listen(&self, env: &Env, node_id: i32) {
         let mut listener = self.network.listen(node_id);
-        let (serving, runtime_too) = (self.clone(), env.clone());
+        let serving = self.clone();
+        let runtime_too = env.clone();
         env.spawn("fake-broker", async move {
             while let Some(connection) = listener.accept().await {
                 serving.script().connections += 1;
@@ -114,7 +115,8 @@ impl FakeBroker {
 
     /// Also accepts connections at an address of the simulated machine `env`.
     pub(crate) async fn listen_at(&self, env: Env, address: SocketAddr) {
-        let (listener, broker) = (env.listen(&address.to_string()).await.unwrap(), self.clone());
+        let listener = env.listen(&address.to_string()).await.unwrap();
+        let broker = self.clone();
         env.clone().spawn("fake-broker", async move {
             while let Ok((Connection::Memory(connection), _)) = listener.accept().await {
                 env.spawn("fake-connection", serve(broker.clone(), env.clone(), connection));
@@ -140,7 +142,8 @@ async fn serve(broker: FakeBroker, env: Env, mut connection: MemoryConnection) {
             continue;
         }
         let answer = broker.answer(Bytes::from(chunks.concat()));
-        let (began, throttle) = (env.now(), std::mem::take(&mut broker.script().throttle));
+        let began = env.now();
+        let throttle = std::mem::take(&mut broker.script().throttle);
         match answer {
             Some(Some(answer)) => connection.send(answer).await.unwrap_or(()),
             Some(None) => is_silent = true,
@@ -161,7 +164,9 @@ impl FakeBroker {
     /// Returns the response; `Some(None)` means no response, `None` closes the connection.
     fn answer(&self, whole: Bytes) -> Option<Option<Frame>> {
         let header = RequestHeader::decode(&mut Reader::new(whole.clone())).unwrap();
-        let (key, version, id) = (header.api_key, header.api_version, header.correlation_id);
+        let key = header.api_key;
+        let version = header.api_version;
+        let id = header.correlation_id;
         let mut script = self.script();
         let answer = match key {
             ApiKey::ApiVersions => {
@@ -306,7 +311,8 @@ impl Script {
         if header.producer_epoch < self.epoch {
             return Err(outcome(ErrorCode::InvalidProducerEpoch, -1));
         }
-        let (first, last) = (header.base_sequence, header.last_sequence());
+        let first = header.base_sequence;
+        let last = header.last_sequence();
         if let Some((_, _, offset)) = self.sequences.iter().find(|(f, l, _)| (*f, *l) == (first, last)) {
             return Err(outcome(ErrorCode::None, *offset));
         }

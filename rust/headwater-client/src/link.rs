@@ -40,7 +40,9 @@ impl Link {
         recycler: Recycler,
         closed: &CancellationToken,
     ) -> io::Result<Link> {
-        let (env, config, closed) = (env.clone(), config.clone(), closed.clone());
+        let env = env.clone();
+        let config = config.clone();
+        let closed = closed.clone();
         let connector = Connector { env, config, security, memory: None, recycler, closed };
         let (connection, server_chain) =
             connector.open_link(socket, host, port).await.map_err(io::Error::other)?;

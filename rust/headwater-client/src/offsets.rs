@@ -300,7 +300,8 @@ async fn committed_once(
             ClientError::check($answered.error_code, || format!("offsets of group {group}"))?;
             for topic in &$answered.topics {
                 for p in &topic.partitions {
-                    let (offset, epoch) = (p.committed_offset, p.committed_leader_epoch);
+                    let offset = p.committed_offset;
+                    let epoch = p.committed_leader_epoch;
                     take(&topic.name, p.partition_index, offset, epoch, p.metadata.as_deref(), p.error_code)?;
                 }
             }

@@ -530,7 +530,8 @@ fn candidates<'a>(
     is_lost: impl Fn(i32) -> bool,
 ) -> Vec<Candidate<'a>> {
     let candidate = |(raft_id, member): (&u64, &MemberStatus)| {
-        let (is_active, is_leader) = (image.brokers.is_active(member.node_id), *raft_id == own_id);
+        let is_active = image.brokers.is_active(member.node_id);
+        let is_leader = *raft_id == own_id;
         let outlook = match image.is_drained(member.node_id) {
             _ if !current.contains(raft_id) => Outlook::Removed,
             _ if is_lost(member.node_id) => Outlook::Lost,

@@ -397,7 +397,8 @@ impl Controller {
         if !matches!(self.inner.quorum.leader(), QuorumLeader::Here { .. }) {
             return SessionReply::NotLeader;
         }
-        let (image, Inner { quorum, liveness, .. }) = (self.image(), &*self.inner);
+        let image = self.image();
+        let Inner { quorum, liveness, .. } = &*self.inner;
         let own_id = quorum.identity().node_id;
         let now = self.inner.env.awake_now();
         if image.brokers.get(session.node_id).is_some() {
@@ -448,7 +449,8 @@ impl Controller {
             return Err(BrokerError::Replaced(request.node_id));
         }
         self.inner.quorum.published().remember_request(request.node_id, &request.listeners);
-        let (node_id, incarnation) = (request.node_id, request.incarnation);
+        let node_id = request.node_id;
+        let incarnation = request.incarnation;
         self.broker(Command::RegisterBroker(request)).await?;
         match self.image().brokers.get(node_id) {
             Some(broker) if broker.incarnation == incarnation => {

@@ -101,7 +101,8 @@ impl Job {
         let oldest =
             state.outages.values().min().filter(|(since, _)| self.env().now() - *since >= SILENT_OUTAGE_MAX);
         if let Some((_, error)) = oldest {
-            (progress.state, progress.blocked_by) = ("retrying", Some(error.clone()));
+            progress.state = "retrying";
+            progress.blocked_by = Some(error.clone());
         } else if !progress.stopped.is_empty() {
             progress.state = "degraded";
         }
@@ -188,7 +189,8 @@ impl Job {
 
     /// Records that `activity` has failed and will be tried again. Returns for how long it has been failing.
     pub(crate) fn retrying(&self, activity: &str, reason: Explanation) -> Duration {
-        let (now, mut state) = (self.env().now(), self.0.state.lock());
+        let now = self.env().now();
+        let mut state = self.0.state.lock();
         let (since, text) = state.outages.entry(activity.to_owned()).or_insert((now, Explanation::default()));
         *text = reason;
         now - *since

@@ -57,7 +57,8 @@ pub(crate) struct Read {
 impl Read {
     /// Returns whether some of its offsets have no record or marker.
     pub(crate) fn has_holes(&self) -> bool {
-        let (mut first, mut count) = (self.from.offset, 0);
+        let mut first = self.from.offset;
+        let mut count = 0;
         for batch in headwater_record::batches(&self.batches).flatten() {
             first = first.min(batch.header().base_offset);
             count += i64::from(batch.header().record_count);
@@ -102,7 +103,8 @@ struct Response {
 
 impl Reader {
     pub(crate) fn new(source: Arc<dyn Source>, job: &Job, rate: Option<u64>) -> Self {
-        let (job, allowed) = (job.clone(), job.env().now());
+        let allowed = job.env().now();
+        let job = job.clone();
         Self {
             awaits_permission: false,
             source,
@@ -174,8 +176,10 @@ impl Reader {
     }
 
     fn send_requests(&mut self) {
-        let (env, allowed) = (self.job.env(), self.allowed);
-        let (now, mut queues) = (env.now(), BTreeMap::<i32, Vec<_>>::new());
+        let env = self.job.env();
+        let allowed = self.allowed;
+        let now = env.now();
+        let mut queues = BTreeMap::<i32, Vec<_>>::new();
         for (name, slot) in self.slots.iter().filter(|(_, slot)| slot.retry_at <= now) {
             queues.entry(self.source.queue(name)).or_default().push((name, slot));
         }
@@ -190,12 +194,14 @@ impl Reader {
                     .rate
                     .map_or(READ_BYTES_MAX, |rate| (rate as usize / 4).clamp(1, READ_BYTES_MAX)),
             };
-            let (source, clock) = (Arc::clone(&self.source), env.clone());
+            let source = Arc::clone(&self.source);
+            let clock = env.clone();
             let task = env.spawn("copier-read", async move {
                 if allowed > now {
                     tokio::time::sleep_until(allowed).await;
                 }
-                let (began_ms, outcomes) = (clock.wall_ms(), source.read(&request).await);
+                let began_ms = clock.wall_ms();
+                let outcomes = source.read(&request).await;
                 Response { request, during_ms: began_ms..clock.wall_ms(), outcomes }
             });
             self.in_flight.push((queue, task));
@@ -203,7 +209,8 @@ impl Reader {
     }
 
     fn poll_responses(&mut self, context: &mut Context<'_>) -> Poll<Result<Vec<Response>>> {
-        let (mut responses, mut bytes) = (Vec::new(), 0);
+        let mut responses = Vec::new();
+        let mut bytes = 0;
         self.in_flight.retain_mut(|(_, task)| {
             let polled = if bytes < READ_BYTES_MAX { Pin::new(task).poll(context) } else { Poll::Pending };
             let Poll::Ready(response) = polled else { return true };
@@ -227,7 +234,8 @@ impl Reader {
             Position { caught_up_ms: during_ms.start, forgotten: fetched.forgotten.unwrap_or(0), ..from };
         let Some(slot) = self.slots.get_mut(name) else { return Ok(None) };
         if from.is_new {
-            (from, slot.initial_end) = (restarted, fetched.log.end);
+            from = restarted;
+            slot.initial_end = fetched.log.end;
         }
         let is_late = during_ms.end.saturating_sub(from.caught_up_ms) > from.delete_retention_ms;
         // A tombstone outlives the records that it deletes by `delete.retention.ms`. A younger copy never had them.
@@ -262,9 +270,12 @@ impl Reader {
         if let Some((_, time_ms)) = reached {
             // A time that is far ahead is from a wrong clock.
             let earlier = from.caught_up_ms.min(during_ms.end.saturating_add_unsigned(CLOCK_TOLERANCE_MS));
-            (read.next.caught_up_ms, slot.milestone) = (time_ms.max(earlier), None);
+            read.next.caught_up_ms = time_ms.max(earlier);
+            slot.milestone = None;
         }
-        (slot.position, slot.served, slot.suspected_since) = (read.next, self.turn, None);
+        slot.position = read.next;
+        slot.served = self.turn;
+        slot.suspected_since = None;
         self.job.unblocked(&activity(name));
         if read.next.offset >= from.end {
             self.slots.remove(name);
@@ -299,7 +310,8 @@ impl Reader {
         let after = Position { offset: stop.offsets.end, epoch: None, ..slot.position };
         if stop.cause == Cause::Removed && after.is_new {
             self.job.warn(format!("{stop}, so it begins at offset {}", after.offset));
-            (slot.position, slot.retry_at) = (after, now);
+            slot.position = after;
+            slot.retry_at = now;
             return Ok(None);
         }
         if !stop.is_gap() && now - *slot.suspected_since.get_or_insert(now) < CONFIRMATION_TIME {
@@ -325,7 +337,10 @@ fn activity(name: &TopicPartition) -> String {
 fn verified(name: &TopicPartition, from: Position, fetched: &Fetched) -> Result<(Read, Option<i64>)> {
     let mut next = Position { is_new: false, ..from };
     let bytes = without_copied_records(name, from, &fetched.bytes)?;
-    let (mut kept, mut records, mut epochs, mut first_missing) = (0..0, 0, Vec::new(), None);
+    let mut kept = 0..0;
+    let mut records = 0;
+    let mut epochs = Vec::new();
+    let mut first_missing = None;
     let mut gap_end = if fetched.is_exhausted { fetched.log.end.min(from.end) } else { 0 };
     for batch in batches(&bytes) {
         let header = match batch.and_then(|batch| batch.verify_crc().map(|()| *batch.header())) {
@@ -350,20 +365,23 @@ fn verified(name: &TopicPartition, from: Position, fetched: &Fetched) -> Result<
             epochs.push((header.partition_leader_epoch, header.base_offset));
         }
         records += if header.is_control() { 0 } else { header.record_count.max(0) as u64 };
-        (next.offset, next.epoch, kept.end) =
-            (header.next_offset(), header.leader_epoch(), kept.end + header.size());
+        next.offset = header.next_offset();
+        next.epoch = header.leader_epoch();
+        kept.end = kept.end + header.size();
     }
     if gap_end > next.offset {
         first_missing.get_or_insert(next.offset);
         epochs.push((-1, next.offset));
-        (next.offset, next.epoch) = (gap_end, None);
+        next.offset = gap_end;
+        next.epoch = None;
     }
     // Retention can overtake a read that is in progress.
     if fetched.log.start > from.offset && first_missing == Some(from.offset) {
         return Err(Error::stopped(name, from.offset..fetched.log.start, Cause::Removed));
     }
     if kept.is_empty() && kept.end > 0 && next.offset < fetched.log.end.min(from.end) {
-        let (code, subject) = (ErrorCode::OffsetNotAvailable, name.to_string());
+        let code = ErrorCode::OffsetNotAvailable;
+        let subject = name.to_string();
         return Err(Error::Source(ClientError::Rejected { code, subject, message: None }));
     }
     let log = fetched.log.start.min(from.offset)..fetched.log.end;

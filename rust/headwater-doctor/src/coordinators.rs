@@ -74,7 +74,8 @@ impl Coordinator {
         let Self { kind, topic, factor: setting, clients, .. } = self;
         let existing = health.topics.iter().find(|one| one.name == *topic);
         if let Some(existing) = existing.filter(|one| one.leaderless + one.below_min_isr > 0) {
-            let (failing, all) = (existing.leaderless + existing.below_min_isr, existing.partitions);
+            let failing = existing.leaderless + existing.below_min_isr;
+            let all = existing.partitions;
             let share = if failing < all { "some" } else { "all" };
             return Ok(Some(Severity::Error.finding(
                 kind,
@@ -82,8 +83,8 @@ impl Coordinator {
                 format!("repair these partitions as described above. A change of `{setting}` does not affect the existing topic"),
             )));
         }
-        let (nodes, factor) =
-            (serving(health).count(), defaults.and_then(|defaults| defaults.count(setting)));
+        let nodes = serving(health).count();
+        let factor = defaults.and_then(|defaults| defaults.count(setting));
         // Headwater limits the factor to the number of nodes.
         if existing.is_none() && (is_headwater(health) || factor.is_some_and(|factor| factor <= nodes)) {
             return Ok(None);

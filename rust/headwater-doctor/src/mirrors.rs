@@ -27,7 +27,8 @@ pub(crate) async fn check(admin: &Admin, now_ms: i64, report: &mut Report) -> BT
 
 /// Returns the most serious problem of a mirror.
 fn problem(described: &MirrorDescription, now_ms: i64) -> Option<Finding> {
-    let (mirror, topic) = (&described.mirror, &described.mirror.topic);
+    let mirror = &described.mirror;
+    let topic = &described.mirror.topic;
     let partitions = || (0..).map(|index: i32| format!("{topic}-{index}")).zip(&mirror.partitions);
     if mirror.state == MirrorState::Promoting {
         let waiting = named(partitions().filter(|(_, one)| one.promotion.is_none()).map(|(name, _)| name));
@@ -64,7 +65,8 @@ fn problem(described: &MirrorDescription, now_ms: i64) -> Option<Finding> {
 }
 
 fn delay(described: &MirrorDescription, now_ms: i64) -> Option<Finding> {
-    let (mirror, topic) = (&described.mirror, &described.mirror.topic);
+    let mirror = &described.mirror;
+    let topic = &described.mirror.topic;
     let duration = |ms: i64| Duration::from_millis(ms.max(0).unsigned_abs());
     if let Some(age) = described.report_age_ms().map(duration).filter(|age| *age > REPORT_AGE_MAX) {
         return Some(Error.finding(
@@ -133,7 +135,8 @@ mod tests {
             let groups = vec![PointGroup::default()];
             let recovery_point = Some(RecoveryPoint { time_ms: 900_000, groups, ..Default::default() });
             let mut mirror = Mirror { is_continuous: true, partitions, recovery_point, ..Mirror::default() };
-            let (source_end, report_age_ms) = (Some(9), Some(0));
+            let source_end = Some(9);
+            let report_age_ms = Some(0);
             let mut log =
                 LogStatus { start: 0, end: 5, high_watermark: 5, last_stable: 4, source_end, report_age_ms };
             change(&mut mirror, &mut log);

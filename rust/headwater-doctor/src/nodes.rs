@@ -101,7 +101,8 @@ fn advertised_address(node: &NodeHealth) -> Finding {
 pub(crate) fn states(health: &ClusterHealth) -> Findings {
     let mut findings = Findings::from_iter(health.controller.is_none().then(|| no_quorum(health)));
     for node in &health.nodes {
-        let (name, address) = (node.name(), &node.address);
+        let name = node.name();
+        let address = &node.address;
         let detail = node.detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default();
         let explained = match node.state {
             NodeState::Active => None,

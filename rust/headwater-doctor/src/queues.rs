@@ -57,7 +57,8 @@ pub(crate) async fn check(
 }
 
 fn given_up(group: &GroupLag, now_ms: i64) -> Option<Finding> {
-    let (id, counts) = (&group.id, group.given_up()?);
+    let id = &group.id;
+    let counts = group.given_up()?;
     let quoted = shlex::try_quote(id).unwrap_or("GROUP".into());
     let remedies = [
         (counts.dead_letters, format!("fix the cause, and run `headwater group redrive {quoted}`")),
@@ -74,7 +75,8 @@ fn given_up(group: &GroupLag, now_ms: i64) -> Option<Finding> {
 }
 
 fn state_topic(health: &ClusterHealth, defaults: &Defaults) -> Option<Finding> {
-    let (nodes, factor) = (serving(health).count(), defaults.count(STATE_FACTOR)?);
+    let nodes = serving(health).count();
+    let factor = defaults.count(STATE_FACTOR)?;
     (factor > nodes && health.topics.iter().all(|topic| topic.name != STATE_TOPIC)).then(|| {
         Error.finding(
             "no_share_coordinator",

@@ -22,7 +22,8 @@ pub(crate) async fn check(admin: &Admin, health: &ClusterHealth) -> Findings {
         }
         _ => (Severity::Error, "registry_broken", "the schema registry cannot work"),
     };
-    let (message, hint) = (error.reason.message(), error.reason.hint().map(str::to_owned));
+    let message = error.reason.message();
+    let hint = error.reason.hint().map(str::to_owned);
     let remedy = hint.unwrap_or_else(|| format!("check the topic with `headwater topic describe {TOPIC}`"));
     vec![severity.finding(kind, format!("{what}: {message}"), remedy)]
 }

@@ -22,7 +22,8 @@ pub(crate) async fn check(
     now_ms: i64,
     findings: &mut Findings,
 ) -> Result<(), ClientError> {
-    let (groups, led) = (admin.list_groups().await?, led_partitions(health));
+    let groups = admin.list_groups().await?;
+    let led = led_partitions(health);
     let positions = committed(admin, &groups, &led).await?;
     let partitions: BTreeSet<_> = positions.iter().flat_map(Offsets::keys).cloned().collect();
     let each = |spec| partitions.iter().map(move |partition| (partition.clone(), spec));

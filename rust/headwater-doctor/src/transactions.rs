@@ -92,7 +92,8 @@ async fn blocked_partitions(
     let ends = offsets(admin, specs(), ReadUncommitted).await?;
     let mut stable = offsets(admin, specs(), ReadCommitted).await?;
     stable.retain(|partition, stable| ends.get(partition).is_some_and(|end| *end > *stable));
-    let (mut by_leader, metadata) = (BTreeMap::<_, Vec<_>>::new(), admin.client().metadata());
+    let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+    let metadata = admin.client().metadata();
     for partition in stable.into_keys() {
         let leader = metadata.leader(&partition.topic, partition.partition).unwrap_or(-1);
         by_leader.entry(leader).or_default().push(partition);

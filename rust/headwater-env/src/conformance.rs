@@ -142,7 +142,8 @@ pub fn lengths(disk: &Disk, root: &Path) {
 
 /// A rename replaces the target. Open handles refer to the file, not to its name.
 pub fn renaming_files(disk: &Disk, root: &Path) {
-    let (old, new) = (root.join("old"), root.join("new"));
+    let old = root.join("old");
+    let new = root.join("new");
     fails(disk.rename(&old, &new), ErrorKind::NotFound, "renaming a missing file");
     let renamed = write(disk, &old, b"renamed");
     let replaced = write(disk, &new, b"replaced");
@@ -168,7 +169,8 @@ pub fn renaming_files(disk: &Disk, root: &Path) {
 
 /// Two names are exchanged atomically, or nothing happens.
 pub fn exchanging(disk: &Disk, root: &Path) {
-    let (file, directory) = (root.join("file"), root.join("directory"));
+    let file = root.join("file");
+    let directory = root.join("directory");
     drop(write(disk, &file, b"content"));
     good(disk.create_dir_all(&directory), "create");
     drop(write(disk, &directory.join("inside"), b"inside"));
@@ -188,7 +190,8 @@ pub fn exchanging(disk: &Disk, root: &Path) {
 
 /// Directories are renamed with their content, and only replace empty directories.
 pub fn renaming_directories(disk: &Disk, root: &Path) {
-    let (old, new) = (root.join("old"), root.join("new"));
+    let old = root.join("old");
+    let new = root.join("new");
     good(disk.create_dir_all(&old.join("deep")), "create");
     write(disk, &old.join("deep/file"), b"below");
     good(disk.create_dir_all(&new), "create");

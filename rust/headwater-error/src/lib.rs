@@ -166,7 +166,9 @@ impl<T: Explain + ?Sized> Explain for &T {
 
 /// Splits at the first `; ` outside of quotes, backticks and parentheses, which hold values and the texts of others.
 fn split_line(text: &str) -> Option<(&str, &str)> {
-    let (mut quote, mut depth, mut previous) = (None, 0_usize, ' ');
+    let mut quote = None;
+    let mut depth = 0_usize;
+    let mut previous = ' ';
     let mut characters = text.char_indices();
     while let Some((index, character)) = characters.next() {
         match (quote, character) {

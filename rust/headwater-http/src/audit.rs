@@ -40,7 +40,9 @@ impl Entry {
             Some(Credentials::OfServer) => Some("ANONYMOUS"),
             _ => peer.certificate_user.get().map(String::as_str),
         };
-        let (app, peer, listener) = (&peer.app, format!("/{}", peer.address), "HTTP");
+        let app = &peer.app;
+        let peer = format!("/{}", peer.address);
+        let listener = "HTTP";
         // Without the query, which may have a token.
         let request = format!("{:.20} {:.300}", self.method.as_str(), self.uri.path());
         if is_denial {

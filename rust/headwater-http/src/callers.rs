@@ -127,8 +127,9 @@ struct Entry {
 
 impl Callers {
     pub(crate) fn new(app: &App, backend: Backend) -> Arc<Self> {
-        let (env, login, logins) =
-            (app.env.clone(), app.config.login.clone(), Logins::new(app.budgets.logins.clone()));
+        let env = app.env.clone();
+        let login = app.config.login.clone();
+        let logins = Logins::new(app.budgets.logins.clone());
         Arc::new(Self {
             backend,
             memory: app.config.memory,
@@ -156,7 +157,8 @@ impl Callers {
         }
         let password_version = self.password_version(&credentials);
         let caller = Arc::new(Box::pin(self.log_in(&credentials)).await?);
-        let (mut state, now) = (self.state.lock(), self.env.now());
+        let mut state = self.state.lock();
+        let now = self.env.now();
         if state.entries.len() >= CALLERS_MAX {
             let oldest = state.entries.values().map(|entry| entry.used_at).min();
             state.entries.retain(|_, entry| Some(entry.used_at) != oldest);
@@ -170,7 +172,8 @@ impl Callers {
             password_version,
             used_at: now,
         });
-        (entry.verified_at, entry.used_at) = (now, now);
+        entry.verified_at = now;
+        entry.used_at = now;
         Ok(Arc::clone(&entry.caller))
     }
 
@@ -198,7 +201,8 @@ impl Callers {
     }
 
     fn verified(&self, credentials: &Credentials) -> Option<Arc<Caller>> {
-        let (mut state, now) = (self.state.lock(), self.env.now());
+        let mut state = self.state.lock();
+        let now = self.env.now();
         if state.entries.get(credentials)?.password_version != self.password_version(credentials) {
             state.entries.remove(credentials);
         }
@@ -240,10 +244,12 @@ impl Callers {
         };
         // Use the known brokers only if the bootstrap servers fail. The health check reports every address that a
         // client starts with, even that of a node that was removed on purpose.
-        let (mut bootstrap, mut fallback) =
-            (self.backend.bootstrap.clone(), self.state.lock().brokers.clone());
+        let mut bootstrap = self.backend.bootstrap.clone();
+        let mut fallback = self.state.lock().brokers.clone();
         loop {
-            let (env, seeds, config) = (self.backend.env.clone(), bootstrap.clone(), config.clone());
+            let env = self.backend.env.clone();
+            let seeds = bootstrap.clone();
+            let config = config.clone();
             let admin = self.env.blocking(move || Admin::new(env, seeds, config)).await?;
             let error = admin.client().refresh_metadata(&[], PART_TIMEOUT).await.err();
             if let Some(brokers) =
@@ -252,7 +258,8 @@ impl Callers {
                 bootstrap = brokers;
                 continue;
             }
-            let (credentials, env) = (credentials.clone(), self.backend.env.clone());
+            let credentials = credentials.clone();
+            let env = self.backend.env.clone();
             let (writer, timestamps) = Default::default();
             let schemas = Arc::clone(&self.schemas);
             let caller = Caller {
@@ -285,7 +292,8 @@ async fn sweep(callers: Weak<Callers>) {
     loop {
         sleep(IDLE_MAX / 4).await;
         let Some(callers) = callers.upgrade() else { return };
-        let (mut state, now) = (callers.state.lock(), callers.env.now());
+        let mut state = callers.state.lock();
+        let now = callers.env.now();
         state.entries.retain(|_, entry| now < entry.used_at + IDLE_MAX);
         state.is_swept = !state.entries.is_empty();
         if !state.is_swept {

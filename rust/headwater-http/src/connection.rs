@@ -196,7 +196,8 @@ impl Certificate {
     ) -> Result<Option<Self>, SettingsError> {
         let Some(own) = settings.load_tls(env)? else { return Ok(None) };
         let local = ["localhost", "127.0.0.1"].into_iter().filter(|_| hosts.is_empty());
-        let (mut defect, mut works) = (None, false);
+        let mut defect = None;
+        let mut works = false;
         for host in hosts.iter().map(String::as_str).chain(local) {
             own.add_host(host);
             match own.current().check(Some(host), false) {

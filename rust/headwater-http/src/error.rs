@@ -47,7 +47,8 @@ impl Error {
             (_, StatusCode::FORBIDDEN) => 40301,
             _ => status.as_u16().into(),
         };
-        let (message, hint) = (reason.message().to_owned(), reason.hint().map(str::to_owned));
+        let message = reason.message().to_owned();
+        let hint = reason.hint().map(str::to_owned);
         let has_own_hint = hint.is_some();
         let hint = hint.unwrap_or_else(|| "`/openapi.yaml` describes all calls".into());
         Self { status, error_code, code, message, hint, has_own_hint }

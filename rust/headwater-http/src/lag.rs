@@ -32,7 +32,9 @@ const FETCH_BYTES: std::ops::Range<i32> = 4 << 10..1 << 20;
 
 /// Returns the groups that `nodes` coordinate, sorted.
 pub(crate) async fn read_all(call: &Call, nodes: Vec<i32>, warnings: &mut Warnings) -> Vec<GroupLag> {
-    let (admin, mut ids, mut bytes) = (call.briefly(), BTreeSet::new(), 0_usize);
+    let admin = call.briefly();
+    let mut ids = BTreeSet::new();
+    let mut bytes = 0_usize;
     // Beyond it, the largest groups are left out.
     let bytes_max = 2 * call.app.budgets.responses.capacity();
     let mut by_size = BTreeMap::<(usize, String), GroupLag>::new();
@@ -83,7 +85,8 @@ pub(crate) async fn measure(
     for error in call.briefly().measure_lag(metadata, groups).await? {
         warnings.add(format_args!("offsets unknown: {error}"));
     }
-    let (mut behind, mut ranges) = (BTreeMap::<Position, Vec<&mut PartitionLag>>::new(), LogRanges::new());
+    let mut behind = BTreeMap::<Position, Vec<&mut PartitionLag>>::new();
+    let mut ranges = LogRanges::new();
     for group in groups {
         for (name, lag) in &mut group.partitions {
             let Some((range, count)) = lag.log.clone().zip(lag.lag()) else { continue };
@@ -98,7 +101,8 @@ pub(crate) async fn measure(
     let key = |position: Position| {
         (metadata.topic(&position.0.topic).map_or(Uuid::ZERO, |topic| topic.id), position)
     };
-    let (mut search, now_ms) = (Search::default(), call.app.env.wall_ms());
+    let mut search = Search::default();
+    let now_ms = call.app.env.wall_ms();
     for position in behind.keys().cloned() {
         match call.timestamps.lock().get(&key(position.clone())) {
             Some(timestamp) => search.found.push((position, Some(*timestamp))),
@@ -136,7 +140,8 @@ impl Search {
     async fn run(&mut self, call: &Call, ranges: &LogRanges, warnings: &mut Warnings) -> Result<()> {
         // The second pass reads the records that an open transaction holds back.
         for isolation in [IsolationLevel::ReadCommitted, IsolationLevel::ReadUncommitted] {
-            let (mut open, mut bytes) = (std::mem::take(&mut self.open), FETCH_BYTES.start);
+            let mut open = std::mem::take(&mut self.open);
+            let mut bytes = FETCH_BYTES.start;
             while !open.is_empty() {
                 let offsets =
                     open.iter().filter_map(|(name, gaps)| Some((name.clone(), gaps.last()?.end))).collect();

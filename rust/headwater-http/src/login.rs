@@ -54,10 +54,8 @@ impl Grant {
 
 impl Tokens {
     pub(crate) fn new(env: &Env) -> Self {
-        let (of_owner, grant) = (
-            random_token(env),
-            Grant { credentials: Credentials::OfServer, password_version: None, expires_at: None },
-        );
+        let of_owner = random_token(env);
+        let grant = Grant { credentials: Credentials::OfServer, password_version: None, expires_at: None };
         Self { grants: Mutex::new(HashMap::from([(of_owner.clone(), grant)])), of_owner }
     }
 
@@ -84,7 +82,8 @@ impl Tokens {
         password_version: Option<u64>,
         expires_at: Instant,
     ) -> Result<String> {
-        let (mut grants, now) = (self.grants.lock(), env.now());
+        let mut grants = self.grants.lock();
+        let now = env.now();
         grants.retain(|_, grant| grant.is_valid(now));
         let own = grants.iter().filter(|(_, grant)| grant.credentials == credentials);
         let own: Vec<_> = own.filter_map(|(token, grant)| Some((grant.expires_at?, token.clone()))).collect();

@@ -34,7 +34,8 @@ pub struct MetricsServer {
 impl MetricsServer {
     /// Serves `listener`, with one request per connection.
     pub fn start(env: &Env, listener: TcpListener, scrape: Scrape) -> Self {
-        let (stop, shared) = (CancellationToken::new(), Arc::new((listener, scrape)));
+        let stop = CancellationToken::new();
+        let shared = Arc::new((listener, scrape));
         let serving = repeat(shared).for_each_concurrent(CONNECTIONS_MAX, |shared| async move {
             serve_next(&shared.0, &shared.1).await;
         });

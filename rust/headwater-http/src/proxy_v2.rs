@@ -123,7 +123,8 @@ pub(crate) async fn produce(call: Call, Path(target): Path<Target>, request: Req
         }
     };
     let records = body.parse::<Batch<'_>>()?.records.convert(|record| {
-        let (key, value) = (record.key.map(decode).transpose()?, record.value.map(decode).transpose()?);
+        let key = record.key.map(decode).transpose()?;
+        let value = record.value.map(decode).transpose()?;
         let partition = target.partition.or(record.partition);
         Ok(JsonRecord { partition, timestamp: None, key, value, headers: Vec::new() })
     })?;
@@ -142,7 +143,8 @@ fn from_base64(json: &RawValue) -> Result<Cow<'_, [u8]>, String> {
 /// Removes white space and needless escapes from valid JSON, so that the partition of a key does not depend on how a
 /// client writes it. Parsing and printing all of it would round large numbers.
 fn compact(json: &RawValue) -> Result<Cow<'_, [u8]>, String> {
-    let (mut rest, mut bytes) = (json.get(), Vec::new());
+    let mut rest = json.get();
+    let mut bytes = Vec::new();
     if !rest.bytes().any(|byte| byte.is_ascii_whitespace() || byte == b'\\') {
         return Ok(Cow::Borrowed(rest.as_bytes()));
     }

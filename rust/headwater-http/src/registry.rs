@@ -80,7 +80,8 @@ impl From<headwater_registry::Error> for Error {
         };
         let mut error = Self::new(status, code, "").hint(hint);
         // The message stays whole, because Confluent's clients show no other field.
-        (error.error_code, error.message) = (cause.code, cause.to_string());
+        error.error_code = cause.code;
+        error.message = cause.to_string();
         error
     }
 }

@@ -80,8 +80,10 @@ impl Body {
         let peer = peer(&parts.extensions);
         let app = &peer.app;
         let bytes_max = bytes_max.min(app.config.memory.limit(RECORDS_BODY_BYTES_MAX));
-        let (mut chunks, deadline) = (body.into_data_stream(), app.env.now() + BODY_TIMEOUT);
-        let (mut bytes, mut memory) = (Vec::new(), None::<Lease>);
+        let mut chunks = body.into_data_stream();
+        let deadline = app.env.now() + BODY_TIMEOUT;
+        let mut bytes = Vec::new();
+        let mut memory = None::<Lease>;
         let too_slow = |_| {
             Error::new(
                 StatusCode::REQUEST_TIMEOUT,

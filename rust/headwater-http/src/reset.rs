@@ -48,7 +48,8 @@ pub async fn plan(
     if partitions.as_ref().is_some_and(BTreeSet::is_empty) {
         return Err(Error::unprocessable("the position has no offset for the chosen partitions"));
     }
-    let (partitions, places) = (partitions.map(Partitions), (to, &ScanBound::LATEST));
+    let partitions = partitions.map(Partitions);
+    let places = (to, &ScanBound::LATEST);
     let selection =
         Selection::in_topic(admin, topic, partitions.as_ref(), places, IsolationLevel::ReadUncommitted)
             .await?

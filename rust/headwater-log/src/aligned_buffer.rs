@@ -23,7 +23,8 @@ impl AlignedBuffer {
             let mut memory = vec![0; (before + count).next_power_of_two() + DIRECT_BLOCK_BYTES];
             let start = memory.as_ptr().align_offset(DIRECT_BLOCK_BYTES);
             memory[start..][..before].copy_from_slice(self);
-            (self.memory, self.start) = (memory, start);
+            self.memory = memory;
+            self.start = start;
         }
         self.length += count;
         &mut self[before..]
@@ -62,7 +63,8 @@ mod tests {
 
     #[test]
     fn growing_keeps_the_content_and_the_alignment() {
-        let (mut buffer, mut expected) = (AlignedBuffer::default(), Vec::new());
+        let mut buffer = AlignedBuffer::default();
+        let mut expected = Vec::new();
         for (byte, count) in (1..).zip([1, 5_000, 0, 70_000, KEPT_BYTES_MAX]) {
             buffer.grow(count).fill(byte);
             expected.resize(expected.len() + count, byte);

@@ -70,7 +70,8 @@ impl Buffered {
         if window.bytes.is_empty() {
             window.bytes.grow(self.window_bytes);
         }
-        (window.start, window.length) = (start, 0);
+        window.start = start;
+        window.length = 0;
         let direct = self.direct.as_ref().filter(|(_, length)| start + self.window_bytes as u64 <= *length);
         window.length = match direct.map(|(direct, _)| direct.read_at(&mut window.bytes, start)) {
             Some(Ok(length)) => length,

@@ -41,7 +41,8 @@ impl CheckedRanges {
         self.checked.retain(|&Range { start, end }| {
             let touches = start <= to && end >= from;
             if touches {
-                (from, to) = (from.min(start), to.max(end));
+                from = from.min(start);
+                to = to.max(end);
             }
             !touches
         });

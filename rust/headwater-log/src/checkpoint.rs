@@ -108,7 +108,8 @@ fn decode_entries(text: &str) -> Result<BTreeMap<TopicPartition, i64>, Checkpoin
             let mut words = entry.split(' ');
             let parsed = (|| {
                 let topic = words.next().filter(|topic| !topic.is_empty())?;
-                let (partition, offset) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+                let partition = words.next()?.parse().ok()?;
+                let offset = words.next()?.parse().ok()?;
                 words.next().is_none().then_some((TopicPartition::new(topic, partition), offset))
             })();
             parsed.ok_or(CheckpointError { line, reason: "expected topic, partition and offset" })

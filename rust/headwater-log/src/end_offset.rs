@@ -26,7 +26,8 @@ pub fn read_end_offset(disk: &Disk, folder: &Path) -> io::Result<i64> {
         .unwrap_or_default();
     let indexed = index.chunks(OffsetEntry::SIZE).rev().filter_map(OffsetEntry::decode);
     let file = disk.open(&path, OpenMode::Read)?;
-    let (size, mut buffer) = (file.len()?, Vec::new());
+    let size = file.len()?;
+    let mut buffer = Vec::new();
     // After a crash or during a truncation, the last entries of the index can point beyond the batches.
     let end = indexed.map(|entry| u64::from(entry.position)).chain([0]).find_map(|position| {
         let mut walk = Walk::new(&file, position, size).starting_at(base);

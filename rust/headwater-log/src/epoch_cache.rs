@@ -114,8 +114,8 @@ impl EpochCache {
             }
             let malformed = || CheckpointError { line: number, reason: "expected an epoch and an offset" };
             let (epoch, start) = line.split_once(' ').ok_or_else(malformed)?;
-            let (epoch, start) =
-                (epoch.parse().map_err(|_| malformed())?, start.parse().map_err(|_| malformed())?);
+            let epoch = epoch.parse().map_err(|_| malformed())?;
+            let start = start.parse().map_err(|_| malformed())?;
             let count = cache.entries.len();
             // A valid entry makes the list exactly one longer; a repeated or contradicting one does not.
             if !cache.assign(epoch, start) || cache.entries.len() != count + 1 {

@@ -52,7 +52,8 @@ impl Replacement {
     ) -> io::Result<()> {
         sync_folder()?;
         for kind in FileKind::ALL.into_iter().filter(|kind| *kind != FileKind::Log) {
-            let (from, to) = (cleaned_path(folder, self.base, kind), file_path(folder, self.base, kind));
+            let from = cleaned_path(folder, self.base, kind);
+            let to = file_path(folder, self.base, kind);
             ignore_missing(disk.displace(&from, &to))?;
         }
         for path in offsets.range(self.base + 1..self.end).flat_map(|offset| segment_paths(folder, *offset)) {

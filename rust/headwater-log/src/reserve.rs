@@ -292,7 +292,8 @@ impl Reserve {
 
     /// Creates or extends the spare file, as far as there is room. Blocking.
     pub(crate) fn refill(&self) -> io::Result<()> {
-        let (disk, path) = (self.env.disk(), self.directory.join(SPARE_FILE));
+        let disk = self.env.disk();
+        let path = self.directory.join(SPARE_FILE);
         if !disk.exists(&path)? {
             self.usage.lock().spare_bytes = 0;
         }

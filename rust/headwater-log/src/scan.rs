@@ -142,7 +142,8 @@ pub(crate) fn check_batch<F: Source>(
     buffer: &mut Vec<u8>,
 ) -> Result<(), WalkError> {
     verify_crc(file, found, buffer)?;
-    let (base, end) = (found.header.base_offset, found.header.next_offset());
+    let base = found.header.base_offset;
+    let end = found.header.next_offset();
     let bad = |reason| Err(WalkError::Bad { position: found.position, reason });
     // Compaction leaves gaps, too. A base offset that is too high shows in an overlap with the next batch.
     let next =

@@ -253,7 +253,8 @@ impl Segment {
     /// is offline.
     pub(crate) fn move_into_place(&self, context: &Context) -> Result<(), StorageError> {
         for kind in [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::Log] {
-            let (from, to) = (with_suffix(self.path(kind), TEMPORARY_SUFFIX), self.path(kind));
+            let from = with_suffix(self.path(kind), TEMPORARY_SUFFIX);
+            let to = self.path(kind);
             let renamed = context.env.disk().rename(&from, &to);
             renamed.map_err(|error| context.health.fail(&from, "rename", error))?;
         }
@@ -391,7 +392,8 @@ impl Segment {
     /// closed. A replacement is kept under another name. Nothing may be appended meanwhile.
     pub(crate) fn restore_if_removed(&self, context: &Context) -> Result<(), StorageError> {
         let Some(removed) = self.removed_file() else { return Ok(()) };
-        let (disk, path) = (context.env.disk(), self.path(FileKind::Log));
+        let disk = context.env.disk();
+        let path = self.path(FileKind::Log);
         let exists = |path: &Path| disk.exists(path).map_err(|error| read_failed(path, error));
         context.check_in_place()?;
         if !exists(&self.folder)? {
@@ -662,7 +664,8 @@ impl Segment {
         let block =
             indexes.aborted.read_range(&file, from, to).map_err(|error| read_failed(&path(), error))?;
         if checksums(&block).first() != indexes.sealed_checksums.get(number) {
-            let (position, reason) = ((from * AbortedEntry::SIZE) as u64, "CRC mismatch".to_owned());
+            let position = (from * AbortedEntry::SIZE) as u64;
+            let reason = "CRC mismatch".to_owned();
             return Err(Damage { file: path(), position, reason }.into());
         }
         Ok(block)
@@ -705,7 +708,8 @@ impl Segment {
     /// Syncs the transaction index, if there is one, and writes its checksums. Unlike the sparse indexes it cannot be
     /// rebuilt from the segment alone, so it must be complete up to the recovery point.
     fn sync_aborted(&self, context: &Context) -> Result<(), StorageError> {
-        let (disk, checksums) = (context.env.disk(), self.indexes().aborted_checksums());
+        let disk = context.env.disk();
+        let checksums = self.indexes().aborted_checksums();
         // A truncation may have removed all entries, so an empty index can have a file.
         let path = self.path(FileKind::TransactionIndex);
         if checksums.is_empty() && !disk.exists(&path).map_err(|error| read_failed(&path, error))? {
@@ -743,7 +747,8 @@ impl Segment {
 
     /// Syncs the log file. Calls must not overlap, because only one of them would report an error.
     pub(crate) fn sync_log(&self, context: &Context) -> Result<(), StorageError> {
-        let (file, size) = (self.writable_file(context)?, self.size());
+        let file = self.writable_file(context)?;
+        let size = self.size();
         file.sync().map_err(|error| context.fsync_failed(&self.path(FileKind::Log), error))?;
         self.written.store(size, Ordering::Relaxed);
         Counters::add(&context.counters.fsyncs, 1);

@@ -56,8 +56,8 @@ impl SegmentRange {
 
     /// Adds what the range proves to the checkpoints, which may be older.
     pub(crate) fn update(self, hints: OpenHints) -> OpenHints {
-        let (log_start, recovery_point) =
-            (hints.log_start.max(self.first), hints.recovery_point.max(self.last));
+        let log_start = hints.log_start.max(self.first);
+        let recovery_point = hints.recovery_point.max(self.last);
         OpenHints { log_start, recovery_point, ..hints }
     }
 

@@ -25,7 +25,8 @@ impl Slice {
     pub fn batches(&self) -> impl Iterator<Item = SliceBatch> {
         let end = self.position + self.length;
         let mut walk = self.file.as_deref().map(|file| Walk::new(file, self.position, end));
-        let (mut ahead, mut open) = (self.aborted.clone(), BTreeSet::new());
+        let mut ahead = self.aborted.clone();
+        let mut open = BTreeSet::new();
         ahead.sort_unstable_by_key(|transaction| Reverse(transaction.first_offset));
         std::iter::from_fn(move || {
             let Found { position, header } = walk.as_mut()?.next().ok()??;

@@ -46,7 +46,8 @@ pub(crate) struct SparseIndex<T> {
 impl<T: IndexEntry> SparseIndex<T> {
     /// Creates an index that can grow. Its first `written` entries are already in the file.
     pub(crate) fn active(entries: Vec<T>, written: usize) -> SparseIndex<T> {
-        let (count, last) = (entries.len(), entries.last().copied());
+        let count = entries.len();
+        let last = entries.last().copied();
         let written = written.min(count);
         SparseIndex { memory: Some(entries), count, last, written, is_outdated: false }
     }
@@ -99,7 +100,8 @@ impl<T: IndexEntry> SparseIndex<T> {
     /// Forgets which entries are already in the file. Only while the index is active.
     pub(crate) fn distrust_file(&mut self) {
         if self.memory.is_some() && self.written > 0 {
-            (self.written, self.is_outdated) = (0, true);
+            self.written = 0;
+            self.is_outdated = true;
         }
     }
 
@@ -159,7 +161,8 @@ impl<T: IndexEntry> SparseIndex<T> {
     /// Reads a block of entries that contains the first one for which `is_past_target` is true, and the entry before it.
     fn block_around(&self, file: &DiskFile, is_past_target: impl Fn(&T) -> bool) -> io::Result<Vec<T>> {
         // Invariant: `is_past_target` is false for entries below `low`, and true from `high` on.
-        let (mut low, mut high) = (0, self.count);
+        let mut low = 0;
+        let mut high = self.count;
         while high - low > BLOCK_ENTRIES {
             let middle = low + (high - low) / 2;
             if self.read_range(file, middle, middle + 1)?.first().is_none_or(&is_past_target) {

@@ -66,7 +66,8 @@ pub fn boxed(options: TokenStream, function: TokenStream) -> TokenStream {
     sig.generics = parse_quote!(<#lifetime>);
     sig.output = parse_quote!(-> ::std::pin::Pin<Box<dyn Future<Output = #output> + Send + #lifetime>>);
     // A block captures only the fields that it uses. Another field, such as a lock, would be dropped before it runs.
-    let (names, statements) = (arguments.names, block.stmts);
+    let names = arguments.names;
+    let statements = block.stmts;
     quote!(#(#attrs)* #vis #sig { Box::pin(async move { #(let _whole = &#names;)* #(#statements)* }) }).into()
 }
 

@@ -24,7 +24,8 @@ impl Definition {
             let rest = line.strip_prefix("class ").or_else(|| line.strip_prefix("def "));
             rest.and_then(|rest| rest.strip_prefix(name)).is_some_and(|rest| rest.starts_with(['(', ':']))
         };
-        let (mut lines, mut head) = (text.lines().skip_while(|line| !begins_it(line)), String::new());
+        let mut lines = text.lines().skip_while(|line| !begins_it(line));
+        let mut head = String::new();
         while !(head.ends_with(':') || head.ends_with(": ...")) {
             head.push_str(lines.next()?.trim());
         }
@@ -37,7 +38,9 @@ impl Definition {
 
     /// Returns the parameters without their annotations, as `__text_signature__` has them.
     fn text_signature(&self) -> String {
-        let (mut parameters, mut depth, mut is_annotation) = (vec![String::new()], 0, false);
+        let mut parameters = vec![String::new()];
+        let mut depth = 0;
+        let mut is_annotation = false;
         for char in self.head.chars().skip_while(|char| *char != '(') {
             let is_outermost =
                 depth == 1 && parameters.last().is_some_and(|last| last.matches('"').count() % 2 == 0);
@@ -97,7 +100,8 @@ pub(crate) fn document(stub: &str, item: &mut Item) -> Result<(), Error> {
 
 fn document_method(class: &Definition, method: &mut ImplItemFn) {
     let has = |name| method.attrs.iter().any(|attribute| attribute.path().is_ident(name));
-    let (is_new, is_property) = (has("new"), has("getter"));
+    let is_new = has("new");
+    let is_property = has("getter");
     let name = if is_new { "__new__".to_owned() } else { method.sig.ident.to_string() };
     let Some(definition) = Definition::find(&class.body, &name) else { return };
     set_docstring(&mut method.attrs, &definition);

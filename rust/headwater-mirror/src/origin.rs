@@ -38,7 +38,8 @@ pub struct Origin {
 impl Origin {
     /// Returns the origins to store for a source that has `reported` them.
     pub fn updated(stored: &[Origin], reported: &[Origin]) -> Vec<Origin> {
-        let (mut origins, mut entries) = (Vec::new(), 0);
+        let mut origins = Vec::new();
+        let mut entries = 0;
         for mut origin in reported.iter().take(ORIGINS_MAX).cloned() {
             entries += origin.entries();
             if entries > ENTRIES_MAX {
@@ -141,7 +142,8 @@ mod tests {
 
     #[test]
     fn ends_grow_until_the_copy_is_promoted_or_has_all_shared_records() {
-        let (promoted, mirrored) = (origin(&[10], false), origin(&[10], true));
+        let promoted = origin(&[10], false);
+        let mirrored = origin(&[10], true);
         assert_eq!(promoted.through(&origin(&[7, 3], true)), origin(&[7, 0], true));
         assert_eq!(promoted.through(&origin(&[12], true)), origin(&[10], false));
         assert_eq!(mirrored.through(&origin(&[12], true)), origin(&[10], true));

@@ -218,7 +218,8 @@ impl MirrorPartition {
             self.gaps.push(Gap { offsets: offsets.clone(), reason: shortened(reason) });
         }
         if self.gaps.len() > GAPS_MAX {
-            let (first, second) = (self.gaps.remove(0).offsets, self.gaps[0].offsets.clone());
+            let first = self.gaps.remove(0).offsets;
+            let second = self.gaps[0].offsets.clone();
             let offsets = first.start.min(second.start)..first.end.max(second.end);
             self.gaps[0] = Gap { offsets, reason: MERGED.into() };
             self.has_merged_gaps = true;

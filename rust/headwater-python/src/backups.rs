@@ -42,8 +42,9 @@ pub(crate) fn start_backup(arguments: &Bound<'_, PyDict>, follows: bool) -> PyRe
             .map_err(|_: PyErr| invalid_argument(arguments.py(), "group", "expects the name of a group"))?,
         holds_retention: arguments.as_any().get_item("hold_retention")?.is_truthy()?,
     };
-    let (bucket, admin, job) =
-        (bucket(arguments)?, admin_in(arguments, "cluster", "config")?, Job::new(&env()?, follows));
+    let bucket = bucket(arguments)?;
+    let admin = admin_in(arguments, "cluster", "config")?;
+    let job = Job::new(&env()?, follows);
     let registry = registry_of(arguments, &admin)?;
     CopyJob::spawn(job.clone(), async move {
         backup(&admin, registry, bucket, &options, &job).await.map(|stored| json!({"backup": stored}))
@@ -52,7 +53,9 @@ pub(crate) fn start_backup(arguments: &Bound<'_, PyDict>, follows: bool) -> PyRe
 
 #[pyfunction]
 pub(crate) fn start_restore(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob> {
-    let (mut options, at, bucket) = (options(arguments)?, at(arguments)?, bucket(arguments)?);
+    let mut options = options(arguments)?;
+    let at = at(arguments)?;
+    let bucket = bucket(arguments)?;
     if options.topics.include.is_empty() && given(arguments, "topics")?.is_some() {
         return Err(invalid_argument(
             arguments.py(),
@@ -63,7 +66,8 @@ pub(crate) fn start_restore(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob> 
     if options.groups.include.is_empty() {
         options.groups.exclude.push("*".into());
     }
-    let (target, job) = (admin_in(arguments, "cluster", "config")?, Job::new(&env()?, false));
+    let target = admin_in(arguments, "cluster", "config")?;
+    let job = Job::new(&env()?, false);
     CopyJob::spawn(job.clone(), async move {
         restore(bucket, at, &target, &options, &job).await.map(|report| json!(report))
     })
@@ -74,7 +78,8 @@ pub(crate) fn start_backup_check(arguments: &Bound<'_, PyDict>) -> PyResult<Copy
     let is_full = arguments.as_any().get_item("full")?.is_truthy()?;
     let source =
         given(arguments, "source")?.map(|_| admin_in(arguments, "source", "source_config")).transpose()?;
-    let (bucket, job) = (bucket(arguments)?, Job::new(&env()?, false));
+    let bucket = bucket(arguments)?;
+    let job = Job::new(&env()?, false);
     CopyJob::spawn(job.clone(), async move {
         check_backup(bucket, is_full, source, &job).await.map(|check| json!(check))
     })
@@ -82,14 +87,17 @@ pub(crate) fn start_backup_check(arguments: &Bound<'_, PyDict>) -> PyResult<Copy
 
 #[pyfunction]
 pub(crate) fn start_backup_description(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob> {
-    let (bucket, at, job) = (bucket(arguments)?, at(arguments)?, Job::new(&env()?, false));
+    let bucket = bucket(arguments)?;
+    let at = at(arguments)?;
+    let job = Job::new(&env()?, false);
     CopyJob::spawn(job.clone(), async move {
         describe_backup(bucket, at, &job).await.map(|stored| json!({"backup": stored}))
     })
 }
 
 fn bucket(arguments: &Bound<'_, PyDict>) -> PyResult<Arc<dyn Bucket>> {
-    let (py, value) = (arguments.py(), arguments.as_any().get_item("location")?);
+    let py = arguments.py();
+    let value = arguments.as_any().get_item("location")?;
     let invalid = |_| {
         let message = format!("expects a directory or the URL of a bucket, got {value:?}");
         invalid_argument(

@@ -98,7 +98,8 @@ impl Drop for CopyJob {
 
 #[pyfunction]
 pub(crate) fn start_copy(arguments: &Bound<'_, PyDict>, follows: bool) -> PyResult<CopyJob> {
-    let (options, target) = (options(arguments)?, admin_in(arguments, "cluster", "config")?);
+    let options = options(arguments)?;
+    let target = admin_in(arguments, "cluster", "config")?;
     let source = admin_in(arguments, "source", "source_config")?;
     let registry = registry_of(arguments, &source)?;
     let job = Job::new(&env()?, follows);
@@ -110,7 +111,9 @@ pub(crate) fn start_copy(arguments: &Bound<'_, PyDict>, follows: bool) -> PyResu
 #[pyfunction]
 pub(crate) fn start_promotion(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob> {
     let Options { topics, topic_config, beyond, .. } = options(arguments)?;
-    let (target, job, mut plan) = (admin_in(arguments, "cluster", "config")?, Job::new(&env()?, false), None);
+    let target = admin_in(arguments, "cluster", "config")?;
+    let job = Job::new(&env()?, false);
+    let mut plan = None;
     if given(arguments, "source")?.is_some() {
         let source = admin_in(arguments, "source", "source_config")?;
         plan = Some(PromotionPlan {
@@ -131,13 +134,15 @@ pub(crate) fn start_promotion(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob
 
 #[pyfunction]
 pub(crate) fn mirror_status(arguments: &Bound<'_, PyDict>) -> PyResult<String> {
-    let (topics, target) = (options(arguments)?.topics, admin_in(arguments, "cluster", "config")?);
+    let topics = options(arguments)?.topics;
+    let target = admin_in(arguments, "cluster", "config")?;
     wait(arguments.py(), headwater_copier::status(&target, &topics)).map(|mirrors| json!(mirrors).to_string())
 }
 
 #[pyfunction]
 pub(crate) fn unlock_topics(arguments: &Bound<'_, PyDict>) -> PyResult<Vec<String>> {
-    let (topics, target) = (options(arguments)?.topics, admin_in(arguments, "cluster", "config")?);
+    let topics = options(arguments)?.topics;
+    let target = admin_in(arguments, "cluster", "config")?;
     wait(arguments.py(), headwater_copier::unlock(&target, &topics))
 }
 
@@ -172,7 +177,8 @@ pub(crate) fn given<'py>(arguments: &Bound<'py, PyDict>, name: &str) -> PyResult
 
 /// Reads the arguments of `clone`. All are optional.
 pub(crate) fn options(arguments: &Bound<'_, PyDict>) -> PyResult<Options> {
-    let (py, mut options) = (arguments.py(), Options::default());
+    let py = arguments.py();
+    let mut options = Options::default();
     for (name, value) in arguments.iter().filter(|(_, value)| !value.is_none()) {
         let name = name.to_string();
         let expects = |what: &str| invalid_argument(py, &name, &format!("expects {what}, got {value:?}"));

@@ -43,7 +43,8 @@ pub(crate) fn stop_check() -> Option<StopCheck> {
 /// Runs `work` with the stop check of another thread, if that has one.
 pub(crate) fn with_stop_check<T>(check: Option<&StopCheck>, work: impl FnOnce() -> T) -> T {
     let Some(check) = check else { return work() };
-    let (own, result) = (STOP_CHECK.replace(Some(check.clone())), work());
+    let own = STOP_CHECK.replace(Some(check.clone()));
+    let result = work();
     STOP_CHECK.set(own);
     result
 }

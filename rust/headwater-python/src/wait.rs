@@ -34,7 +34,8 @@ pub(crate) fn block_on(
     py: Python<'_>,
     mut future: Pin<&mut (dyn Future<Output = ()> + Send + '_)>,
 ) -> PyResult<()> {
-    let (runtime, slice) = (runtime()?, Duration::from_millis(SIGNAL_CHECK_MS));
+    let runtime = runtime()?;
+    let slice = Duration::from_millis(SIGNAL_CHECK_MS);
     while py
         .detach(|| runtime.block_on(async { tokio::time::timeout(slice, future.as_mut()).await }))
         .is_err()

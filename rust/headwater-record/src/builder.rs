@@ -357,7 +357,8 @@ fn write_field<'a>(target: &'a mut [u8], field: Option<&[u8]>) -> &'a mut [u8] {
 }
 
 fn header_size(header: &RecordHeader<'_>) -> usize {
-    let (key, value) = (header.key.len(), header.value.map_or(0, <[u8]>::len));
+    let key = header.key.len();
+    let value = header.value.map_or(0, <[u8]>::len);
     // Lengths beyond 31 bits truncate here, but fail the size check anyway.
     varint_size(key as i32) + key + varint_size(length_of(header.value)) + value
 }

@@ -57,7 +57,9 @@ pub fn filter_records(
     let all = view.records(buffer, limit)?;
     // One flag for each record, because a view can be ten times as large as its record.
     let mut flags = Vec::new();
-    let (mut count, mut max_timestamp, mut has_deletions) = (0_usize, i64::MIN, header.is_control());
+    let mut count = 0_usize;
+    let mut max_timestamp = i64::MIN;
+    let mut has_deletions = header.is_control();
     for record in all.clone() {
         let record = record?;
         let is_kept = keep(&record);
@@ -92,7 +94,8 @@ pub fn filter_records(
 /// # Errors
 /// [`FilterError`]. The CRC is not checked, so verify it before.
 pub fn records_from(view: &BatchView<'_>, offset: i64, limit: usize) -> Result<Vec<u8>, FilterError> {
-    let (whole, mut buffer) = (*view.header(), DecompressBuffer::new());
+    let whole = *view.header();
+    let mut buffer = DecompressBuffer::new();
     // Fits, because both offsets are from the same batch.
     let skipped = offset.wrapping_sub(whole.base_offset) as i32;
     let mut header = BatchHeader {
@@ -125,7 +128,8 @@ fn encode(
         Encoded { pieces: records.flat_map(|record| pieces(record, &header)), current: Piece::default() };
     let codec = header.compression()?;
     let failed = |error: io::Error| BuildError::Compress(CompressError { codec, reason: error.to_string() });
-    let (mut first, mut batch) = (Vec::new(), vec![0; BATCH_OVERHEAD]);
+    let mut first = Vec::new();
+    let mut batch = vec![0; BATCH_OVERHEAD];
     if rest.by_ref().take(COPIED_BYTES_MAX as u64).read_to_end(&mut first).map_err(failed)? < COPIED_BYTES_MAX
     {
         compress_into(codec, None, &first, &mut batch).map_err(BuildError::from)?;
@@ -200,7 +204,8 @@ fn pieces<'a>(record: RecordView<'a>, header: &BatchHeader) -> [Piece<'a>; 7] {
     let timestamp_delta = record.timestamp.wrapping_sub(header.base_timestamp);
     // Fits, because both offsets are from the same batch.
     let offset_delta = record.offset.wrapping_sub(header.base_offset) as i32;
-    let (headers, header_count) = (record.headers.encoded(), record.headers.len() as i32);
+    let headers = record.headers.encoded();
+    let header_count = record.headers.len() as i32;
     let field_size = |field: Option<&[u8]>| varint_size(length_of(field)) + field.map_or(0, <[u8]>::len);
     let size = 1
         + varlong_size(timestamp_delta)

@@ -27,7 +27,9 @@ impl IndexedBatch {
             Compression::None => view.encoded_records().to_vec(),
             codec => DecompressBuffer::new().decompress(codec, view.encoded_records(), limit)?.to_vec(),
         };
-        let (mut reader, mut starts, mut start) = (RecordIter::new(&header, &records)?, Vec::new(), 0);
+        let mut reader = RecordIter::new(&header, &records)?;
+        let mut starts = Vec::new();
+        let mut start = 0;
         while let Some(record) = reader.next_record() {
             starts.push((record.offset, start));
             start = records.len() - reader.mark().left;
@@ -51,9 +53,11 @@ impl IndexedBatch {
     pub fn cut(&self, ranges: &[Range<i64>], bytes_max: usize) -> Option<Vec<u8>> {
         let index = |offset: i64| self.starts.partition_point(|start| start.0 < offset);
         let position = |index: usize| self.starts.get(index).map_or(self.records.len(), |start| start.1);
-        let (mut batch, mut record_count) = (vec![0; BATCH_OVERHEAD], 0);
+        let mut batch = vec![0; BATCH_OVERHEAD];
+        let mut record_count = 0;
         for range in ranges {
-            let (first, end) = (index(range.start), index(range.end));
+            let first = index(range.start);
+            let end = index(range.end);
             let records = self.records.get(position(first)..position(end))?;
             if batch.len() + records.len() > bytes_max {
                 return None;

@@ -122,7 +122,8 @@ fn visit_records(
             pass(&mut body, rest, &mut [])?;
             continue;
         }
-        let (mut all, mut key) = (Crc32c::default(), Crc32c::default());
+        let mut all = Crc32c::default();
+        let mut key = Crc32c::default();
         all.update(&timestamp.to_be_bytes());
         let key_length = varlong(&mut body, Some(&mut all))?;
         pass(&mut body, key_length.max(0).cast_unsigned(), &mut [&mut all, &mut key])?;

@@ -88,7 +88,8 @@ impl Candidate {
             subject: subject.0,
             version: version.0.unwrap_or(-1),
         });
-        let (schema, references) = (self.text.clone(), references.collect());
+        let schema = self.text.clone();
+        let references = references.collect();
         let content = Content { schema, schema_type: self.format, references, ..Content::default() };
         Request::new("POST", path).with_flag("normalize", self.normalize).with_body(json!(content))
     }

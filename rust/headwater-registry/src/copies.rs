@@ -168,7 +168,8 @@ impl Registry {
         let all: BTreeSet<i32> = self.found(&path, true).await?;
         let live: BTreeSet<i32> = self.found(&path, false).await?;
         // A subject that was deleted permanently uses its numbers again, so the newest known version is compared.
-        let (mut versions, mut is_unchanged) = (Vec::new(), false);
+        let mut versions = Vec::new();
+        let mut is_unchanged = false;
         for number in all.into_iter().rev() {
             let mut version = known.version(subject, number).cloned();
             if version.is_none() || !is_unchanged {
@@ -178,7 +179,8 @@ impl Registry {
                 version = read;
             }
             // The answer for an alias names another subject.
-            let (subject, deleted) = (subject.to_owned(), !live.contains(&number));
+            let subject = subject.to_owned();
+            let deleted = !live.contains(&number);
             versions.extend(version.map(|version| Version { subject, deleted, ..version }));
         }
         versions.reverse();

@@ -65,7 +65,8 @@ impl Backend for Glue {
                     return Code::NotPermitted.fail("AWS Glue's registry can only be used to decode records");
                 }
             };
-            let (client, region) = (self.client, self.region.clone());
+            let client = self.client;
+            let region = self.region.clone();
             match self.env.blocking(move || client(&region, &id)).await {
                 Ok(Some((format, text))) => Ok(json!({"schemaType": format, "schema": text})),
                 Ok(None) => Code::UnknownSchema.fail("Schema not found"),

@@ -61,7 +61,8 @@ impl Remote {
             return self.call_servers(request, &self.routing.headers(None)).await;
         };
         let name = format!("the schema registry at {}", self.servers[0].authority());
-        let (deadline, mut pause) = (self.env.now() + TOKEN_WAIT, TOKEN_PAUSE_MIN);
+        let deadline = self.env.now() + TOKEN_WAIT;
+        let mut pause = TOKEN_PAUSE_MIN;
         loop {
             let error = match timeout_at(deadline, tokens.get()).await {
                 Ok(Ok(issued)) => {
@@ -92,11 +93,13 @@ impl Remote {
     }
 
     async fn call_servers(&self, request: &Request, headers: &Headers) -> Result<Value> {
-        let (first, count) = (self.preferred.load(Ordering::Relaxed), self.servers.len());
+        let first = self.preferred.load(Ordering::Relaxed);
+        let count = self.servers.len();
         // All other calls can be repeated safely.
         let is_repeatable =
             request.method != "DELETE" || request.path.last().is_none_or(|last| last != "latest");
-        let (attempts, mut attempt) = (if is_repeatable { count * PAUSES_MS.len() } else { 1 }, 0);
+        let attempts = if is_repeatable { count * PAUSES_MS.len() } else { 1 };
+        let mut attempt = 0;
         let mut outage = None;
         loop {
             let index = (first + attempt) % count;

@@ -97,7 +97,8 @@ mod tests {
         // So many that some of them prefer the same ending.
         let mut all = vec![Numbering { highest: 7, series: None }; 200];
         for step in 1..=2 * all.len() {
-            let (source, index) = (all[(step - 1) % all.len()].clone(), step % all.len());
+            let source = all[(step - 1) % all.len()].clone();
+            let index = step % all.len();
             copy(&mut all[index], &index.to_string(), &source);
         }
         let ids = BTreeSet::from_iter(all.iter().map(next));

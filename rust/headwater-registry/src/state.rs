@@ -96,7 +96,8 @@ impl State {
             self.sizes.insert(key.to_vec(), (size, owner.to_owned()));
             self.bytes += size;
             let (count, bytes) = self.usage.entry(owner.to_owned()).or_default();
-            (*count, *bytes) = (*count + 1, *bytes + size);
+            *count = *count + 1;
+            *bytes = *bytes + size;
         }
     }
 
@@ -120,7 +121,8 @@ impl State {
             Key::Config { subject } => set(&mut self.configs, subject, value),
             Key::Mode { subject } => set(&mut self.modes, subject, value),
             Key::DeleteSubject { subject } if !value.is_null() => {
-                let (last, before) = (i32::deserialize(&value["version"])?, self.clone());
+                let last = i32::deserialize(&value["version"])?;
+                let before = self.clone();
                 for version in before.of_subject(&subject, false).filter(|one| one.version <= last) {
                     self.insert(Version { deleted: true, ..version.clone() });
                 }
@@ -133,7 +135,8 @@ impl State {
             }
             Key::Noop { subject: None } if !value.is_null() => {
                 let marker = Marker::deserialize(value)?;
-                (self.max_id, self.is_foreign) = (self.max_id.max(marker.max_id), false);
+                self.max_id = self.max_id.max(marker.max_id);
+                self.is_foreign = false;
                 self.markers.push_front(marker);
                 if self.markers.len() > MARKERS_MAX {
                     self.markers.pop_back();

@@ -81,7 +81,8 @@ impl Snapshot {
     fn replay(&mut self, fetched: &FetchedPartition) -> Result<bool> {
         let headers: Vec<_> =
             batches(&fetched.bytes).map_while(|batch| Some(*batch.ok()?.header())).collect();
-        let (mut records, mut count) = (fetched.records(), 0);
+        let mut records = fetched.records();
+        let mut count = 0;
         while let Some(record) = records.next_record().transpose() {
             if let Err(ClientError::TooLarge(large)) = &record {
                 tracing::warn!(
@@ -146,7 +147,8 @@ impl Topic {
         if self.admin.has_registry().await? {
             return self.ask_node(&request).await;
         }
-        let (mut snapshot, mut turn) = (self.read().await?, None);
+        let mut snapshot = self.read().await?;
+        let mut turn = None;
         if request.path == [HEALTH] && snapshot.topic_id.is_some() {
             self.check_compacted().await?;
         }
@@ -162,7 +164,8 @@ impl Topic {
                 snapshot = self.create().await?;
                 continue;
             }
-            let (own, position) = (self.append(&snapshot, records).await?, snapshot.next);
+            let own = self.append(&snapshot, records).await?;
+            let position = snapshot.next;
             snapshot = self.read().await?;
             match snapshot.state.markers.iter().find(|marker| marker.sequence == own.sequence).copied() {
                 _ if snapshot.state.markers.contains(&own) => return Ok(reply),
@@ -204,7 +207,9 @@ impl Topic {
     async fn decide(&self, snapshot: &Snapshot, request: &Arc<Request>) -> Result<Decision> {
         // Once this future is dropped, the work ends before the next schema.
         let (awaited, _waiting) = oneshot::channel::<()>();
-        let (state, request, caller) = (snapshot.state.clone(), Arc::clone(request), self.caller.clone());
+        let state = snapshot.state.clone();
+        let request = Arc::clone(request);
+        let caller = self.caller.clone();
         let compiles = api::compiles(&request);
         self.blocking(compiles, move || {
             api::decide(&state, &request, caller.as_deref(), &|| !awaited.is_closed())
@@ -242,7 +247,8 @@ impl Topic {
                     .with_hint("save the records of partition 0, and create it again"),
             );
         }
-        let (topic_id, known) = (Some(topic.topic_id), self.cache.snapshot.lock().clone());
+        let topic_id = Some(topic.topic_id);
+        let known = self.cache.snapshot.lock().clone();
         // Unlike a fetch, this waits until a new leader knows the high watermark (KIP-207).
         let end = self.offset(OffsetSpec::Latest).await?;
         // Fetch even if there are no new records, so that the broker checks the caller's permission to read.
@@ -251,8 +257,8 @@ impl Topic {
             return Ok(known);
         }
         let _turn = self.cache.replaying.lock().await;
-        let (start, mut snapshot) =
-            (self.offset(OffsetSpec::Earliest).await?, self.cache.snapshot.lock().clone());
+        let start = self.offset(OffsetSpec::Earliest).await?;
+        let mut snapshot = self.cache.snapshot.lock().clone();
         let can_continue =
             snapshot.topic_id == topic_id && known.end_offset <= end && start <= snapshot.end_offset;
         // Replay from the start after a gap in the offsets: compaction may have removed a tombstone for something that
@@ -328,7 +334,8 @@ impl Topic {
         }
         let env = self.admin.client().env();
         // Limit the nonce to 53 bits, which every JSON parser reads exactly.
-        let (sequence, nonce) = (snapshot.next.1, env.random_below(1 << 53));
+        let sequence = snapshot.next.1;
+        let nonce = env.random_below(1 << 53);
         let marker = Marker { sequence, nonce, max_id: snapshot.state.max_id };
         records.push((Key::Noop { subject: None }, Some(json!(marker))));
         let has_lost = [

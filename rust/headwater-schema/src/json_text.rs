@@ -22,7 +22,8 @@ pub fn parse_json_within(json: &[u8], bytes_max: usize) -> serde_json::Result<Va
             "its values need more than {bytes_max} bytes of memory"
         )));
     }
-    let (mut before, mut inside): (&[u8], &[u8]) = (b"", b"");
+    let mut before: &[u8] = b"";
+    let mut inside: &[u8] = b"";
     for after in json.split(|byte| *byte == b'"') {
         if matches!(inside, [b'$' | b'\\', ..])
             && !before.ends_with(b"\\")
@@ -31,7 +32,8 @@ pub fn parse_json_within(json: &[u8], bytes_max: usize) -> serde_json::Result<Va
         {
             return Err(serde::de::Error::custom(format_args!("the key `{RESERVED_KEY}` is reserved")));
         }
-        (before, inside) = (inside, after);
+        before = inside;
+        inside = after;
     }
     serde_json::from_slice(json)
 }

@@ -8,10 +8,15 @@ use base64::prelude::BASE64_STANDARD;
 
 /// Returns about how many bytes `json` takes as a `serde_json::Value`. It need not be valid.
 pub fn json_memory(json: &[u8]) -> usize {
-    let (mut total, mut is_in_string, mut bytes) = (json.len(), false, json.iter());
+    let mut total = json.len();
+    let mut is_in_string = false;
+    let mut bytes = json.iter();
     while let Some(byte) = bytes.next() {
         match byte {
-            b'"' => (total, is_in_string) = (total + 8, !is_in_string),
+            b'"' => {
+                total = total + 8;
+                is_in_string = !is_in_string;
+            }
             b'\\' => _ = bytes.next(),
             _ if is_in_string => {}
             // The first node of a map has room for eleven members, and a new list for four items.

@@ -126,7 +126,8 @@ fn name(common_name: &str) -> DistinguishedName {
 /// The validity starts a day early, for clocks that are behind.
 fn valid_for(mut params: CertificateParams, days: u32, now_ms: i64) -> CertificateParams {
     let now = date_time_ymd(1970, 1, 1) + Duration::from_millis(now_ms.try_into().unwrap_or(0));
-    (params.not_before, params.not_after) = (now - DAY, now + DAY * days);
+    params.not_before = now - DAY;
+    params.not_after = now + DAY * days;
     params
 }
 

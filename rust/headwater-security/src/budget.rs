@@ -262,7 +262,8 @@ impl State {
 
 impl Account {
     fn fits(&self, amount: usize) -> bool {
-        let (held, used) = (self.held.load(Relaxed) + amount, self.pool.used.load(Relaxed) + amount);
+        let held = self.held.load(Relaxed) + amount;
+        let used = self.pool.used.load(Relaxed) + amount;
         let capacity = self.pool.capacity;
         let is_first = held == amount && used <= capacity && amount <= share_max(capacity);
         is_first
@@ -354,7 +355,9 @@ impl Share {
     }
 
     async fn wait_for(&self, amount: usize) -> Lease {
-        let (account, pool, (waiter, mut granted)) = (&self.0, &self.0.pool, oneshot::channel());
+        let account = &self.0;
+        let pool = &self.0.pool;
+        let (waiter, mut granted) = oneshot::channel();
         pool.waits.fetch_add(1, Relaxed);
         let waiting = {
             let mut state = pool.state.lock();
@@ -410,7 +413,8 @@ impl Share {
     pub fn reject(&self) -> OverBudget {
         let Pool { name: budget, remedy, capacity, .. } = *self.0.pool;
         self.0.pool.rejections.fetch_add(1, Relaxed);
-        let (user, held) = (self.user(), self.held());
+        let user = self.user();
+        let held = self.held();
         tracing::warn!(user, budget, held, capacity, "a user has used up its share of a budget; {remedy}");
         OverBudget { budget, remedy }
     }
@@ -429,7 +433,8 @@ impl Lease {
 
     /// Changes the amount, whether it fits or not. Takes no lock if it stays the same.
     pub fn resize(&mut self, amount: usize) {
-        let (account, before) = (&self.share.0, std::mem::replace(&mut self.amount, amount));
+        let account = &self.share.0;
+        let before = std::mem::replace(&mut self.amount, amount);
         if amount > before {
             account.pool.state.lock().add(account, amount - before);
         } else if amount < before {

@@ -85,7 +85,8 @@ def _event(line: bytes) -> Event:
     record = json.loads(line)
     names = record.get("headers", [])
     headers = tuple((name, value.encode()) for name, value in zip(names[::2], names[1::2], strict=True))
-    key, value = record["key"], record["payload"]
+    key = record["key"]
+    value = record["payload"]
     return Event(
         None if key is None else key.encode(),
         None if value is None else value.encode(),

@@ -30,7 +30,8 @@ RECORD_COUNT = 16
 
 def recorded(*, schemas: bool) -> list[dict[str, Any]]:
     """Returns `key`, `value` and `headers` of each record as parsed JSON, as `schemas.enable` makes them."""
-    records, current = [], {}
+    records = []
+    current = {}
     for line in map(json.loads, RECORDING.read_text().splitlines()):
         current |= line.pop("schemas")
         for part in ("key", "value"):
@@ -75,7 +76,8 @@ def source(database: Database, *, schemas: bool) -> dict[str, object]:
 
 def plugin(name: object) -> str:
     """Downloads what the Maven file with this name lists, and returns the directory."""
-    folder, pom = PLUGINS / str(name), HERE / f"{name}.xml"
+    folder = PLUGINS / str(name)
+    pom = HERE / f"{name}.xml"
     stamp = folder / ".complete"
     if not stamp.exists() or stamp.stat().st_mtime < pom.stat().st_mtime:
         copy = ["dependency:copy-dependencies", "-DincludeScope=runtime", f"-DoutputDirectory={folder}/lib"]

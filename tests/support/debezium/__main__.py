@@ -15,7 +15,8 @@ for line in records:
     line["schemas"] = {}
     for part in ("key", "value"):
         if line[part] is not None:
-            schema, line[part] = line[part]["schema"], line[part]["payload"]
+            schema = line[part]["schema"]
+            line[part] = line[part]["payload"]
             if current.get(part) != schema:
                 current[part] = line["schemas"][part] = schema
 RECORDING.write_text("".join(json.dumps(line, separators=(",", ":")) + "\n" for line in records))

@@ -21,7 +21,8 @@ RECORDING = HERE / "recording-avro.jsonl"
 
 
 def _register(broker: headwater.Broker, subject: str, schema: str) -> int:
-    url, body = f"{broker.schema_registry_url}/subjects/{subject}/versions", json.dumps({"schema": schema})
+    url = f"{broker.schema_registry_url}/subjects/{subject}/versions"
+    body = json.dumps({"schema": schema})
     with urlopen(Request(url, body.encode(), {"Content-Type": "application/json"})) as response:
         return json.load(response)["id"]
 
@@ -40,7 +41,8 @@ class _Adapter(BaseHTTPRequestHandler):
 def record(folder: Path, database: Database) -> str:
     """Returns a new recording: a line for each schema, and then one for each record."""
     with headwater.Broker() as broker, HTTPServer(("127.0.0.1", 0), _Adapter) as adapter:
-        adapter.broker, adapter.schemas = broker, {}
+        adapter.broker = broker
+        adapter.schemas = {}
         threading.Thread(target=adapter.serve_forever, daemon=True).start()
         options = dict.fromkeys(("auto-register", "as-confluent", "dereference-schema"), "true")
         options |= {"url": f"http://127.0.0.1:{adapter.server_port}", "headers.enabled": "false"}
@@ -58,7 +60,8 @@ def record(folder: Path, database: Database) -> str:
 
 def replay(broker: headwater.Broker, topic: str, recording: str | None = None) -> list[list[bytes | None]]:
     """Registers the schemas for `topic`, and returns key and value of each record with the ids that they got."""
-    ids, records = {}, []
+    ids = {}
+    records = []
     for line in map(json.loads, (recording or RECORDING.read_text()).splitlines()):
         if isinstance(line, dict):
             number = _register(broker, line["subject"].replace(TOPIC, topic), json.dumps(line["schema"]))

@@ -46,7 +46,9 @@ def forward(source: socket.socket, target: socket.socket, delay: float) -> None:
 
 
 if __name__ == "__main__":
-    seconds, one, other = float(sys.argv[1]) / 1000, attach(sys.argv[2]), attach(sys.argv[3])
+    seconds = float(sys.argv[1]) / 1000
+    one = attach(sys.argv[2])
+    other = attach(sys.argv[3])
     forward(one, other, seconds)
     forward(other, one, seconds)
     print("ready", flush=True)

@@ -7,7 +7,8 @@ import sys
 from confluent_kafka import Producer
 
 producer = Producer({"enable.idempotence": True, **json.loads(sys.argv[2])})
-errors, count = [], 0
+errors = []
+count = 0
 while not select.select([sys.stdin], [], [], 0.05)[0]:
     for _ in range(25):
         producer.produce(sys.argv[1], str(count), key=str(count), on_delivery=lambda error, _: errors.append(error))

@@ -14,7 +14,8 @@ from support.spark.rows import FIRST_MS, STEP_MS
 MIDDLE_MS = FIRST_MS + 50 * STEP_MS
 AFTER_MS = FIRST_MS + 1000 * STEP_MS
 #: Special offsets in Spark's JSON.
-EARLIEST, LATEST = -2, -1
+EARLIEST = -2
+LATEST = -1
 
 
 class Case(NamedTuple):

@@ -20,7 +20,8 @@ struct Kind<S> {
 }
 
 fn replay_snapshot<S: Shard>(shard: &S, mut copy: S) -> S {
-    let (mut after, mut offset) = (None, 0);
+    let mut after = None;
+    let mut offset = 0;
     loop {
         let chunk = shard.snapshot(after.take(), CHUNK_BYTES);
         for record in chunk.records {
@@ -50,7 +51,8 @@ fn records<S: Shard>(input: &[u8], kind: &Kind<S>, request: S::Request) {
         } else {
             let position =
                 RecordPosition { offset, transactional_producer_id: (flags & 2 != 0).then_some(producer_id) };
-            let (key, value) = (feed.chunk(), feed.chunk());
+            let key = feed.chunk();
+            let value = feed.chunk();
             let _ = shard.replay(position, key, (flags & 1 == 0).then_some(value));
         }
         if flags & 4 != 0 {

@@ -243,7 +243,8 @@ fn data_directory() -> Vec<u8> {
 
 /// Creates metadata directories without and with a snapshot, and the records and snapshots in them.
 fn metadata() -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
-    let (mut records, mut logs) = (vec![vec![0, 1, 0, 0, 0, 0]], Vec::new());
+    let mut records = vec![vec![0, 1, 0, 0, 0, 0]];
+    let mut logs = Vec::new();
     for snapshot_entries in [10_000, 3] {
         let found = sim::run(1, |env| async move {
             let directory = crate::metadata::seed_directory();
@@ -298,7 +299,8 @@ fn batches_in_frames(segment: &[u8]) -> Vec<Vec<u8>> {
     const FRAME_HEAD: usize = 8 + 20;
     /// Size of the log id and the kind at the beginning of an entry with records.
     const ENTRY_HEAD: usize = 17;
-    let (mut at, mut all) = (HEAD, Vec::new());
+    let mut at = HEAD;
+    let mut all = Vec::new();
     while let Some(length) = segment.get(at..at + 4) {
         let length = u32::from_be_bytes(length.try_into().expect("four bytes")) as usize;
         let Some(frame) = segment.get(at..at + 8 + length).filter(|_| length > 0) else { break };

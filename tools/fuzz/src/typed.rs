@@ -34,8 +34,8 @@ pub fn typed_values(input: &[u8]) {
 pub fn fast_path(input: &[u8]) {
     let mut feed = Feed::new(input);
     let flags = usize::from(feed.u8());
-    let (column, bad_rows) =
-        (["__fields", "a"][flags & 1], [Some(BadRows::Fail), Some(BadRows::Column)][flags >> 1 & 1]);
+    let column = ["__fields", "a"][flags & 1];
+    let bad_rows = [Some(BadRows::Fail), Some(BadRows::Column)][flags >> 1 & 1];
     if let Some(table) = options(&String::from_utf8_lossy(feed.chunk()), &[column], bad_rows) {
         let values = Vec::from_iter(feed.rest().split(|byte| *byte == b'\n').take(12).map(<[u8]>::to_vec));
         check_engines(
@@ -69,7 +69,8 @@ pub(crate) fn fast_path_seeds() -> Vec<Vec<u8>> {
 /// Compares the ways of Avro and Protobuf into columns. Input: a schema, the types of fields or none, then values.
 pub fn binary_routes(input: &[u8]) {
     let mut feed = Feed::new(input);
-    let (schema, types) = (String::from_utf8_lossy(feed.chunk()), String::from_utf8_lossy(feed.chunk()));
+    let schema = String::from_utf8_lossy(feed.chunk());
+    let types = String::from_utf8_lossy(feed.chunk());
     let values = Vec::from_iter((0..9).map(|_| feed.chunk().to_vec()));
     // Only paths would use the disk.
     let is_path = [".avsc", ".proto"].iter().any(|end| schema.replace(".proto\";", "").contains(end));

@@ -314,7 +314,8 @@ pub(crate) fn size(message: &Declaration, fields: &[Field], version: i16) -> usi
 pub(crate) fn parameter(code: &str) -> &'static str {
     let ident = |c: char| c.is_alphanumeric() || c == '_';
     let used = code.match_indices("version").any(|(at, word)| {
-        let (before, after) = (&code[..at], &code[at + word.len()..]);
+        let before = &code[..at];
+        let after = &code[at + word.len()..];
         !before.ends_with(ident)
             && !before.ends_with('.')
             && !after.starts_with(ident)

@@ -145,7 +145,8 @@ fn api_key(modules: &[Module]) -> Result<String, String> {
     let [mut variants, mut numbers, mut names, mut versions, mut flexible] = [const { String::new() }; 5];
     let mut all = String::new();
     for (key, declaration) in &requests {
-        let (name, range) = (name(declaration), declaration.versions);
+        let name = name(declaration);
+        let range = declaration.versions;
         let _ = writeln!(variants, "/// {}\n{name} = {key},", emit::sentence(&emit::spelled(range)));
         let _ = writeln!(numbers, "{key} => ApiKey::{name},");
         let _ = writeln!(names, "ApiKey::{name} => \"{name}\",");

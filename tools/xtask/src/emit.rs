@@ -109,18 +109,21 @@ fn structures<'a>(message: &'a Declaration, list: &mut Vec<Structure<'a>>) -> Re
     fn nested<'a>(message: &'a Declaration, fields: &'a [Field], list: &mut Vec<Structure<'a>>) {
         for field in fields {
             if let (Type::Struct(name), false) = (&field.kind, field.fields.is_empty()) {
-                let (name, versions) = (name.clone(), field.versions);
+                let name = name.clone();
+                let versions = field.versions;
                 list.push(Structure { message, name, versions, fields: &field.fields, top: false });
                 nested(message, &field.fields, list);
             }
         }
     }
     let start = list.len();
-    let (name, versions) = (message.name.clone(), message.versions);
+    let name = message.name.clone();
+    let versions = message.versions;
     list.push(Structure { message, name, versions, fields: &message.fields, top: true });
     nested(message, &message.fields, list);
     for declared in &message.structs {
-        let (name, versions) = (declared.name.clone(), declared.versions);
+        let name = declared.name.clone();
+        let versions = declared.versions;
         list.push(Structure { message, name, versions, fields: &declared.fields, top: false });
         nested(message, &declared.fields, list);
     }
@@ -209,7 +212,8 @@ impl Structure<'_> {
         self.emit_default(names, text);
         let decode = self.decode(names);
         let encode = self.encode(names);
-        let (decode_version, encode_version) = (parameter(&decode), parameter(&encode));
+        let decode_version = parameter(&decode);
+        let encode_version = parameter(&encode);
         if self.top {
             let message = self.message;
             let _ = writeln!(

@@ -84,7 +84,8 @@ fn crate_roots(metadata: &Value) -> Vec<(&str, &Path)> {
 }
 
 fn findings(crates: &[(String, Imports)], accepted: &[Accepted]) -> Vec<String> {
-    let (mut findings, mut unused) = (Vec::new(), accepted.to_vec());
+    let mut findings = Vec::new();
+    let mut unused = accepted.to_vec();
     for (name, imports) in crates {
         for group in groups(imports) {
             let mut overlapping = unused.extract_if(.., |(owner, modules, _)| {
@@ -122,7 +123,8 @@ fn groups(imports: &Imports) -> BTreeSet<BTreeSet<&str>> {
 
 /// Returns the modules that `start` imports directly or indirectly, each with the one before it on a shortest path.
 fn reachable<'a>(imports: &'a Imports, start: &'a str) -> BTreeMap<&'a str, &'a str> {
-    let (mut previous, mut queue) = (BTreeMap::new(), VecDeque::from([start]));
+    let mut previous = BTreeMap::new();
+    let mut queue = VecDeque::from([start]);
     while let Some(module) = queue.pop_front() {
         for imported in &imports[module] {
             previous.entry(imported.as_str()).or_insert_with(|| {
@@ -137,7 +139,8 @@ fn reachable<'a>(imports: &'a Imports, start: &'a str) -> BTreeMap<&'a str, &'a 
 /// Returns a shortest cycle through `start`, as `a -> b -> a`.
 fn shortest_cycle(imports: &Imports, start: &str) -> Option<String> {
     let previous = reachable(imports, start);
-    let (mut cycle, mut module) = (start.to_owned(), start);
+    let mut cycle = start.to_owned();
+    let mut module = start;
     loop {
         module = *previous.get(module)?;
         cycle = format!("{module} -> {cycle}");

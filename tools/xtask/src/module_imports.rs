@@ -142,7 +142,8 @@ fn name_in_root<'a>(segments: &[&'a str], root_path: &[&str], depth: usize) -> O
 /// Advances `code` past the next pair of brackets, and returns what is between them.
 fn take_group<'a, 'b>(code: &mut &'a [&'b str], open: &str, close: &str) -> &'a [&'b str] {
     let start = code.iter().position(|token| *token == open).map_or(code.len(), |index| index + 1);
-    let (rest, mut depth) = (&code[start..], 1);
+    let rest = &code[start..];
+    let mut depth = 1;
     let length = rest.iter().position(|token| {
         depth += i32::from(*token == open) - i32::from(*token == close);
         depth == 0
@@ -157,7 +158,8 @@ fn take_group<'a, 'b>(code: &mut &'a [&'b str], open: &str, close: &str) -> &'a 
 fn take_paths<'a>(code: &mut &[&'a str]) -> Vec<(Vec<&'a str>, &'a str)> {
     let (paths, rest) = match *code {
         ["{", ..] => {
-            let (mut group, mut paths) = (take_group(code, "{", "}"), Vec::new());
+            let mut group = take_group(code, "{", "}");
+            let mut paths = Vec::new();
             while !group.is_empty() {
                 paths.extend(take_paths(&mut group));
                 group = group.strip_prefix(&[","]).unwrap_or(group);

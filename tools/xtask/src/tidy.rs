@@ -42,6 +42,52 @@ fn has_hint_in_message(arguments: &str) -> bool {
     false
 }
 
+/// Splits `code` at the commas that are outside brackets and strings.
+fn split_at_commas(code: &str) -> Vec<&str> {
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut depth = 0;
+    let mut quote = None;
+    for (index, character) in code.char_indices() {
+        match (quote, character) {
+            (Some(open), _) if open == character => quote = None,
+            (None, '"' | '\'') => quote = Some(character),
+            (None, '(' | '[' | '{') => depth += 1,
+            (None, ')' | ']' | '}') => depth -= 1,
+            (None, ',') if depth == 0 => {
+                parts.push(code[start..index].trim());
+                start = index + 1;
+            }
+            _ => {}
+        }
+    }
+    parts.push(code[start..].trim());
+    parts
+}
+
+/// Returns the variables and the values of a Rust statement of the form `let (…) = (…);`.
+fn rust_assignment(line: &str) -> Option<(&str, &str)> {
+    let line = line.trim();
+    let inside = line.strip_prefix("let ").unwrap_or(line).strip_prefix('(')?.strip_suffix(");")?;
+    inside.split_once(") = (")
+}
+
+/// Returns the variables and the values of a Python assignment.
+fn python_assignment(line: &str) -> Option<(&str, &str)> {
+    let (variables, values) = line.trim().split_once(" = ")?;
+    let is_code = variables.split(", ").all(|variable| !variable.contains(' '));
+    let without_comment = values.split("  #").next()?;
+    is_code.then_some((variables, without_comment))
+}
+
+/// Returns whether an assignment gives several variables a value each. A swap is one step.
+fn has_several_steps((variables, values): (&str, &str)) -> bool {
+    let variables = split_at_commas(variables);
+    let values = split_at_commas(values);
+    let is_swap = variables.iter().eq(values.iter().rev());
+    variables.len() > 1 && variables.len() == values.len() && !is_swap
+}
+
 /// Code that must not be committed, and what to write instead.
 fn banned() -> [(String, &'static str); 4] {
     // Split in two, because this check includes this file.
@@ -102,6 +148,14 @@ fn check(path: &Path, text: &str, findings: &mut Vec<String>) {
         if line.ends_with([' ', '\t', '\r']) {
             find(index + 1, "white space at the end of the line; remove it");
         }
+        let assignment = match path.extension().and_then(|extension| extension.to_str()) {
+            Some("rs") => rust_assignment(line),
+            Some("py") => python_assignment(line),
+            _ => None,
+        };
+        if assignment.is_some_and(has_several_steps) {
+            find(index + 1, "several assignments in one statement; write each on its own line");
+        }
         for (word, instead) in banned() {
             if has_extension(path, &["rs", "py", "pyi"]) && line.contains(&word) {
                 find(index + 1, &format!("`{word}`; {instead}"));
@@ -156,6 +210,8 @@ mod tests {
             ("a.rs", format!("//! A.\n\nfn a() {{ {word}) }}\n"), 3),
             ("a.rs", "fn a() {}\n".to_owned(), 1),
             ("a.rs", "//! A.\nmisuse(a.py(), &format!(\n\"no {a}; add it\"))\n".to_owned(), 2),
+            ("a.rs", "//! A.\nlet (a, mut b) = (f(1, 2), 3);\n".to_owned(), 2),
+            ("a.py", "self.a, b = f(1, 2), 3\n".to_owned(), 1),
             ("a.md", "no end".to_owned(), 1),
             ("a.rs", format!("//! A.\n{}", "\n".repeat(LINES_MAX)), LINES_MAX + 1),
             ("rust/headwater-protocol/src/messages/a.rs", "//! A.\n".to_owned(), 1),
@@ -173,6 +229,8 @@ mod tests {
         assert!(
             findings("a.rs", &format!("{MARK}; do not edit.\n\n//! A.\n{}", "\n".repeat(2000))).is_empty()
         );
+        assert!(findings("a.rs", "//! A.\nlet (a, b) = f(1, 2);\n").is_empty());
+        assert!(findings("a.py", "a, b = b, a\na, b = text.split(\", \")  # a, b\n").is_empty());
         assert!(findings("a.csv", "x \n").is_empty());
     }
 }

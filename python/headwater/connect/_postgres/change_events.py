@@ -68,7 +68,9 @@ class Events:
     """Encodes the events of one version of a table. The JSON that they all share is encoded once."""
 
     def __init__(self, database: Postgres, context: Context, options: Options, relation: Relation) -> None:
-        self._database, self._warn, self._options = database, context.warn, options
+        self._database = database
+        self._warn = context.warn
+        self._options = options
         self.table = f"{relation.schema}.{relation.name}"
         sql = f"""select nspname || '.' || relname, relkind = 'r' from pg_class c, pg_namespace n
             where c.oid = {MARK} and n.oid = relnamespace"""

@@ -54,7 +54,8 @@ class Stream:
         cursor = replication.execute("set wal_sender_timeout = 0")
         options = {"proto_version": "1", "publication_names": quote(publication)}
         cursor.start_replication(slot, start_lsn=self._last[0], options=options, status_interval=_NEVER_SECONDS)
-        stored, goal = None, None
+        stored = None
+        goal = None
         while True:
             messages: list[Message] = []
             try:
@@ -69,7 +70,8 @@ class Stream:
                 # Confirming the position now would hide a restore from the next attempt.
                 yield Batch()
                 continue
-            goal, position = goal or end, [self._lsn, self._count]
+            goal = goal or end
+            position = [self._lsn, self._count]
             caught_up = self._lsn >= goal
             # Store a new position even without messages, so that the slot releases its WAL before a run ends.
             is_due = messages or position != stored
@@ -91,10 +93,12 @@ class Stream:
             raise PipelineError(_RESTORED, hint=START_AGAIN)
         self._received_lsn = max(self._received_lsn, lsn)
         if lsn > self._lsn:
-            self._lsn, self._count = lsn, 0
+            self._lsn = lsn
+            self._count = 0
 
     def _receive(self, database: Postgres, cursor: Any, messages: list[Message]) -> None:
-        size, deadline = 0, time.monotonic() + _POLL_SECONDS
+        size = 0
+        deadline = time.monotonic() + _POLL_SECONDS
         while len(messages) < BATCH_RECORDS_MAX and size < BATCH_BYTES_MAX and time.monotonic() < deadline:
             if received := cursor.read_message():
                 for message in self._decode(received.payload, received.data_start):
@@ -129,7 +133,8 @@ class Stream:
     def _begin(self, commit_lsn: int, micros: int, number: int) -> None:
         if [commit_lsn, micros] != self._last and (self._awaits_last or commit_lsn < self._lsn):
             raise PipelineError(_RESTORED, hint=START_AGAIN)
-        self._last, self._awaits_last = [commit_lsn, micros], False
+        self._last = [commit_lsn, micros]
+        self._awaits_last = False
         self._advance(commit_lsn)
         self._to_skip = self._count if commit_lsn == self._lsn else sys.maxsize
         # The commit's LSN orders the events, and is the same after a restart.

@@ -150,7 +150,9 @@ class PostgresSource(DatabaseConnector, Source):
                 raise PipelineError(f"`{table}` was replaced by another table with that name", hint=START_AGAIN)
 
     def read(self, context: Context) -> Generator[Batch, None, None]:
-        slot, phase, at = _slot(context.name), context.position.get("phase"), context.position.get("at", [])
+        slot = _slot(context.name)
+        phase = context.position.get("phase")
+        at = context.position.get("at", [])
         self._layouts = {name: entry for name, entry in context.position.items() if name.startswith("layout ")}
         self._compared = context.position.get("compared", 0)
         with self._open() as database, self._open(replication=True) as replication:
@@ -176,7 +178,9 @@ class PostgresSource(DatabaseConnector, Source):
             yield from self._stream(database, replication, context, at)
 
     def _stream(self, database: Postgres, replication: Postgres, context: Context, at: list[int]) -> Iterator[Batch]:
-        slot, verify_at, compare_at = _slot(context.name), 0.0, 0.0
+        slot = _slot(context.name)
+        verify_at = 0.0
+        compare_at = 0.0
 
         def events(relation: Relation) -> Events | None:
             # The server describes a table again before its first change after `ALTER TABLE`.
@@ -282,7 +286,9 @@ class PostgresSource(DatabaseConnector, Source):
         first = context.position.get("row", {}).get("table", "")
         tables = [table for table in self._tables if self.start == "earliest" and table >= first]
         rows = (row for table in tables for row in self._rows(database, context, table))
-        messages, size, began = [], 0, time.monotonic()
+        messages = []
+        size = 0
+        began = time.monotonic()
         for row, following in pairwise(chain(rows, [None])):
             assert row is not None
             events, values = row
@@ -292,12 +298,15 @@ class PostgresSource(DatabaseConnector, Source):
                 is_due = time.monotonic() - began >= SNAPSHOT_COMMIT_SECONDS
                 last = {"table": events.table, "key": events.key_texts(values)}
                 yield Batch(messages, {"phase": "partial", "at": at, "row": last} if is_due else None, commit=is_due)
-                messages, size, began = [], 0, time.monotonic() if is_due else began
+                messages = []
+                size = 0
+                began = time.monotonic() if is_due else began
         database.execute("commit")
         yield Batch(messages, {"phase": "stream", "at": at, "row": None})
 
     def _rows(self, database: Postgres, context: Context, table: str) -> Iterator[tuple[Events, Values]]:
-        name, published = quote_table(table), self._published(database, table)
+        name = quote_table(table)
+        published = self._published(database, table)
         sql = f"""select attname, atttypid, atttypmod, attgenerated from pg_attribute
             where attrelid = {MARK}::regclass and attnum > 0 and not attisdropped order by attnum"""
         columns = []
@@ -309,7 +318,8 @@ class PostgresSource(DatabaseConnector, Source):
         schema, _, short_name = table.partition(".")
         events = self._events(database, context, Relation(self._oids[table], schema, short_name, columns, []))
         assert events is not None
-        last, after = context.position.get("row", {}), {}
+        last = context.position.get("row", {})
+        after = {}
         if last.get("table") == table:
             if events.key and list(last["key"]) == events.key:
                 after = last["key"]
@@ -359,7 +369,8 @@ def _is_foreign_publication(database: Postgres, name: str) -> bool:
 
 
 def _check_slot_is_ours(database: Postgres, context: Context) -> None:
-    slot, sql = _slot(context.name), f"select 1 from pg_replication_slots where slot_name = {MARK}"
+    slot = _slot(context.name)
+    sql = f"select 1 from pg_replication_slots where slot_name = {MARK}"
     if "phase" not in context.position and database.value(sql, slot):
         raise PipelineError(
             f"the replication slot `{slot}` exists, but this cluster has no position for it",
@@ -369,7 +380,8 @@ def _check_slot_is_ours(database: Postgres, context: Context) -> None:
 
 def _check_slot_is_not_newer(database: Postgres, context: Context) -> None:
     """Fails if the slot is ahead of the stored position. Ours never is, so another cluster may have recreated it."""
-    slot, at = _slot(context.name), context.position.get("at")
+    slot = _slot(context.name)
+    at = context.position.get("at")
     if at and (database.value(f"select confirmed_flush_lsn - '0/0' {_OUR_SLOT}", slot) or 0) > at[0]:
         raise PipelineError(
             f"the replication slot `{slot}` is ahead of the stored position, so it may belong to another cluster",

@@ -32,7 +32,9 @@ class InexactError(Exception):
     """The format cannot express a value. `substitute` replaces it, and `what` and `sent` are for the warning."""
 
     def __init__(self, what: str, sent: str = "as null", substitute: Any = None) -> None:
-        self.what, self.sent, self.substitute = what, sent, substitute
+        self.what = what
+        self.sent = sent
+        self.substitute = substitute
 
 
 class Type(NamedTuple):
@@ -208,7 +210,8 @@ def look_up(database: Postgres, oid: int, modifier: int) -> Type:
 def _scalar(name: str, modifier: int) -> Type:
     if name == "numeric" and modifier >= 0:
         # The scale is a signed number of 11 bits.
-        precision, scale = (modifier - 4) >> 16, (((modifier - 4) & 0x7FF) ^ 0x400) - 0x400
+        precision = (modifier - 4) >> 16
+        scale = (((modifier - 4) & 0x7FF) ^ 0x400) - 0x400
         return Type(_decimal_schema(precision, scale), partial(_unscaled, scale))
     if name == "timestamptz":
         return Type(

@@ -78,7 +78,10 @@ class _Delivery:
     """Hands the records of all partitions to a sink."""
 
     def __init__(self, sink: Sink, worker: PipelineWorker, consumer: Consumer, output: Output) -> None:
-        self._sink, self._worker, self._consumer, self._output = sink, worker, consumer, output
+        self._sink = sink
+        self._worker = worker
+        self._consumer = consumer
+        self._output = output
         context = output.take_over()
         if isinstance(sink, RowSink):
             sink._create_decoder(consumer, context.warn)
@@ -104,12 +107,14 @@ class _Delivery:
 
     def continue_at(self, offsets: dict[str, int]) -> None:
         """Reads from offsets that the sink has stored itself."""
-        self._offsets, self._last_records = offsets, {}
+        self._offsets = offsets
+        self._last_records = {}
         self.resume()
 
     def resume(self) -> bool:
         """Adjusts the checkpoint to what the topic holds now, and reads from there. Returns whether it has changed."""
-        sink, worker = self._sink, self._worker
+        sink = self._sink
+        worker = self._worker
         checkpoint = Offsets(
             {int(at): offset for at, offset in self._offsets.items()},
             self._origin.get("topic id"),
@@ -159,12 +164,14 @@ class _Delivery:
 
     def _deliver(self, records: Sequence[Record], offsets: dict[str, int]) -> None:
         """Writes one batch, or several if compressed records have become too large for one."""
-        sink, parsed = self._sink, list[tuple[Record, Any]]()
+        sink = self._sink
+        parsed = list[tuple[Record, Any]]()
         sink._inflated_bytes = 0
         for at, record in enumerate(records):
             if sink._inflated_bytes >= BATCH_BYTES_MAX:
                 self._write(parsed, self._offsets | {str(each.partition): each.offset + 1 for each in records[:at]})
-                parsed, sink._inflated_bytes = [], 0
+                parsed = []
+                sink._inflated_bytes = 0
             try:
                 parsed.append((record, sink.parse(record)))
             except BadRecordError as error:

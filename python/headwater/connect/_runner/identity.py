@@ -25,7 +25,8 @@ from headwater.connect._runner.status import read_status
 
 # The key in both topics. A file source uses the names of files as keys, but ignores those that start with `_`.
 IDENTITY = "_identity"
-_MACHINE, _STORAGE = "_machine", "_storage"
+_MACHINE = "_machine"
+_STORAGE = "_storage"
 
 
 def _digest(value: object) -> str:
@@ -45,7 +46,8 @@ def _settings(stored: Mapping[str, Any]) -> dict[str, Any]:
 
 class Identity:
     def __init__(self, name: str, connector: Connector) -> None:
-        self._name, self._connector = name, connector
+        self._name = name
+        self._connector = connector
         settings = {"type": type(connector).__name__, **connector.identity(), _MACHINE: _machine()}
         self.digests = {setting: _digest(value) for setting, value in settings.items()}
 

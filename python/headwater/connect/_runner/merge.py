@@ -24,7 +24,9 @@ class Merge:
     """Holds at most one poll for each partition of a consumer. Create a new one after `assign` or `seek`."""
 
     def __init__(self, admin: Admin, consumer: Consumer, history: History) -> None:
-        self._admin, self._consumer, self._history = admin, consumer, history
+        self._admin = admin
+        self._consumer = consumer
+        self._history = history
         self._partitions = {each.partition: each for each in consumer.assignment()}
         self._polled = {number: consumer.position(each) for number, each in self._partitions.items()}
         self._queues: dict[int, deque[Record]] = defaultdict(deque)
@@ -48,14 +50,16 @@ class Merge:
         # was written before one in `goal`.
         ends = self._ends() if len(goal) > 1 else goal
         batch: list[Record] = []
-        size, empty = 0, list(goal)
+        size = 0
+        empty = list(goal)
         while behind:
             if empty and (
                 empty := [each for each in empty if not self._queues[each] and self._next(each) < ends[each]]
             ):
                 if not self._poll(empty):
                     yield batch
-                    batch, size = [], 0
+                    batch = []
+                    size = 0
                     self._await(empty)
                 behind = {number for number in behind if self._next(number) < goal[number]}
                 continue
@@ -73,7 +77,8 @@ class Merge:
                 behind.discard(number)
             if len(batch) >= BATCH_RECORDS_MAX or size >= BATCH_BYTES_MAX:
                 yield batch
-                batch, size = [], 0
+                batch = []
+                size = 0
         yield batch
 
     def _next(self, number: int) -> int:

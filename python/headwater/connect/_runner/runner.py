@@ -90,7 +90,9 @@ class Runner(Runnable[PipelineWorker, Statuses]):
         self, pipelines: Mapping[str, Connector], cluster: ClusterLike, *, config: Mapping[str, Any] | None = None
     ) -> None:
         super().__init__("pipelines")
-        self._pipelines, self._cluster, self._config = _validated(pipelines), cluster, config
+        self._pipelines = _validated(pipelines)
+        self._cluster = cluster
+        self._config = config
 
     def _create_workers(self) -> list[PipelineWorker]:
         workers = [

@@ -104,7 +104,8 @@ class Statuses(dict[str, Status]):
 
 def read_status(entries: Mapping[str, Any]) -> Status | None:
     """Returns the report in the entries of a status topic, or None if there is no valid one."""
-    entry, kinds = entries.get("status"), get_type_hints(Status)
+    entry = entries.get("status")
+    kinds = get_type_hints(Status)
     if not isinstance(entry, dict) or not all(fits(entry.get(name), kind) for name, kind in kinds.items()):
         return None
     found = Status(**{name: entry.get(name) for name in kinds})  # type: ignore[arg-type]
@@ -131,7 +132,8 @@ def _last_report(cluster: Cluster, name: str) -> Status | None:
     try:
         found = read_status(cluster.read(status_topic(name), warnings.append))
     except AuthorizationError as error:
-        found, warnings = None, [f"cannot read the status: {error.message}"]
+        found = None
+        warnings = [f"cannot read the status: {error.message}"]
     if found is None:
         for warning in warnings:
             log.warning("%s: %s", name, warning)

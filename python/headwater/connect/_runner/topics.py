@@ -113,7 +113,8 @@ class Cluster:
 
     def read(self, topic: str, warn: Callable[[str], object]) -> Entries:
         """Returns the entries of a compacted topic, which must exist."""
-        entries, foreign = Entries(), None
+        entries = Entries()
+        foreign = None
         what = f"the end of `{topic}`, which may have an open transaction"
         with self.clients.consumer(fetch_max_wait_ms=50) as consumer, waiting(what):
             consumer.assign([(topic, 0)])
@@ -135,5 +136,6 @@ class Cluster:
         if not self.has(topic):
             return None
         partitions = [(topic, each.partition) for each in self.admin.describe_topic(topic).partitions]
-        starts, ends = self.admin.list_offsets(partitions, at="earliest"), self.admin.list_offsets(partitions)
+        starts = self.admin.list_offsets(partitions, at="earliest")
+        ends = self.admin.list_offsets(partitions)
         return sum(max(0, (ends[each] or 0) - offsets.get(str(each.partition), starts[each] or 0)) for each in ends)

@@ -59,7 +59,8 @@ class Output:
 
     def take_over(self) -> Context:
         """Ends the transaction of the previous attempt or runner, and then reads the position."""
-        worker, topic = self._worker, position_topic(self._worker.name)
+        worker = self._worker
+        topic = position_topic(self._worker.name)
         worker.cluster.create(topic)
         with waiting(CLUSTER):
             self._producer.init_transactions()
@@ -173,7 +174,8 @@ class Output:
             self._begin()
         for message in messages:
             topic, value, key, headers, timestamp, error = message
-            value, key = to_bytes(value), to_bytes(key)
+            value = to_bytes(value)
+            key = to_bytes(key)
             if (size := len(value or b"") + len(key or b"")) > self._bytes_max:
                 error = error or f"a record for `{topic}` has {size:,} bytes, more than `record_bytes_max`"
             if error is not None:
@@ -187,7 +189,8 @@ class Output:
 
     def reject(self, record: BadRecord, hint: str | None = None) -> None:
         """Sends a dead letter, or stops a pipeline that has no topic for them."""
-        topic, reason = self._worker.connector.dead_letters, self._worker.redact(record.error)
+        topic = self._worker.connector.dead_letters
+        reason = self._worker.redact(record.error)
         if topic is None:
             hint = hint or "set `dead_letters` to a topic to continue after bad records"
             raise PipelineError(reason if record.offset is None else f"{place(record)}: {reason}", hint=hint)
@@ -206,7 +209,9 @@ class Output:
             self._worker.has_position = True
         self._worker.update(dead_letters=self._worker.status.dead_letters + self._dead_letters)
         self._worker.progress(self.records)
-        self._is_open, self._dead_letters, self.records = False, 0, 0
+        self._is_open = False
+        self._dead_letters = 0
+        self.records = 0
 
     def close(self) -> None:
         # If the abort fails, the next attempt or the timeout of the transaction does it.

@@ -49,7 +49,9 @@ class PipelineWorker(Worker):
     ) -> None:
         self.redact = Redactor(vars(connector), cluster.clients.connection)
         super().__init__(name, log, retries=connector.retries, redact=self.redact)
-        self.cluster, self.connector, self._transfer = cluster, connector, transfer
+        self.cluster = cluster
+        self.connector = connector
+        self._transfer = transfer
         self.identity = Identity(name, connector)
         runner = f"{socket.gethostname()}:{os.getpid()}"
         self.status = Status(name, type(connector).__name__, runner, lag_unit=connector.lag_unit)
@@ -213,6 +215,7 @@ class PipelineWorker(Worker):
         checked = self._checked_offset
         put(producer, self._topic, entries)
         producer.flush(HEARTBEAT_SECONDS)
-        self._published, self._published_identity = status, entries.get(IDENTITY, self._published_identity)
+        self._published = status
+        self._published_identity = entries.get(IDENTITY, self._published_identity)
         # `_owns` need not read the topic if these are its only new records.
         self._checked_offset = checked + len(entries)

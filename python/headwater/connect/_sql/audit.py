@@ -27,13 +27,15 @@ from headwater.connect._sql.database import MARK, Database, Postgres, marks, quo
 
 ENTRY = "audit"
 # An audit reads the whole table, so a table of a million rows gets one every 100 s. A large row counts as several.
-ROWS_PER_SECOND, _ROW_BYTES = 10_000, 500
+ROWS_PER_SECOND = 10_000
+_ROW_BYTES = 500
 # Of a larger table, only some buckets of keys have fingerprints.
 ROWS_MAX = 5_000_000
 _ROWS_AT_START_MAX = 100_000
 _REPLACED_ROWS_MIN = 3
 # An entry fits into the smallest `record_bytes_max`. The last one is written again with each batch while it is small.
-_ENTRY_BYTES_MIN, _ENTRY_BYTES_MAX = 250 * fingerprint.BYTES, 2000 * fingerprint.BYTES
+_ENTRY_BYTES_MIN = 250 * fingerprint.BYTES
+_ENTRY_BYTES_MAX = 2000 * fingerprint.BYTES
 
 
 def digest(row: str) -> str:
@@ -120,8 +122,13 @@ class Audit:
         warn: Callable[[str], None],
         on_loss: Callable[[str], None],
     ) -> None:
-        self._database, self._table, self._order, self._warn, self._on_loss = database, table, order, warn, on_loss
-        self._column, self._is_first = quote(order[0]), True
+        self._database = database
+        self._table = table
+        self._order = order
+        self._warn = warn
+        self._on_loss = on_loss
+        self._column = quote(order[0])
+        self._is_first = True
         summary = stored.get(ENTRY)
         self._summary = _Summary(**summary) if summary else _Summary(self._columns())
         self._entries = [b64decode(stored[f"{ENTRY} {number}"]) for number in range(self._summary.entries)]
@@ -148,20 +155,24 @@ class Audit:
 
     def run(self, position: Mapping[str, Any]) -> dict[str, Any]:
         """Checks the table if that is due."""
-        is_first, self._is_first = self._is_first, False
+        is_first = self._is_first
+        self._is_first = False
         if "last" not in position:
             return {}
-        summary, before = self._summary, asdict(self._summary)
+        summary = self._summary
+        before = asdict(self._summary)
         cost = summary.rows * max(1, summary.sent_bytes / max(summary.sent_rows, 1) / _ROW_BYTES)
         is_small = cost <= (_ROWS_AT_START_MAX if is_first else ROWS_PER_SECOND)
         if not is_small and abs(time.time() - summary.audited) < cost / ROWS_PER_SECOND:
             return {}
         with waiting(f"the search for missed rows in `{self._table}`, which a lock may be blocking"):
             self._check_formats()
-            found, columns = self._compare(position), self._columns()
+            found = self._compare(position)
+            columns = self._columns()
         if self._has_baseline:
             self._report(found, position["last"][0], has_same_columns=columns == summary.columns)
-        self._has_baseline, summary.columns = True, columns
+        self._has_baseline = True
+        summary.columns = columns
         summary.audited = summary.audited if is_small else time.time()
         accepted = found.changed + found.missed
         if sum(map(len, self._entries)) > 2 * len(found.same) + _ENTRY_BYTES_MIN:
@@ -180,10 +191,13 @@ class Audit:
     def _compare(self, position: Mapping[str, Any]) -> _Findings:
         last = position["last"]
         # Rows with the same value as the position are read again, unless there are too many of them.
-        is_behind, parameters = f"{self._column} < {MARK}", last[:1]
+        is_behind = f"{self._column} < {MARK}"
+        parameters = last[:1]
         if position["ties"] is None:
-            is_behind, parameters = f"({quote(*self._order)}) <= ({marks(len(last))})", last
-        where, count = f"where {self._column} <= {MARK}", 0
+            is_behind = f"({quote(*self._order)}) <= ({marks(len(last))})"
+            parameters = last
+        where = f"where {self._column} <= {MARK}"
+        count = 0
         behind, others = ([bytearray() for _ in range(self._summary.buckets)] for _ in range(2))
         found = self._database.fingerprints(self._table, self._order, is_behind, where, *parameters, last[0])
         with closing(found):
@@ -192,13 +206,15 @@ class Audit:
                 buckets = behind if passes or not self._has_baseline else others
                 if (number := fingerprint.bucket(each)) < len(buckets):
                     buckets[number].extend(each)
-        findings, self._summary.rows = _Findings(), count
+        findings = _Findings()
+        self._summary.rows = count
         for bucket in zip(self._last_versions(), behind, others, strict=True):
             findings.compare(*bucket)
         return findings
 
     def _report(self, found: _Findings, last: object, *, has_same_columns: bool) -> None:
-        table, column = self._table, self._order[0]
+        table = self._table
+        column = self._order[0]
         if missed := len(found.missed) // fingerprint.BYTES:
             self._on_loss(
                 f"missed at least {missed:,} {'row' if missed == 1 else 'rows'} of `{table}` that appeared behind the "
@@ -236,7 +252,8 @@ class Audit:
         return ({fingerprint.key(each): each for each in fingerprint.split(bucket)} for bucket in buckets)
 
     def _append(self, fingerprints: Iterable[bytes]) -> dict[str, Any]:
-        summary, entries = self._summary, self._entries
+        summary = self._summary
+        entries = self._entries
         first = len(entries) - bool(entries and len(entries[-1]) < _ENTRY_BYTES_MIN)
         added = (each for each in fingerprints if fingerprint.bucket(each) < summary.buckets)
         changed = self._write(first, b"".join([*entries[first:], *added]))

@@ -15,7 +15,8 @@ from headwater.connect._json import dumps, loads
 from headwater.connect._rows import Row
 from headwater.errors import MisuseError
 
-_HEADER, _TYPES_HEADER = "headwater.binary", "headwater.types"
+_HEADER = "headwater.binary"
+_TYPES_HEADER = "headwater.types"
 
 
 class _MarkedRow(str):

@@ -22,7 +22,9 @@ TIME_TEXT = re.compile(r"\d{4}-\d\d-\d\d(?:([ T])\d\d:\d\d(?::\d\d(?:\.\d+)?)? ?
 _PER_SECOND = {"s": 1, "ms": 10**3, "us": 10**6, "ns": 10**9}
 # No zone sets its clocks back by more.
 _AHEAD_MINUTES = 180
-_TIMESTAMPTZ, _TIMESTAMP, _DATE = 1184, 1114, 1082
+_TIMESTAMPTZ = 1184
+_TIMESTAMP = 1114
+_DATE = 1082
 _INTEGERS = (20, 23)
 
 
@@ -30,7 +32,10 @@ class Clock:
     """`zone` and `unit` are the settings `time_zone` and `time_unit` of the source."""
 
     def __init__(self, database: Database, table: str, column: str, zone: str | None, unit: str | None) -> None:
-        self._database, self._column, self._zone, self._unit = database, quote(column), zone, unit
+        self._database = database
+        self._column = quote(column)
+        self._zone = zone
+        self._unit = unit
         self._type = database.columns(table)[column]
         # For a domain, this is the OID of its base type.
         self._oid = database.execute(f"select {self._column} from {quote_table(table)} limit 0").description[0][1]
@@ -49,7 +54,8 @@ class Clock:
 
         SQLite has no type for times, so `examples` of the column's values tell whether it holds times.
         """
-        database, column = self._database, self._column
+        database = self._database
+        column = self._column
         if self._unit:
             sql = "select extract(epoch from clock_timestamp())"
             now = database.value(sql) if isinstance(database, Postgres) else time.time()

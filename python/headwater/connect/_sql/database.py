@@ -134,7 +134,8 @@ class DatabaseConnector(Connector):
 
 def _address(url: str) -> list[str | None]:
     """Returns the parts of a PostgreSQL URL that select the data, with the defaults that libpq takes."""
-    login, place = r"(?:(?P<user>[^:/]*)[^/]*@)?", r"(?P<host>[^/?]*?)(?::(?P<port>\d+))?(?:/(?P<dbname>[^?]*))?"
+    login = r"(?:(?P<user>[^:/]*)[^/]*@)?"
+    place = r"(?P<host>[^/?]*?)(?::(?P<port>\d+))?(?:/(?P<dbname>[^?]*))?"
     if not (found := re.fullmatch(rf"\w+://{login}{place}(?:\?(?P<query>.*))?", url)):
         return []
     variables = {"host": "PGHOST", "port": "PGPORT", "dbname": "PGDATABASE", "user": "PGUSER", "service": "PGSERVICE"}
@@ -331,7 +332,8 @@ class Sqlite(Database):
     def fingerprints(
         self, table: str, order: Sequence[str], test: str, rest: str, *parameters: Any
     ) -> Generator[tuple[bytes, bool], None, None]:
-        sql, count = f"select {quote(*order)}, *, {test} from {quote_table(table)} {rest}", len(order)
+        sql = f"select {quote(*order)}, *, {test} from {quote_table(table)} {rest}"
+        count = len(order)
         with closing(self.execute(sql, *parameters)) as cursor:
             yield from ((fingerprint.of_row(row[:count], row[count:-1]), bool(row[-1])) for row in cursor)
 
@@ -477,7 +479,8 @@ class Postgres(Database):
 
     def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
         texts = ", ".join(f"{quote(name)}::text" for name in order)
-        columns, as_json = self.columns(table), "row_to_json(t.*)"
+        columns = self.columns(table)
+        as_json = "row_to_json(t.*)"
         if binary := [name for name, kind in columns.items() if kind == "bytea"]:
             # Scans and jobs read bytes as base64, not in the hexadecimal form of PostgreSQL.
             encoded = "replace(encode({0}, 'base64'), chr(10), '') as {0}"

@@ -12,7 +12,8 @@ from hashlib import blake2b
 from typing import Any
 from zlib import crc32
 
-_KEY_BYTES, _CHECKSUM_BYTES = 8, 4
+_KEY_BYTES = 8
+_CHECKSUM_BYTES = 4
 BYTES = _KEY_BYTES + 2 * _CHECKSUM_BYTES
 # The first byte of the key's hash is the bucket.
 BUCKETS = 256

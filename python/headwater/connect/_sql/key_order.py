@@ -87,7 +87,9 @@ class KeyOrder:
     """
 
     def __init__(self, database: Database, table: str, pipeline: str) -> None:
-        self._database, self._table, self._pipeline = database, table, pipeline
+        self._database = database
+        self._table = table
+        self._pipeline = pipeline
         self._ours = f"from {quote_table(table)} where pipeline = {MARK}"
         self._has_table = False
         self._batch: dict[str, Place] = {}

@@ -38,7 +38,8 @@ class RecordKeys:
     """Remembers the kinds of the key columns. `store` adds what it has learned to the state of the sink."""
 
     def __init__(self, database: Database, table: str, state: State) -> None:
-        self._other_key, self._fold = state.other_key, database.fold
+        self._other_key = state.other_key
+        self._fold = database.fold
         self._kinds: dict[str, str] = {}
         for name, kind in database.columns(table).items():
             if kind.lower() == "boolean" or database.holds_numbers(kind):
@@ -49,7 +50,8 @@ class RecordKeys:
         self._seen = dict(state.key_kinds)
 
     def store(self, state: State) -> None:
-        state.other_key, state.key_kinds = self._other_key, dict(self._seen)
+        state.other_key = self._other_key
+        state.key_kinds = dict(self._seen)
 
     def converted(self, column: str, value: Any) -> Any:
         """Returns a field of a key as the values of its column have it."""
@@ -79,7 +81,8 @@ class RecordKeys:
         self._other_key = f"the key {row.record.key!r:.100} of {place(row.record)}"
 
     def _is_same(self, column: str, given: Any, value: Any) -> bool:
-        given, value = self.converted(column, given), self.converted(column, value)
+        given = self.converted(column, given)
+        value = self.converted(column, value)
         return bool(given == value or str(given) == str(value))
 
     def check_tombstone(self, columns: Sequence[str]) -> None:

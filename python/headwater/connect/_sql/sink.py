@@ -93,7 +93,8 @@ class SqlSink(DatabaseConnector, RowSink):
             return
         if self.mode == "upsert" and not key:
             raise ConfigError(f"`{self.table}` has no primary key, which upserts need")
-        names, table = quote(*(key or columns)), quote_table(self.table)
+        names = quote(*(key or columns))
+        table = quote_table(self.table)
         conflict = f"on conflict ({names}) do nothing" if self.mode == "upsert" else ""
         nothing = f"select {names} from {table} where false"
         database.execute(f"insert into {table} ({names}) {database.overriding} {nothing} {conflict}")
@@ -211,7 +212,8 @@ class SqlSink(DatabaseConnector, RowSink):
         return row
 
     def write(self, records: Sequence[Row | None], position: Mapping[str, Any]) -> None:
-        rows, partition_count = [row for row in records if row], len(position["offsets"])
+        rows = [row for row in records if row]
+        partition_count = len(position["offsets"])
         order = Order(self.topic, partition_count, self.on_unknown_order, self._warn)
         truncations = self._truncations(position["offsets"])
         rows = after_truncations(rows, truncations, order)
@@ -225,7 +227,8 @@ class SqlSink(DatabaseConnector, RowSink):
         try:
             with self._store.transaction() as state:
                 bad_rows = self._change_table(latest(keyed), state, partition_count, clears=bool(truncates))
-                state.position, state.lineages = position, self._decoder.lineages
+                state.position = position
+                state.lineages = self._decoder.lineages
                 state.truncations = list(map(list, truncations))
                 self._record_keys.store(state)
                 self._order.store(state)
@@ -287,7 +290,9 @@ class SqlSink(DatabaseConnector, RowSink):
         table.check_values(rows)
         table.check_time_forms(rows, state.time_forms)
         table.apply(rows)
-        state.columns, state.created, state.has_rows = list(table.types), table.created, table.has_rows()
+        state.columns = list(table.types)
+        state.created = table.created
+        state.has_rows = table.has_rows()
         return len(bad_rows)
 
     def _add_defaults(self, table: Table, changes: Changes, state: State) -> None:
@@ -354,7 +359,8 @@ class SqlSink(DatabaseConnector, RowSink):
                 self._warn(f"the table's key lacks `{others}`, so records with different keys share a row")
 
     def _has_read_all(self) -> bool:
-        admin, offsets = self._context.admin, self._store.state.position.get("offsets", {})
+        admin = self._context.admin
+        offsets = self._store.state.position.get("offsets", {})
         assert admin is not None
         with waiting(f"the offsets of `{self.topic}`"):
             partitions = admin.describe_topic(self.topic).partitions

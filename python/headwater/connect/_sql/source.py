@@ -98,7 +98,8 @@ class SqlSource(DatabaseConnector, Source):
 
     def read(self, context: Context) -> Generator[Batch, None, None]:
         with closing(self._connect()) as database:
-            order, clock = self._order(database), self._clock(database)
+            order = self._order(database)
+            clock = self._clock(database)
             position = context.position.get("rows", {"of": order})
             if position["of"] != order:
                 raise PipelineError("`increasing` or `key` has changed since the last run", hint=START_AGAIN)
@@ -158,14 +159,19 @@ class SqlSource(DatabaseConnector, Source):
         context: Context,
         audit: Audit,
     ) -> Generator[Batch, None, dict[str, Any]]:
-        column, left, progress = quote(self.increasing), None, _Progress(position)
+        column = quote(self.increasing)
+        left = None
+        progress = _Progress(position)
         repeats_ties = bool(position.get("ties"))
         while True:
-            where, parameters = f"where {column} <= {MARK}", [ceiling]
+            where = f"where {column} <= {MARK}"
+            parameters = [ceiling]
             if last := progress.last:
-                where, parameters = f"{where} and {column} >= {MARK}", [ceiling, last[0]]
+                where = f"{where} and {column} >= {MARK}"
+                parameters = [ceiling, last[0]]
             if last and not repeats_ties:
-                where, parameters = f"{where} and ({quote(*order)}) > ({marks(len(order))})", parameters + last
+                where = f"{where} and ({quote(*order)}) > ({marks(len(order))})"
+                parameters = parameters + last
             rest = f"{where} order by {quote(*order)} limit {BATCH_RECORDS_MAX + len(progress.sent)}"
             with closing(database.select(self.table, order, rest, *parameters)) as rows:
                 new, fingerprints, is_full = progress.take(rows)
@@ -180,7 +186,9 @@ class SqlSource(DatabaseConnector, Source):
             elif left is None:
                 sql = f"select count(*) from {quote_table(self.table)} {where}"
                 (left,) = database.execute(sql, *parameters).fetchone()
-            left, position, repeats_ties = max(0, left - len(new)), position | progress.position(), False
+            left = max(0, left - len(new))
+            position = position | progress.position()
+            repeats_ties = False
             keys = ({name: row[name] for name in order[1:]} for row in map(loads, new))
             yield Batch(
                 [Message(self.topic, row, key, binary_headers(row)) for row, key in zip(new, keys, strict=True)],
@@ -205,10 +213,14 @@ class _Progress:
         """Returns a batch of the rows that were not sent before, their fingerprints, and whether it is full."""
         new: list[str] = []
         fingerprints = []
-        size, ties_from, is_full = 0, 0, False
+        size = 0
+        ties_from = 0
+        is_full = False
         for text, at, fingerprint in rows:
             if at[:1] != self.last[:1]:
-                self._ties, self.sent, ties_from = [], set(), len(new)
+                self._ties = []
+                self.sent = set()
+                ties_from = len(new)
             self.last = at
             if self.sent and (known := digest(text)) in self.sent:
                 self.sent.remove(known)

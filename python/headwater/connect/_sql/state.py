@@ -67,7 +67,9 @@ class StateStore:
     """Reads and replaces the state of one pipeline."""
 
     def __init__(self, database: Database, pipeline: str, table: str) -> None:
-        self._database, self._pipeline, self._table = database, pipeline, table
+        self._database = database
+        self._pipeline = pipeline
+        self._table = table
         self._positions = beside(table, POSITIONS)
         self._text = dumps(vars(State(table)))
 

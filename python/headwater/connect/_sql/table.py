@@ -60,7 +60,8 @@ def latest(changes: Iterable[tuple[Key, Row]]) -> Changes:
 
 def _type_of(row: Row, name: str) -> str:
     """Returns the narrowest type for the value of a field. A union of Avro declares `text` for all its branches."""
-    value, declared = row.fields[name], row.types.get(name)
+    value = row.fields[name]
+    declared = row.types.get(name)
     if isinstance(value, str) and declared in (None, "", "text"):
         return "float8" if value in ("NaN", "Infinity", "-Infinity") else sql_type_of_text(value)
     if type(value) is float:
@@ -97,7 +98,10 @@ class Table:
     def __init__(
         self, database: Database, name: str, key: list[str], state: State, warn: Callable[[str], None]
     ) -> None:
-        self._database, self._name, self._key, self._warn = database, quote_table(name), key, warn
+        self._database = database
+        self._name = quote_table(name)
+        self._key = key
+        self._warn = warn
         self._existing = {database.fold(column): kind for column, kind in database.columns(name).items()}
         if state.columns and not self._existing:
             raise PipelineError(f"the table `{name}` was dropped after the pipeline wrote to it", hint=START_AGAIN)
@@ -116,7 +120,8 @@ class Table:
 
     def extend(self, rows: Collection[Row]) -> None:
         """Creates the table or adds columns. A field without a declared type gets its column with its first value."""
-        database, added = self._database, []
+        database = self._database
+        added = []
         folded = set(map(database.fold, self.types))
         for row in rows:
             if row.fields.keys() <= self.types.keys() or (self._key and row.op == "d"):
@@ -157,7 +162,8 @@ class Table:
     def fill(self, name: str, value: object, rows: Iterable[Row]) -> None:
         """Replaces the nulls of a new column. One of the `rows` declares the type of the value."""
         if row := next((row for row in rows if name in row.fields), None):
-            column, constant = quote(name), replace(row, fields={name: value})
+            column = quote(name)
+            constant = replace(row, fields={name: value})
             before = f"update {self._name} as stored set {column} = constant.{column} from ("
             after = f") as constant where stored.{column} is null"
             self._database.for_rows(before, {name: self.types[name]}, [constant], after)
@@ -178,7 +184,8 @@ class Table:
         rows = {key: row for key, row in changes.items() if not (self._key and row.op == "d")}
         for name in [name for name in self.created if name not in self._key]:
             kinds = {key: _type_of(row, name) for key, row in rows.items() if row.fields.get(name) is not None}
-            column, unfit = self.types[name].lower(), set()
+            column = self.types[name].lower()
+            unfit = set()
             for kind in sorted(set(kinds.values())):
                 if wider := wider_sql_type(column, kind):
                     column = wider
@@ -295,7 +302,8 @@ class Table:
             rows = [row for row in changes if row.op == "d"]
             return run(f"delete from {self._name} where ({quote(*self._key)}) in (", self._key, rows, ")")
 
-        rest, conflict = list(changes), ""
+        rest = list(changes)
+        conflict = ""
         if not self.types:
             if changes and not self._key:
                 raise BadRecordError("the record has no field with a value")

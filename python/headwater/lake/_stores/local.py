@@ -32,7 +32,8 @@ from headwater.lake._stores.store import OWN_FOLDER, Store
 # Has a checksum, a path and a content. It is valid if the checksum matches and the path exists.
 REDO = f"{OWN_FOLDER}/redo"
 # How long to wait for another program to close a file, and how often to try again meanwhile.
-HELD_SECONDS_MAX, HELD_RETRY_SECONDS = 60, 0.05
+HELD_SECONDS_MAX = 60
+HELD_RETRY_SECONDS = 0.05
 # Starts the name of a scratch directory.
 UNFINISHED = ".headwater-unfinished-"
 T = TypeVar("T")

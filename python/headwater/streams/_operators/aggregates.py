@@ -70,7 +70,9 @@ def recipe(aggregate: Aggregate, name: str, schema: pl.Schema, *, has_fixed_grou
     In fixed groups, a distinct count adds up the marks of new values. If groups can merge or lose rows, its partial
     result must be the values themselves.
     """
-    function, column, own = aggregate.function, aggregate.column, pl.col(name)
+    function = aggregate.function
+    column = aggregate.column
+    own = pl.col(name)
     included = is_included(aggregate, name)
     counts_rows = function == "count" and column is None
     require_columns(schema, [] if counts_rows else [cast(str, column)])
@@ -100,14 +102,17 @@ def recipe(aggregate: Aggregate, name: str, schema: pl.Schema, *, has_fixed_grou
 
 
 def _value_of_one_row(aggregate: Aggregate, name: str, schema: pl.Schema, value: pl.Expr) -> Recipe:
-    own, rank, included = pl.col(name), f"@@rank {name}", is_included(aggregate, name)
+    own = pl.col(name)
+    rank = f"@@rank {name}"
+    included = is_included(aggregate, name)
     if aggregate.function in ("first", "last"):
         row = pl.struct(TIME, *ORIGIN, value)
         order = own.arg_sort(descending=aggregate.function == "last", nulls_last=True)
     else:
         by = cast(str, aggregate.by)
         require_sortable(schema, [by])
-        row, included = pl.struct(TIME, *ORIGIN, value, pl.col(by).alias("@@by")), included & pl.col(by).is_not_null()
+        row = pl.struct(TIME, *ORIGIN, value, pl.col(by).alias("@@by"))
+        included = included & pl.col(by).is_not_null()
         descending = [aggregate.function == "max_by", False]
         # Polars 1 sorts a struct only on its own, so its rank stands for it.
         ties = own.arg_sort().arg_sort()

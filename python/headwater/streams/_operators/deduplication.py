@@ -10,7 +10,9 @@ from headwater.streams._operators.node import Node, Step
 from headwater.streams._operators.rows import CLOCK, END, TIME, identity
 from headwater.streams._operators.store import ID, UNTIL, Store
 
-_FIRST, _LAST, _ARRIVAL = "@@first", "@@last", "@@arrival"
+_FIRST = "@@first"
+_LAST = "@@last"
+_ARRIVAL = "@@arrival"
 
 
 class Deduplication(Node):
@@ -24,12 +26,14 @@ class Deduplication(Node):
     def __init__(self, name: str, parent: Node, columns: Sequence[str], within_ms: int | None) -> None:
         super().__init__("deduplicate", [parent], parent.schema, parent.key)
         self._columns = [*dict.fromkeys([*parent.key, *columns])]
-        self.name, self.span_ms = name, within_ms or 0
+        self.name = name
+        self.span_ms = within_ms or 0
         self.stores = {name: self._periods(self._identified(parent.empty)).schema}
         self.definition = f"within {within_ms} ms"
 
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
-        store, (rows,) = step.stores[self.name], batches
+        store = step.stores[self.name]
+        (rows,) = batches
         if len(rows):
             copies = self._identified(rows).with_row_index(_ARRIVAL, 1)
             kept = copies.unique(ID, keep="first", maintain_order=True)

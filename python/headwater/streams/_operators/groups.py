@@ -31,7 +31,10 @@ from headwater.streams._operators.store import BUCKET, ID, UNTIL, Store, id_in, 
 from headwater.streams._operators.summaries import Summary
 from headwater.streams._operators.windows import BOUNDS, COPIES_MAX, WINDOW_END, WINDOW_START, Window
 
-_ALL, _ROW, _SESSION, _SIZE = "@@all", "@@row", "@@session", "@@size"
+_ALL = "@@all"
+_ROW = "@@row"
+_SESSION = "@@session"
+_SIZE = "@@size"
 
 # The merged partial results of the groups that a step has changed: before it, and after it.
 _Change = tuple[pl.DataFrame, pl.DataFrame]
@@ -41,7 +44,8 @@ class Grouping(Node, ABC):
     """Turns the groups that have changed or closed into results."""
 
     def __init__(self, name: str, parent: Node, summary: Summary, window: Window | None) -> None:
-        self._summary, self._window = summary, window
+        self._summary = summary
+        self._window = window
         self._groups = [*parent.key, *BOUNDS.values()] if window else [*parent.key] or [_ALL]
         self._until = (pl.col(WINDOW_END) + window.delay_ms if window else pl.lit(END + 1)).alias(UNTIL)
         shown = {column: pl.col(column) for column in parent.key}
@@ -58,8 +62,10 @@ class Grouping(Node, ABC):
         self._no_groups = self._merge(self._partials(self._no_rows))
         label = (f"{window.label}, {summary.label}" if summary.key else window.label) if window else summary.label
         super().__init__(label, [parent], self._visible(self._no_groups).schema, parent.key)
-        self.name, self.definition = name, f"{summary.definition} by {self.key} in {window or 'no window'}"
-        self.result_key, self.is_windowed = (*shown, *summary.key), window is not None
+        self.name = name
+        self.definition = f"{summary.definition} by {self.key} in {window or 'no window'}"
+        self.result_key = (*shown, *summary.key)
+        self.is_windowed = window is not None
         self.updaters = [] if window and window.is_final else [self]
         self.has_deletions = summary.can_shrink or not isinstance(self, Aggregation)
         self.has_several_results = summary.has_several_results
@@ -68,7 +74,9 @@ class Grouping(Node, ABC):
             self._identifiers.append((name + identity(self.schema, self.result_key)).alias(RESULT))
         self.stores = self._store_schemas()
         if window:
-            self.span_ms, self.delay_ms, self.topics = window.reach_ms + window.delay_ms, window.delay_ms, [window.late]
+            self.span_ms = window.reach_ms + window.delay_ms
+            self.delay_ms = window.delay_ms
+            self.topics = [window.late]
 
     @abstractmethod
     def _store_schemas(self) -> dict[str, pl.Schema]:
@@ -98,7 +106,8 @@ class Grouping(Node, ABC):
         """Returns the new results, and announces those that they replace or that are gone."""
         results = replaced = self._results(after)
         if self.has_deletions or self._summary.key:
-            old, content = self._results(before), identity(self.schema, self.schema.names())
+            old = self._results(before)
+            content = identity(self.schema, self.schema.names())
             gone = old.join(results, on=RESULT, how="anti")
             results = results.filter(~content.is_in(old.select(content).to_series().implode()))
             replaced = pl.concat([gone, results])
@@ -146,7 +155,8 @@ class Aggregation(Grouping):
         return schemas
 
     def _apply(self, step: Step, rows: pl.DataFrame) -> _Change | None:
-        store, copies = step.stores[self.name], self._window.copies if self._window else 1
+        store = step.stores[self.name]
+        copies = self._window.copies if self._window else 1
         change: _Change | None = None
         for part in rows.iter_slices(COPIES_MAX // copies):
             marked = self._mark_new_values(step, self._assign(part, step.output))
@@ -169,7 +179,8 @@ class Aggregation(Grouping):
     def _mark_new_values(self, step: Step, rows: pl.DataFrame) -> pl.DataFrame:
         """For each distinct count, marks one row of each value that its group has not seen."""
         for name, aggregate in self._summary.distinct.items():
-            store, column = step.stores[f"{self.name}-distinct"], str(aggregate.column)
+            store = step.stores[f"{self.name}-distinct"]
+            column = str(aggregate.column)
             values = rows.with_row_index(_ROW).filter(is_included(aggregate, name), pl.col(column).is_not_null())
             columns = [*dict.fromkeys([*self._groups, column])]
             values = values.select(_ROW, *columns).cast({column: storable(rows.schema[column])}).unique(columns)
@@ -190,7 +201,9 @@ class Sessions(Grouping):
     def _apply(self, step: Step, rows: pl.DataFrame) -> _Change | None:
         if rows.is_empty():
             return None
-        store, start, end = step.stores[self.name], pl.col(WINDOW_START), pl.col(WINDOW_END)
+        store = step.stores[self.name]
+        start = pl.col(WINDOW_START)
+        end = pl.col(WINDOW_END)
         new = self._partials(self._assign(rows, step.output), self._bucket())
         parts = pl.concat([store.find(new[BUCKET]), new], how="diagonal").sort(BUCKET, start)
         begins = (start > end.cum_max().over(BUCKET).shift()) | pl.col(BUCKET).is_first_distinct()
@@ -262,7 +275,8 @@ class Reaggregation(Grouping):
         replaced = step.replaced_in(self.parents[0], self.key)
         if rows.is_empty() and replaced.is_empty():
             return None
-        store, new = step.stores[self.name], self._stored(self._assign(rows, step.output))
+        store = step.stores[self.name]
+        new = self._stored(self._assign(rows, step.output))
         old = store.find(pl.concat([new[BUCKET], replaced.with_columns(self._bucket())[BUCKET]]))
         store.replace(old.join(replaced, on=RESULT, how="semi"), new)
         return self._merge(old), self._merge(pl.concat([old.join(replaced, on=RESULT, how="anti"), new]))

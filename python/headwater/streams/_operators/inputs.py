@@ -46,7 +46,9 @@ from headwater.streams._operators.updates import destinations, exchange_destinat
 TOMBSTONE = "@@tombstone"
 # The decoder's `__action`, under a name that passes through a repartition.
 ACTION = "__action on table"
-_EVENT_TIME, _IS_REMOVAL, _ROW = "@@event time", "@@is removal", "@@row"
+_EVENT_TIME = "@@event time"
+_IS_REMOVAL = "@@is removal"
+_ROW = "@@row"
 _CHUNK_BYTES_MAX = 512 << 10
 _YEARS_1_TO_9999_MS = -62_135_596_800_000, 253_402_300_799_999
 
@@ -55,12 +57,14 @@ def _field(schema: pl.Schema, path: str) -> pl.Expr:
     """Returns a column, or a field of a struct by a path like `meta.time`."""
     first, *rest = path.split(".") if isinstance(path, str) and path not in schema else [path]
     require_columns(schema, [first])
-    value, dtype = pl.col(first), schema[first]
+    value = pl.col(first)
+    dtype = schema[first]
     for name in rest:
         fields: Any = dtype.to_schema() if isinstance(dtype, pl.Struct) else {}
         if name not in fields:
             raise MisuseError(f"unknown field `{path}`", hint=f"`{first}` has the type {schema[first]}")
-        value, dtype = value.struct.field(name), fields[name]
+        value = value.struct.field(name)
+        dtype = fields[name]
     return value
 
 
@@ -68,9 +72,11 @@ def _event_time(schema: pl.Schema, time: str | pl.Expr) -> tuple[pl.Expr, str]:
     """Checks the argument `time`. Returns its expression, and a name that does not change with Polars."""
     if isinstance(time, pl.Expr):
         require_row_wise(schema, [time])
-        value, name = time, f"expression of {', '.join(sorted(set(time.meta.root_names())))}"
+        value = time
+        name = f"expression of {', '.join(sorted(set(time.meta.root_names())))}"
     else:
-        value, name = _field(schema, time), time
+        value = _field(schema, time)
+        name = time
     value = value.alias(_EVENT_TIME)
     if (dtype := pl.DataFrame(schema=schema).select(value).dtypes[0]) not in (pl.Datetime, pl.Date, pl.Int64):
         raise MisuseError(
@@ -138,8 +144,13 @@ class Source(Node):
         self.time_name: str | None = None
         if time is not None:
             self.time, self.time_name = _event_time(schema, time)
-        self.name, self.topic, self.fields, self.decoding = name, topic, fields, decoding
-        self.start, self._future_ms, self._only_inserts = start, future_ms, only_inserts
+        self.name = name
+        self.topic = topic
+        self.fields = fields
+        self.decoding = decoding
+        self.start = start
+        self._future_ms = future_ms
+        self._only_inserts = only_inserts
         self.has_changes = decoding.get("envelope") in ("debezium", CHANGES)
         # A job always decodes the operation of a change, but only shows it if the schema has it.
         self.decoded_columns = list(dict.fromkeys([*fields, *EVENT_FIELDS] if self.has_changes else fields))
@@ -219,10 +230,12 @@ class Source(Node):
 
     def _with_keys(self, records: pl.DataFrame) -> pl.DataFrame:
         """Adds the topic and the key columns, and a `REASON` to the records with a bad key."""
-        columns, checks = [pl.lit(self.topic).alias("@@topic")], []
+        columns = [pl.lit(self.topic).alias("@@topic")]
+        checks = []
         rules = {"is_exact": self._HAS_EXACT_KEY, "is_text": self.decoding.get("key_format") == "string"}
         for text in pl.DataFrame(key_columns(records[[KEY]], list(self.key), **rules)) if self.key else ():
-            name, key = text.name, _from_text(text, self.schema[text.name])
+            name = text.name
+            key = _from_text(text, self.schema[text.name])
             is_wrong = key.is_null() | (key != pl.col(name)) if name in self.fields else key.is_null()
             reason = f"the record's key is missing or is not its `{name}`; {self._KEY_ADVICE}"
             # Avro and big-endian numbers are often valid UTF-8, but would never equal the same key as text.
@@ -276,7 +289,8 @@ class TableSource(Source):
 
     def changes(self, records: pl.DataFrame, output: Output) -> pl.DataFrame:
         """Returns the valid records with their key columns and `PLACE`, and some markers. A truncation needs no key."""
-        action, written = pl.col(ACTION), _epoch_ms(records.schema, TIME).fill_null(-1)
+        action = pl.col(ACTION)
+        written = _epoch_ms(records.schema, TIME).fill_null(-1)
         unknown = pl.coalesce(REASON, pl.lit(f"its `{OPERATION}` is unknown"))
         reason = pl.when(action.is_null()).then(unknown).when(action != TRUNCATE).then(REASON)
         has_time = records.schema.get(SOURCE_TIME) in (pl.Int64, pl.Datetime)
@@ -298,7 +312,8 @@ class TableSource(Source):
         """Returns the last change of each key, and the stored rows that are truncated. A deletion has no `UNTIL`."""
         order = Order(self.topic, partition_count, self._on_unknown_order, output.warnings.add)
         removals = Removals(removed, order, has_record_keys=not self.decoding.get("key_format"))
-        action, has_partitions = pl.col(ACTION), partition_count > 1
+        action = pl.col(ACTION)
+        has_partitions = partition_count > 1
         changes = batch.filter(~action.is_in([TRUNCATE, PROGRESS]))
         until = pl.when(action == UPSERT).then(END).alias(UNTIL)
         changes = changes.with_columns(identity(self.schema, self.key).alias(ID), until)
@@ -351,11 +366,14 @@ class Repartition(Node):
 
     def __init__(self, name: str, topic: str, parent: Node, key: tuple[str, ...]) -> None:
         super().__init__(f"key by {', '.join(key) or 'nothing'}", [parent], parent.schema, key)
-        self.name, self.topic = name, topic
+        self.name = name
+        self.topic = topic
         self.definition = f"{key} of {describe_columns(parent.schema)}"
-        self.is_gathered, self.result_key = not key, parent.result_key
+        self.is_gathered = not key
+        self.result_key = parent.result_key
         if parent.updaters:
-            self.updaters, self.stores = [self], {name: destinations(self.empty, key).schema}
+            self.updaters = [self]
+            self.stores = {name: destinations(self.empty, key).schema}
 
     def inputs(self) -> list[Node]:
         return [self]

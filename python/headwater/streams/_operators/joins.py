@@ -12,7 +12,8 @@ from headwater.streams._operators.node import Node, Step
 from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, END, KEY, ORIGIN, TIME, identity
 from headwater.streams._operators.store import BUCKET, ID, UNTIL, with_new_ids
 
-_UNMATCHED, _RIGHT_TIME = "@@unmatched", "@@right time"
+_UNMATCHED = "@@unmatched"
+_RIGHT_TIME = "@@right time"
 _RIGHT_CLOCK = {name: f"{name} of right" for name in (CLOCK, CLOCK_OFFSET, *ORIGIN)}
 _CELL_BYTES = 8
 
@@ -24,7 +25,8 @@ def check_join(
     if how not in ("inner", "left"):
         raise MisuseError(f"`how` expects `inner` or `left`, got {how!r}")
     right_on = right_on or right.key
-    ours, theirs = [left.schema[name] for name in on], [right.schema[name] for name in right_on]
+    ours = [left.schema[name] for name in on]
+    theirs = [right.schema[name] for name in right_on]
     if len(ours) != len(theirs) or not all(
         a == b or (a.is_integer() and b.is_integer()) for a, b in zip(ours, theirs, strict=True)
     ):
@@ -49,11 +51,13 @@ class _Join(Node):
         *,
         right_on: Sequence[str] | None = None,
     ) -> None:
-        self._on, self._how = on, how
+        self._on = on
+        self._how = how
         self._right_columns = check_join(left, right, on, how, suffix, right_on=right_on)
         added = right.empty.select(self._right_columns).schema
         super().__init__(f"{how} join", [left, right], pl.Schema({**left.schema, **added}), left.key)
-        self.is_windowed, self.is_gathered = left.is_windowed, left.is_gathered
+        self.is_windowed = left.is_windowed
+        self.is_gathered = left.is_gathered
 
 
 class Lookup(_Join):
@@ -101,7 +105,9 @@ class UnlimitedJoin(StatefulJoin):
 
     def __init__(self, name: str, left: Node, right: Node, suffix: str) -> None:
         super().__init__(left, right, left.key, "inner", suffix)
-        self.name, self.definition, self.is_windowed = name, f"on {left.key} and {right.key} without limit", False
+        self.name = name
+        self.definition = f"on {left.key} and {right.key} without limit"
+        self.is_windowed = False
         self.stores = {
             f"{name}-left": self._stored(left.empty, left).schema,
             f"{name}-right": self._rights(right.empty).schema,
@@ -111,7 +117,8 @@ class UnlimitedJoin(StatefulJoin):
         if not any(map(len, batches)):
             return self.empty
         left_store, right_store = (step.stores[name] for name in self.stores)
-        lefts, rights = self._stored(batches[0], self.parents[0]), self._rights(batches[1])
+        lefts = self._stored(batches[0], self.parents[0])
+        rights = self._rights(batches[1])
         right_store.add(rights)
         sides = (left_store.find(rights[BUCKET]), rights), (lefts, right_store.find(lefts[BUCKET]))
         pairs = pl.concat(self._candidates(step, left, right.drop(ID, UNTIL, *self.key)) for left, right in sides)
@@ -151,10 +158,13 @@ class WindowJoin(StatefulJoin):
     ) -> None:
         super().__init__(left, right, left.key, how, suffix)
         self._before_ms, self._after_ms = within_ms
-        self._grace_ms, self._late = grace_ms, late
-        self.name, self.topics = name, [late]
+        self._grace_ms = grace_ms
+        self._late = late
+        self.name = name
+        self.topics = [late]
         self.definition = f"{how} on {left.key} and {right.key} within {within_ms} ms, grace {grace_ms} ms"
-        self.span_ms, self.delay_ms = max(within_ms) + grace_ms + 1, self._after_ms + grace_ms
+        self.span_ms = max(within_ms) + grace_ms + 1
+        self.delay_ms = self._after_ms + grace_ms
         self.stores = {
             f"{name}-left": self._lefts(left.empty).schema,
             f"{name}-right": self._rights(right.empty).schema,

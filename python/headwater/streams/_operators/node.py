@@ -25,7 +25,9 @@ from headwater.streams._operators.rows import (
 from headwater.streams._operators.store import Store
 
 # Why a row is bad, and the bytes of its record's value and key.
-REASON, RAW, RAW_KEY = "@@reason", "@@raw", "@@raw key"
+REASON = "@@reason"
+RAW = "@@raw"
+RAW_KEY = "@@raw key"
 _AS_JSON = {"key": pl.col(KEY), "value": pl.struct(pl.exclude(*HIDDEN, REASON))}
 
 
@@ -34,7 +36,9 @@ def record_error(rows: pl.DataFrame, hint: str) -> RecordError:
     topic, partition, offset, reason = rows.select(*ORIGIN, REASON).row(0)
     where = f"topic `{topic}`, partition {partition}, offset {offset}" if topic else "an aggregated row"
     error = RecordError(f"{where}: {reason}", hint=hint)
-    error.topic, error.partition, error.offset = topic, partition, offset
+    error.topic = topic
+    error.partition = partition
+    error.offset = offset
     return error
 
 
@@ -137,7 +141,10 @@ class Node:
     def __init__(self, label: str, parents: Sequence[Node], schema: pl.Schema, key: tuple[str, ...]) -> None:
         if reserved := [name for name in schema if name.startswith(PREFIX)]:
             raise MisuseError(f"the column name `{reserved[0]}` is reserved")
-        self.label, self.parents, self.schema, self.key = label, parents, schema, key
+        self.label = label
+        self.parents = parents
+        self.schema = schema
+        self.key = key
         self.is_gathered: bool = bool(parents) and all(parent.is_gathered for parent in parents)
         self.updaters: list[Node] = [*dict.fromkeys(node for parent in parents for node in parent.updaters)]
         self.has_deletions: bool = any(parent.has_deletions for parent in parents)

@@ -17,12 +17,15 @@ from headwater.streams._operators.rows import END, KEY, START
 from headwater.streams._operators.store import ID, UNTIL, Store
 
 # The `time`, `timestamp` and `partition` of a change. The first two are not hidden, because a repartition keeps them.
-CHANGED, WRITTEN, PARTITION = "__time on table", "__timestamp on table", "@@partition"
+CHANGED = "__time on table"
+WRITTEN = "__timestamp on table"
+PARTITION = "@@partition"
 PLACE = pl.Schema({CHANGED: pl.Int64(), WRITTEN: pl.Int64(), PARTITION: pl.Int32()})
 REMOVALS = pl.Schema({**PLACE, ID: pl.String(), UNTIL: pl.Int64()})
 # The action of a marker, and how many offsets lie between two. This is a prime, so that no pattern of transactions
 # takes all these offsets.
-PROGRESS, PROGRESS_OFFSETS = "progress", 4099
+PROGRESS = "progress"
+PROGRESS_OFFSETS = 4099
 
 _OFFSET = "@@offset"
 
@@ -50,7 +53,9 @@ class Removals:
 
     def __init__(self, store: Store, order: Order, *, has_record_keys: bool) -> None:
         """`has_record_keys` says that `KEY` has the bytes of each key as they were sent."""
-        self._store, self._order, self._has_record_keys = store, order, has_record_keys
+        self._store = store
+        self._order = order
+        self._has_record_keys = has_record_keys
 
     def truncations(self) -> list[Truncation]:
         """Returns the stored ones. All changes that still arrive from their own partitions follow them."""

@@ -54,7 +54,8 @@ class OutputRepartition(Repartition):
 
     def __init__(self, name: str, topic: str, results: Node, key: Sequence[str]) -> None:
         super().__init__(name, topic, results, (KEY,))
-        self.label, self._record_key = "by record key", _record_key(results, key)
+        self.label = "by record key"
+        self._record_key = _record_key(results, key)
 
     def chunks(self, step: Step, rows: pl.DataFrame, count: int) -> dict[int, list[bytes]]:
         return super().chunks(step, rows.with_columns(self._record_key), count)
@@ -85,25 +86,33 @@ class Sink(Node):
     ) -> None:
         results = self.results = parent.parents[0] if isinstance(parent, OutputRepartition) else parent
         super().__init__(topic, [parent], results.schema, results.key)
-        self.topic, self.topics, self.encoding = topic, [topic], encoding
-        self._record_key, self._has_own_key = _record_key(results, key), bool(key)
+        self.topic = topic
+        self.topics = [topic]
+        self.encoding = encoding
+        self._record_key = _record_key(results, key)
+        self._has_own_key = bool(key)
         self._columns = {"timestamp": pl.col(timestamp)} if timestamp else {}
         self._may_share_keys = _may_share_keys(results, key)
         can_change_key = not set(key) <= {*results.key, *results.result_key}
         placed = self.empty.with_columns(_NO_PARTITION)
         if self._may_share_keys:
-            self.name, self.definition = name, f"the rows in `{topic}`, for equal keys"
+            self.name = name
+            self.definition = f"the rows in `{topic}`, for equal keys"
             self.stores = {name: _stored(placed).schema}
         elif self.updaters and (self.has_deletions or can_change_key):
-            self.name, self.definition = name, f"the keys in `{topic}`, for tombstones"
+            self.name = name
+            self.definition = f"the keys in `{topic}`, for tombstones"
             self.stores = {name: destinations(placed, _PLACE).schema}
 
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
-        rows, columns, partition = batches[0].with_columns(self._record_key), dict(self._columns), _NO_PARTITION
+        rows = batches[0].with_columns(self._record_key)
+        columns = dict(self._columns)
+        partition = _NO_PARTITION
         if self.is_windowed and not self._has_own_key:
             count = step.partition_counts[self]
             chosen = partitions_of(rows, self.key, count) if self.key and len(rows) else step.partition % count
-            columns["partition"], partition = pl.col(_PARTITION), pl.lit(chosen, pl.Int32).alias(_PARTITION)
+            columns["partition"] = pl.col(_PARTITION)
+            partition = pl.lit(chosen, pl.Int32).alias(_PARTITION)
         rows = rows.with_columns(partition)
         if self._may_share_keys:
             old, rows = self._exchange_rows(step, rows)
@@ -121,8 +130,10 @@ class Sink(Node):
 
     def _exchange_rows(self, step: Step, rows: pl.DataFrame) -> tuple[pl.DataFrame, pl.DataFrame]:
         """Stores new rows. Returns those that they replace, and all that must be written."""
-        store, replaced = step.stores[self.name], step.replaced_in(self.parents[0])[RESULT]
-        old, new = store.get(replaced), _stored(rows)
+        store = step.stores[self.name]
+        replaced = step.replaced_in(self.parents[0])[RESULT]
+        old = store.get(replaced)
+        new = _stored(rows)
         store.replace(old, new)
         vacated = old.join(rows, on=_PLACE, how="anti", nulls_equal=True)
         # A result that keeps its key was checked when it got it.

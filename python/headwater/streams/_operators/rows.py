@@ -20,7 +20,10 @@ from headwater.errors import MisuseError
 
 # Starts the name of every internal column. A single `@` is common in JSON, as in `@id`.
 PREFIX = "@@"
-TIME, CLOCK, CLOCK_OFFSET, KEY = "@@time", "@@clock", "@@clock offset", "@@key"
+TIME = "@@time"
+CLOCK = "@@clock"
+CLOCK_OFFSET = "@@clock offset"
+KEY = "@@key"
 # The id of the result that a row updates; null for events. See `updates.py`.
 RESULT = "@@result"
 ORIGIN = ("@@topic", "@@partition", "@@offset")
@@ -32,7 +35,8 @@ HIDDEN = pl.Schema(
     )
 )
 # Before and after all times in milliseconds, with room to add durations.
-START, END = -(2**62), 2**62
+START = -(2**62)
+END = 2**62
 
 _TYPE_NAMES: dict[Any, str] = {
     **{getattr(pl, f"Int{bits}"): f"int{bits}" for bits in (8, 16, 32, 64, 128)},

@@ -14,7 +14,9 @@ import polars as pl
 
 # Every row has a unique id, and the watermark at which it expires. Rows are found by their bucket, or else their id.
 # The id of a row with a bucket is `BUCKET#SUFFIX`, so that the key of a tombstone is enough to find the row.
-ID, UNTIL, BUCKET = "@@id", "@@until", "@@bucket"
+ID = "@@id"
+UNTIL = "@@until"
+BUCKET = "@@bucket"
 
 _RUN_GROWTH = 4
 _RUN_ROWS_MIN = 1024
@@ -44,7 +46,8 @@ def _sorted_hashes(values: pl.Series) -> tuple[pl.Series, pl.Series]:
 
 def _search(known: pl.Series, hashes: pl.Series) -> pl.Series:
     """Returns all positions of these hashes in the sorted `known`."""
-    first, end = known.search_sorted(hashes, "left"), known.search_sorted(hashes, "right")
+    first = known.search_sorted(hashes, "left")
+    end = known.search_sorted(hashes, "right")
     return pl.int_ranges(first, end, dtype=pl.UInt32, eager=True).explode(empty_as_null=False)
 
 
@@ -121,7 +124,8 @@ class Store:
 
     def take(self, rows: pl.DataFrame) -> pl.DataFrame:
         """Removes and returns the stored versions of `rows`. `changes` omits this, so callers must `add` new ones."""
-        hashes, ids = rows[self._index].hash().unique().sort(), rows[ID].implode()
+        hashes = rows[self._index].hash().unique().sort()
+        ids = rows[ID].implode()
         taken = [self._empty]
         for run in self._runs:
             if len(found := run.positions(hashes)):
@@ -156,12 +160,14 @@ class Store:
         """Returns the rows that were added or replaced and the ids that are gone; None if there are neither."""
         if not self._added and not self._expired:
             return None
-        added, expired = pl.concat([self._empty, *self._added]), pl.concat([self._empty, *self._expired])[ID]
+        added = pl.concat([self._empty, *self._added])
+        expired = pl.concat([self._empty, *self._expired])[ID]
         if len(self._added) > 1:
             added = added.unique(ID, keep="last")
         if len(expired):
             added = added.filter(~added[ID].is_in(expired.implode()))
-        self._added, self._expired = [], []
+        self._added = []
+        self._expired = []
         return added, expired
 
     def replay(self, records: pl.DataFrame) -> None:

@@ -53,7 +53,8 @@ class Aggregates(Summary):
         self._recipes = [
             recipe(each, name, schema, has_fixed_groups=has_fixed_groups) for name, each in aggregates.items()
         ]
-        self.label, self.definition = "agg", str(dict(aggregates))
+        self.label = "agg"
+        self.definition = str(dict(aggregates))
         self.partials = [part for each in self._recipes for part in each.partials]
         self.columns = [each.result for each in self._recipes]
         if has_fixed_groups:
@@ -71,16 +72,22 @@ class Top(Summary):
     """
 
     def __init__(self, count: int, order: Mapping[str, bool], shown: Sequence[str], *, ties: bool, rank: str) -> None:
-        self._count, self._order, self._has_ties = count, order, ties
-        self.label, self.key, self.can_shrink = f"top {count}", (rank,), ties
+        self._count = count
+        self._order = order
+        self._has_ties = ties
+        self.label = f"top {count}"
+        self.key = (rank,)
+        self.can_shrink = ties
         self.has_several_results = ties or count > 1
         self.definition = f"top {count} as `{rank}`, descending {dict(order)}, ties {ties}"
         self.partials = [pl.concat_list(pl.struct(TIME, *ORIGIN, *dict.fromkeys([*shown, *order]))).alias(_ROWS)]
         self.columns = [pl.col(rank), *(pl.col(_ROWS).struct.field(name) for name in shown)]
 
     def merge(self, partials: pl.DataFrame, groups: Sequence[str]) -> pl.DataFrame:
-        group, row = [pl.col(name) for name in groups], pl.col(_ROWS)
-        values, descending = [row.struct.field(name) for name in self._order], list(self._order.values())
+        group = [pl.col(name) for name in groups]
+        row = pl.col(_ROWS)
+        values = [row.struct.field(name) for name in self._order]
+        descending = list(self._order.values())
         rows = partials.select(*group, row).explode(_ROWS, empty_as_null=False)
         rows = rows.sort(*group, *values, descending=[False] * len(group) + descending, nulls_last=True)
         rows = rows.filter(_start_of_run([*group, *values]) - _start_of_run(group) < self._count)

@@ -26,7 +26,8 @@ from headwater.streams._operators.store import BUCKET, ID, UNTIL, Store, with_ne
 TASK = "__task of join"
 # The joined columns of a row as one text; null if one of them is null.
 _LINK = "@@link"
-_CHANGE, _COUNT = "@@change", "@@count"
+_CHANGE = "@@change"
+_COUNT = "@@count"
 _FOREVER = pl.lit(END + 1).alias(UNTIL)
 
 
@@ -58,11 +59,14 @@ class TableJoin(StatefulJoin):
         suffix: str,
         is_remote: bool = False,
     ) -> None:
-        self._right_on, self._is_remote = [column for column in right.key if column != TASK], is_remote
+        self._right_on = [column for column in right.key if column != TASK]
+        self._is_remote = is_remote
         super().__init__(left, right, on, how, suffix, right_on=self._right_on)
-        self.name, self.definition = name, f"{how} on {tuple(on)}"
+        self.name = name
+        self.definition = f"{how} on {tuple(on)}"
         self.updaters = [self, *(node for node in left.updaters if isinstance(node, Repartition))]
-        self.has_deletions, self.result_key = True, left.result_key
+        self.has_deletions = True
+        self.result_key = left.result_key
         self.stores = {
             _left_store(name): self._lefts(left.empty).schema,
             f"{name}-right": self._rights(right.empty).schema,
@@ -96,7 +100,8 @@ class TableJoin(StatefulJoin):
     def _update_rights(self, step: Step, store: Store, rows: pl.DataFrame) -> pl.Series:
         """Stores the changes of the right side, and returns the links whose partners look different now."""
         right = self.parents[1]
-        replaced, new = step.replaced_in(right, right.key), self._rights(rows)
+        replaced = step.replaced_in(right, right.key)
+        new = self._rights(rows)
         if replaced.is_empty() and new.is_empty():
             return new[BUCKET]
         old = store.find(replaced.select(_link(right.schema, self._right_on)).to_series().drop_nulls())
@@ -140,19 +145,24 @@ class Subscriptions(Node):
     """
 
     def __init__(self, join: str, left: Node, on: Sequence[str], right_key: Sequence[str]) -> None:
-        self._join, self._on = join, on
+        self._join = join
+        self._on = on
         self._keys = [pl.col(ours).alias(theirs) for ours, theirs in zip(on, right_key, strict=True)]
         schema = pl.Schema({**left.empty.select(self._keys).schema, TASK: pl.Int32()})
         super().__init__("foreign keys", [left], schema, ())
-        self.name, self.definition = f"{join}-keys", f"{tuple(on)}"
-        self.updaters, self.has_deletions, self.is_windowed = [self], True, False
+        self.name = f"{join}-keys"
+        self.definition = f"{tuple(on)}"
+        self.updaters = [self]
+        self.has_deletions = True
+        self.is_windowed = False
         self.stores = {self.name: pl.Schema({_COUNT: pl.Int64(), ID: pl.String(), UNTIL: pl.Int64()})}
 
     def watermark(self, lowest: int) -> int:
         return START
 
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
-        left, store = self.parents[0], step.stores[self.name]
+        left = self.parents[0]
+        store = step.stores[self.name]
         old = step.stores[_left_store(self._join)].get(step.replaced_in(left)[RESULT])
         if old.is_empty() and batches[0].is_empty():
             return self.empty

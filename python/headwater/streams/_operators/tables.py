@@ -31,7 +31,8 @@ class ChangeSource(Source):
     def __init__(self, table: TableSource) -> None:
         # A job has one position in each topic, so this name must collide with that of a stream.
         super().__init__(f"stream {table.topic}", table.topic, table.fields, table.decoding, key=table.key)
-        self.table, self.definition = table, f"table with the key {table.key}"
+        self.table = table
+        self.definition = f"table with the key {table.key}"
         self.schema = pl.Schema({**table.schema, ACTION: pl.String(), CHANGED: pl.Int64(), WRITTEN: pl.Int64()})
         self.empty = empty(self.schema)
 
@@ -54,7 +55,8 @@ class ChangeRepartition(Repartition):
         is_for_all = rows[ACTION].is_in([TRUNCATE, PROGRESS])
         if not is_for_all.any():
             return super()._split(rows, count)
-        parts, for_all = super()._split(rows.filter(~is_for_all), count), rows.filter(is_for_all)
+        parts = super()._split(rows.filter(~is_for_all), count)
+        for_all = rows.filter(is_for_all)
         return {at: pl.concat([parts.get(at, self.empty), for_all]).sort("@@offset") for at in range(count)}
 
 
@@ -63,14 +65,19 @@ class TableRows(Node):
 
     def __init__(self, name: str, parent: ChangeRepartition, source: ChangeSource) -> None:
         super().__init__("table", [parent], source.table.schema, source.key)
-        self.name, self._source, self._removals = name, source, f"{name}-removals"
+        self.name = name
+        self._source = source
+        self._removals = f"{name}-removals"
         self.stores = {name: source.table.store_schema, self._removals: REMOVALS}
-        self.updaters, self.has_deletions, self.result_key = [self], True, self.key
+        self.updaters = [self]
+        self.has_deletions = True
+        self.result_key = self.key
 
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
         if batches[0].is_empty():
             return self.empty
-        store, count = step.stores[self.name], step.partition_counts[self._source]
+        store = step.stores[self.name]
+        count = step.partition_counts[self._source]
         latest, truncated = self._source.table.latest(
             batches[0], store, step.stores[self._removals], step.output, count
         )
@@ -78,7 +85,8 @@ class TableRows(Node):
             step.awaited_times[self._source] = time
         replaced = store.find(latest[ID]).join(latest, on=ID, how="semi")
         old = pl.concat([truncated, replaced.join(truncated, on=ID, how="anti")])
-        new, result = latest.drop_nulls(UNTIL), (self.name + pl.col(ID)).alias(RESULT)
+        new = latest.drop_nulls(UNTIL)
+        result = (self.name + pl.col(ID)).alias(RESULT)
         store.replace(old, new)
         step.replaced[self] = old.select(result, *self.key)
         return new.with_columns(result)[self.empty.columns]

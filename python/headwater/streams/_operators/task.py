@@ -81,7 +81,8 @@ class JobPlan:
         """Raises a `StateError` unless this graph can continue the state of a job with the `stored` definition."""
         require_known_format(stored)
         for name in {**stored, **self.definition}:
-            before, now = stored.get(name, "absent"), self.definition.get(name, "absent")
+            before = stored.get(name, "absent")
+            now = self.definition.get(name, "absent")
             if before != now:
                 message = f"the job no longer fits its state: `{name}` has changed\n  stored: {before}\n  now: {now}"
                 raise StateError(message, hint=RESET_HINT)
@@ -128,7 +129,8 @@ class Task:
     """The state of one partition number, and the step that changes it."""
 
     def __init__(self, plan: JobPlan, partition: int) -> None:
-        self.plan, self.partition = plan, partition
+        self.plan = plan
+        self.partition = partition
         self.inputs = [node for node in plan.inputs if partition < plan.partitions[node]]
         self.stores = {name: Store(schema) for name, schema in plan.stores.items()}
         self.checkpoint = Checkpoint()
@@ -150,7 +152,8 @@ class Task:
         clock = self.newest(source) + beyond_newest_ms
         if self.newest(source) == START or clock <= self.clock(source):
             return False
-        self.checkpoint.clocks[source.name], self.checkpoint.clock_offsets[source.name] = clock, None
+        self.checkpoint.clocks[source.name] = clock
+        self.checkpoint.clock_offsets[source.name] = None
         return True
 
     def mark_idle(self, source: ChangeSource, time: int) -> None:

@@ -76,7 +76,8 @@ def on_numbered(function: BatchFunction, key: Sequence[str], schema: pl.Schema |
         result = pl.DataFrame(function(rows.drop(*HIDDEN).with_row_index(ROW)))
         if ROW not in result or result[ROW].has_nulls():
             raise MisuseError(f"the function must keep the column `{ROW}`, which links a row to its time and offset")
-        originals, result = rows[result[ROW].cast(pl.Int64)], result.drop(ROW)
+        originals = rows[result[ROW].cast(pl.Int64)]
+        result = result.drop(ROW)
         if schema is not None:
             result = pl.DataFrame([_cast(result[name], dtype) for name, dtype in schema.items()])
         if any(name in result and not result[name].equals(originals[name]) for name in key):
@@ -96,7 +97,9 @@ def _cast(column: pl.Series, dtype: pl.DataType) -> pl.Series:
 
 def apply_or_reject(function: BatchFunction, label: str, rows: pl.DataFrame, output: Output) -> list[pl.DataFrame]:
     """Calls a function for a batch. If it raises, halves the batch until the rows that cause this are found."""
-    results, failed, parts = [], [], [rows]
+    results = []
+    failed = []
+    parts = [rows]
     while parts:
         part = parts.pop()
         try:
@@ -135,7 +138,8 @@ class Transform(Node):
         super().__init__(label, [parent], schema, kept(parent.key))
         self.result_key = kept(parent.result_key)
         self.has_deletions |= drops_rows
-        self._function, self.code = function, code
+        self._function = function
+        self.code = code
 
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
         results = apply_or_reject(lambda rows: self._checked(self._function(rows)), self.label, batches[0], step.output)

@@ -31,7 +31,8 @@ def destinations(rows: pl.DataFrame, columns: Sequence[str]) -> pl.DataFrame:
 
 def exchange_destinations(step: Step, node: Node, rows: pl.DataFrame, columns: Sequence[str]) -> pl.DataFrame:
     """Stores where `rows` go, and returns `RESULT` and `columns` of the earlier rows that this step replaces."""
-    store, replaced = step.stores[node.name], step.replaced_in(node.parents[0])[RESULT]
+    store = step.stores[node.name]
+    replaced = step.replaced_in(node.parents[0])[RESULT]
     old = pl.DataFrame(schema=store.schema)
     if len(rows) or len(replaced):
         new = destinations(rows, columns)

@@ -14,7 +14,8 @@ from headwater.streams._operators.rows import CLOCK, TIME
 from headwater.streams._zones import DAY_MS, Zone, find_zone
 
 # The bounds in milliseconds since 1970, and by the names that they have in results.
-WINDOW_START, WINDOW_END = "@@start", "@@end"
+WINDOW_START = "@@start"
+WINDOW_END = "@@end"
 BOUNDS = {"window_start": WINDOW_START, "window_end": WINDOW_END}
 # Hopping windows copy a row once for each of its windows.
 COPIES_MAX = 1_000_000
@@ -23,7 +24,9 @@ _HOUR_MS = 3_600_000
 _FIRST_MONDAY_MS = 4 * DAY_MS
 # No time zone has set its clocks back further since 1970.
 _CLOCK_CHANGE_MS_MAX = 7 * _HOUR_MS
-_LOCAL, _LATEST, _ROW = "@@local", "@@latest", "@@row"
+_LOCAL = "@@local"
+_LATEST = "@@latest"
+_ROW = "@@row"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -146,7 +149,8 @@ class TimeWindow(Window):
         return rows.with_columns((pl.col(WINDOW_START) + self.size_ms).alias(WINDOW_END))
 
     def _assign_by_clocks(self, rows: pl.DataFrame, output: Output) -> pl.DataFrame:
-        time, zone = pl.col(TIME), cast(Zone, find_zone(self.time_zone))
+        time = pl.col(TIME)
+        zone = cast(Zone, find_zone(self.time_zone))
         times = {_LOCAL: zone.local_times(rows[TIME]), _LATEST: zone.local_times(rows[TIME] - DAY_MS) + DAY_MS}
         # In a repeated hour, a window may have started at a local time that is ahead of the row's.
         latest = pl.max_horizontal(_LOCAL, _LATEST)

@@ -49,7 +49,9 @@ class Restoration:
     """Reads the state of tasks a batch at a time, so that the instance can take part in rebalances meanwhile."""
 
     def __init__(self, admin: Admin, settings: Settings, plan: JobPlan, partitions: Sequence[int]) -> None:
-        self._admin, self._topic, self._plan = admin, settings.changelog, plan
+        self._admin = admin
+        self._topic = settings.changelog
+        self._plan = plan
         self.tasks = {partition: Task(plan, partition) for partition in partitions}
         stores = {name: storable(_value_type(schema)) for name, schema in plan.stores.items()}
         self._consumer = settings.consumer()

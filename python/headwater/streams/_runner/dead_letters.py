@@ -46,7 +46,9 @@ class DeadLetters:
         # The producer encodes other values as JSON, so their size is unknown here, and they cannot be cut.
         is_encoded = rows["value"].dtype == pl.Binary
         found = dict(self._headers(rows))
-        keys, values, headers = [], [], []
+        keys = []
+        values = []
+        headers = []
         columns = rows.select(*ORIGIN, "key", REASON, value="value" if is_encoded else None)
         for number, (topic, partition, offset, key, reason, value) in enumerate(columns.iter_rows()):
             original = found.get((topic, partition, offset)) if topic else ()

@@ -153,7 +153,8 @@ def _resolve(admin: Admin, settings: Settings, source: Source) -> Start:
 
 
 def _read(admin: Admin, settings: Settings) -> _Definition | None:
-    current, waits = None, settings.waits()
+    current = None
+    waits = settings.waits()
     with settings.consumer() as consumer:
         consumer.assign([(settings.definition, 0)])
         for records, ends in read_to_end(admin, consumer, consumer.poll):

@@ -20,7 +20,8 @@ class EnvelopeCheck:
     """Asks the decoder whether the first values of a source are change events, unless its schema expects them."""
 
     def __init__(self, settings: Settings, source: Source) -> None:
-        self._settings, self._source = settings, source
+        self._settings = settings
+        self._source = source
         self._is_done = not source.may_have_changes
 
     def add(self, records: pl.DataFrame) -> None:
@@ -42,7 +43,8 @@ class EnvelopeCheck:
 
     def _are_changes(self, values: pl.DataFrame) -> bool:
         partition, offset = values.select("@@partition", "@@offset").row(0)
-        topic, decoding = self._source.topic, self._source.decoding
+        topic = self._source.topic
+        decoding = self._source.decoding
         options = {**decoding, "envelope": "debezium", "value_schema": f"{OPERATION} string"}
         if isinstance(schema := decoding["value_schema"], tuple):
             options["value_schema"] = schema[0], options["value_schema"]

@@ -84,7 +84,8 @@ class Instance(Worker):
         self._rejections = 0
         self._waiting_since: dict[str, float] = {}
         self._warned_of: set[str] = set()
-        self._late_warned_count, self._late_warned_at = 0, 0.0
+        self._late_warned_count = 0
+        self._late_warned_at = 0.0
 
     @property
     def progress(self) -> Progress:
@@ -135,7 +136,9 @@ class Instance(Worker):
         self.waits.note(obstacle)
 
     def _leave(self) -> None:
-        group, self._group, self._session = self._group, None, None
+        group = self._group
+        self._group = None
+        self._session = None
         if group:
             with interruptible(only_long_waits=True), waiting_for_cluster():
                 group.close()
@@ -164,14 +167,16 @@ class Instance(Worker):
             if self._session:
                 self._session.forget(numbers)
 
-        self._partitions, self._has_joined = set(), False
+        self._partitions = set()
+        self._has_joined = False
         # With the input topics, instances that read different ones could own the same task.
         group.subscribe(self._settings.tasks, on_assign=assigned, on_revoke=revoked)
         return group
 
     def _work(self, group: Consumer, session: Session) -> None:
         """Processes records until the instance stops or the plan changes."""
-        pursuit, maintained_at = self._pursue_goals(session), time.monotonic()
+        pursuit = self._pursue_goals(session)
+        maintained_at = time.monotonic()
         self._is_closing_windows = False
         while not self.stopping.is_set():
             self._polled_at = time.monotonic()
@@ -239,10 +244,12 @@ class Instance(Worker):
         for warning in sorted(output.warnings - self._warned_of):
             log.warning("%s: %s", self.name, warning)
         self._warned_of |= output.warnings
-        count, now = self._counts["late"], time.monotonic()
+        count = self._counts["late"]
+        now = time.monotonic()
         is_due = count >= 10 * self._late_warned_count or now >= self._late_warned_at + _LATE_WARNING_SECONDS
         if output.late_rows and is_due:
-            self._late_warned_count, self._late_warned_at = count, now
+            self._late_warned_count = count
+            self._late_warned_at = now
             log.warning("%s: %s", self.name, explain_lateness(self._settings, self._plan, output))
 
     def _warn_of_open_windows(self, *, after_ms: int) -> None:

@@ -49,7 +49,8 @@ class Reader:
     def __init__(
         self, settings: Settings, node: Source | Repartition, *, on_gap: str = "none", is_sampled: bool = True
     ) -> None:
-        self.node, self._settings = node, settings
+        self.node = node
+        self._settings = settings
         self.consumer = settings.consumer(auto_offset_reset=on_gap)
         self._paused: set[int] = set()
         # Only a reader that continues at checkpoints has one.
@@ -69,7 +70,8 @@ class Reader:
 
     def assign(self, admin: Admin, tasks: Iterable[Task], start: Start | None) -> None:
         """Continues at the checkpoints of these tasks, or at `start` for those that have none."""
-        name, topic = self.node.name, self.node.topic
+        name = self.node.name
+        topic = self.node.topic
         own = {task.partition: task for task in tasks if self.node in task.inputs}
         self.pause(set())
         self.consumer.assign((topic, partition) for partition in own)
@@ -89,7 +91,8 @@ class Reader:
             self._settings.accept(losses)
             for partition, offset in resumed.items():
                 state = own[partition].checkpoint
-                state.topic_ids[name], state.offsets[name] = resumed.topic_id or "", offset
+                state.topic_ids[name] = resumed.topic_id or ""
+                state.offsets[name] = offset
                 state.last_records[name] = resumed.last_records.get(partition)
             self._history.continue_at(resumed)
 
@@ -99,7 +102,8 @@ class Reader:
 
     def _position(self, task: Task, start: Start | None) -> tuple[str | None, int]:
         """Returns the topic id and the offset at which a task continues. The id is None for the oldest record."""
-        name, partition = self.node.name, str(task.partition)
+        name = self.node.name
+        partition = str(task.partition)
         if name in task.checkpoint.offsets:
             return task.checkpoint.topic_ids[name], task.checkpoint.offsets[name]
         # Retention may move the earliest offsets before the first commit.
@@ -188,7 +192,8 @@ class TableReader(Reader):
         self._table = table
         self._topic_id, self._count = self._describe(admin)
         super().__init__(settings, table, on_gap="earliest")
-        self.store, self.removals = Store(table.store_schema), Store(REMOVALS)
+        self.store = Store(table.store_schema)
+        self.removals = Store(REMOVALS)
         self._awaited_time: int | None = None
         self.consumer.assign((table.topic, partition) for partition in range(self._count))
         if has_expired_records(admin, table.topic):
@@ -211,7 +216,8 @@ class TableReader(Reader):
 
     def catch_up(self, admin: Admin, output: Output) -> Iterator[Obstacle]:
         """Applies everything that is committed now. Yields after each batch."""
-        awaited_time, self._awaited_time = self._awaited_time, None
+        awaited_time = self._awaited_time
+        self._awaited_time = None
         # These lie after the records of open transactions.
         last = {} if awaited_time is None else offsets(admin, self._table.topic, range(self._count))
         ends = self.consumer.end_offsets(self.consumer.assignment())
@@ -241,7 +247,8 @@ def explain_lateness(settings: Settings, plan: JobPlan, output: Output) -> str:
     worst = causes.agg(pl.len(), (pl.col(CLOCK) - pl.col(TIME)).min()).top_k(1, by=["len", CLOCK])
     topic, partition, offset, count, ahead_ms = worst.row(0)
     if offset is None:
-        cause, hint = "`idle` or `close_windows`", "use a longer `idle`, and close windows only after the last input"
+        cause = "`idle` or `close_windows`"
+        hint = "use a longer `idle`, and close windows only after the last input"
     else:
         cause = f"the record at offset {offset}{_keys_of(settings, plan, topic, partition, offset)}"
         hint = "if the time of that record is wrong, see `future` of `job.stream`; otherwise raise `grace` or `within`"

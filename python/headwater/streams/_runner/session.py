@@ -47,7 +47,10 @@ class Session:
     def __init__(
         self, settings: Settings, plan: JobPlan, admin: Admin, instance: str, starts: Mapping[str, Start]
     ) -> None:
-        self._settings, self._plan, self._admin, self._starts = settings, plan, admin, starts
+        self._settings = settings
+        self._plan = plan
+        self._admin = admin
+        self._starts = starts
         self.tasks: dict[int, Task] = {}
         self._restoration: Restoration | None = None
         self._is_assigned = False
@@ -104,7 +107,10 @@ class Session:
         if not self._is_assigned:
             for reader in self._readers.values():
                 reader.assign(self._admin, self.tasks.values(), self._starts.get(reader.node.topic))
-            self._is_assigned, self._due, self._active_at, self._newest_since = True, set(self.tasks), {}, {}
+            self._is_assigned = True
+            self._due = set(self.tasks)
+            self._active_at = {}
+            self._newest_since = {}
         return True
 
     def step(
@@ -121,7 +127,8 @@ class Session:
                 self._due.add(task.partition)
         if not self._due and time.monotonic() < self._tables_read_at + _TABLE_READ_SECONDS:
             return None
-        output, self._output = self._output, Output(self._settings.dead_letters)
+        output = self._output
+        self._output = Output(self._settings.dead_letters)
         with waiting_for_cluster():
             self._tables = [table.current(self._admin) for table in self._tables]
         for table in self._tables:
@@ -134,7 +141,8 @@ class Session:
         if not self._due:
             return None
         tables = {table.node.name: table.store for table in self._tables}
-        tasks, self._due = [self.tasks[partition] for partition in sorted(self._due)], set()
+        tasks = [self.tasks[partition] for partition in sorted(self._due)]
+        self._due = set()
         for task in tasks:
             step = task.step(records[task.partition], tables, output, self._settings.state_bytes_max)
             self._mark_idle_tables(task, step.awaited_times)

@@ -183,7 +183,8 @@ def _has_retention(admin: Admin, topic: str) -> bool:
 
 def create_topics(admin: Admin, settings: Settings, plan: JobPlan) -> None:
     """Creates the other internal topics and the missing outputs. Other instances may do so at the same time."""
-    has_run, existing = _has_run(admin, settings), set(admin.list_topics())
+    has_run = _has_run(admin, settings)
+    existing = set(admin.list_topics())
     outputs = [settings.tasks, *(topic for node in plan.nodes for topic in node.topics)]
     configs: dict[str, dict[str, Any]] = {topic: {} for topic in outputs if topic}
     for topic in _table_outputs(plan):

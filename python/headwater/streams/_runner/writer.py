@@ -100,7 +100,8 @@ class Writer:
         """Returns the dead letters of these rows. One that the topic rejects is made smaller, up to twice."""
         too_large: list[set[int]] = []
         while True:
-            letters, is_smallest = self.dead_letters.build(rows, *too_large), len(too_large) == 2
+            letters = self.dead_letters.build(rows, *too_large)
+            is_smallest = len(too_large) == 2
             numbers, rejected = self._rejected(topic, letters, only_first=is_smallest)
             if not numbers:
                 return letters

@@ -419,7 +419,8 @@ fn json_row(event: &[u8], is_for_sink: bool) -> Option<Vec<u8>> {
     let mut more = json.open_object()?;
     while more {
         let start = json.position();
-        let (name, _) = (json.name().ok()?, json.value().ok()?);
+        let name = json.name().ok()?;
+        let _ = json.value().ok()?;
         if name.resolve().ok().is_none_or(|name| is_in_row(&name, is_for_sink)) {
             fields.push(event[start..json.position()].trim_ascii());
         }

@@ -203,7 +203,8 @@ fn nulls_are_written_whichever_columns_a_table_has() {
     list.append_value([Some("x"), None]);
     list.append_null();
     let inner = StructArray::from(batch([("b", strings([None, Some("y")]))]));
-    let (list, inner): (ArrayRef, ArrayRef) = (Arc::new(list.finish()), Arc::new(inner));
+    let list: ArrayRef = Arc::new(list.finish());
+    let inner: ArrayRef = Arc::new(inner);
     let numbers: ArrayRef = Arc::new(Int32Array::from(vec![None, Some(1)]));
     let own = batch([("l", list.clone()), ("s", inner.clone()), ("i", numbers.clone())]);
     let expected = [r#"{"l":["x",null],"s":{"b":null},"i":null}"#, r#"{"l":null,"s":{"b":"y"},"i":1}"#];

@@ -12,7 +12,8 @@ const GOOD: &str = r#"{"carrier": "UA", "delay": 1}"#;
 
 /// Checks that `bad` fails a scan at its offset, or becomes a row whose error contains `reason`.
 fn bad_row(bad: &[u8], reason: &str) {
-    let (good, bad) = (Some(GOOD.as_bytes()), Some(bad));
+    let good = Some(GOOD.as_bytes());
+    let bad = Some(bad);
     let values = [good, None, good, bad, good, bad].map(|value| value.map(<[u8]>::to_vec));
     let schema = chosen("carrier string, delay long");
 

@@ -137,7 +137,8 @@ fn table(decoding: Decoding) -> TableOptions {
 
 /// Returns a record with the field `a`, and one that also has `b` with the default 7.
 fn versions() -> [Value; 2] {
-    let (a, b) = (json!({"name": "a", "type": "int"}), json!({"name": "b", "type": "int", "default": 7}));
+    let a = json!({"name": "a", "type": "int"});
+    let b = json!({"name": "b", "type": "int", "default": 7});
     [record("R", json!([a])), record("R", json!([a, b]))]
 }
 
@@ -167,7 +168,8 @@ fn a_topic_is_read_once() {
 #[test]
 fn a_later_schema_gives_its_defaults_to_the_rows_that_inference_has_kept() {
     let container = |schema: &Value, value: &[u8]| {
-        let (schema, marker) = (format!("{:200}", schema.to_string()), [0; 16]);
+        let schema = format!("{:200}", schema.to_string());
+        let marker = [0; 16];
         let block = [&[2, 2 * value.len() as u8], value].concat();
         [b"Obj\x01\x02\x16avro.schema\x90\x03", schema.as_bytes(), b"\0", &marker, &block, &marker].concat()
     };

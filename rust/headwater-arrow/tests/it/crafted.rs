@@ -20,7 +20,8 @@ pub(crate) type Pattern<'a> = [&'a [u8]; 3];
 
 /// Repeats the middle of a pattern until the result has about `bytes`.
 pub(crate) fn expand([start, middle, end]: Pattern<'_>, bytes: usize) -> Vec<u8> {
-    let (mut text, parts) = (start.to_vec(), Vec::from_iter(middle.split(|byte| *byte == b'#')));
+    let mut text = start.to_vec();
+    let parts = Vec::from_iter(middle.split(|byte| *byte == b'#'));
     if parts.len() == 1 {
         text.extend(middle.repeat(bytes / middle.len().max(1)));
     }
@@ -127,13 +128,12 @@ pub(crate) fn table(schema: &str, envelope: Option<Envelope>) -> Option<TableOpt
 pub(crate) fn decode(table: &TableOptions, value: &[u8]) {
     drop(RowDecoder::new(&table.decoding, "t", Part::Value).decode(value, None));
 
-    let (bytes, mut buffer) = (batch(b"", value, &[]), DecompressBuffer::new());
+    let bytes = batch(b"", value, &[]);
+    let mut buffer = DecompressBuffer::new();
     let view = BatchView::new(&bytes).expect("a batch");
     let record = view.records(&mut buffer, LIMIT).expect("records").next_record().expect("a record");
-    let (mut text, mut context) = (
-        TextDecoder::new(&table.decoding, Part::Value),
-        std::task::Context::from_waker(std::task::Waker::noop()),
-    );
+    let mut text = TextDecoder::new(&table.decoding, Part::Value);
+    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     assert!(std::pin::pin!(text.decode("t", &record)).poll(&mut context).is_ready(), "only a registry waits");
 
     let records = [RawRange { topic: "t".into(), partition: 0, raw: RawBatches::new(bytes), range: 0..1 }];

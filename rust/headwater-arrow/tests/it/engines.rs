@@ -78,7 +78,8 @@ impl Engine<'_> {
         // Each batch of a short topic is a piece.
         let piece_bytes = if self.cache.is_some() { 64 << 10 } else { 1 };
         let plan = ScanPlan { pool: Pool::new(self.threads), piece_bytes, ..ScanPlan::default() };
-        let (mut inferred, mut read_cache) = (Inferred::default(), ReadCache::default());
+        let mut inferred = Inferred::default();
+        let mut read_cache = ReadCache::default();
         if table.known()?.is_none() {
             let cache_policy =
                 CachePolicy { rows: self.kept_bytes > 0, columns: None, bytes_max: self.kept_bytes };

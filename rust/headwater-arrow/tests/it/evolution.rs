@@ -12,7 +12,8 @@ use crate::tables::{ALL_RECORDS, Table, chosen, options, scan};
 
 /// Reads one record of each version: with the inferred schema, and then with the text of that schema.
 fn read(format: headwater_schema::Format, versions: &[(String, &[u8])]) -> [Table; 2] {
-    let (mut values, mut previous) = (Vec::new(), None);
+    let mut values = Vec::new();
+    let mut previous = None;
     for (id, (text, value)) in (1u8..).zip(versions) {
         let schema = Schema::parse(format, text, &[]).unwrap();
         schema.validate().unwrap();

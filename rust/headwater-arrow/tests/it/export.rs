@@ -53,7 +53,8 @@ fn read(file: Bytes, columns: &TableColumns) -> Vec<RecordBatch> {
 
 #[test]
 fn a_finished_file_is_durable_and_holds_every_row_with_statistics() {
-    let (disk, (scan, expected)) = (SimDisk::new(1), records());
+    let disk = SimDisk::new(1);
+    let (scan, expected) = records();
     let columns = TableColumns(scan.schema());
     let size = write(&disk, scan, &columns).unwrap();
     disk.sync_dir(Path::new("/")).unwrap();
@@ -72,7 +73,8 @@ fn a_finished_file_is_durable_and_holds_every_row_with_statistics() {
 fn seconds_become_microseconds() {
     let schema = ValueSchema::parse("a timestamp[s], b array<struct<c: timestamp[s]>>").unwrap();
     let projection = Projection::with_values(None, &schema, BadRows::Fail, BytesLayout::Binary).unwrap();
-    let (disk, columns) = (SimDisk::new(1), no_columns().widen(projection.schema()).unwrap());
+    let disk = SimDisk::new(1);
+    let columns = no_columns().widen(projection.schema()).unwrap();
     let sources = sources_of(&values(&[r#"{"a":"1970-01-01T00:00:05","b":[{"c":6}]}"#]), Compression::None);
     write(&disk, Scan::new(ScanPlan { projection, ..ScanPlan::default() }, sources).unwrap(), &columns)
         .unwrap();
@@ -96,7 +98,8 @@ fn a_damaged_manifest_causes_no_panic() {
 
 #[test]
 fn a_full_disk_is_reported() {
-    let (disk, scan) = (SimDisk::new(3), records().0);
+    let disk = SimDisk::new(3);
+    let scan = records().0;
     disk.set_capacity(1000);
     let columns = TableColumns(scan.schema());
     let error = write(&disk, scan, &columns).unwrap_err();

@@ -93,8 +93,11 @@ fn type_of(cells: impl IntoIterator<Item = Value>) -> String {
 
 #[test]
 fn times_get_the_most_exact_type_that_holds_them() {
-    let (day, local, zoned) = ("2024-02-29", "2024-05-01 09:00", "2024-05-01T09:00:00.5+02:00");
-    let (nanos, first) = ("2024-05-01T09:00:00.123456789Z", "0001-01-01T00:00:00Z");
+    let day = "2024-02-29";
+    let local = "2024-05-01 09:00";
+    let zoned = "2024-05-01T09:00:00.5+02:00";
+    let nanos = "2024-05-01T09:00:00.123456789Z";
+    let first = "0001-01-01T00:00:00Z";
     let cases: [(&[&str], &str); 9] = [
         (&[day, "0001-01-01", "9999-12-31"], "date"),
         (&[day, local], "timestamp_ntz"),
@@ -125,7 +128,8 @@ fn objects_whose_keys_are_data_are_maps() {
                 .map(|at| (at * keys..(at + 1) * keys).map(|key| (format!("k{key}"), value(key))).collect()),
         )
     };
-    let (same, mixed) = (&|key| json!(key), &|key| if key % 2 == 0 { json!(1) } else { json!([true]) });
+    let same = &|key| json!(key);
+    let mixed = &|key| if key % 2 == 0 { json!(1) } else { json!([true]) };
     for (records, keys) in [(11, 1), (5000, 1), (1, 201)] {
         assert_eq!(of(records, keys, same), "map<string, long>");
     }

@@ -48,7 +48,9 @@ pub(crate) fn batch_strategy() -> impl Strategy<Value = Batch> {
 
 /// Returns the bytes of a partition that starts at `first_offset`, and its rows.
 pub(crate) fn partition(topic: &str, number: i32, first_offset: i64, batches: &[Batch]) -> (Bytes, Vec<Row>) {
-    let (mut bytes, mut rows, mut offset) = (Vec::new(), Vec::new(), first_offset);
+    let mut bytes = Vec::new();
+    let mut rows = Vec::new();
+    let mut offset = first_offset;
     for batch in batches {
         offset += batch.gap;
         let mut builder = BatchBuilder::new(batch.codec);
@@ -108,7 +110,8 @@ pub(crate) fn rows_of(batch: &RecordBatch) -> Vec<Row> {
     let column = |name: &str| batch.column_by_name(name);
     let headers = |row: usize| {
         let list = column("headers")?.as_list::<i32>().value(row);
-        let (keys, values) = (list.as_struct().column(0).as_string::<i32>(), list.as_struct().column(1));
+        let keys = list.as_struct().column(0).as_string::<i32>();
+        let values = list.as_struct().column(1);
         Some((0..list.len()).map(|at| (keys.value(at).to_owned(), binary(values, at))).collect())
     };
     let row = |row: usize| Row {

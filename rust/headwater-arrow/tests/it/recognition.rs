@@ -123,7 +123,8 @@ fn a_named_format_leaves_the_envelope_open() {
 /// Recognizes a topic whose values are these runs of equal ones.
 fn sampled(runs: &[(&[u8], usize)], expected: Result<Option<Format>, Ambiguity>) {
     let values = Vec::from_iter(runs.iter().flat_map(|(value, count)| vec![Some(value.to_vec()); *count]));
-    let (mut source, mut recognizer) = (sources_of(&values, Compression::None), recognizer(&[]));
+    let mut source = sources_of(&values, Compression::None);
+    let mut recognizer = recognizer(&[]);
     sample_topic(&mut recognizer, &ScanPlan::default(), &mut *source, &mut ReadCache::default()).unwrap();
     assert_eq!(recognizer.finish().map(|found| found.format), expected);
 }
@@ -138,7 +139,8 @@ cases! { sampled;
 
 #[test]
 fn the_schema_id_can_be_in_a_header() {
-    let (mut recognizer, (id, value)) = (recognizer(&[]), AVRO_ROW.split_at(5));
+    let mut recognizer = recognizer(&[]);
+    let (id, value) = AVRO_ROW.split_at(5);
     recognizer.add(value, Some(SchemaHeader::Confluent(id))).unwrap();
     assert_eq!(recognizer.finish().unwrap().description.unwrap(), "Avro");
 }

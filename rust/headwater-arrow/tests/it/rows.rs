@@ -39,7 +39,8 @@ fn sink(decoding: &Decoding) -> RowDecoder {
 fn default(kind: Value, default: Value, encoded: &[u8]) {
     let versions = [json!([]), json!([{"name": "x", "type": kind, "default": default}])];
     let decoding = decoding(Avro, &versions.map(|fields| record("R", fields)));
-    let (mut first, mut restarted) = (sink(&decoding), sink(&decoding));
+    let mut first = sink(&decoding);
+    let mut restarted = sink(&decoding);
     let written = first.decode(&framed(Avro, 2, encoded), None).unwrap();
     restarted.resume(Some(&first.lineage()), ExistingColumns::default()).unwrap();
     for mut decoder in [first, restarted] {
@@ -124,7 +125,8 @@ fn change_events_get_renames_and_defaults() {
 
 #[test]
 fn flat_events_get_defaults() {
-    let (operation, a) = (json!({"name": "__op", "type": "string"}), json!({"name": "a", "type": "int"}));
+    let operation = json!({"name": "__op", "type": "string"});
+    let a = json!({"name": "a", "type": "int"});
     let versions = [json!([operation, a]), json!([operation, a, {"name": "c", "type": "int", "default": 7}])];
     let decoding = decoding(Avro, &versions.map(|fields| record("shop.Value", fields)));
     assert_event(decoding, framed(Avro, 1, b"\x02c\x02"), json!({"a": 1, "c": 7}));

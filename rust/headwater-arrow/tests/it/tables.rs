@@ -49,7 +49,8 @@ pub(crate) fn scan_until(
     let mut scan = Scan::new(ScanPlan { projection, end, ..ScanPlan::default() }, sources()).unwrap();
     let mut rows = Vec::new();
     while let Some(batch) = scan.next_batch().map_err(|error| error.to_string())? {
-        let (count, batch) = (batch.num_rows(), StructArray::from(batch));
+        let count = batch.num_rows();
+        let batch = StructArray::from(batch);
         rows.extend((0..count).map(|row| cell(&batch, row)));
     }
     let warnings = [options.warnings("events", &inferred), scan.take_warnings()].concat().join("\n");

@@ -149,7 +149,8 @@ proptest! {
     #[test]
     fn a_screen_that_learns_hides_nothing_from_inference((schema, values) in tables(), cut in 1usize..20) {
         // With a cache, each of these partitions is one piece. Inference itself reads all of the first one.
-        let (cache, (first, rest)) = (InferenceCache::default(), values.split_at(cut.min(values.len())));
+        let cache = InferenceCache::default();
+        let (first, rest) = values.split_at(cut.min(values.len()));
         let table = options(&schema, &["__fields"], Some(BadRows::Column)).unwrap();
         let read = |kept_bytes, partitions| {
             let mut outcome = Engine { threads: 1, kept_bytes, cache: Some(&cache) }.read(&table, topic(partitions));
@@ -157,7 +158,8 @@ proptest! {
             outcome.warnings.sort();
             outcome
         };
-        let (whole, split) = ([&values[..]], [first, rest]);
+        let whole = [&values[..]];
+        let split = [first, rest];
         prop_assert_eq!(read(ALL, &split), read(0, &whole));
     }
 }
@@ -224,15 +226,11 @@ fn decoded_again(odd: &str, column: &str) -> usize {
 }
 
 fn count_decoded_again(values: &[Vec<u8>], column: &str) -> usize {
-    let (table, plan) = (
-        options("", &["__offset", column], None).unwrap(),
-        ScanPlan { piece_bytes: 1, ..ScanPlan::default() },
-    );
-    let (mut inferred, mut read_cache, cache_policy) = (
-        Inferred::default(),
-        ReadCache::default(),
-        CachePolicy { rows: true, columns: None, bytes_max: ALL },
-    );
+    let table = options("", &["__offset", column], None).unwrap();
+    let plan = ScanPlan { piece_bytes: 1, ..ScanPlan::default() };
+    let mut inferred = Inferred::default();
+    let mut read_cache = ReadCache::default();
+    let cache_policy = CachePolicy { rows: true, columns: None, bytes_max: ALL };
     InferenceScan { cache_policy, ..InferenceScan::new(&table, &plan) }
         .run(&mut inferred, &mut *topic(&[values]), &mut read_cache)
         .unwrap();
@@ -262,16 +260,18 @@ fn only_rows_whose_types_have_widened_are_decoded_again() {
 #[test]
 fn kept_rows_have_their_malformed_values() {
     let values = lines(9, |at| [r#"{"a":1}"#, r#"{"a":1"#][usize::from(at == 7)].into());
-    let (table, plan) =
-        (options("", &["__fields"], None).unwrap(), ScanPlan { piece_bytes: 1, ..ScanPlan::default() });
-    let (mut inferred, mut read_cache) = (Inferred::default(), ReadCache::default());
+    let table = options("", &["__fields"], None).unwrap();
+    let plan = ScanPlan { piece_bytes: 1, ..ScanPlan::default() };
+    let mut inferred = Inferred::default();
+    let mut read_cache = ReadCache::default();
     let cache_policy = CachePolicy { rows: true, columns: None, bytes_max: ALL };
     let inference = InferenceScan { cache_policy, ..InferenceScan::new(&table, &plan) };
     inference.run(&mut inferred, &mut *topic(&[&values]), &mut read_cache).unwrap();
     let plan = ScanPlan { projection: table.inferred(&inferred, table.coverage()).unwrap(), ..plan };
     let [found, expected] = [read_cache, ReadCache::default()]
         .map(|read_cache| Scan::after(plan.clone(), topic(&[&values]), &read_cache).unwrap().last());
-    let (found, expected) = (found.unwrap().unwrap(), expected.unwrap().unwrap());
+    let found = found.unwrap().unwrap();
+    let expected = expected.unwrap().unwrap();
     assert_eq!((&found, found["__value_raw"].null_count()), (&expected, 2));
 }
 
@@ -301,7 +301,8 @@ fn a_second_inference_reads_only_new_records() {
     let cache = InferenceCache::default();
     let engine = Engine { threads: 2, kept_bytes: 0, cache: Some(&cache) };
     let line = |at: usize| format!(r#"{{"f{}":{at},"text":"{}"}}"#, at / 300, "x".repeat(1000));
-    let (long, short) = (lines(1500, line), lines(30, |_| r#"{"text":1,"other":{"#.into()));
+    let long = lines(1500, line);
+    let short = lines(30, |_| r#"{"text":1,"other":{"#.into());
     assert!(passes(engine, "__fields", &[&long[..1200], &short[..15]]) >= 2.0);
     // The new field of the first partition comes before those of the second.
     assert!(passes(engine, "__fields", &[&long, &short]) < 1.25);

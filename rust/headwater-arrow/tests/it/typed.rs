@@ -98,7 +98,8 @@ pub(crate) fn cell(array: &dyn Array, row: usize) -> Value {
         }
         DataType::Map(_, _) => {
             let entries = array.as_map().value(row);
-            let (keys, values) = (entries.column(0).as_string::<i32>(), entries.column(1));
+            let keys = entries.column(0).as_string::<i32>();
+            let values = entries.column(1);
             (0..entries.len()).map(|at| (keys.value(at).to_owned(), cell(values, at))).collect()
         }
         other => panic!("no {other} in the schema"),

@@ -105,7 +105,8 @@ fn a_bad_value_does_not_affect_other_rows() {
             .map(|row| json!([row["e"], row["g"], row["c"]]))
             .collect();
         let none = json!([null, null, null]);
-        let (first, last) = (json!([[1, 2], {"k": 1}, "one"]), json!([[5], {"o": 5}, "four"]));
+        let first = json!([[1, 2], {"k": 1}, "one"]);
+        let last = json!([[5], {"o": 5}, "four"]);
         assert_eq!(found, [first, none.clone(), none, last]);
         for column in batches.iter().flat_map(|batch| batch.columns()) {
             column.to_data().validate_full().unwrap();

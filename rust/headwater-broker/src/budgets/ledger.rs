@@ -85,9 +85,11 @@ impl Ledger {
         for (name, bytes) in sizes {
             self.entries.entry(name).or_default().measured += bytes;
         }
-        let (mut loaded, mut has_recent) = (0, false);
+        let mut loaded = 0;
+        let mut has_recent = false;
         self.entries.retain(|_, entry| {
-            let (measured, recent) = (std::mem::take(&mut entry.measured), std::mem::take(&mut entry.recent));
+            let measured = std::mem::take(&mut entry.measured);
+            let recent = std::mem::take(&mut entry.recent);
             let paid = entry.loaded + entry.leases.iter().map(Lease::amount).sum::<usize>();
             let due = paid.clamp(measured, measured + recent);
             entry.loaded = due;

@@ -17,7 +17,8 @@ fn each_user_gets_three_quarters_of_what_the_others_leave() {
 #[tokio::test(start_paused = true)]
 async fn users_take_turns_and_cancelled_waits_hold_nothing() {
     let budget = Budget::new("test", 1, "");
-    let (greedy, modest) = (budget.share("greedy"), budget.share("modest"));
+    let greedy = budget.share("greedy");
+    let modest = budget.share("modest");
     let first = greedy.take(1).await;
     let mut waiting = Vec::from_iter([&greedy, &greedy, &modest].map(|share| share.take(1).boxed()));
     assert!(waiting.iter_mut().all(|one| one.now_or_never().is_none()));
@@ -55,7 +56,8 @@ async fn unread_responses_only_stop_their_own_user() {
 #[test]
 fn the_ledger_follows_the_measured_state() {
     let budget = Budget::new("test", 6400, "");
-    let (mut ledger, user) = (Ledger::new(&budget), budget.share("a"));
+    let mut ledger = Ledger::new(&budget);
+    let user = budget.share("a");
     ledger.pay("g", Some(&user), 4000).unwrap();
     assert!(ledger.pay("g", None, 1000).is_err());
     assert!(ledger.recount(Vec::new()), "the state may still be on its way");
@@ -73,7 +75,8 @@ async fn guesses_do_not_delay_other_addresses_or_names() {
     let order = std::cell::RefCell::new(Vec::new());
     let guesses = (0..50).flat_map(|number| [("far", format!("user{number}")), ("near", "admin".to_owned())]);
     let checks = guesses.chain([("near", "alice".to_owned())]).map(|(address, name)| {
-        let (logins, order) = (&logins, &order);
+        let logins = &logins;
+        let order = &order;
         async move {
             let _turn = logins.turn(address, &name).await;
             tokio::time::sleep(std::time::Duration::from_millis(1)).await;

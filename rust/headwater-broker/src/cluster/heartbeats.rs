@@ -61,7 +61,8 @@ impl Heartbeats {
                 // partition. The controller fences it once its connections close.
                 return self.tasks.fail(BrokerFailure::Metadata(defect));
             }
-            let (epoch, sent_at) = (cluster.broker_epoch(), self.env.now());
+            let epoch = cluster.broker_epoch();
+            let sent_at = self.env.now();
             if *failed.borrow_and_update() {
                 self.set_state(BrokerState::Fenced).await;
             } else {

@@ -61,8 +61,9 @@ impl SessionExpiry {
     /// A reassignment or a preferred election can replace a leader during its session, so [`Self::still_leads`] is only
     /// certain after this call. It costs two round trips, and is therefore reserved for answers that reset a consumer.
     pub(crate) async fn confirm_metadata(&self) -> bool {
-        let (controller, node_id, epoch) =
-            (&self.cluster.controller, self.cluster.node_id, self.cluster.broker_epoch());
+        let controller = &self.cluster.controller;
+        let node_id = self.cluster.node_id;
+        let epoch = self.cluster.broker_epoch();
         // Only a leader that has a majority answers the heartbeat.
         let confirmed = async {
             controller.keep_session(node_id, epoch, CONFIRM_TIMEOUT).await.is_ok()
@@ -85,7 +86,8 @@ impl SessionExpiry {
     /// Find out `is_in_doubt` before this reads the image: sessions and leases are renewed after the metadata.
     fn leads(&self, topic: &str, index: i32, is_in_doubt: bool) -> bool {
         // Use the image instead of the replica's role, which is updated later.
-        let (image, node_id) = (self.cluster.controller.image(), self.cluster.node_id);
+        let image = self.cluster.controller.image();
+        let node_id = self.cluster.node_id;
         let partition = image.topics.partition(topic, index);
         partition
             .is_some_and(|found| found.leader == node_id && (!is_in_doubt || found.replicas == [node_id]))
@@ -116,7 +118,8 @@ impl SessionExpiry {
     pub(crate) async fn renew(&self, sent_at: Instant) {
         // After being cut off, update the metadata before renewing the session. Otherwise this broker could reload a
         // coordinator that another broker has taken over.
-        let (controller, was_isolated) = (&self.cluster.controller, self.is_isolated());
+        let controller = &self.cluster.controller;
+        let was_isolated = self.is_isolated();
         if was_isolated && controller.catch_up().await.is_err() {
             return;
         }

@@ -33,7 +33,8 @@ impl ProducerIds {
     }
 
     async fn allocate(&self) -> Result<i64, ProducerIdError> {
-        let (node_id, broker_epoch) = (self.cluster.node_id, self.cluster.broker_epoch());
+        let node_id = self.cluster.node_id;
+        let broker_epoch = self.cluster.broker_epoch();
         // Held across the await, so concurrent callers share one new block.
         let mut block = self.block.lock().await;
         if let Some(id) = block.next() {

@@ -53,7 +53,8 @@ impl BrokerConfig {
         }
         if mirror.is_some_and(|mirror| mirror.state.is_copy()) {
             // A mirror follows the log start of its source. Its own retention would delete old records on arrival.
-            (settings.log.retention_ms, settings.log.retention_bytes) = (-1, -1);
+            settings.log.retention_ms = -1;
+            settings.log.retention_bytes = -1;
         }
         settings
     }

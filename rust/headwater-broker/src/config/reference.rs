@@ -56,7 +56,9 @@ fn section(page: &mut String, title: &str, keys: &[Key]) {
         if key.update == Update::Dynamic {
             meaning.push_str(" Can change at run time.");
         }
-        let (name, kind, synonyms) = (key.name, key.kind.name(), code(&synonyms));
+        let name = key.name;
+        let kind = key.kind.name();
+        let synonyms = code(&synonyms);
         let _ = writeln!(page, "| `{name}` | {kind} | {default} | {synonyms} | {meaning} |");
     }
 }

@@ -82,9 +82,10 @@ impl TopicSettings {
             _ => TimestampType::CreateTime,
         };
         let cleanup_policy = CleanupPolicy { delete: has("delete"), compact: has("compact") };
-        let (segment_ms, max_compaction_lag_ms) =
-            (values.number::<i64>("segment.ms"), values.number("max.compaction.lag.ms"));
-        let (flush_messages, flush_ms) = (values.number("flush.messages"), values.number("flush.ms"));
+        let segment_ms = values.number::<i64>("segment.ms");
+        let max_compaction_lag_ms = values.number("max.compaction.lag.ms");
+        let flush_messages = values.number("flush.messages");
+        let flush_ms = values.number("flush.ms");
         let log = LogConfig {
             segment_bytes: values.number("segment.bytes"),
             // Compaction skips the active segment, so it must close within the maximum compaction lag.

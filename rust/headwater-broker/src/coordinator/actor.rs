@@ -507,7 +507,8 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
     }
 
     fn start_rewrite_if_due(&mut self) {
-        let (start, end) = (self.log.start(), self.log.end());
+        let start = self.log.start();
+        let end = self.log.end();
         if self.rewrite.is_due(&self.shard, start, end, self.settings.log_records_min) {
             tracing::debug!(start, end, live = self.shard.live_records(), "rewriting coordinator log");
             self.rewrite = Rewrite::Running;

@@ -29,17 +29,19 @@ pub(super) struct Reading {
 
 impl Clock {
     pub(super) fn new(env: Env) -> Self {
-        let (seen_ms, seen_at) = (env.time_range().latest_ms, env.awake_now());
+        let seen_ms = env.time_range().latest_ms;
+        let seen_at = env.awake_now();
         Clock { env, seen_ms, seen_at }
     }
 
     pub(super) fn read(&mut self) -> Reading {
-        let (TimeRange { earliest_ms, latest_ms: now_ms }, now) =
-            (self.env.time_range(), self.env.awake_now());
+        let TimeRange { earliest_ms, latest_ms: now_ms } = self.env.time_range();
+        let now = self.env.awake_now();
         let passed = now.saturating_duration_since(self.seen_at).as_millis();
         let expected_ms = self.seen_ms.saturating_add(i64::try_from(passed).unwrap_or(i64::MAX));
         let jump_ms = now_ms.saturating_sub(expected_ms);
-        (self.seen_ms, self.seen_at) = (now_ms, now);
+        self.seen_ms = now_ms;
+        self.seen_at = now;
         Reading {
             now_ms,
             error_ms: now_ms.saturating_sub(earliest_ms),

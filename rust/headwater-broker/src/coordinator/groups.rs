@@ -43,7 +43,8 @@ impl GroupCoordinator {
             },
             catalog: Catalog::default(),
         };
-        let (config, cluster) = (config.clone(), context.cluster.clone());
+        let config = config.clone();
+        let cluster = context.cluster.clone();
         Coordinator::new(context, metrics, settings, &OFFSETS, move || {
             let catalog = Catalog::new(View { image: cluster.controller.image(), config: config.clone() });
             GroupShard::new(GroupConfig { catalog, ..group_config.clone() })

@@ -52,9 +52,11 @@ impl Leadership {
         let Leadership { groups, transactions, .. } = self;
         load_led_partitions(groups, is_isolated, |_, _| |nothing, _| match nothing {});
         load_led_partitions(transactions, is_isolated, |partition, term| {
-            let (groups, transactions) = (groups.clone(), transactions.clone());
+            let groups = groups.clone();
+            let transactions = transactions.clone();
             move |ending, unloaded| {
-                let (groups, coordinator) = (groups.clone(), transactions.clone());
+                let groups = groups.clone();
+                let coordinator = transactions.clone();
                 let ended = end_transaction::end(groups, coordinator, (partition, term), ending, unloaded);
                 transactions.context.tasks.spawn("end-transaction", ended);
             }

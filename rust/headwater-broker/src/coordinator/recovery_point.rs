@@ -98,7 +98,8 @@ impl RecoveryPoints {
         let mut next_pause =
             timeout(TURN_WAIT_MAX, turn).await.map_err(|_| "commits were paused too recently")?;
         let coordinators = Vec::from_iter(image.topics.by_name(TRANSACTIONS.name).map(|topic| &**topic));
-        let (id, groups) = (env.random_u64(), self.plan_groups(image, groups));
+        let id = env.random_u64();
+        let groups = self.plan_groups(image, groups);
         // Commits must not wait for an attempt that will fail because a leader is missing.
         self.run(plan(&[topics, &coordinators].concat(), &Action::ReadEnd)).await?;
 
@@ -117,7 +118,8 @@ impl RecoveryPoints {
         *next_pause = began + paused.min(PAUSE_MAX) * (1 + REST_FACTOR);
         drop(next_pause);
 
-        let (found, _) = (found?, resumed?);
+        let found = found?;
+        let _ = resumed?;
         self.check_leaders(image, topics).await?;
         Ok(assemble(image, topics, found, env.wall_ms()))
     }
@@ -155,7 +157,8 @@ impl RecoveryPoints {
 
     async fn run(&self, plan: StepsByNode) -> Outcome<Vec<(Step, Found)>> {
         let answers = Vec::from_iter(plan.iter().map(|(node_id, steps)| self.send(*node_id, steps)));
-        let (answers, mut all) = (join_all(answers).await, Vec::new());
+        let answers = join_all(answers).await;
+        let mut all = Vec::new();
         for (steps, found) in plan.into_values().zip(answers) {
             all.extend(steps.into_iter().zip(found?));
         }
@@ -209,7 +212,8 @@ impl RecoveryPoints {
         else {
             return Err(format!("the offsets of the group `{name}` cannot be read"));
         };
-        let (image, mut found) = (self.groups.context.cluster.controller.image(), Vec::new());
+        let image = self.groups.context.cluster.controller.image();
+        let mut found = Vec::new();
         for of_topic in fetched {
             let Some(topic) = image.topics.by_name(&of_topic.topic) else { continue };
             let offsets = (of_topic.partitions.iter())

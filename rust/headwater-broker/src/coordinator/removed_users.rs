@@ -116,7 +116,8 @@ impl GroupCoordinator {
                 );
             };
             for request in requests.into_iter().filter(|request| is_affected(&request.group_id)) {
-                let (group, members) = (request.group_id.clone(), request.members.len());
+                let group = request.group_id.clone();
+                let members = request.members.len();
                 if self.request_partition(partition, GroupRequest::Leave(request), &order).await.is_ok() {
                     tracing::info!(group = &*group, members, reason, "removed members");
                 }

@@ -140,8 +140,9 @@ impl<S: Shard> CoordinatorRuntime<S> {
         let (messages, queue) = mpsc::channel(QUEUE_MAX);
         let (phase, phase_seen) = watch::channel(Phase::Loading);
         let stop = self.tasks.stop.child_token();
-        let (env, settings, metrics) =
-            (self.tasks.env().clone(), self.settings.clone(), self.metrics.clone());
+        let env = self.tasks.env().clone();
+        let settings = self.settings.clone();
+        let metrics = self.metrics.clone();
         let loads = self.loads.clone();
         let task =
             PartitionTask { env, partition, log, settings, metrics, loads, phase, state: self.state.clone() };
@@ -329,7 +330,8 @@ impl<L: CoordinatorLog> PartitionTask<L> {
             };
             tracing::debug!(self.partition, records = shard.live_records(), "coordinator loaded");
             self.phase.send_replace(Phase::Active);
-            let (env, log) = (self.env.clone(), self.log.clone());
+            let env = self.env.clone();
+            let log = self.log.clone();
             match Actor::new(env, shard, log, *self.settings, &self.metrics, links, &self.state).run().await {
                 Exit::Unloaded => break,
                 Exit::Broken(returned) => links = returned,

@@ -300,7 +300,8 @@ impl FetchSessions {
         if answers.is_empty() {
             return None;
         }
-        let (size, is_follower) = (answers.len(), session.follower.is_some());
+        let size = answers.len();
+        let is_follower = session.follower.is_some();
         let mut entries = self.lock();
         if !is_follower && !self.has_room(&entries, &owner, size) {
             entries.retain(|_, entry| now_ms.saturating_sub(entry.used_ms) <= STALE_AFTER_MS);
@@ -330,7 +331,8 @@ impl FetchSessions {
 
     /// Returns whether the consumers of `owner` may have `more` partitions, by the rule of all budgets.
     fn has_room(&self, entries: &HashMap<i32, Entry>, owner: &str, more: usize) -> bool {
-        let (mut held, mut used) = (more, more);
+        let mut held = more;
+        let mut used = more;
         for entry in entries.values().filter(|entry| !entry.is_follower) {
             used += entry.size;
             held += if entry.owner == owner { entry.size } else { 0 };

@@ -75,7 +75,8 @@ fn other_principals_can_neither_use_nor_close_a_session() {
 
 #[test]
 fn a_name_that_no_topic_can_have_is_not_kept() {
-    let (sessions, long) = (FetchSessions::new(10, Memory::FULL), "x".repeat(250));
+    let sessions = FetchSessions::new(10, Memory::FULL);
+    let long = "x".repeat(250);
     assert_eq!(run(&sessions, &request(0, 0, &[(&long, 0)]), IDLE, 0).unwrap().0, 0);
     let (id, _) = run(&sessions, &request(0, 0, &[(&long[1..], 0)]), IDLE, 0).unwrap();
     assert_eq!(
@@ -176,7 +177,8 @@ fn a_caught_up_partition_is_only_read_again_after_a_change() {
 
     let (kind, requested) = sessions.begin(&request(7, 2, &[]), true, (OWNER, FOLLOWER), 0).unwrap();
     assert_eq!(indexes(&requested), [3]);
-    let (now, mut checked) = (now(), Vec::new());
+    let now = now();
+    let mut checked = Vec::new();
     let mut check = |now| {
         kind.check_unchanged(now, |one, _| {
             checked.push(one.partition);
@@ -223,7 +225,8 @@ fn the_partitions_of_all_sessions_are_limited() {
 
 #[test]
 fn one_user_cannot_occupy_all_sessions() {
-    let (sessions, full) = (FetchSessions::new(4, Memory::FULL), request(0, 0, &[("a", 0)]));
+    let sessions = FetchSessions::new(4, Memory::FULL);
+    let full = request(0, 0, &[("a", 0)]);
     while run(&sessions, &full, IDLE, 0).unwrap().0 != 0 {}
     let (kind, requested) = sessions.begin(&full, false, ("User:bob", None), 0).unwrap();
     assert_eq!(sessions.finish(kind, &[(requested[0].clone(), IDLE)], 0, || 7).0, 7);

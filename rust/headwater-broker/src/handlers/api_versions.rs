@@ -61,7 +61,8 @@ pub(crate) struct Parts<'a> {
 /// Handles an ApiVersions request.
 pub(crate) async fn handle(call: Call, request: ApiVersionsRequest, parts: &Parts<'_>) -> HandlerResult {
     let Parts { health, cluster, partitions, startup, metrics, local_name } = *parts;
-    let (image, connection) = (cluster.controller.image(), &call.context.connection);
+    let image = cluster.controller.image();
+    let connection = &call.context.connection;
     let mut response = response(connection, &request, call.version(), Some(&image), Some(cluster.node_id));
     let is_ours = response.error_code == 0 && &*request.client_software_name == OWN_SOFTWARE_NAME;
     response.local_name = local_name.filter(|_| is_ours && connection.is_from_this_machine()).map(Str::from);

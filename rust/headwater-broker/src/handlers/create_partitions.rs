@@ -31,7 +31,8 @@ pub(crate) async fn handle(
     let wanted = request.topics.iter().map(|topic| (&*topic.name, usize::try_from(topic.count).unwrap_or(0)));
     let taken = TakenNames::find(controller, partitions, wanted.collect()).await;
     let mut results: Vec<CreatePartitionsTopicResult> = Vec::new();
-    let (mut accepted, image) = (Vec::new(), controller.image());
+    let mut accepted = Vec::new();
+    let image = controller.image();
     let mut mutations = quotas.mutations(&call.context, call.version() >= QUOTA_ERROR_SINCE);
     let added = |topic: &str, count: i32| {
         let existing = image.topics.by_name(topic).map_or(0, |known| known.partitions.len());

@@ -66,11 +66,13 @@ pub(crate) async fn handle(
     };
     let (response, left) = plan(&call, request);
     let is_search = left.iter().any(|(.., requested)| reads_records(requested.timestamp));
-    let (partitions, session_expiry) = (partitions.clone(), session_expiry.clone());
+    let partitions = partitions.clone();
+    let session_expiry = session_expiry.clone();
     let mut lookups = Lookups { call, partitions, session_expiry, isolation, response, left };
     if is_search {
         // One search at a time, so that a client that leaves has no others in the queue.
-        let (order, expansions) = (lookups.call.order.clone(), lookups.call.user().expansions.clone());
+        let order = lookups.call.order.clone();
+        let expansions = lookups.call.user().expansions.clone();
         let _hold = order.hold();
         while !lookups.left.is_empty() {
             let clock = env.clone();
@@ -104,7 +106,8 @@ impl Lookups {
     /// Answers one partition. Returns false if none is left.
     fn answer_one(&mut self) -> bool {
         let Some((topic, index, requested)) = self.left.pop() else { return false };
-        let (context, topic) = (&self.call.context, &mut self.response.topics[topic]);
+        let context = &self.call.context;
+        let topic = &mut self.response.topics[topic];
         let found =
             look_up(context, &self.partitions, &self.session_expiry, &topic.name, &requested, self.isolation);
         let found = found.map_err(|code| {

@@ -128,7 +128,8 @@ async fn create_missing<'a>(
         }
         false => TakenNames::default(),
     };
-    let (mut rejected, mut new_topics) = (BTreeMap::new(), Vec::new());
+    let mut rejected = BTreeMap::new();
+    let mut new_topics = Vec::new();
     let mut mutations = quotas.mutations(&call.context, true);
     for name in missing {
         if create && !authorize_creation(&call.context, name) {

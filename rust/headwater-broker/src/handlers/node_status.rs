@@ -50,7 +50,8 @@ fn loss(RecentLoss { description, age }: RecentLoss) -> NodeLoss {
 }
 
 fn traffic(metrics: &Metrics, log_dir: &LogDir) -> NodeTraffic {
-    let (produces, flushes) = (metrics.request_latencies(ApiKey::Produce), log_dir.flush_latencies());
+    let produces = metrics.request_latencies(ApiKey::Produce);
+    let flushes = log_dir.flush_latencies();
     NodeTraffic {
         records_in: metrics.produced_records.get().cast_signed(),
         bytes_in: metrics.produced_bytes.get().cast_signed(),

@@ -46,7 +46,8 @@ pub(crate) async fn handle(
     let registry = registry.ok_or(HandlerError::Disconnect("this API needs an authorizer"))?;
     // Answers can be large, so a connection has only one at a time.
     let _hold = call.order.hold();
-    let (controller, own) = (&cluster.controller, Some(cluster.node_id));
+    let controller = &cluster.controller;
+    let own = Some(cluster.node_id);
     let caller = Arc::new(Client(call.context.connection.clone(), call.context.access.clone()));
     let run = |has_topic| registry.call(caller, (&request.method, &request.target, &request.body), has_topic);
     let has_moved = async { drop(controller.watch().wait_for(|image| leader(image) != own).await) };
@@ -65,8 +66,8 @@ pub(crate) async fn handle(
                 .then(|| Service::failure("the deletion may have taken effect; check before you repeat it")),
         },
     };
-    let ((status, body), leader_id) =
-        (answer.unwrap_or_default(), leader(&controller.image()).unwrap_or(NO_LEADER));
+    let (status, body) = answer.unwrap_or_default();
+    let leader_id = leader(&controller.image()).unwrap_or(NO_LEADER);
     call.reply(&SchemaRegistryResponse { leader_id, status, body: body.into() })
 }
 

@@ -66,7 +66,8 @@ impl ClockCheck {
         }
         if let Some(right) = self.right_clock(readings, &clocks) {
             let seen = self.seen.advance(readings.uptime_ms, right, readings.witnesses);
-            (self.believed, self.right) = (Some((seen, readings.uptime_ms)), Some(right));
+            self.believed = Some((seen, readings.uptime_ms));
+            self.right = Some(right);
             let unconfirmed = (seen != right).then(|| ClockFault::Unconfirmed(right.saturating_sub(seen)));
             return match right == own {
                 true => (ClockEstimate::Between(seen, own), unconfirmed),

@@ -39,7 +39,8 @@ pub(super) struct DiskSpeed {
 
 impl Default for DiskSpeed {
     fn default() -> Self {
-        let (times, probation) = (VecDeque::new(), Duration::ZERO);
+        let times = VecDeque::new();
+        let probation = Duration::ZERO;
         Self {
             times,
             outliers: VecDeque::new(),
@@ -112,7 +113,8 @@ mod tests {
     /// Returns how often a node is demoted in an hour, given its flush time in each second.
     fn demotions(own_ms: impl Fn(u64) -> u64, others_ms: &[u64]) -> usize {
         let others: Vec<_> = others_ms.iter().copied().map(Duration::from_millis).collect();
-        let (mut speed, start) = (DiskSpeed::default(), Env::real().now());
+        let mut speed = DiskSpeed::default();
+        let start = Env::real().now();
         let is_demoted_in = |second: &u64| {
             let was_demoted = speed.is_demoted;
             speed.record(Duration::from_millis(own_ms(*second)));

@@ -117,7 +117,8 @@ impl Health {
     /// Replicas that fall behind later do not count. That can happen to all nodes of an overloaded cluster at once, and
     /// a readiness probe would then take all of them out of service.
     pub(crate) fn catching_up(&self) -> Option<Problem> {
-        let (image, node_id) = (self.cluster.controller.image(), self.cluster.node_id);
+        let image = self.cluster.controller.image();
+        let node_id = self.cluster.node_id;
         let is_active = image.brokers.is_active(node_id);
         let mut measured = self.measured.lock();
         measured.has_caught_up &=
@@ -154,7 +155,8 @@ impl Health {
         let storage = self.storage_problem();
         let memory = conditions::memory(self.state_budget.used(), self.state_budget.capacity());
         let measured = self.measured.lock();
-        let (speed, clock) = (conditions::disk_speed(&measured.speed), measured.clock.map(conditions::clock));
+        let speed = conditions::disk_speed(&measured.speed);
+        let clock = measured.clock.map(conditions::clock);
         let image = self.cluster.controller.image();
         // Otherwise, the other node is more likely down, which the status shows anyway.
         let is_demoted = |id: i32| image.brokers.demoted().contains(&(id, Demotion::BrokenLink));

@@ -61,10 +61,14 @@ fn count_in_a_row(counts: &mut BTreeMap<i32, u32>, found: impl Iterator<Item = i
 impl Health {
     /// Keeps the state up to date, until the future is dropped.
     pub(crate) async fn monitor(self: Arc<Self>) {
-        let (mut clock, mut logged) = (Timekeeper::start(&self).await, BTreeSet::new());
-        let (mut probe, mut images) = (None, self.cluster.controller.watch());
+        let mut clock = Timekeeper::start(&self).await;
+        let mut logged = BTreeSet::new();
+        let mut probe = None;
+        let mut images = self.cluster.controller.watch();
         let flush_rounds = || self.partitions.log_dir.flush_counters().rounds;
-        let (mut rounds, mut streaks, mut stalls) = (flush_rounds(), Streaks::default(), Stalls::default());
+        let mut rounds = flush_rounds();
+        let mut streaks = Streaks::default();
+        let mut stalls = Stalls::default();
         loop {
             let started = self.env.now();
             let mut others = self.ask_others(&mut streaks, &mut stalls).await;
@@ -92,7 +96,8 @@ impl Health {
 
     /// Returns the vitals of the nodes that answer promptly, and judges the links with all of them.
     async fn ask_others(&self, streaks: &mut Streaks, stalls: &mut Stalls) -> Vec<(i32, Vitals)> {
-        let (cluster, asked_ms) = (&self.cluster, self.env.uptime_ms());
+        let cluster = &self.cluster;
+        let asked_ms = self.env.uptime_ms();
         let ask = |node_id: i32| async move {
             let peer = cluster.peer(node_id)?;
             let question = (Kind::Vitals, Bytes::new());
@@ -102,7 +107,8 @@ impl Health {
         };
         // The leader of the quorum must know whether it reaches a fenced node, and whether it is reached itself. A node
         // that answers is asked again, or it would look as if it had just returned when it is unfenced.
-        let (image, leader) = (cluster.controller.image(), cluster.controller.leader());
+        let image = cluster.controller.image();
+        let leader = cluster.controller.leader();
         let is_asked = |id: &i32| {
             image.brokers.is_unfenced(*id)
                 || streaks.answered.contains_key(id)
@@ -157,7 +163,8 @@ impl Health {
     }
 
     fn start_probe(&self) -> Probe {
-        let (env, directory) = (self.env.clone(), self.partitions.log_dir.path().to_owned());
+        let env = self.env.clone();
+        let directory = self.partitions.log_dir.path().to_owned();
         let measure = move || {
             // The file has no data, so an error loses nothing. The logs report a disk that is full or has failed.
             if let Err(error) = flush_probe_file(env.disk(), &directory) {

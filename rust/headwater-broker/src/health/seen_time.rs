@@ -105,12 +105,14 @@ impl SeenTime {
         let previous_ms = times.seen.saturating_sub(before);
         times.seen = witnesses.iter().copied().fold(times.seen, i64::max);
         if !is_ahead(clock, times.seen) {
-            (times.seen, times.jump) = (clock, None);
+            times.seen = clock;
+            times.jump = None;
         } else if times.jump.is_none_or(|jump| !is_ahead(jump.to, times.seen)) {
             let wait_ms = clock.saturating_sub(times.seen).min(DAY_MS);
             times.jump = Some(Jump { to: clock, wait_ms, previous_ms });
         }
-        (self.times, self.compared_ms) = (Some(Times { clock, ..times }), Some(uptime_ms));
+        self.times = Some(Times { clock, ..times });
+        self.compared_ms = Some(uptime_ms);
         times.seen
     }
 }
@@ -157,7 +159,8 @@ mod tests {
 
     #[test]
     fn a_machine_that_is_paused_every_night_is_one_night_behind() {
-        let (mut seen, night_ms) = (SeenTime::default(), 10 * HOUR_MS);
+        let mut seen = SeenTime::default();
+        let night_ms = 10 * HOUR_MS;
         assert_eq!(
             [0, 1, 2, 3].map(|night| seen.advance(night, night * night_ms, &[]) / night_ms),
             [0, 0, 1, 2]

@@ -46,7 +46,8 @@ impl Stalls {
                 Some(None) => {}
                 None if env.now() < link.stalled_at + LISTED_MIN => {}
                 None | Some(Some(_)) => {
-                    let (peers, message) = (cluster.peers.clone(), (Kind::Echo, vec![0; ECHO_BYTES].into()));
+                    let peers = cluster.peers.clone();
+                    let message = (Kind::Echo, vec![0; ECHO_BYTES].into());
                     let echo = async move {
                         peers.send_to_peer(&peer, Purpose::Echo, message, ECHO_TIMEOUT).await.is_ok()
                     };

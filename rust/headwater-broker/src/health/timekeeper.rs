@@ -44,7 +44,8 @@ pub(super) struct Timekeeper {
 
 impl Timekeeper {
     pub(super) async fn start(health: &Health) -> Self {
-        let (env, path) = (health.env.clone(), health.partitions.log_dir.path().join(FILE_NAME));
+        let env = health.env.clone();
+        let path = health.partitions.log_dir.path().join(FILE_NAME);
         let file = path.clone();
         let stored = health.env.blocking(move || stored::read(env.disk(), &file)).await;
         let stored =
@@ -73,7 +74,8 @@ impl Timekeeper {
         health.env.set_clock_estimate(estimate);
         let reported = fault.filter(|fault| is_worth_reporting(*fault, &self.check.seen, health));
         let mut measured = health.measured.lock();
-        (measured.clock, measured.seen) = (reported, self.check.seen.offset());
+        measured.clock = reported;
+        measured.seen = self.check.seen.offset();
         drop(measured);
         if self.stored.is_none() && estimate != ClockEstimate::Unknown {
             self.check_overdue_retention(health);
@@ -82,7 +84,8 @@ impl Timekeeper {
     }
 
     fn check_overdue_retention(&mut self, health: &Health) {
-        let (log_dir, now_ms) = (&health.partitions.log_dir, health.env.wall_ms());
+        let log_dir = &health.partitions.log_dir;
+        let now_ms = health.env.wall_ms();
         let checked_ms = self.retention_checked_ms.get_or_insert(now_ms);
         if u128::from(now_ms.abs_diff(*checked_ms)) >= log_dir.retention_check_interval().as_millis() {
             *checked_ms = now_ms;
@@ -104,7 +107,8 @@ impl Timekeeper {
         else {
             return;
         };
-        let (env, path) = (health.env.clone(), self.path.clone());
+        let env = health.env.clone();
+        let path = self.path.clone();
         let write = move || {
             // An older time only delays expiry. The logs report a disk that is full or has failed.
             if let Err(error) = stored::write(env.disk(), &path, &Stored { times, retention_checked_ms }) {
@@ -129,7 +133,8 @@ pub(super) fn is_ordinary(fault: ClockFault) -> bool {
 /// A usual lag is not reported, and an ordinary pause only while records wait because of it.
 fn is_worth_reporting(fault: ClockFault, seen: &SeenTime, health: &Health) -> bool {
     let has_waiting_records = || {
-        let (table, now) = (health.partitions.table(), health.env.time_range());
+        let table = health.partitions.table();
+        let now = health.env.time_range();
         table.topics().flat_map(|topic| topic.online()).any(|replica| replica.log().awaits_expiry(now))
     };
     match fault {

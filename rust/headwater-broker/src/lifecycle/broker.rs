@@ -212,7 +212,8 @@ async fn start_behind(
 
 /// Creates the schema registry, with a private connection to this node.
 fn open_registry(gate: &Arc<StartupGate>, node_id: i32) -> Service {
-    let (network, mut config) = (MemoryNetwork::default(), AdminConfig::default());
+    let network = MemoryNetwork::default();
+    let mut config = AdminConfig::default();
     config.client.client_id = "headwater-registry".into();
     gate.tasks.spawn("accept-memory", accept_memory(gate.clone(), PLAINTEXT.into(), network.listen(node_id)));
     let admin = Admin::new(gate.tasks.env().clone(), Bootstrap::Memory(network), config);
@@ -221,7 +222,8 @@ fn open_registry(gate: &Arc<StartupGate>, node_id: i32) -> Service {
 
 async fn open_log_dir(env: &Env, identity: &NodeIdentity) -> Result<LogDir, OpenDirError> {
     let config = &identity.config;
-    let (env, path) = (env.clone(), config.data_dir().to_owned());
+    let env = env.clone();
+    let path = config.data_dir().to_owned();
     let millis = |name| config.duration(name).max(Duration::from_millis(1));
     let options = LogDirOptions {
         cluster_id: identity.cluster_id,
@@ -318,7 +320,8 @@ async fn bring_up(
     let Node { env, config, cluster, partitions, .. } = node;
     let recovery = RecoveryWatch::new(env, config.clone(), cluster.clone());
     let created = {
-        let (disk, path) = (env.disk().clone(), config.data_dir().to_owned());
+        let disk = env.disk().clone();
+        let path = config.data_dir().to_owned();
         let loaded = env.blocking(move || CreatedPartitions::load(&disk, &path)).await;
         loaded.map_err(|source| StartError::File { path: config.data_dir().to_owned(), source })?
     };
@@ -428,7 +431,8 @@ fn report_accepted_loss(cluster: &Cluster) {
 /// A new id would make all replicas count as lost. So if only `meta.properties` was lost or changed, the registered id
 /// is kept. Folders that are really lost are still detected through the list of created partitions.
 fn directories(node: &Node, created: &CreatedPartitions) -> Vec<Uuid> {
-    let (controller, own) = (&node.cluster.controller, vec![node.partitions.log_dir.directory_id()]);
+    let controller = &node.cluster.controller;
+    let own = vec![node.partitions.log_dir.directory_id()];
     match controller.image().brokers.get(node.cluster.node_id) {
         Some(known)
             if known.raft_id == controller.raft_id() && known.directories != own && !created.is_empty() =>

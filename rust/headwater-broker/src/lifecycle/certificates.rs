@@ -54,17 +54,23 @@ pub(super) struct Watch {
 
 impl Watch {
     pub(super) async fn run(self: Arc<Self>) {
-        let (env, name) = (self.gate.tasks.env(), &*self.listener.name);
-        let (mut warned_at_ms, mut checked, mut defect, mut reported) = (i64::MIN, None, None, None);
+        let env = self.gate.tasks.env();
+        let name = &*self.listener.name;
+        let mut warned_at_ms = i64::MIN;
+        let mut checked = None;
+        let mut defect = None;
+        let mut reported = None;
         loop {
-            let (host, as_node) = (self.host(), self.serves_nodes());
+            let host = self.host();
+            let as_node = self.serves_nodes();
             if checked.replace((host.clone(), as_node)) != checked {
                 host.iter().for_each(|host| self.tls.add_host(host));
                 let outcome = self.tls.current().check(host.as_deref(), as_node);
                 defect = outcome.err().map(|why| format!("connections to the listener {name} fail: {why}"));
             }
             let Expiry { subject, date, valid_ms } = self.tls.server().expiry().clone();
-            let (now_ms, left_ms) = (env.wall_ms(), valid_ms.end - env.wall_ms());
+            let now_ms = env.wall_ms();
+            let left_ms = valid_ms.end - env.wall_ms();
             let expires = if left_ms > 0 { "expires" } else { "has expired" };
             let warning =
                 format!("the certificate `{subject}` of the listener {name} {expires} on {date}; renew it");
@@ -88,7 +94,8 @@ impl Watch {
             tokio::time::sleep(CHECK_INTERVAL).await;
             if self.reload().await {
                 tracing::info!(listener = name, "loaded new certificates");
-                (warned_at_ms, checked) = (i64::MIN, None);
+                warned_at_ms = i64::MIN;
+                checked = None;
             }
         }
     }
@@ -98,7 +105,8 @@ impl Watch {
         if !self.listener.is_between_nodes {
             return self.tls.reload(between_nodes.tls.as_deref(), None).await;
         }
-        let (own, old) = (self.clone(), self.tls.current());
+        let own = self.clone();
+        let old = self.tls.current();
         let check: &NodeCheck = &move |set| own.clone().try_with_nodes(set).boxed();
         if !self.tls.reload(None, Some(check)).await {
             return false;
@@ -134,7 +142,8 @@ impl Watch {
 
     fn others(&self) -> Vec<Peer> {
         let Some(server) = self.gate.server() else { return Vec::new() };
-        let (cluster, image) = (&server.cluster, server.cluster.controller.image());
+        let cluster = &server.cluster;
+        let image = server.cluster.controller.image();
         let ids = image.brokers.iter().map(|broker| broker.node_id);
         ids.filter(|id| *id != cluster.node_id).filter_map(|id| cluster.peer(id)).collect()
     }

@@ -85,7 +85,8 @@ impl Search<'_> {
         loop {
             let answers =
                 join_all(self.addresses.iter().map(|address| greet(self.peers, address, hello))).await;
-            let (mut answered, mut missing) = (Vec::new(), Vec::new());
+            let mut answered = Vec::new();
+            let mut missing = Vec::new();
             for (address, answer) in self.addresses.iter().zip(answers) {
                 match answer {
                     Ok(other) => answered.push((address, other)),
@@ -160,7 +161,8 @@ impl Search<'_> {
     /// Returns the id with which the metadata directory joins a cluster, the same in every attempt. If a response is
     /// lost, or the process dies before it has stored its membership, the next attempt finds the same member again.
     async fn joining_id(&self) -> Result<Uuid, StartError> {
-        let (env, metadata) = (self.env.clone(), self.metadata.clone());
+        let env = self.env.clone();
+        let metadata = self.metadata.clone();
         let stored = self.env.blocking(move || stored_id(&env, &metadata)).await;
         stored.map_err(|source| StartError::File { path: self.metadata.join(JOINING_FILE), source })
     }
@@ -168,7 +170,8 @@ impl Search<'_> {
 
 /// Reads the id of a metadata directory, or creates it. Blocking.
 fn stored_id(env: &Env, metadata: &Path) -> io::Result<Uuid> {
-    let (disk, path) = (env.disk(), metadata.join(JOINING_FILE));
+    let disk = env.disk();
+    let path = metadata.join(JOINING_FILE);
     if disk.exists(&path)? {
         let bytes = crashsafe::read_file(disk, &path, JOINING_FILE_BYTES_MAX)?;
         let id = String::from_utf8(bytes).ok().and_then(|text| text.parse().ok());

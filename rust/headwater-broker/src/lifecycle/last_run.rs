@@ -41,7 +41,8 @@ async fn change(
     config: &BrokerConfig,
     change: impl FnOnce(&mut LastRun) + Send + 'static,
 ) -> Result<LastRun, StartError> {
-    let (owned_env, path) = (env.clone(), config.data_dir().join(FILE_NAME));
+    let owned_env = env.clone();
+    let path = config.data_dir().join(FILE_NAME);
     env.blocking(move || {
         let changed = stored::read(owned_env.disk(), &path).and_then(|last_run| {
             let mut last_run = last_run.unwrap_or_default();

@@ -63,7 +63,8 @@ pub(crate) async fn find(
     let incarnation = Uuid::random(|bytes| env.fill_random(bytes));
     let addresses = addresses::configured(&config)?;
     let (owner, node_id) = {
-        let (disk, path) = (env.clone(), config.data_dir().to_owned());
+        let disk = env.clone();
+        let path = config.data_dir().to_owned();
         let read = move || -> Result<_, StartError> {
             let node_id = LogDir::node_id_of(disk.disk(), &path)?;
             let owner = Owner::of(disk.disk(), &path.join(METADATA_DIRECTORY))?;
@@ -188,7 +189,8 @@ pub(crate) async fn has_lost_page_cache(
     if log_dir.was_closed() {
         return Ok(false);
     }
-    let (owned_env, path) = (env.clone(), config.data_dir().join(BOOT_FILE));
+    let owned_env = env.clone();
+    let path = config.data_dir().join(BOOT_FILE);
     let read = move || match owned_env.disk().exists(&path)? {
         true => crashsafe::read_file(owned_env.disk(), &path, BOOT_ID_BYTES_MAX).map(Some),
         false => Ok(None),
@@ -200,7 +202,8 @@ pub(crate) async fn has_lost_page_cache(
 
 /// Stores the boot id of the machine.
 pub(crate) async fn remember_boot(env: &Env, config: &BrokerConfig) -> Result<(), StartError> {
-    let (owned_env, path) = (env.clone(), config.data_dir().join(BOOT_FILE));
+    let owned_env = env.clone();
+    let path = config.data_dir().join(BOOT_FILE);
     let boot_id = env.boot_id().unwrap_or_default();
     let write = move || {
         let is_known = owned_env.disk().exists(&path)?

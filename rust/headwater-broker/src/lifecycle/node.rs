@@ -93,7 +93,8 @@ impl Node {
         log_dir: LogDir,
     ) -> Result<Self, OpenError> {
         let node_id = config.node_id();
-        let (env, tasks) = (gate.tasks.env().clone(), gate.tasks.clone());
+        let env = gate.tasks.env().clone();
+        let tasks = gate.tasks.clone();
         let sender = Sender { cluster_id: log_dir.cluster_id(), node_id, incarnation };
         let peers = Peers::new(env.clone(), sender, gate.security.between_nodes.clone(), tasks.stop.clone());
         let session_timeout = config.duration("broker.session.timeout.ms");

@@ -104,7 +104,8 @@ impl Recovery {
     /// Returns a [`RecoveryError`] if the node is running, or has no usable metadata.
     #[boxed]
     pub async fn open(env: Env, config: &BrokerConfig) -> Result<Recovery, RecoveryError> {
-        let (data_dir, security) = (config.data_dir(), Security::load(&env, config).await?.between_nodes);
+        let data_dir = config.data_dir();
+        let security = Security::load(&env, config).await?.between_nodes;
         let no_member = || RecoveryError::NoMember(data_dir.to_owned());
         let lock = match lock(&env, data_dir).await {
             Err(LockError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
@@ -184,7 +185,8 @@ impl Recovery {
 }
 
 async fn lock(env: &Env, data_dir: &Path) -> Result<DirLock, LockError> {
-    let (owned_env, path) = (env.clone(), data_dir.join(LOCK_FILE));
+    let owned_env = env.clone();
+    let path = data_dir.join(LOCK_FILE);
     env.blocking(move || owned_env.disk().lock(&path)).await
 }
 
@@ -197,8 +199,8 @@ struct Asker {
 
 impl Asker {
     fn new(env: &Env, cluster_id: Uuid, security: Arc<BetweenNodes>) -> Asker {
-        let (sender, stop) =
-            (Sender { cluster_id, node_id: -1, incarnation: Uuid::ZERO }, CancellationToken::new());
+        let sender = Sender { cluster_id, node_id: -1, incarnation: Uuid::ZERO };
+        let stop = CancellationToken::new();
         Asker {
             peers: Peers::new(env.clone(), sender, security, stop.clone()),
             _disconnect_on_drop: stop.drop_guard(),
@@ -333,6 +335,7 @@ pub(crate) async fn replace_metadata(
     membership: Membership,
 ) -> Result<(), StartError> {
     let _lock = lock(env, data_dir).await.map_err(OpenDirError::Lock)?;
-    let (owned_env, path) = (env.clone(), data_dir.join(METADATA_DIRECTORY));
+    let owned_env = env.clone();
+    let path = data_dir.join(METADATA_DIRECTORY);
     Ok(env.blocking(move || Owner::rejoin(&owned_env, &path, membership)).await?)
 }

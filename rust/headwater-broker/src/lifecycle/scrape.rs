@@ -77,7 +77,8 @@ fn topics(node: &Node, out: &mut Exposition) {
 
 fn led_partitions(node: &Node, out: &mut Exposition) {
     let image = node.cluster.controller.image();
-    let (mut led, mut under_replicated) = (Vec::new(), 0);
+    let mut led = Vec::new();
+    let mut under_replicated = 0;
     for topic in image.topics.iter() {
         for (index, partition) in (0..).zip(&topic.partitions) {
             if partition.leader == node.cluster.node_id && node.session_expiry.still_leads(&topic.name, index)
@@ -111,7 +112,8 @@ fn led_partitions(node: &Node, out: &mut Exposition) {
 }
 
 fn replicas(node: &Node, out: &mut Exposition) {
-    let (table, log_dir) = (node.partitions.table_owned(), &node.partitions.log_dir);
+    let table = node.partitions.table_owned();
+    let log_dir = &node.partitions.log_dir;
     let online = table.topics().flat_map(|topic| topic.online());
     let sizes = online.map(|replica| (replica_labels(replica), replica.log().size()));
     out.family("kafka_log_log_size", "Bytes in the segments of a replica", sizes);
@@ -147,10 +149,15 @@ fn losses(node: &Node, out: &mut Exposition) {
 }
 
 fn mirrors(node: &Node, out: &mut Exposition) {
-    let (image, table, now_ms) =
-        (node.cluster.controller.image(), node.partitions.table_owned(), node.env.wall_ms());
-    let (mut stopped, mut lags, mut ages) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut point_ages, mut stopped_groups, mut stopped_topics) = (Vec::new(), Vec::new(), Vec::new());
+    let image = node.cluster.controller.image();
+    let table = node.partitions.table_owned();
+    let now_ms = node.env.wall_ms();
+    let mut stopped = Vec::new();
+    let mut lags = Vec::new();
+    let mut ages = Vec::new();
+    let mut point_ages = Vec::new();
+    let mut stopped_groups = Vec::new();
+    let mut stopped_topics = Vec::new();
     for mirror in image.mirrors.iter().filter(|mirror| mirror.state == MirrorState::Mirroring) {
         for (index, state) in (0..).zip(&mirror.partitions) {
             let leads = node.session_expiry.still_leads(&mirror.topic, index);
@@ -188,10 +195,12 @@ fn mirrors(node: &Node, out: &mut Exposition) {
 
 /// Reads the logs instead of the coordinators, which do not know a hanging transaction.
 fn transactions(node: &Node, out: &mut Exposition) {
-    let (table, now_ms) = (node.partitions.table_owned(), node.env.wall_ms());
+    let table = node.partitions.table_owned();
+    let now_ms = node.env.wall_ms();
     let mut ages = Vec::new();
     for replica in table.topics().flat_map(|topic| topic.online()) {
-        let (id, progress) = (replica.id(), replica.log().progress());
+        let id = replica.id();
+        let progress = replica.log().progress();
         if progress.last_stable < progress.high_watermark
             // The transactions of a mirror are those of its source.
             && !node.cluster.controller.image().mirrors.is_copy(replica.topic_id())
@@ -211,8 +220,10 @@ fn transactions(node: &Node, out: &mut Exposition) {
 }
 
 fn quorum(node: &Node, out: &mut Exposition) {
-    let (controller, node_id) = (&node.cluster.controller, node.cluster.node_id);
-    let (image, voters) = (controller.image(), node.cluster.voters());
+    let controller = &node.cluster.controller;
+    let node_id = node.cluster.node_id;
+    let image = controller.image();
+    let voters = node.cluster.voters();
     // A node that is cut off still remembers the last leader.
     let leader = controller.leader().filter(|_| !node.session_expiry.is_isolated());
     let mut add = |name: &str, help, count: usize| {
@@ -235,7 +246,8 @@ fn quorum(node: &Node, out: &mut Exposition) {
         controller.status().term,
     );
     out.single("headwater_quorum_applied_index", "How much metadata this node has applied", image.index);
-    let (cluster_id, version) = (node.cluster.cluster_id, env!("CARGO_PKG_VERSION"));
+    let cluster_id = node.cluster.cluster_id;
+    let version = env!("CARGO_PKG_VERSION");
     let identity = format!("node_id=\"{node_id}\",cluster_id=\"{cluster_id}\",version=\"{version}\"");
     out.family("headwater_node_info", "The identity of this node", [(identity, 1)]);
 }

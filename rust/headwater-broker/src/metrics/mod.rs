@@ -210,7 +210,8 @@ mod tests {
 
     #[test]
     fn brokers_in_one_process_have_separate_metrics() {
-        let (one, other) = (Metrics::new(), Metrics::new());
+        let one = Metrics::new();
+        let other = Metrics::new();
         one.count_request("Fetch", 12);
         one.count_request("Fetch", 4);
         one.set_flushes(3, 2);

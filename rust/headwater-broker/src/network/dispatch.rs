@@ -35,7 +35,8 @@ pub(super) fn begin(
     frame: Frame,
     order: Order,
 ) -> Pin<Box<dyn Future<Output = Outcome> + Send>> {
-    let (server, connection) = (server.clone(), connection.clone());
+    let server = server.clone();
+    let connection = connection.clone();
     Box::pin(guard(async move {
         let reply = handle(server, &connection, frame, order).await?;
         // Counts until the connection has sent it.

@@ -137,7 +137,8 @@ fn serve<T: Transport + 'static>(
     (newcomers, has_last_descriptor): (Option<&Arc<Newcomers>>, bool),
     open: impl Future<Output = Result<(T, Option<String>), ConnectionError>> + Send + 'static,
 ) {
-    let (peer, metrics) = (context.peer, gate.metrics.clone());
+    let peer = context.peer;
+    let metrics = gate.metrics.clone();
     let accepted = match NewConnection::new(gate, context, newcomers, has_last_descriptor) {
         Ok(accepted) => accepted,
         Err(error) => return log_connection_error(&metrics, peer, &error),

@@ -221,7 +221,8 @@ mod tests {
         let mut received = Vec::new();
         let (_, read) = tokio::join!(writing, far.read_to_end(&mut received));
         read.unwrap();
-        let (mut content, mut rest) = (Vec::new(), &received[..]);
+        let mut content = Vec::new();
+        let mut rest = &received[..];
         while let [kind, a, b, c, d, more @ ..] = rest {
             assert_eq!(*kind, BYTES_PART);
             let (bytes, after) = more.split_at(u32::from_be_bytes([*a, *b, *c, *d]) as usize);

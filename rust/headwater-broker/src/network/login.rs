@@ -54,7 +54,8 @@ fn log_rejection(
     ConnectionContext { audit, peer, listener, .. }: &ConnectionContext,
     error: &ConnectionError,
 ) {
-    let (peer, reason) = (peer.to_string(), error.to_string());
+    let peer = peer.to_string();
+    let reason = error.to_string();
     if matches!(error, ConnectionError::Handshake(_))
         && audit.admits(Actor::Address(&peer), (listener, &reason))
     {
@@ -89,7 +90,8 @@ async fn answer(
     frame: Bytes,
     is_bare: &mut bool,
 ) -> HandlerResult {
-    let (env, users) = (gate.tasks.env(), |user| gate.credentials(context, user));
+    let env = gate.tasks.env();
+    let users = |user| gate.credentials(context, user);
     if *is_bare {
         let response = session
             .authenticate(env, context.peer, context.peer.ip(), &frame, users)

@@ -78,7 +78,8 @@ impl NewConnection {
     }
 
     fn count_as_client(&mut self, delay_max: Duration) -> Result<(), ConnectionError> {
-        let (gate, address) = (&*self.gate, self.context.peer.ip());
+        let gate = &*self.gate;
+        let address = self.context.peer.ip();
         if self.has_last_descriptor {
             return Err(ConnectionError::NoRoom("the process has too many open files; raise `ulimit -n`"));
         }
@@ -91,7 +92,8 @@ impl NewConnection {
             gate.quotas.charge(quota, -1.0);
             return Err(ConnectionError::NoRoom("its address exceeds its `connection_creation_rate`"));
         }
-        (self.client, self.delay) = (Some(client), delay);
+        self.client = Some(client);
+        self.delay = delay;
         Ok(())
     }
 
@@ -100,7 +102,8 @@ impl NewConnection {
         mut self,
         open: impl Future<Output = Result<(T, Option<String>), ConnectionError>>,
     ) -> Result<(), ConnectionError> {
-        let (stop, evicted) = (self.gate.tasks.stop.clone(), CancellationToken::new());
+        let stop = self.gate.tasks.stop.clone();
+        let evicted = CancellationToken::new();
         // Count the newcomer here and not when it is accepted. Otherwise, in a burst, connections that need no login
         // would evict each other before their tasks have run.
         self.newcomer = self.newcomers.as_ref().map(|all| all.add(self.context.peer.ip(), evicted.clone()));
@@ -126,7 +129,8 @@ impl NewConnection {
         open: impl Future<Output = Result<(T, Option<String>), ConnectionError>>,
     ) -> Result<Option<(Admission, T, CancellationToken)>, ConnectionError> {
         self.wait_for_rate().await;
-        let (gate, context) = (self.gate.clone(), self.context.clone());
+        let gate = self.gate.clone();
+        let context = self.context.clone();
         let Some(mut transport) = login::authenticate(&gate, &context, open).await? else {
             return Ok(None);
         };
@@ -157,7 +161,9 @@ impl NewConnection {
         }
         let is_peer = first.as_ref().is_some_and(|first| dispatch::has_key(&first.bytes, ApiKey::Peer));
         if is_peer && context.may_act_as_node(&gate.access()) {
-            (self.client, self.lease, user) = (None, None, gate.node_budgets.user("nodes"));
+            self.client = None;
+            self.lease = None;
+            user = gate.node_budgets.user("nodes");
             transport.set_limits(&gate.limits.of_node(user.requests.clone()));
         } else if self.lease.is_none() {
             return Err(user.connections.reject().into());

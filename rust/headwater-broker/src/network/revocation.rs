@@ -17,7 +17,8 @@ pub(super) async fn revoked(server: &Server, context: &ConnectionContext, chain:
         Some(()) = certificate => "its certificate is no longer trusted",
         else => std::future::pending().await,
     };
-    let (principal, peer) = (context.principal(), context.peer);
+    let principal = context.principal();
+    let peer = context.peer;
     if context.audit.admits(Actor::Principal(principal), (peer.ip(), reason)) {
         tracing::warn!(target: AUDIT, principal, %peer, reason, listener = &*context.listener, "access ended");
     }

@@ -254,7 +254,8 @@ fn answer_hello(
     }
     let differs = |other: &Hello| other.cluster_id.is_none() && other.addresses != hello.addresses;
     if let Some(other) = decode(&request.body).filter(differs) {
-        let (own, other) = (hello.addresses.join(","), other.addresses.join(","));
+        let own = hello.addresses.join(",");
+        let other = other.addresses.join(",");
         tracing::warn!(own, other, "another node was started with a different list of addresses to join");
     }
     Reply::to(&header, &PeerResponse { error_code: 0, body: encode(hello) })

@@ -45,7 +45,8 @@ impl Inbound {
 
     /// Replaces the limits. Must be called between two frames.
     pub(super) fn set_limits(&mut self, limits: &Limits) {
-        (self.buffer.limit, self.limits) = (limits.request_bytes_max, limits.clone());
+        self.buffer.limit = limits.request_bytes_max;
+        self.limits = limits.clone();
     }
 
     /// Returns the next frame if it has already been received and there is memory for it.

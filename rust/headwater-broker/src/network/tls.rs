@@ -68,9 +68,11 @@ impl TlsTransport {
     }
 
     async fn add_file(&mut self, buffer: &mut Buffer, range: FileRange) -> Result<(), ConnectionError> {
-        let (mut done, mut warm) = (0, 0);
+        let mut done = 0;
+        let mut warm = 0;
         while done < range.length {
-            let (position, room) = (range.position + done as u64, buffer.take(range.length - done));
+            let position = range.position + done as u64;
+            let room = buffer.take(range.length - done);
             if done + room.len() > warm {
                 warm = range.length.min(done + SENDFILE_BYTES_MAX);
                 warm_page_cache(&self.env, &range, position, warm - done)

@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn a_change_is_marked_once_in_each_set() {
-        let (watchers, pending) = (Watchers::default(), Arc::new(PendingPartitions::default()));
+        let watchers = Watchers::default();
+        let pending = Arc::new(PendingPartitions::default());
         watchers.add(&Arc::default());
         watchers.add(&pending);
         watchers.add(&pending);

@@ -401,7 +401,8 @@ impl ReplicaState {
         // Outside the ISR, the mark moves with every fetch, as in Kafka. The high watermark then only waits for a
         // follower that is at most one fetch behind.
         if has_reached_mark || !self.members.isr.contains(&report.node_id) {
-            (follower.mark, follower.mark_at) = (self.log_end, report.at);
+            follower.mark = self.log_end;
+            follower.mark_at = report.at;
         }
         self.followers.insert(report.node_id, follower);
     }
@@ -439,11 +440,15 @@ impl ReplicaState {
             });
             match (self.members.isr.contains(id), members.isr.contains(id)) {
                 (false, true) => {
-                    (follower.caught_up_at, follower.mark, follower.mark_at) = (Some(now), self.log_end, now);
+                    follower.caught_up_at = Some(now);
+                    follower.mark = self.log_end;
+                    follower.mark_at = now;
                 }
                 // It may have failed, so it can only join again after its next fetch.
                 (true, false) => {
-                    (follower.broker_epoch, follower.caught_up_at, follower.mark) = (-1, None, i64::MAX);
+                    follower.broker_epoch = -1;
+                    follower.caught_up_at = None;
+                    follower.mark = i64::MAX;
                 }
                 _ => {}
             }

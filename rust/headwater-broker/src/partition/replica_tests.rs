@@ -325,7 +325,8 @@ proptest! {
         let now = now();
         let mut one = Fixture { state: alone(Durability::Fsync, LeaderOffsets::default()), now };
         one.state.apply(Event::MembersChanged(members(&[1, 2, 3], needed, 1)), now);
-        let (mut leader, mut have) = ((0, 0), [(0, 0); 4]);
+        let mut leader = (0, 0);
+        let mut have = [(0, 0); 4];
         for (kind, node, by) in steps {
             let follower = &mut have[node as usize];
             match kind {

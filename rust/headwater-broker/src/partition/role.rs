@@ -105,7 +105,8 @@ impl LeaderState {
     pub(super) fn check_in_sync(&self) -> Result<(), WriteError> {
         let term = self.term();
         let members = term.replicas.members();
-        let (in_sync, needed) = (members.isr.len(), members.needed);
+        let in_sync = members.isr.len();
+        let needed = members.needed;
         if in_sync < needed { Err(WriteError::NotEnoughReplicas { in_sync, needed }) } else { Ok(()) }
     }
 }
@@ -205,7 +206,8 @@ impl Partition {
         assignment: &Assignment,
         flushed: impl FnOnce(i32) -> Arc<Notify>,
     ) {
-        let (before, epoch) = (self.role.load_full(), assignment.leader_epoch);
+        let before = self.role.load_full();
+        let epoch = assignment.leader_epoch;
         // Another task may have changed the role while this one waited for the lock.
         if before.epoch >= epoch {
             return;
@@ -438,7 +440,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_follower_only_reports_what_it_has_flushed_of_its_leaders_log() {
-        let (source, follower) = (partition(), partition());
+        let source = partition();
+        let follower = partition();
         let mut batch = BatchBuilder::new(Compression::None);
         batch.append(0, None, Some(b"a"), &[]).unwrap();
         source.log.append_as_leader(batch.finish().unwrap().to_vec(), 5, Origin::Client, 0).unwrap();

@@ -240,7 +240,8 @@ impl Peers {
         security: Arc<BetweenNodes>,
         chain: &Chain,
     ) -> Result<(), String> {
-        let (node_id, current) = (peer.node_id, self.anonymous(self.security()));
+        let node_id = peer.node_id;
+        let current = self.anonymous(self.security());
         let Ok(link) = current.connect(peer).await else { return Ok(()) };
         let answer = current.exchange(&link, (Kind::Certificate, encode(&chain.0)), SILENCE_MAX).await;
         let answer =
@@ -299,7 +300,8 @@ impl Peers {
         }
         // In a task, because callers may give up earlier: openraft cancels heartbeats after 250 ms. The next call then
         // finds the connection.
-        let (peers, peer) = (self.clone(), peer.clone());
+        let peers = self.clone();
+        let peer = peer.clone();
         let connecting = async move { peers.fill(slot, &peer).await };
         self.0
             .env
@@ -371,7 +373,8 @@ impl Peers {
     /// Asks for the id of the node at the other end of a connection.
     async fn node_at(&self, link: &Link) -> io::Result<Option<i32>> {
         let Sender { cluster_id, node_id, incarnation } = self.0.sender;
-        let (cluster_id, node_id) = (Some(cluster_id), Some(node_id));
+        let cluster_id = Some(cluster_id);
+        let node_id = Some(node_id);
         let hello = Hello { incarnation, cluster_id, node_id, addresses: Vec::new() };
         let answer = self.exchange(link, (Kind::Hello, encode(&hello)), SILENCE_MAX).await?;
         Ok(decode::<Hello>(&answer).and_then(|other| other.node_id))
@@ -388,9 +391,11 @@ impl Peers {
 
 impl Transport for Peers {
     fn call(&self, peer: &Peer, lane: Lane, message: Bytes, timeout: Duration) -> Answer {
-        let (peers, peer) = (self.clone(), peer.clone());
+        let peers = self.clone();
+        let peer = peer.clone();
         Box::pin(async move {
-            let (started, message) = (peers.0.env.awake_now(), (Kind::Controller, message));
+            let started = peers.0.env.awake_now();
+            let message = (Kind::Controller, message);
             let answer = peers.send_to_peer(&peer, Purpose::Controller(lane), message, timeout).await;
             if answer.is_err() && matches!(lane, Lane::Log | Lane::Snapshot) {
                 peers.note_failure(peer.node_id, Stall::Metadata, started);

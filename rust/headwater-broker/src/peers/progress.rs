@@ -36,10 +36,12 @@ impl Peers {
         (request, version): (&FetchRequest, i16),
         silence_max: Duration,
     ) -> Result<FetchResponse, TransportError> {
-        let (env, node_id) = (&self.0.env, peer.node_id);
+        let env = &self.0.env;
+        let node_id = peer.node_id;
         let unreachable = |reason: String| TransportError::Unreachable { node_id, reason };
         let link = self.link_soon(peer, Purpose::Fetch).await?;
-        let (mut arrivals, mut arrived_at) = (link.arrivals(), env.awake_now());
+        let mut arrivals = link.arrivals();
+        let mut arrived_at = env.awake_now();
         let answer = link.call(request, version, RESPONSE_TIME_MAX.max(silence_max));
         let answer = answer.map_err(|error| unreachable(error.to_string()))?;
         tokio::pin!(answer);
@@ -48,7 +50,8 @@ impl Peers {
                 return answer.map_err(|error| unreachable(error.to_string()));
             }
             if link.arrivals() != arrivals {
-                (arrivals, arrived_at) = (link.arrivals(), env.awake_now());
+                arrivals = link.arrivals();
+                arrived_at = env.awake_now();
                 self.0.progress.lock().sending.insert(node_id);
             } else if env.awake_now() - arrived_at >= silence_max {
                 self.note_failure(node_id, Stall::Fetch, arrived_at);

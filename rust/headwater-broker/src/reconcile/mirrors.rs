@@ -30,7 +30,8 @@ struct Due {
 
 /// Runs until it is dropped.
 pub(crate) async fn follow_mirrors(env: Env, cluster: Arc<Cluster>, partitions: Arc<LocalPartitions>) {
-    let (mut applied, mut backoff) = (partitions.watch_applied(), BACKOFF);
+    let mut applied = partitions.watch_applied();
+    let mut backoff = BACKOFF;
     loop {
         let due = find_due(&cluster, &partitions);
         if due.is_empty() {
@@ -63,7 +64,9 @@ pub(super) fn limit_compaction(image: &MetadataImage, table: &PartitionTable) {
 }
 
 fn find_due(cluster: &Cluster, partitions: &LocalPartitions) -> Vec<Due> {
-    let (image, table, mut due) = (cluster.controller.image(), partitions.table(), Vec::new());
+    let image = cluster.controller.image();
+    let table = partitions.table();
+    let mut due = Vec::new();
     for mirror in image.mirrors.iter() {
         let assigned = image.topics.by_id(mirror.topic_id).into_iter().flat_map(|topic| &topic.partitions);
         for ((index, state), assigned) in (0..).zip(&mirror.partitions).zip(assigned) {

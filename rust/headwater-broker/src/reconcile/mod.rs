@@ -87,7 +87,9 @@ pub(crate) async fn open_partitions(
         context.env.blocking(move || env.disk().exists(&old).is_ok_and(|exists| !exists)).await
     };
     let placement_of = {
-        let (node_id, config, image) = (context.cluster.node_id, context.config.clone(), image.clone());
+        let node_id = context.cluster.node_id;
+        let config = context.config.clone();
+        let image = image.clone();
         let created = created.clone();
         move |found: &FoundLog| {
             let index = found.topic_partition.partition;
@@ -308,7 +310,8 @@ impl Reconciler {
         {
             return;
         }
-        let (old, new) = (self.context.config.layers_in(&self.image), self.context.config.layers_in(image));
+        let old = self.context.config.layers_in(&self.image);
+        let new = self.context.config.layers_in(image);
         let is_broker_changed = (old.broker, old.cluster) != (new.broker, new.cluster);
         if is_broker_changed {
             let interval = self.context.config.compaction_check_interval(image);
@@ -335,7 +338,8 @@ impl Reconciler {
         partitions.iter().for_each(|partition| partition.leave());
         self.context.replication.assign(&partitions.iter().collect::<Vec<_>>());
         for partition in partitions {
-            let (log_dir, id) = (self.context.partitions.log_dir.clone(), partition.id().clone());
+            let log_dir = self.context.partitions.log_dir.clone();
+            let id = partition.id().clone();
             if let Err(error) = self.context.env.blocking(move || log_dir.delete_log(&id)).await {
                 tracing::error!(partition = %partition.id(), %error, "cannot delete the log");
             }
@@ -490,7 +494,8 @@ impl Reconciler {
         settings: &TopicSettings,
     ) -> Result<Log, Arc<str>> {
         let identity = LogIdentity::new(topic.name.clone(), topic.id, index);
-        let (log_dir, config) = (self.context.partitions.log_dir.clone(), settings.log.clone());
+        let log_dir = self.context.partitions.log_dir.clone();
+        let config = settings.log.clone();
         let create = move || match log_dir.create_log(identity.clone(), config.clone()) {
             // Left over from an incomplete creation, or the folder of an earlier topic that the user has put back.
             Err(OpenError::Exists { .. }) => {
@@ -520,7 +525,8 @@ impl Reconciler {
             })
             .map(|(id, index, _)| (id, index))
             .collect();
-        let (env, mut list) = (self.context.env.clone(), self.created.clone());
+        let env = self.context.env.clone();
+        let mut list = self.created.clone();
         let log_dir = self.context.partitions.log_dir.clone();
         let store = move || {
             // A folder that neither this list nor the checkpoints name counts as the user's, and is never deleted. So

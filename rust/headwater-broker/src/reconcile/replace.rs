@@ -61,7 +61,8 @@ impl Reconciler {
             NewLog::Empty => (Some(Vec::new()), false),
         };
         let settings = Arc::new(self.context.config.topic_settings(&self.image, &topic.name));
-        let (log_dir, config) = (self.context.partitions.log_dir.clone(), settings.log.clone());
+        let log_dir = self.context.partitions.log_dir.clone();
+        let config = settings.log.clone();
         let identity = LogIdentity::new(topic.name.clone(), topic_id, index);
         let id = identity.topic_partition();
         let open = move || match rebuilt {

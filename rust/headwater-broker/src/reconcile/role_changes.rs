@@ -95,10 +95,12 @@ impl RoleChanges {
         if partition.take_role(&assignment, |leader| self.replication.flushes_of(leader)) {
             return;
         }
-        let (roles, partition) = (self.clone(), partition.clone());
+        let roles = self.clone();
+        let partition = partition.clone();
         self.tasks.spawn("change-role", async move {
             let changing = {
-                let (roles, partition) = (roles.clone(), partition.clone());
+                let roles = roles.clone();
+                let partition = partition.clone();
                 move || {
                     partition.wait_to_take_role(
                         // The metadata may have changed while this task waited.

@@ -61,7 +61,8 @@ impl Repairs {
 
     /// Repairs replicas as their damage is found. Never returns.
     pub(crate) async fn run(self) {
-        let (mut running, mut names) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut running = FuturesUnordered::new();
+        let mut names = BTreeSet::new();
         loop {
             for id in self.partitions.log_dir.damaged() {
                 let Some(topic_id) = self.partitions.table().topic(&id.topic).map(|topic| topic.id) else {
@@ -105,8 +106,10 @@ impl Repair<'_> {
     async fn run(self) -> TopicPartition {
         let Repairs { env, cluster, partitions, .. } = self.context;
         let subject = format!("damage in {}", self.id);
-        let (mut known, mut failure) = (Vec::new(), None);
-        let (mut backoff, mut retry_at) = (BACKOFF, env.now());
+        let mut known = Vec::new();
+        let mut failure = None;
+        let mut backoff = BACKOFF;
+        let mut retry_at = env.now();
         while let Some(assignment) = self.assignment() {
             let damage = partitions.log_dir.damage(&self.id);
             let Some(first) = damage.first().cloned() else {
@@ -177,7 +180,8 @@ impl Repair<'_> {
     async fn attempt(&self, was_rebuilt: bool) -> Result<(), Failure> {
         let Repairs { env, partitions, permits, .. } = self.context;
         let _permit = permits.acquire().await;
-        let (log_dir, id) = (partitions.log_dir.clone(), self.id.clone());
+        let log_dir = partitions.log_dir.clone();
+        let id = self.id.clone();
         let segments = env.blocking(move || log_dir.inspect(&id)).await?;
         // Replicas compact at different times. A mix of two could contain an old value without its tombstone.
         let has_holes = segments.iter().any(|segment| segment.missing().is_some());
@@ -188,7 +192,8 @@ impl Repair<'_> {
         if was_rebuilt && !has_holes {
             return Err(Failure::NoCopy(None));
         }
-        let (mut rebuilt, mut failure) = (Vec::new(), Failure::NoCopy(None));
+        let mut rebuilt = Vec::new();
+        let mut failure = Failure::NoCopy(None);
         for segment in segments {
             match self.rebuild(segment).await {
                 Ok(segment) => rebuilt.push(segment),
@@ -224,7 +229,8 @@ impl Repair<'_> {
     }
 
     fn describe(&self, damage: &Damage, failure: &Failure) -> String {
-        let (id, directory) = (&self.id, self.context.partitions.log_dir.path().display());
+        let id = &self.id;
+        let directory = self.context.partitions.log_dir.path().display();
         let records = match failure {
             Failure::Storage(error) => return format!("{damage}; cannot repair {id}, retrying: {error}"),
             Failure::NoCopy(Some(offsets)) => {

@@ -41,7 +41,8 @@ impl Repair<'_> {
 
     /// Returns whether another replica has the first of these offsets, or the leader has none of them.
     pub(super) async fn is_obtainable(&self, offsets: &Range<i64>) -> bool {
-        let (offset, leader) = (offsets.start, self.assignment().map(|assignment| assignment.leader));
+        let offset = offsets.start;
+        let leader = self.assignment().map(|assignment| assignment.leader);
         for node_id in self.sources() {
             let Some(answer) = self.ask(node_id, offset..offset + 1, 0, false).await else { continue };
             let is_obsolete = Some(node_id) == leader && answer.is_open && !answer.offsets.contains(&offset);
@@ -66,7 +67,8 @@ impl Repair<'_> {
             if next <= offsets.start {
                 return false;
             }
-            (offsets.start, cursor) = (next, answer.cursor);
+            offsets.start = next;
+            cursor = answer.cursor;
         }
         self.assignment().is_some_and(|assignment| assignment.leader == leader)
     }
@@ -98,7 +100,8 @@ impl Repair<'_> {
             cursor,
             wants_bytes,
         };
-        let (peer, message) = (cluster.peer(node_id)?, (Kind::Records, encode(&request)));
+        let peer = cluster.peer(node_id)?;
+        let message = (Kind::Records, encode(&request));
         let answer = cluster.peers.send_to_peer(&peer, Purpose::Repair, message, TIMEOUT).await;
         let answer = answer.inspect_err(|error| tracing::debug!(%error, "cannot ask for records")).ok()?;
         decode::<Option<RecordsResponse>>(&answer).flatten()

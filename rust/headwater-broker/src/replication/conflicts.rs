@@ -77,15 +77,19 @@ impl Conflicts {
         data: &PartitionData,
         end: EpochEnd,
     ) -> bool {
-        let (log, id, leader) = (partition.log(), partition.id(), self.leader);
-        let (committed, start) = (log.high_watermark(), data.log_start_offset);
+        let log = partition.log();
+        let id = partition.id();
+        let leader = self.leader;
+        let committed = log.high_watermark();
+        let start = data.log_start_offset;
         // The leader's end of the epoch counts, not the point of truncation. That can be lower without any loss, if
         // compaction has removed a whole epoch from the leader's log.
         if end.end_offset.max(start).max(log.log_start()) >= committed {
             return false;
         }
         let image = self.context.cluster.controller.image();
-        let (topic_id, index) = (partition.topic_id(), id.partition);
+        let topic_id = partition.topic_id();
+        let index = id.partition;
         let assigned = image.topics.by_id(topic_id).and_then(|topic| topic.partition(index));
         if assigned.is_some_and(|assigned| assigned.unclean_epoch > Some(position.last_epoch)) {
             // A mirror is truncated on request, and copies the records again.
@@ -135,7 +139,8 @@ impl Conflicts {
         if self.take_overs.is_empty() {
             return;
         }
-        let (cluster, requests) = (&self.context.cluster, std::mem::take(&mut self.take_overs));
+        let cluster = &self.context.cluster;
+        let requests = std::mem::take(&mut self.take_overs);
         let taking_over = cluster.controller.take_over(cluster.node_id, cluster.broker_epoch(), requests);
         // After a failure, the next fetch finds the conflict again.
         let _ = tokio::time::timeout(TAKE_OVER_TIMEOUT, taking_over).await;

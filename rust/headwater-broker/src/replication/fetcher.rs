@@ -255,7 +255,8 @@ impl Fetcher {
     }
 
     async fn apply_response(&mut self, response: FetchResponse) {
-        let (mut written, mut log_starts) = (Vec::new(), Vec::new());
+        let mut written = Vec::new();
+        let mut log_starts = Vec::new();
         self.session.answered(&response);
         for topic in response.responses {
             for data in topic.partitions {
@@ -341,8 +342,8 @@ impl Fetcher {
                 self.context.env.blocking(move || partition.restart(&position, data.log_start_offset)).await
             }
             ErrorCode::None => {
-                let (records, log_start) =
-                    (data.records.as_deref().unwrap_or_default(), data.log_start_offset);
+                let records = data.records.as_deref().unwrap_or_default();
+                let log_start = data.log_start_offset;
                 if self.context.is_throttled(&partition) {
                     self.context.throttle.charge(records.len() as u64);
                 }

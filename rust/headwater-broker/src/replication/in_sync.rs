@@ -27,7 +27,8 @@ pub(super) async fn maintain_isrs(context: Arc<ReplicationContext>, caught_up: A
     let lag_max = context.config.replica_lag_max();
     let mut applied = context.partitions.watch_applied();
     let mut images = context.cluster.controller.watch();
-    let (mut demoted, mut check_demoted_at) = (Vec::new(), context.env.now());
+    let mut demoted = Vec::new();
+    let mut check_demoted_at = context.env.now();
     let all = || context.partitions.table().topics().flat_map(|topic| topic.online()).cloned().collect();
     // Keep the deadline across iterations, or frequent events would postpone the check forever.
     let mut check_lag_at = context.env.now() + lag_max / 2;
@@ -50,7 +51,8 @@ pub(super) async fn maintain_isrs(context: Arc<ReplicationContext>, caught_up: A
             }
             () = demotion_check => {
                 let image = context.cluster.controller.image();
-                (demoted, check_demoted_at) = (image.brokers.demoted().to_vec(), context.env.now() + DEMOTED_INTERVAL);
+                demoted = image.brokers.demoted().to_vec();
+                check_demoted_at = context.env.now() + DEMOTED_INTERVAL;
                 all()
             }
             marked = caught_up.take() => {

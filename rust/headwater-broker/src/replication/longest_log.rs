@@ -50,7 +50,8 @@ pub(crate) fn log_ends(
     if partitions.applied() == 0 {
         return None;
     }
-    let (image, table) = (cluster.controller.image(), partitions.table());
+    let image = cluster.controller.image();
+    let table = partitions.table();
     let end = |(topic_id, index): &Key| {
         let assigned = image.topics.by_id(*topic_id)?.partition(*index)?;
         let is_eligible = assigned.isr.iter().chain(&assigned.elr).any(|id| *id == cluster.node_id);
@@ -150,7 +151,8 @@ fn shared_partitions(image: &MetadataImage, own_id: i32, candidates: Candidates)
 async fn ask(cluster: &Cluster, node_id: i32, keys: &[Key], candidates: Candidates) -> Option<Vec<LogEnd>> {
     let request = encode(&(keys, candidates));
     loop {
-        let (peer, message) = (cluster.peer(node_id)?, (Kind::LogEnds, request.clone()));
+        let peer = cluster.peer(node_id)?;
+        let message = (Kind::LogEnds, request.clone());
         let call = cluster.peers.send_to_peer(&peer, Purpose::LogEnds, message, ANSWER_TIMEOUT);
         match decode(&timeout(ANSWER_TIMEOUT, call).await.ok()?.ok()?)? {
             Some(ends) => return Some(ends),

@@ -157,7 +157,8 @@ async fn follow_leaders(context: Arc<ReplicationContext>, replication: Arc<Repli
             let mut leaders = replication.lock();
             for (node_id, leader) in leaders.iter_mut().filter(|(_, leader)| !leader.has_task) {
                 leader.has_task = true;
-                let (followed, flushed) = (leader.followed.subscribe(), leader.flushed.clone());
+                let followed = leader.followed.subscribe();
+                let flushed = leader.flushed.clone();
                 let fetcher = fetcher::Fetcher::new(context.clone(), *node_id, followed, flushed);
                 context.tasks.spawn("fetch-from-leader", fetcher.run());
             }

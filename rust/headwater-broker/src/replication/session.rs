@@ -99,7 +99,8 @@ impl FetchSession {
 
     /// Builds the next request. `directory_id` identifies the disk of this broker.
     pub(super) fn next_request(&mut self, directory_id: Uuid) -> SessionRequest {
-        let (changed, forgotten) = (std::mem::take(&mut self.changed), std::mem::take(&mut self.forgotten));
+        let changed = std::mem::take(&mut self.changed);
+        let forgotten = std::mem::take(&mut self.forgotten);
         let (topics, forgotten) = match self.epoch {
             0 => (topics(starting_after(self.served, &self.partitions), directory_id), Vec::new()),
             _ => {
@@ -119,7 +120,10 @@ impl FetchSession {
                 // The epoch wraps to 1, because 0 would start a new session.
                 self.epoch = self.epoch.checked_add(1).unwrap_or(1);
             }
-            ErrorCode::None | ErrorCode::FetchSessionIdNotFound => (self.id, self.epoch) = (0, 0),
+            ErrorCode::None | ErrorCode::FetchSessionIdNotFound => {
+                self.id = 0;
+                self.epoch = 0;
+            }
             _ => self.restart(),
         }
         self.served = first_with_records(response).or(self.served);

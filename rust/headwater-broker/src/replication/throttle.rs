@@ -39,7 +39,8 @@ impl Throttle {
         let image = self.cluster.controller.image();
         let rate = self.config.layers_in(&image).broker_number(self.setting) as f64;
         let mut balance = self.balance.lock();
-        let ((bytes, at), now) = (*balance, self.env.now());
+        let (bytes, at) = *balance;
+        let now = self.env.now();
         *balance = ((bytes + rate * now.duration_since(at).as_secs_f64()).min(rate), now);
         balance.0 as u64
     }

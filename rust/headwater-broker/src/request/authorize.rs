@@ -85,7 +85,9 @@ impl ConnectionContext {
 
     /// Adds a denial to the audit log.
     pub(crate) fn log_denial(&self, operation: Operation, resource: Resource<'_>) {
-        let (principal, peer, listener) = (self.principal(), self.peer, &*self.listener);
+        let principal = self.principal();
+        let peer = self.peer;
+        let listener = &*self.listener;
         if self.audit.admits(Actor::Principal(principal), (peer.ip(), listener, operation, resource.parts()))
         {
             tracing::warn!(target: AUDIT, principal, %peer, ?operation, resource = resource.to_string(), listener, "access denied");

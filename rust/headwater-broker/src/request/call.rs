@@ -59,8 +59,8 @@ impl Call {
 
     /// Declares how many bytes the handler keeps from now on, besides the frame of its request.
     pub(crate) fn keep(&mut self, bytes: usize) -> Result<(), OverBudget> {
-        let (usage, bytes) =
-            (self.context.connection.usage(), HANDLER_BYTES + self.context.client_id().len() + bytes);
+        let usage = self.context.connection.usage();
+        let bytes = HANDLER_BYTES + self.context.client_id().len() + bytes;
         match bytes.checked_sub(self.kept) {
             Some(more) => usage.add(more)?,
             None => usage.remove(self.kept - bytes),

@@ -58,7 +58,8 @@ impl Security {
             // There are no keys to read, so avoid the blocking pool, which a hanging disk may occupy.
             return Self::read(env, config);
         }
-        let (own_env, config) = (env.clone(), config.clone());
+        let own_env = env.clone();
+        let config = config.clone();
         env.blocking(move || Self::read(&own_env, &config)).await
     }
 
@@ -89,11 +90,13 @@ impl Security {
     fn read(env: &Env, config: &BrokerConfig) -> Result<Self, ConfigError> {
         config.check_listener_names()?;
         let between_nodes = config.listener_between_nodes();
-        let (mut credentials, mut node_tls) = (Ok(ClientSecurity::default()), None);
+        let mut credentials = Ok(ClientSecurity::default());
+        let mut node_tls = None;
         let mut listeners = Vec::new();
         for name in config.listeners().iter().map(|listener| listener.name.as_str()) {
             let failed = |error| ConfigError::Listener { name: name.to_owned(), error };
-            let (settings, is_between_nodes) = (config.listener_settings(name)?, name == between_nodes);
+            let settings = config.listener_settings(name)?;
+            let is_between_nodes = name == between_nodes;
             let tls = settings.load_tls(env).map_err(failed)?;
             if is_between_nodes {
                 credentials =

@@ -89,7 +89,8 @@ impl Session {
 
     /// Waits until the password of the login is gone, and ends the session. Returns `None` if that cannot happen.
     pub(crate) async fn revoked(&self, controller: &Controller) -> Option<()> {
-        let (user, mut images) = (self.stored_user()?, controller.watch());
+        let user = self.stored_user()?;
+        let mut images = controller.watch();
         let is_gone = |users: &Users| {
             let state = self.state.lock();
             users.get(&user).is_none_or(|stored| !stored.values().any(|one| state.verifiers.contains(one)))
@@ -107,9 +108,10 @@ impl Session {
     /// Lets the session outlast a change that it makes to its own user, which takes a request for each mechanism.
     pub(crate) fn expect_change(&self, users: &Users, user: &str, new: Option<&Verifier>) {
         if self.stored_user().as_deref() == Some(user) {
-            let (mut state, stored) =
-                (self.state.lock(), users.get(user).into_iter().flat_map(|all| all.values()));
-            (state.verifiers, state.has_changed_own_user) = (stored.chain(new).cloned().collect(), true);
+            let mut state = self.state.lock();
+            let stored = users.get(user).into_iter().flat_map(|all| all.values());
+            state.verifiers = stored.chain(new).cloned().collect();
+            state.has_changed_own_user = true;
         }
     }
 
@@ -172,7 +174,8 @@ impl Session {
             Step::Rejected { user, reason } => (user, reason),
             Step::Unavailable => return Err("the keys for OAuth tokens are not available"),
         };
-        let (peer, user) = (peer.to_string(), format!("{user:.100}"));
+        let peer = peer.to_string();
+        let user = format!("{user:.100}");
         let actor =
             if self.state.lock().offered.is_some() { Actor::Login(&user) } else { Actor::Address(&peer) };
         if self.audit.admits(actor, (&peer, &mechanism, &user, &reason)) {
@@ -190,7 +193,8 @@ impl Session {
 
     /// Starts or extends the session. Returns its lifetime in milliseconds, 0 for no limit; `None` for another user.
     fn accept(&self, env: &Env, (mechanism, user): (&str, &str), expires_at_ms: Option<i64>) -> Option<i64> {
-        let (mut state, login) = (self.state.lock(), (mechanism.to_owned(), user.to_owned()));
+        let mut state = self.state.lock();
+        let login = (mechanism.to_owned(), user.to_owned());
         if *state.login.get_or_insert_with(|| login.clone()) != login {
             return None;
         }

@@ -78,7 +78,8 @@ impl Server {
         loop {
             let server = self.clone();
             let measure = move || {
-                let (image, table) = (server.cluster.controller.image(), server.partitions.table_owned());
+                let image = server.cluster.controller.image();
+                let table = server.partitions.table_owned();
                 server.topic_ledger.recount(&image, &table, server.env.wall_ms());
             };
             self.env.blocking(measure).await;

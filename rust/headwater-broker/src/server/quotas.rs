@@ -57,8 +57,9 @@ impl QuotaUsage {
         handle: impl FnOnce(Call) -> F,
     ) -> F::Output {
         let RequestContext { connection, access, client_id, .. } = &call.context;
-        let (connection, access, client_id) =
-            (connection.clone(), access.clone(), client_id.clone().unwrap_or_default());
+        let connection = connection.clone();
+        let access = access.clone();
+        let client_id = client_id.clone().unwrap_or_default();
         let user = connection.identity.get().map_or("", |identity| identity.user());
         let quota = access.quotas.of_client(QuotaKind::Requests, user, &client_id);
         call.throttle(self.charge(quota, 0.0).min(self.window));

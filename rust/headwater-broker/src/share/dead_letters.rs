@@ -81,7 +81,8 @@ impl Shares {
         let settings = self.settings(&queue.group_id);
         let Some(name) = &settings.dead_letter_topic else { return Ok(None) };
         let topic = self.dead_letter_topic(name, &queue.user).await?;
-        let (env, is_copy) = (&self.context.env, settings.copies_dead_letters);
+        let env = &self.context.env;
+        let is_copy = settings.copies_dead_letters;
         let bytes_max = self
             .context
             .config
@@ -112,7 +113,8 @@ impl Shares {
 
     /// Returns the topic if it takes dead letters. Creates it at the expense of `user` if the broker may.
     async fn dead_letter_topic(&self, name: &str, user: &User) -> Result<Arc<TopicImage>, String> {
-        let (config, controller) = (&self.context.config, &self.context.cluster.controller);
+        let config = &self.context.config;
+        let controller = &self.context.cluster.controller;
         let mut image = controller.image();
         config.accepts_dead_letters(&image, name)?;
         if image.topics.by_name(name).is_none() && config.creates_dead_letter_topics(&image) {
@@ -141,7 +143,8 @@ impl Shares {
             .table()
             .find_id(topic_id)
             .and_then(|topic| topic.partition(index).cloned());
-        let (partition, now_ms) = (partition.map_err(text)?, self.context.env.wall_ms());
+        let partition = partition.map_err(text)?;
+        let now_ms = self.context.env.wall_ms();
         validate_for_produce(&batch, &partition.settings().rules, now_ms).map_err(text)?.apply(&mut batch);
         let (epoch, mirror) = self.context.partitions.epoch_and_mirror(&partition);
         if mirror.is_some_and(|mirror| mirror.state != MirrorState::Promoted) {
@@ -176,7 +179,9 @@ impl Letters {
     fn add_copies(&mut self, letters: &[DeadLetter]) -> Result<(), String> {
         const REMOVED: &str = "; the record was removed before it could be copied";
         let below = |end: i64| &letters[..letters.partition_point(|letter| letter.offset < end).max(1)];
-        let (first, mut bytes, mut buffer) = (letters[0].offset, Vec::new(), DecompressBuffer::new());
+        let first = letters[0].offset;
+        let mut bytes = Vec::new();
+        let mut buffer = DecompressBuffer::new();
         match self.queue.partition.read(first, 0, true, Isolation::LogEnd) {
             Err(ReadError::OffsetOutOfRange { log_start, .. }) => {
                 return self.add_all(below(log_start), REMOVED);

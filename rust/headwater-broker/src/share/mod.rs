@@ -140,7 +140,8 @@ impl Shares {
         let queue = match queues.get(&key).filter(|queue| !queue.has_ended()) {
             Some(queue) => queue.clone(),
             None => {
-                let (env, metrics) = (self.context.env.clone(), self.metrics.clone());
+                let env = self.context.env.clone();
+                let metrics = self.metrics.clone();
                 let queue = Queue::new(env, metrics, key.0.clone(), partition.clone(), user.clone());
                 let queue = Arc::new(queue.map_err(over_budget)?);
                 queues.insert(key, queue.clone());
@@ -169,7 +170,8 @@ impl Shares {
 
     /// Removes a queue that has ended, unless another has replaced it.
     fn forget(&self, queue: &Arc<Queue>) {
-        let (key, mut queues) = ((queue.group_id.clone(), queue.id()), self.queues.lock());
+        let key = (queue.group_id.clone(), queue.id());
+        let mut queues = self.queues.lock();
         if queues.get(&key).is_some_and(|known| Arc::ptr_eq(known, queue)) {
             queues.remove(&key);
         }

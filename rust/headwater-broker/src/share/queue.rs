@@ -269,7 +269,8 @@ impl Queue {
         demand: &mut Demand,
         notify: &Notify,
     ) -> Result<Option<Delivery>, ReadError> {
-        let (partition, isolation) = (&*self.partition, settings.isolation());
+        let partition = &*self.partition;
+        let isolation = settings.isolation();
         let mut reading =
             Reading { partition, isolation, demand, acquisition: Acquisition::default(), parts: Vec::new() };
         let step = |records: &mut SharePartition, now_ms| {
@@ -286,7 +287,8 @@ impl Queue {
         if version > before {
             self.flush();
         }
-        let (acquired, parts) = (reading.acquisition.acquired, reading.parts);
+        let acquired = reading.acquisition.acquired;
+        let parts = reading.parts;
         // If the read has failed after some records, the next fetch reports that.
         if !acquired.is_empty() {
             return Ok(Some(Delivery {

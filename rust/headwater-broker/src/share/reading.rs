@@ -83,7 +83,8 @@ impl Reading<'_> {
                 0 => Content::Removed,
                 _ => Content::Records,
             };
-            let (end, length) = (header.next_offset(), header.size());
+            let end = header.next_offset();
+            let length = header.size();
             let batch = Batch { offsets: header.base_offset..end, bytes: length as u64, content };
             if records.offer(now_ms, &batch, self.demand, &mut self.acquisition) {
                 let cut = Cut::plan(header, &self.acquisition.acquired);

@@ -60,7 +60,8 @@ impl Shares {
             };
             image.topics.partition(OFFSETS.name, index).map_or(-1, |found| found.leader)
         };
-        let (group_id, (topic_id, partition)) = (queue.group_id.to_string(), queue.id());
+        let group_id = queue.group_id.to_string();
+        let (topic_id, partition) = queue.id();
         let message = Message::State { group_id, topic_id, partition, claim, change };
         match self.send(coordinator, Purpose::ShareState, message).await {
             Answer::State(reply) => Ok(reply),

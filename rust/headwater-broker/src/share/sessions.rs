@@ -171,7 +171,8 @@ impl Sessions {
         // Other clients forget their records when the leader changes, so keeping their locks would only delay them.
         let member =
             connection.is_from_headwater().then(|| crc32c(format!("{} {}", key.1, key.2).as_bytes()));
-        let (fetched, queues) = (BTreeSet::new(), BTreeMap::new());
+        let fetched = BTreeSet::new();
+        let queues = BTreeMap::new();
         let session = Arc::new(Session {
             group_id: key.0.clone(),
             member_id: key.1.clone(),
@@ -220,7 +221,8 @@ impl Sessions {
         if !queue.has_retry_above(limit) {
             return limit;
         }
-        let (open, first): (_, Key) = (self.open.lock(), (session.group_id.clone(), "".into(), "".into()));
+        let open = self.open.lock();
+        let first: Key = (session.group_id.clone(), "".into(), "".into());
         let mut of_group = open.range(first..).take_while(|(key, _)| key.0 == session.group_id);
         let has_better_member = of_group.any(|(_, other)| {
             let earlier = session.opened_at.saturating_duration_since(other.opened_at);
@@ -283,12 +285,14 @@ impl Session {
 
     /// Tracks whether the member is failing, from acknowledgements that were applied.
     pub(crate) fn count(&self, acknowledgements: &Acknowledgements, now: Instant) {
-        let (mut state, released) = (self.state.lock(), acknowledgements.count(AcknowledgeType::Release));
+        let mut state = self.state.lock();
+        let released = acknowledgements.count(AcknowledgeType::Release);
         if acknowledgements.count(AcknowledgeType::Accept) > 0 {
             state.has_accepted = true;
             state.releases = 0;
         } else if released > 0 {
-            (state.releases, state.released_at) = (state.releases.saturating_add(released), now);
+            state.releases = state.releases.saturating_add(released);
+            state.released_at = now;
         }
     }
 

@@ -70,7 +70,8 @@ impl Shares {
             }
         };
         partitions.retain(|id| !found.contains_key(id));
-        let (by_leader, is_read_committed) = (self.by_leader(partitions), settings.is_read_committed);
+        let by_leader = self.by_leader(partitions);
+        let is_read_committed = settings.is_read_committed;
         let ask = |(leader, ids)| async move {
             let message =
                 Message::Starts { group_id: queue.group_id.to_string(), ids, start, is_read_committed };
@@ -100,7 +101,8 @@ impl Shares {
         let partition = self.context.partitions.table().topic_by_id(id.0)?.partition(id.1).ok()?.clone();
         let at_first_fetch = self.queues.lock().get(&(group_id.into(), id)).map(|queue| queue.at_first_fetch);
         let log = at_first_fetch.unwrap_or_else(|| partition.log().progress());
-        let (end, epochs) = (readable_end(&log, isolation), partition.log().leader_epochs());
+        let end = readable_end(&log, isolation);
+        let epochs = partition.log().leader_epochs();
         let offset = match start {
             Start::Earliest => log.log_start,
             Start::Latest => end,

@@ -48,9 +48,13 @@ struct Writer<'a> {
 impl Writer<'_> {
     /// Claims the state and starts the queue. Returns the id of the claim; `None` if the queue is no longer needed.
     async fn claim(&self) -> Option<u64> {
-        let (shares, queue) = (self.shares, self.queue);
-        let (mut found, mut is_complete, mut backoff) = (Starts::new(), false, BACKOFF);
-        let (start_lock, mut turn) = (shares.start_lock(queue), None);
+        let shares = self.shares;
+        let queue = self.queue;
+        let mut found = Starts::new();
+        let mut is_complete = false;
+        let mut backoff = BACKOFF;
+        let start_lock = shares.start_lock(queue);
+        let mut turn = None;
         while !shares.end_if_unused(queue) {
             // Each attempt has its own id. Otherwise a delayed one could make delayed writes valid again.
             let claim = shares.context.env.random_u64();
@@ -95,7 +99,8 @@ impl Writer<'_> {
         let end = later_epoch.map_or_else(|| partition.log().log_end(), |start| start.start_offset);
         let is_beyond_end = progress.next_offset > end;
         if is_beyond_end {
-            let (group, from) = (&**group_id, progress.next_offset);
+            let group = &**group_id;
+            let from = progress.next_offset;
             tracing::warn!(group, partition = %partition.id(), from, to = end, "moving share group back: the log does not have the records before its offset");
             progress.truncate(end);
         }
@@ -109,8 +114,12 @@ impl Writer<'_> {
 
     /// Stores changes and expires locks until the claim ends or the queue is unused.
     async fn store(&self, claim: u64, has_letters: &Notify) -> Option<()> {
-        let (shares, queue, env) = (self.shares, self.queue, &self.shares.context.env);
-        let (mut stored, mut backoff, mut idle_at) = (0, BACKOFF, env.now() + IDLE);
+        let shares = self.shares;
+        let queue = self.queue;
+        let env = &self.shares.context.env;
+        let mut stored = 0;
+        let mut backoff = BACKOFF;
+        let mut idle_at = env.now() + IDLE;
         let mut logged_ms = queue.change(|records, _| records.progress().given_up.last_at_ms)?;
         let mut log_at = env.now();
         loop {
@@ -139,15 +148,19 @@ impl Writer<'_> {
             queue.is_led().then_some(())?;
             let GivenUp { dead_letters, dropped, removed, last_at_ms } = progress.given_up;
             if last_at_ms != logged_ms && env.now() >= log_at {
-                (logged_ms, log_at) = (last_at_ms, env.now() + IDLE);
-                let (group, partition) = (&*queue.group_id, queue.partition.id());
+                logged_ms = last_at_ms;
+                log_at = env.now() + IDLE;
+                let group = &*queue.group_id;
+                let partition = queue.partition.id();
                 tracing::warn!(group, %partition, dead_letters, dropped, removed, "a share group has given up records");
             }
             let change =
                 StateChange::Write { sequence: version, progress: with_epoch(&self.epochs, progress) };
             match shares.change_state(queue, claim, change).await {
                 Ok(StateReply::Written) => {
-                    (stored, backoff, idle_at) = (version, BACKOFF, env.now() + IDLE);
+                    stored = version;
+                    backoff = BACKOFF;
+                    idle_at = env.now() + IDLE;
                     queue.set_stored(version);
                 }
                 Ok(_) => return None,
@@ -162,7 +175,8 @@ impl Writer<'_> {
     /// Logs a failure that lasts longer than a change of the coordinator.
     fn report(&self, backoff: &Backoff, code: ErrorCode) {
         if backoff.is_at_max() {
-            let (group, error) = (&*self.queue.group_id, code.message());
+            let group = &*self.queue.group_id;
+            let error = code.message();
             tracing::warn!(group, error, "cannot store the state of a share group, retrying");
         }
     }

@@ -246,7 +246,8 @@ struct Client {
 impl Client {
     /// Starts the tasks of a workload. Returns those that must end when the run finishes.
     fn start(&self, workload: Workload) -> Vec<TaskHandle<()>> {
-        let (env, new) = (&self.env, || self.clone());
+        let env = &self.env;
+        let new = || self.clone();
         match workload {
             Workload::Pairs => {
                 env.spawn("consumer", new().consume(EVENTS));

@@ -39,7 +39,8 @@ pub(super) async fn damage_transaction_indexes(node: &mut Node, downtime: Durati
 
 fn flip_bit_of(node: &Node, path: &Path) {
     let Ok(file) = node.env.disk().open(path, OpenMode::ReadWrite) else { return };
-    let (position, mut byte) = (node.env.random_below(file.len().unwrap().max(1)), [0]);
+    let position = node.env.random_below(file.len().unwrap().max(1));
+    let mut byte = [0];
     tracing::info!(path = %path.display(), position, "flipping a bit");
     // Another fault of the disk may prevent this one.
     let _ = file

@@ -48,7 +48,8 @@ const RECOVERY_MAX: Duration = Duration::from_secs(180);
 fn the_same_seed_produces_the_same_history() {
     let seeds = sim::seeds(SEEDS_DEFAULT);
     runner::for_each(seeds.step_by(100), |seed| {
-        let (first, second) = (sim::run(seed, run), sim::run(seed, run));
+        let first = sim::run(seed, run);
+        let second = sim::run(seed, run);
         first.iter().zip(&second).for_each(|(one, other)| assert_eq!(one, other));
         assert_eq!(first.len(), second.len());
     });

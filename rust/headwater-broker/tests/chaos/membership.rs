@@ -205,7 +205,8 @@ impl Operator {
     /// Starts to move the replicas of a node to others. Returns whether it has none.
     async fn move_replicas(&self, id: i32) -> Result<bool, ClientError> {
         let Some(image) = self.image.borrow().clone() else { return Ok(false) };
-        let (mut targets, mut is_empty) = (BTreeMap::new(), image.is_drained(id));
+        let mut targets = BTreeMap::new();
+        let mut is_empty = image.is_drained(id);
         for topic in image.topics.iter() {
             for (index, partition) in (0..).zip(&topic.partitions) {
                 is_empty &= !partition.replicas.contains(&id);

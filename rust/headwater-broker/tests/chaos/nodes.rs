@@ -136,7 +136,8 @@ impl Nodes {
 
     /// Adds a machine that joins the cluster.
     pub(super) fn add(&mut self, id: i32) {
-        let (env, mut config) = (self.all[0].env.new_machine(), self.all[0].config.clone());
+        let env = self.all[0].env.new_machine();
+        let mut config = self.all[0].config.clone();
         config.set("node.id", &id.to_string()).unwrap();
         if config.values().contains_key("broker.rack") {
             config.set("broker.rack", pick(&env, &["a", "b", "c", "d"])).unwrap();
@@ -250,7 +251,8 @@ impl Node {
     }
 
     fn ended(&mut self, downtime: Duration) {
-        (self.process, self.may_fail) = (Process::Ended, false);
+        self.process = Process::Ended;
+        self.may_fail = false;
         self.start_at = self.start_at.max(self.env.now() + downtime);
     }
 

@@ -10,7 +10,8 @@ use tracing_subscriber::fmt::format::Writer;
 
 /// Calls `test` for every seed, even after one has failed.
 pub(super) fn for_each(seeds: impl Iterator<Item = u64> + Send, test: impl Fn(u64) + Sync) {
-    let (seeds, failed) = (Mutex::new(seeds), Mutex::new(Vec::new()));
+    let seeds = Mutex::new(seeds);
+    let failed = Mutex::new(Vec::new());
     let next = || seeds.lock().next();
     let work = || {
         let _logging = log_if_requested();

@@ -547,7 +547,8 @@ fn the_id_of_a_fenced_broker_is_not_given_away_while_it_runs() {
         newcomer.node_id = Some(cluster.broker(broken).node_id());
         let mut cluster = cluster;
         cluster.machines.push(newcomer);
-        let (machine, config) = (cluster.machines[3].env.clone(), cluster.config(3));
+        let machine = cluster.machines[3].env.clone();
+        let config = cluster.config(3);
         let start = Broker::start(machine.clone().into(), config, Some(MemoryNetwork::new()));
         let outcome = machine.spawn("starts with an id in use", start).await.unwrap();
         let error = outcome.err().expect("the id is in use").to_string();

@@ -164,7 +164,8 @@ fn a_pending_revocation_does_not_delay_a_change_of_the_subscription() {
             create_topic(&mut cluster.client, "t", 1, &[]).await;
             create_topic(&mut cluster.client, "other", 1, &[]).await;
             let settings = [("group.id", "g"), ("partition.assignment.strategy", "range")];
-            let (first, second) = (cluster.consumer(&settings), cluster.consumer(&settings));
+            let first = cluster.consumer(&settings);
+            let second = cluster.consumer(&settings);
             first.subscribe(&["t"]).unwrap();
             poll_until_assigned(&first, "t").await;
             second.subscribe(&["t"]).unwrap();

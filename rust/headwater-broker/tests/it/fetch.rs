@@ -135,7 +135,9 @@ async fn a_minimum_above_the_maximum_does_not_delay_a_fetch() {
     create_topic(&mut client, "t", 1, &[]).await;
     produce_ok(&mut client, "t", 0, batch(&["a long value"; 100])).await;
     let mut request = fetch_request("t", 0, 0);
-    (request.min_bytes, request.max_bytes, request.max_wait_ms) = (1 << 20, 1000, i32::MAX);
+    request.min_bytes = 1 << 20;
+    request.max_bytes = 1000;
+    request.max_wait_ms = i32::MAX;
     assert!(tokio::time::timeout(TIMEOUT, client.call(&request, FETCH)).await.is_ok());
 }
 

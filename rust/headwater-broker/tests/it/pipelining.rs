@@ -44,7 +44,8 @@ async fn lookups_by_time_and_a_large_compressed_batch_are_answered() {
 #[tokio::test]
 async fn a_client_that_does_not_read_blocks_no_other_client() {
     let server = Server::start().await;
-    let (mut stalled, mut other) = (server.tcp().await, server.tcp().await);
+    let mut stalled = server.tcp().await;
+    let mut other = server.tcp().await;
     create_topic(&mut other, "t", 1, &[]).await;
     produce_ok(&mut other, "t", 0, batch(&[&"v".repeat(900_000)])).await;
 

@@ -73,7 +73,8 @@ fn a_stored_value_that_is_no_longer_accepted_prevents_nothing() {
         let directory = Path::new("/data").join(METADATA_DIRECTORY);
         let controller =
             Controller::open(env.clone().into(), directory, ControllerOptions::new(1)).await.unwrap();
-        let (key, value) = ("remote.storage.enable".to_owned(), Some("true".to_owned()));
+        let key = "remote.storage.enable".to_owned();
+        let value = Some("true".to_owned());
         let operations = vec![ConfigOperation { key, kind: ConfigOperationKind::Set, value }];
         let change = ConfigChange { resource: ConfigResource::topic("t"), operations };
         controller.alter_configs(vec![change], false).await.remove(0).unwrap();

@@ -81,7 +81,8 @@ impl Fixture {
     }
 
     fn metric(&self, name: &str) -> u64 {
-        let (text, name) = (self.broker.metrics().encode(), format!("headwater_share_{name} "));
+        let text = self.broker.metrics().encode();
+        let name = format!("headwater_share_{name} ");
         text.lines().find_map(|line| line.strip_prefix(&name)).unwrap().parse().unwrap()
     }
 }
@@ -153,7 +154,9 @@ fn a_waiting_fetch_gets_new_released_expired_and_abandoned_records() {
     run(|env| {
         Box::pin(async move {
             let mut it = Fixture::start(env.clone(), &[], &[]).await;
-            let (mut one, mut other, started) = (it.worker("one").await, it.worker("other").await, env.now());
+            let mut one = it.worker("one").await;
+            let mut other = it.worker("other").await;
+            let started = env.now();
             one.poll(1).await;
             it.write(&["a", "b", "c"]).await;
             assert_eq!(acquired(&one.receive().await), ["a1", "b1", "c1"]);
@@ -211,7 +214,8 @@ fn a_fetch_waits_for_its_minimum_or_for_the_next_request() {
     run(|env| {
         Box::pin(async move {
             let mut it = Fixture::start(env.clone(), &[], &[]).await;
-            let (mut worker, started) = (it.worker("one").await, env.now());
+            let mut worker = it.worker("one").await;
+            let started = env.now();
             it.write(&["a"]).await;
             worker.poll(100).await;
             it.write(&["b"]).await;
@@ -256,7 +260,8 @@ fn sessions_have_epochs_and_a_limit() {
                     worker.client.call(&share_fetch(session, worker.id, &[(0, ACCEPT)], 1), 2).await;
                 assert_eq!(ErrorCode::from_wire(response.error_code), code);
             }
-            let (group_id, member_id) = (Some(GROUP.into()), Some("one".into()));
+            let group_id = Some(GROUP.into());
+            let member_id = Some("one".into());
             let close = ShareAcknowledgeRequest {
                 group_id,
                 member_id,
@@ -285,7 +290,8 @@ fn one_byte_fetches_all_partitions_in_turn_and_errors_name_no_leader() {
     run(|env| {
         Box::pin(async move {
             let mut it = Fixture::start(env, &[], &[]).await;
-            let (mut worker, mut values) = (it.worker("one").await, Vec::new());
+            let mut worker = it.worker("one").await;
+            let mut values = Vec::new();
             for index in 0..3 {
                 worker.id.1 = index;
                 assert_eq!(worker.fetch(1).await, NOTHING);
@@ -513,8 +519,8 @@ fn dead_letters_wait_for_their_topic_through_a_power_failure() {
             create_topic(&mut it.client, "dlq.t", 1, &enable).await;
             sleep(Duration::from_secs(5)).await;
             assert_eq!(it.offsets().await, (4, 0));
-            let (response, mut letters) =
-                (it.client.call(&fetch_request("dlq.t", 0, 0), FETCH).await, Vec::new());
+            let response = it.client.call(&fetch_request("dlq.t", 0, 0), FETCH).await;
+            let mut letters = Vec::new();
             for batch in batches(response.responses[0].partitions[0].records.as_deref().unwrap()) {
                 for record in
                     batch.unwrap().records(&mut DecompressBuffer::new(), 1 << 20).unwrap().map(Result::unwrap)

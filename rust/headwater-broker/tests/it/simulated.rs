@@ -291,7 +291,9 @@ async fn power_cuts(mut env: SimEnv) -> History {
 
 #[test]
 fn acknowledged_writes_survive_power_cuts() {
-    let (mut records, mut commits, mut transactions) = (0, 0, 0);
+    let mut records = 0;
+    let mut commits = 0;
+    let mut transactions = 0;
     for seed in sim::seeds(SEEDS_DEFAULT) {
         let history = sim::run(seed, power_cuts);
         records += history.records.values().map(BTreeMap::len).sum::<usize>();

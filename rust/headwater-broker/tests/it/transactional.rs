@@ -46,8 +46,10 @@ pub(crate) fn init(transactional_id: &str, timeout_ms: i32) -> InitProducerIdReq
 impl Identity {
     pub(crate) fn of(env: &Env, transactional_id: &str, given: &InitProducerIdResponse) -> Identity {
         assert_eq!(ErrorCode::from_wire(given.error_code), ErrorCode::None);
-        let (id, epoch) = (given.producer_id, given.producer_epoch);
-        let (transactional_id, sequences) = (transactional_id.into(), BTreeMap::new());
+        let id = given.producer_id;
+        let epoch = given.producer_epoch;
+        let transactional_id = transactional_id.into();
+        let sequences = BTreeMap::new();
         Identity { transactional_id, id, epoch, sequences, now_ms: env.wall_ms() }
     }
 
@@ -89,7 +91,8 @@ impl Identity {
 
     /// Takes the producer id and epoch for the next transaction from an EndTxn response of version 5.
     pub(crate) fn start_next(&mut self, ended: &EndTxnResponse) {
-        (self.id, self.epoch) = (ended.producer_id, ended.producer_epoch);
+        self.id = ended.producer_id;
+        self.epoch = ended.producer_epoch;
         self.sequences.clear();
     }
 }

@@ -73,7 +73,8 @@ impl Directory {
         key: &str,
         work: impl FnOnce(&Files, &str) -> io::Result<T> + Send + 'static,
     ) -> crate::Result<T> {
-        let (files, owned) = (self.files.clone(), key.to_owned());
+        let files = self.files.clone();
+        let owned = key.to_owned();
         self.files.env.blocking(move || work(&files, &owned)).await.map_err(|error| {
             let text = format!("cannot access `{}`: {error}", self.files.root.join(key).display());
             if error.kind() == ErrorKind::WouldBlock || is_out_of_descriptors(&error) || is_held(&error) {
@@ -153,7 +154,8 @@ impl Files {
 
     /// Returns whether the file system has no hard links, which is the sign of a mounted bucket.
     fn lacks_links(&self) -> bool {
-        let (disk, link) = (self.env.disk(), self.incomplete_path());
+        let disk = self.env.disk();
+        let link = self.incomplete_path();
         let outcome = disk.hard_link(&self.work_path(LOCK_FILE), &link);
         // If this fails, the next writer removes the link.
         disk.remove_file(&link).ok();
@@ -189,7 +191,8 @@ impl Files {
 
     /// Returns whether the key was free.
     fn create(&self, key: &str, parts: &[Bytes]) -> io::Result<bool> {
-        let (disk, path) = (self.env.disk(), self.root.join(key));
+        let disk = self.env.disk();
+        let path = self.root.join(key);
         self.prepare_work_folder()?;
         let temporary = self.incomplete_path();
         disk.create_dir_all(crashsafe::parent(&path))?;
@@ -216,7 +219,8 @@ impl Files {
 
     /// Creates the folder, and removes the incomplete objects of earlier writers.
     fn prepare_work_folder(&self) -> io::Result<()> {
-        let (disk, folder) = (self.env.disk(), self.root.join(WORK_FOLDER));
+        let disk = self.env.disk();
+        let folder = self.root.join(WORK_FOLDER);
         let mut is_prepared = self.is_prepared.lock();
         if !*is_prepared {
             crashsafe::create_dir_all(disk, &folder)?;
@@ -288,7 +292,8 @@ impl Files {
     }
 
     fn list(&self, folder: &str, after: &str) -> io::Result<Vec<Entry>> {
-        let (disk, mut entries) = (self.env.disk(), Vec::new());
+        let disk = self.env.disk();
+        let mut entries = Vec::new();
         for entry in if_found(disk.read_dir(&self.root.join(folder)))?.unwrap_or_default() {
             let key = format!("{folder}/{}", entry.name);
             // Files of the user are not opened, because they may be unreadable, or pipes.

@@ -66,7 +66,8 @@ impl RemoteBucket {
                 };
             let tag =
                 if self.settings.cloud == Cloud::Google { &found.meta.version } else { &found.meta.e_tag };
-            let (size, tag) = (found.meta.size, tag.clone().unwrap_or_default());
+            let size = found.meta.size;
+            let tag = tag.clone().unwrap_or_default();
             Ok(Download { bytes: found.bytes().await.map_err(failed)?, size, tag })
         })
     }
@@ -119,7 +120,8 @@ impl RemoteBucket {
             let size = file.len().map_err(unreadable)?;
             let part_bytes = PART_BYTES.max(size.div_ceil(PARTS_MAX));
             let read = |index: usize| -> Answer<'_, Bytes> {
-                let (file, start) = (Arc::clone(&file), index as u64 * part_bytes);
+                let file = Arc::clone(&file);
+                let start = index as u64 * part_bytes;
                 let reading = self.env.blocking(move || {
                     let mut bytes = vec![0; part_bytes.min(size - start) as usize];
                     file.read_exact_at(&mut bytes, start).map(|()| bytes.into())
@@ -139,7 +141,8 @@ impl RemoteBucket {
         count: usize,
         read: &(dyn Fn(usize) -> Answer<'a, Bytes> + Sync),
     ) -> Result<()> {
-        let (path, failed) = (&self.path(key)?, |error| self.error(key, &error));
+        let path = &self.path(key)?;
+        let failed = |error| self.error(key, &error);
         let id = &self.store.create_multipart(path).await.map_err(failed)?;
         let send = |index| async move {
             self.store.put_part(path, id, index, read(index).await?.into()).await.map_err(failed)
@@ -197,7 +200,9 @@ impl RemoteBucket {
     pub fn names<'a>(&'a self, folder: &'a str, start: &'a str) -> Answer<'a, Vec<String>> {
         Box::pin(async move {
             let parent = format!("{}{folder}{}", self.prefix, if folder.is_empty() { "" } else { "/" });
-            let (prefix, mut names, mut page_token) = (format!("{parent}{start}"), Vec::new(), None);
+            let prefix = format!("{parent}{start}");
+            let mut names = Vec::new();
+            let mut page_token = None;
             loop {
                 let options =
                     PaginatedListOptions { delimiter: Some("/".into()), page_token, ..Default::default() };

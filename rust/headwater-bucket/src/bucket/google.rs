@@ -70,7 +70,8 @@ fn log_in(env: &Env, settings: &mut Settings, is_given: bool) -> Result<Option<V
     let Some(source) = named.into_iter().flatten().next().or_else(|| default_file(env)) else {
         return Ok(None);
     };
-    let (is_inline, hint) = (source.trim_start().starts_with('{'), Cloud::Google.login_hint());
+    let is_inline = source.trim_start().starts_with('{');
+    let hint = Cloud::Google.login_hint();
     // The messages quote neither the file nor its name, which may be a key in the wrong form.
     let content = match is_inline {
         true => source.clone().into_bytes(),

@@ -68,7 +68,8 @@ impl RemoteBucket {
             // The URL may contain credentials, so the message does not quote it.
             return Err(invalid("the URL has no valid bucket and prefix", cloud.url_hint()));
         }
-        let (mut settings, mut deleter) = (Settings::of_options(cloud, options)?, None);
+        let mut settings = Settings::of_options(cloud, options)?;
+        let mut deleter = None;
         let store = match cloud {
             Cloud::Aws => aws::open(env, bucket, &mut settings)?.map(boxed),
             Cloud::Google => google::open(env, bucket, &mut settings)?.map(boxed),
@@ -106,7 +107,8 @@ impl RemoteBucket {
             cause = source;
         }
         // The library only provides the body of an answer as part of its message.
-        let (text, cloud) = (cause.to_string(), self.settings.cloud);
+        let text = cause.to_string();
+        let cloud = self.settings.cloud;
         let code = element(&text, "Code");
         // Azure answers with the same statuses for a lease or an immutable blob.
         let is_condition = cloud != Cloud::Azure
@@ -170,7 +172,8 @@ impl Bucket for RemoteBucket {
 
     fn list<'a>(&'a self, folder: &'a str, after: &'a str) -> Answer<'a, Vec<Entry>> {
         Box::pin(async move {
-            let (path, mut entries) = (self.path(folder)?, Vec::new());
+            let path = self.path(folder)?;
+            let mut entries = Vec::new();
             // Not all services of Azure can start a listing at a key.
             let mut listing = if after.is_empty() || self.settings.cloud == Cloud::Azure {
                 self.store.list(Some(&path))

@@ -118,7 +118,8 @@ impl Bucket for SimulatedBucket {
     }
 
     fn create<'a>(&'a self, key: &'a str, parts: &'a [Bytes]) -> Answer<'a, ()> {
-        let (key, content) = (key.to_owned(), Bytes::from(parts.concat()));
+        let key = key.to_owned();
+        let content = Bytes::from(parts.concat());
         Box::pin(self.request(move |store| {
             if let Err(error) = store.fail(store.faults.late_write_percent) {
                 store.late_writes.push((key, content));

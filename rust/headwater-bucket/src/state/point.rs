@@ -50,7 +50,10 @@ impl State {
         let is_whole = parts.len() == count;
         for (id, topic) in &mut self.topics {
             match parts.remove(id) {
-                Some(part) if is_whole => (topic.point, topic.partial_point) = (Some(part), None),
+                Some(part) if is_whole => {
+                    topic.point = Some(part);
+                    topic.partial_point = None;
+                }
                 Some(part) => topic.partial_point = Some(part),
                 None => {}
             }

@@ -29,7 +29,8 @@ async fn history(writer: &mut Writer) -> Vec<State> {
 fn every_state_is_found_by_number_and_by_time() {
     sim::run(0, |env| async move {
         let (bucket, mut writer) = start(&env).await;
-        let (mut states, backup) = (history(&mut writer).await, writer.backup());
+        let mut states = history(&mut writer).await;
+        let backup = writer.backup();
         states.iter_mut().for_each(|state| state.use_index_of(writer.state()));
         for state in [0, 1, 102, 103, 105].map(|number| &states[number]) {
             for at in [At::Manifest(state.number), At::Time(state.time_ms), At::Time(state.time_ms + 999)] {
@@ -98,7 +99,8 @@ fn competing_writers_on_a_faulty_store_lose_no_commit() {
                 late_write_percent: 15,
                 ..Faults::default()
             });
-            let (mut tasks, mut committed) = (Vec::new(), Vec::new());
+            let mut tasks = Vec::new();
+            let mut committed = Vec::new();
             for size in 1..=4 {
                 tasks.push(env.spawn("writer", compete(backup.clone(), size)));
                 tokio::time::sleep(Duration::from_millis(env.random_below(400))).await;
@@ -165,7 +167,8 @@ fn a_writer_that_cannot_start_changes_nothing() {
 fn other_formats_are_refused() {
     sim::run(0, |env| async move {
         let (bucket, writer) = start(&env).await;
-        let (body, intact) = (4_u32.to_be_bytes(), bucket.objects()["backup.json"].clone());
+        let body = 4_u32.to_be_bytes();
+        let intact = bucket.objects()["backup.json"].clone();
         let newer = [headwater_record::crc32c(&body).to_be_bytes(), body].concat();
         for (key, content, expected) in [
             ("backup.json", r#"{"version":1}"#.into(), "has format 1"),
@@ -174,7 +177,8 @@ fn other_formats_are_refused() {
         ] {
             bucket.replace("backup.json", Some(intact.clone()));
             bucket.replace(key, Some(content));
-            let (before, error) = (bucket.objects(), writer.backup().state(At::Latest).await.unwrap_err());
+            let before = bucket.objects();
+            let error = writer.backup().state(At::Latest).await.unwrap_err();
             assert!(error.to_string().contains(expected), "{error}");
             assert_eq!(Writer::start(backup(&env, &bucket), "cluster").await.err(), Some(error));
             assert_eq!(bucket.objects(), before);

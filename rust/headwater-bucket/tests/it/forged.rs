@@ -38,7 +38,8 @@ pub(crate) fn seed() -> Vec<u8> {
 pub(crate) fn read(inputs: &[&[u8]]) -> usize {
     sim::run(0, |env| async move {
         let (bucket, keys, manifest) = sample(&env).await;
-        let (objects, mut reads) = (bucket.objects(), 0);
+        let objects = bucket.objects();
+        let mut reads = 0;
         for input in inputs {
             let mut parts = input.splitn(2, |byte| *byte == b'\n');
             let state = parts.next().unwrap_or_default();
@@ -72,7 +73,8 @@ async fn read_log(mut reader: LogReader) -> usize {
     reader.offset_for_timestamp(5).await.ok();
     reader.end_at(0, 5).await.ok();
     reader.records_from(1).await.ok();
-    let (mut left, mut reads) = (reader.log().state.start..reader.log().state.end, 0);
+    let mut left = reader.log().state.start..reader.log().state.end;
+    let mut reads = 0;
     while !left.is_empty() {
         let next = match reader.read(left.clone()).await {
             Ok(batches) => {
@@ -90,7 +92,8 @@ async fn read_log(mut reader: LogReader) -> usize {
 
 #[test]
 fn forged_numbers_cause_no_panic_and_no_endless_read() {
-    let (seed, mut inputs) = (seed(), Vec::new());
+    let seed = seed();
+    let mut inputs = Vec::new();
     assert_eq!(read(&[&seed]), 4);
     let json_end = seed.iter().position(|byte| *byte == b'\n').unwrap();
     for colon in (0..json_end).filter(|position| seed[*position] == b':') {

@@ -45,7 +45,8 @@ pub(crate) async fn start(env: &Env) -> (SimulatedBucket, Writer) {
 
 /// Uploads one object with these batches in both partitions, and returns it with the next state.
 pub(crate) async fn upload(writer: &Writer, batches: &[Bytes]) -> Result<(State, Vec<Object>)> {
-    let (mut state, mut builder) = (writer.state().clone(), ObjectBuilder::default());
+    let mut state = writer.state().clone();
+    let mut builder = ObjectBuilder::default();
     let topic = Topic { name: "t".into(), partitions: vec![Partition::default(); 2], ..Topic::default() };
     let partitions = &mut state.topics.entry(TOPIC).or_insert(topic).partitions;
     for batch in batches {
@@ -83,7 +84,8 @@ pub(crate) fn keys(bucket: &SimulatedBucket, folder: &str) -> Vec<String> {
 #[cfg(test)]
 pub(crate) async fn content(backup: &Backup, state: &State, partition: usize) -> Result<Vec<u8>> {
     let mut reader = backup.reader(state.logs(TOPIC).remove(partition));
-    let (mut offsets, mut content) = (reader.log().state.start..reader.log().state.end, Vec::new());
+    let mut offsets = reader.log().state.start..reader.log().state.end;
+    let mut content = Vec::new();
     while !offsets.is_empty() {
         let read = reader.read(offsets.clone()).await?;
         content.extend_from_slice(&read.bytes);

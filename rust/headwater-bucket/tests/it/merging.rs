@@ -27,9 +27,11 @@ fn plain(count: i64) -> Vec<Bytes> {
 #[test]
 fn earlier_states_and_running_readers_follow_merged_batches() {
     sim::run(0, |env| async move {
-        let ((bucket, mut writer), all) = (start(&env).await, plain(64));
+        let (bucket, mut writer) = start(&env).await;
+        let all = plain(64);
         rounds(&mut writer, &all[..11]).await;
-        let (backup, early) = (backup(&env, &bucket), writer.state().clone());
+        let backup = backup(&env, &bucket);
+        let early = writer.state().clone();
         let mut running = backup.reader(early.logs(TOPIC).remove(0));
         assert_eq!(running.read(0..11).await.unwrap().end_offset, 8);
         rounds(&mut writer, &all[11..]).await;
@@ -48,7 +50,8 @@ fn earlier_states_and_running_readers_follow_merged_batches() {
 #[test]
 fn large_objects_stay_where_they_are() {
     sim::run(0, |env| async move {
-        let ((bucket, mut writer), mut all) = (start(&env).await, plain(8));
+        let (bucket, mut writer) = start(&env).await;
+        let mut all = plain(8);
         all[3] = batch(3, 3 << 20, None);
         rounds(&mut writer, &all[..7]).await;
         let large = keys(&bucket, "data").remove(3);
@@ -61,7 +64,8 @@ fn large_objects_stay_where_they_are() {
 #[test]
 fn a_transaction_is_aborted_by_a_marker_in_a_later_segment() {
     sim::run(0, |env| async move {
-        let ((_, mut writer), mut all) = (start(&env).await, plain(24));
+        let (_, mut writer) = start(&env).await;
+        let mut all = plain(24);
         (all[1], all[20]) = (batch(1, 1, Some(7)), marker(20, 7, false));
         rounds(&mut writer, &all).await;
         let mut reader = writer.backup().reader(writer.state().logs(TOPIC).remove(0));
@@ -73,7 +77,8 @@ fn a_transaction_is_aborted_by_a_marker_in_a_later_segment() {
 #[test]
 fn a_merge_goes_around_damage_which_can_still_be_repaired() {
     sim::run(0, |env| async move {
-        let ((bucket, mut writer), all) = (start(&env).await, plain(8));
+        let (bucket, mut writer) = start(&env).await;
+        let all = plain(8);
         rounds(&mut writer, &all[..7]).await;
         let key = keys(&bucket, "data").remove(2);
         let intact = bucket.objects()[&key].clone();
@@ -89,7 +94,8 @@ fn a_merge_goes_around_damage_which_can_still_be_repaired() {
 #[test]
 fn one_copy_of_an_index_is_enough_and_a_lost_one_affects_only_its_segment() {
     sim::run(0, |env| async move {
-        let ((bucket, mut writer), all) = (start(&env).await, plain(72));
+        let (bucket, mut writer) = start(&env).await;
+        let all = plain(72);
         rounds(&mut writer, &all[..16]).await;
         let index = keys(&bucket, "index");
         index.iter().step_by(2).for_each(|key| bucket.replace(key, None));
@@ -109,9 +115,11 @@ fn one_copy_of_an_index_is_enough_and_a_lost_one_affects_only_its_segment() {
 #[test]
 fn expired_batches_leave_a_shared_object_after_the_delay() {
     sim::run(0, |env| async move {
-        let ((bucket, mut writer), all) = (start(&env).await, plain(8));
+        let (bucket, mut writer) = start(&env).await;
+        let all = plain(8);
         rounds(&mut writer, &all).await;
-        let (before, mut next) = (writer.state().clone(), writer.state().clone());
+        let before = writer.state().clone();
+        let mut next = writer.state().clone();
         writer.expire(&mut next, i64::MAX, &|log| log.partition == 0);
         writer.commit(next, Vec::new()).await.unwrap();
         for (pause, partitions) in [(READER_DELAY / 2, 2), (READER_DELAY, 1)] {
@@ -134,7 +142,9 @@ fn writers_that_are_killed_or_replaced_during_merges_lose_nothing() {
             let (bucket, _) = start(&env).await;
             let faults = Faults { lost_answer_percent: 15, late_write_percent: 15, ..Faults::default() };
             bucket.set_faults(Faults { outage_percent: 15, ..faults });
-            let (backup, mut tasks, mut count) = (backup(&env, &bucket), Vec::new(), 0);
+            let backup = backup(&env, &bucket);
+            let mut tasks = Vec::new();
+            let mut count = 0;
             while count < 80 {
                 tasks.push(env.spawn("writer", write_forever(backup.clone())));
                 sleep(Duration::from_millis(env.random_below(3000))).await;

@@ -60,8 +60,9 @@ fn transactions_are_followed_across_objects_and_gaps() {
 
 #[test]
 fn only_new_whole_and_intact_batches_are_added() {
-    let (name, mut builder, mut state) =
-        (TopicPartition::new("t", 0), ObjectBuilder::default(), Partition::starting_at(1));
+    let name = TopicPartition::new("t", 0);
+    let mut builder = ObjectBuilder::default();
+    let mut state = Partition::starting_at(1);
     let [old, new, next] = [0, 1, 2].map(|offset| batch(offset, 1, Some(7)));
     let log = LogId { topic: TOPIC, copy: 0, partition: 0 };
     builder.add(log, &name, &mut state, [&old[..], &new[..], &next[..65]].concat().into()).unwrap();

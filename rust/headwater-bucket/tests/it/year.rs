@@ -133,12 +133,16 @@ struct Month {
 }
 
 async fn round(env: &Env, writer: &mut Writer, number: i64) {
-    let (mut next, mut builder, time_ms) = (writer.state().clone(), ObjectBuilder::default(), env.wall_ms());
-    let (point, mut parts) = (PointSummary { time_ms, exact: true }, BTreeMap::new());
+    let mut next = writer.state().clone();
+    let mut builder = ObjectBuilder::default();
+    let time_ms = env.wall_ms();
+    let point = PointSummary { time_ms, exact: true };
+    let mut parts = BTreeMap::new();
     for (id, topic) in &mut next.topics {
         for (stored, partition) in topic.partitions.iter_mut().zip(0..) {
             // Random times and counts keep the index from compressing better than a real one.
-            let (mut batch, random) = (BatchBuilder::new(Compression::None), env.random_u64() as u16 as i64);
+            let mut batch = BatchBuilder::new(Compression::None);
+            let random = env.random_u64() as u16 as i64;
             batch.set_base_offset(stored.end);
             for _ in 0..BATCH_RECORDS + random % 4 {
                 batch.append(time_ms - random, None, None, &[]).unwrap();
@@ -157,8 +161,10 @@ async fn round(env: &Env, writer: &mut Writer, number: i64) {
         );
     }
     assert!(next.add_point(point, parts));
-    (next.time_ms, next.cluster.users) = (time_ms, vec![(number / 10).to_string()]);
-    let (object, retention) = (writer.upload(builder).await.unwrap(), DAY * RETENTION_DAYS);
+    next.time_ms = time_ms;
+    next.cluster.users = vec![(number / 10).to_string()];
+    let object = writer.upload(builder).await.unwrap();
+    let retention = DAY * RETENTION_DAYS;
     writer.expire(&mut next, time_ms - retention.as_millis() as i64, &|_| true);
     writer.commit(next, vec![object]).await.unwrap();
     writer.merge(Some(retention), &mut Vec::new()).await.unwrap();
@@ -170,7 +176,8 @@ async fn read_ten(env: &Env, bucket: &Arc<Metered>) {
     let state = backup.state(At::Latest).await.unwrap();
     let log = state.logs(state.topic("0").unwrap().0).remove(3);
     let mut offset = log.state.start + (env.random_u64() % (log.state.records - 9)) as i64;
-    let (end, mut reader) = (offset + 10, backup.reader(log));
+    let end = offset + 10;
+    let mut reader = backup.reader(log);
     while offset < end {
         let read = reader.read(offset..end).await.unwrap();
         let first = *batches(&read.bytes).next().unwrap().unwrap().header();
@@ -183,7 +190,8 @@ fn simulate(topics: u8, months: usize, rounds_per_day: u32) {
     let months = sim::run(0, |env| async move {
         let bucket = Arc::new(Metered::default());
         let start = async || Writer::start(Backup::new(&env, bucket.clone(), DAY), "cluster").await.unwrap();
-        let (mut writer, mut rounds) = (start().await, 0);
+        let mut writer = start().await;
+        let mut rounds = 0;
         let mut first = writer.state().clone();
         for number in 0..topics {
             let partitions = vec![Partition::default(); PARTITIONS_PER_TOPIC];
@@ -204,7 +212,8 @@ fn simulate(topics: u8, months: usize, rounds_per_day: u32) {
                 }
                 let limit_ms = env.wall_ms() - (DAY * RETENTION_DAYS).as_millis() as i64;
                 writer.delete_history_before(limit_ms).await.unwrap();
-                let ((used, peak), requests) = (HEAP.get(), bucket.0.lock().requests);
+                let (used, peak) = HEAP.get();
+                let requests = bucket.0.lock().requests;
                 HEAP.set((used, used));
                 read_ten(&env, &bucket).await;
                 let mut meter = bucket.0.lock();

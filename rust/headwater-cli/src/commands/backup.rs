@@ -133,7 +133,8 @@ impl Backup {
             group: self.group.clone(),
             holds_retention: self.hold_retention,
         };
-        let (bucket, job) = (open(session, location, &self.storage)?, Job::new(&session.env, self.follow));
+        let bucket = open(session, location, &self.storage)?;
+        let job = Job::new(&session.env, self.follow);
         let _metrics = match &self.metrics {
             Some(address) => Some(serve_metrics(session, address, &job).await?),
             None => None,
@@ -147,7 +148,8 @@ impl Backup {
         let work =
             backup(&admin, self.registry.open(session, &self.client.security())?, bucket, &options, &job);
         let summary = |stored: &BackupDescription, progress: &Progress| {
-            let (records, size) = (counted(progress.records, "record"), DecimalBytes(progress.bytes));
+            let records = counted(progress.records, "record");
+            let size = DecimalBytes(progress.bytes);
             format!("backed up {records} ({size})\n{}", contents(stored))
         };
         self.output.run(session, &job, work, summary).await
@@ -158,7 +160,8 @@ async fn serve_metrics(session: &Session, address: &str, job: &Job) -> Result<Me
     let failed = |error| Failure::usage(format!("cannot serve metrics at `{address}`: {error}"));
     let listener = net::listen(address).await.map_err(failed)?;
     print_to_stderr(&format!("metrics: http://{}/metrics", listener.local_addr().map_err(failed)?));
-    let (job, env) = (job.clone(), session.env.clone());
+    let job = job.clone();
+    let env = session.env.clone();
     Ok(MetricsServer::start(
         &session.env,
         listener,
@@ -208,7 +211,8 @@ struct Describe {
 
 impl Describe {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let (job, mut found) = (Job::new(&session.env, false), None);
+        let job = Job::new(&session.env, false);
+        let mut found = None;
         let work = describe_backup(open(session, &self.location, &self.storage)?, self.state.at(), &job);
         let work = async { work.await.map(|stored| found = Some(stored)) };
         // This only reports outages of the store.
@@ -250,7 +254,8 @@ struct Check {
 
 impl Check {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let (job, mut problems) = (Job::new(&session.env, false), Vec::new());
+        let job = Job::new(&session.env, false);
+        let mut problems = Vec::new();
         let source = match self.source.is_given() {
             true => Some(session.unless_interrupted(self.source.admin(session)).await?),
             false => None,
@@ -336,10 +341,12 @@ impl Restore {
             topic_ids: self.topic_ids.clone(),
             ..self.copy.options(&self.topics)?
         };
-        let (bucket, job) = (open(session, &self.location, &self.storage)?, Job::new(&session.env, false));
+        let bucket = open(session, &self.location, &self.storage)?;
+        let job = Job::new(&session.env, false);
         let target = session.unless_interrupted(self.client.admin(session)).await?;
         let summary = |report: &RestoreReport, progress: &Progress| {
-            let (applied, time) = (&report.administration, timestamp::show(report.time_ms));
+            let applied = &report.administration;
+            let time = timestamp::show(report.time_ms);
             let rest =
                 listed(&[(applied.settings, "setting"), (applied.quotas, "quota"), (applied.acls, "ACL")]);
             format!(
@@ -414,8 +421,8 @@ fn contents(stored: &BackupDescription) -> String {
 }
 
 fn show(stored: &BackupDescription) -> String {
-    let (mut table, mut notes) =
-        (Table::new(&["TOPIC", "PARTITIONS", "RECORDS", "SIZE", "DELETED", "ID"]), String::new());
+    let mut table = Table::new(&["TOPIC", "PARTITIONS", "RECORDS", "SIZE", "DELETED", "ID"]);
+    let mut notes = String::new();
     for topic in &stored.topics {
         table.row([
             topic.topic.clone(),

@@ -50,7 +50,8 @@ impl Doctor {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let admin = self.client.unchecked_admin(session)?;
         if std::io::stderr().is_terminal() {
-            let (servers, observe) = (self.client.bootstrap(), self.observe);
+            let servers = self.client.bootstrap();
+            let observe = self.observe;
             print_to_stderr(&format!("checking {servers}; groups with members are observed for {observe:?}"));
         }
         // The report has the reason for a missing token.

@@ -62,7 +62,8 @@ impl Mirror {
             Some(Command::Promote(promote)) => promote.run(session).await,
             Some(Command::Unlock(unlock)) => session.unless_interrupted(unlock.run(session)).await,
             None => {
-                let (options, job) = (self.copy.options(&self.topics)?, Job::new(&session.env, true));
+                let options = self.copy.options(&self.topics)?;
+                let job = Job::new(&session.env, true);
                 // A topic may resemble a subcommand, so this is only a hint for a command without a usable source.
                 let suggest = |failure: Failure| {
                     let word = self.topics.first().map_or("", String::as_str);
@@ -72,10 +73,8 @@ impl Mirror {
                     }
                 };
                 // A service must also start during an outage, so neither side is checked first.
-                let (source, target) = (
-                    self.source.unchecked_admin(session).map_err(suggest)?,
-                    self.client.unchecked_admin(session)?,
-                );
+                let source = self.source.unchecked_admin(session).map_err(suggest)?;
+                let target = self.client.unchecked_admin(session)?;
                 let registry = self.registry.open(session, &source.client().config().security)?;
                 let work = copy(&source, registry, &target, &options, &job);
                 self.output.run(session, &job, work, summary).await
@@ -127,10 +126,8 @@ fn has_stopped(mirror: &MirrorStatus) -> bool {
 }
 
 fn show(mirrors: &[MirrorStatus], now_ms: i64) -> String {
-    let (mut table, mut notes) = (
-        Table::new(&["TOPIC", "STATE", "LAG", "REPORTED", "RECOVERY POINT", "SOURCE", "CLUSTER"]),
-        Vec::new(),
-    );
+    let mut table = Table::new(&["TOPIC", "STATE", "LAG", "REPORTED", "RECOVERY POINT", "SOURCE", "CLUSTER"]);
+    let mut notes = Vec::new();
     for mirror in mirrors {
         table.row([
             mirror.topic.clone(),
@@ -231,7 +228,8 @@ impl Promote {
             plan = Some(PromotionPlan { source, registry, observe: self.observe });
         }
         let target = session.unless_interrupted(self.client.admin(session)).await?;
-        let (topics, job) = (Selection::of(&self.topics), Job::new(&session.env, false));
+        let topics = Selection::of(&self.topics);
+        let job = Job::new(&session.env, false);
         let work =
             promote(&target, &topics, plan, self.beyond, self.topic_config.iter().cloned().collect(), &job);
         self.output.run(session, &job, work, |report, _| states(report)).await

@@ -224,7 +224,8 @@ fn limits(words: &[String]) -> Result<Quotas, Failure> {
     let missing = || Failure::usage("expected a quota and its limit").hint(EXAMPLE);
     let mut quotas = Quotas::new();
     for pair in words.chunks(2) {
-        let ((key, unit), text) = (kind(&pair[0])?, pair.get(1).ok_or_else(missing)?);
+        let (key, unit) = kind(&pair[0])?;
+        let text = pair.get(1).ok_or_else(missing)?;
         let limit = if unit == BYTES {
             parse_rate(text).map(|rate| rate as f64)
         } else {

@@ -74,7 +74,9 @@ struct Row {
 
 impl Repair {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let (env, path, names) = (session.env.clone(), self.directory.clone(), self.partitions.clone());
+        let env = session.env.clone();
+        let path = self.directory.clone();
+        let names = self.partitions.clone();
         let RepairPlan { directory, segments, rows } =
             session.env.blocking(move || plan(env, &path, &names)).await?;
         if !self.json {
@@ -114,7 +116,8 @@ fn plan(env: Env, path: &std::path::Path, names: &[String]) -> Result<RepairPlan
         return Err(Failure::new(format!("there is no partition `{name}` in `{}`", path.display())));
     }
     partitions.retain(|partition| names.is_empty() || names.contains(&partition.to_string()));
-    let (mut segments, mut rows) = (Vec::new(), Vec::new());
+    let mut segments = Vec::new();
+    let mut rows = Vec::new();
     for partition in partitions {
         for segment in directory.inspect(&partition).map_err(|error| Failure::new(error.to_string()))? {
             rows.extend(segment.holes().iter().map(|hole| Row {

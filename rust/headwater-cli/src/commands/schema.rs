@@ -226,8 +226,9 @@ impl With<List> {
 
 impl With<File> {
     async fn check(&self, session: &Session) -> Result<(), Failure> {
-        let (subject, schema, registry) =
-            (&self.own.subject, self.own.read(session).await?, self.registry(session).await?);
+        let subject = &self.own.subject;
+        let schema = self.own.read(session).await?;
+        let registry = self.registry(session).await?;
         let mut reply = registry.check(subject, &schema).await?;
         if reply.value.is_compatible {
             let verdict = match registry.text_of_version(subject, VersionId::default()).await {

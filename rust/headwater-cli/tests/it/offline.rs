@@ -46,7 +46,8 @@ fn repair_skips_a_damaged_batch_after_confirmation() {
         server.run_with(&["produce", "t"], line.as_bytes()).ok();
     }
     let data = directory.path().join("data");
-    let (path, segment) = (data.to_str().unwrap(), data.join("t-0/00000000000000000000.log"));
+    let path = data.to_str().unwrap();
+    let segment = data.join("t-0/00000000000000000000.log");
     assert!(run(&["repair", path]).stderr.contains("is in use"));
     server.end(Signal::TERM);
     let mut bytes = std::fs::read(&segment).unwrap();

@@ -80,7 +80,8 @@ fn json_lines_copy_a_topic_byte_by_byte() {
         lines.sort_by_key(|line| (line["partition"].as_i64(), line["offset"].as_i64()));
         lines
     };
-    let (before, after) = (sorted("from"), sorted("to"));
+    let before = sorted("from");
+    let after = sorted("to");
     assert_eq!(before, after);
     assert_eq!(before[3]["value_base64"], "AP/+");
     assert_eq!(before[4]["value"], "{\"a\": 1.50}", "the JSON text is unchanged");

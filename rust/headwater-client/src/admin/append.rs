@@ -41,7 +41,8 @@ impl Admin {
                 ..Default::default()
             }],
         };
-        let (to, timeout) = (Destination::Node(leader), self.client.config().request_timeout());
+        let to = Destination::Node(leader);
+        let timeout = self.client.config().request_timeout();
         let reply = self.client.call(&to, Lane::General, VERSION_MAX, timeout, |_| request).await?;
         let mut outcomes = reply.body.responses.iter().flat_map(|topic| &topic.partition_responses);
         outcomes.try_for_each(|outcome| ClientError::check(outcome.error_code, || name.to_string()))

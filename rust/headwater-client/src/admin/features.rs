@@ -80,13 +80,15 @@ impl Admin {
                 feature_updates: levels.iter().map(|(name, to)| update(name, *to, version)).collect(),
                 validate_only,
             };
-            let (to, timeout) = (Destination::Controller, self.client.config().request_timeout());
+            let to = Destination::Controller;
+            let timeout = self.client.config().request_timeout();
             let answer = self.client.call(&to, Lane::General, i16::MAX, timeout, build).await?.body;
             ClientError::check_with(answer.error_code, answer.error_message.as_deref(), operation)?;
             let mut outcomes: ItemResults<String, ()> =
                 levels.keys().map(|name| (name.clone(), Ok(()))).collect();
             for result in &answer.results {
-                let (name, message) = (result.feature.to_string(), result.error_message.as_deref());
+                let name = result.feature.to_string();
+                let message = result.error_message.as_deref();
                 let outcome =
                     ClientError::check_with(result.error_code, message, || format!("feature {name}"));
                 outcomes.insert(name, outcome);

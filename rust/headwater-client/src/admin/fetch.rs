@@ -45,7 +45,8 @@ impl Admin {
         isolation: IsolationLevel,
     ) -> ItemResults<TopicPartition, FetchedPartition> {
         let entries = requested.iter().map(|(name, offset)| {
-            let (partition, fetch_offset) = (name.partition, *offset);
+            let partition = name.partition;
+            let fetch_offset = *offset;
             (name, FetchPartition { partition, fetch_offset, partition_max_bytes, ..Default::default() })
         });
         let request = FetchRequest {
@@ -58,7 +59,8 @@ impl Admin {
             }),
             ..Default::default()
         };
-        let (to, timeout) = (Destination::Node(leader), self.client.config().request_timeout());
+        let to = Destination::Node(leader);
+        let timeout = self.client.config().request_timeout();
         let answer =
             self.client.call(&to, Lane::Fetch, VERSION_MAX, timeout, |_| request).await.and_then(|reply| {
                 ClientError::check(reply.body.error_code, || format!("fetch from broker {leader}"))?;
@@ -69,7 +71,8 @@ impl Admin {
             Err(error) => return requested.into_iter().map(|(name, _)| (name, Err(error.clone()))).collect(),
         };
         // A throttled response has no partitions, so they are requested again.
-        let (mut requested, mut outcomes) = (BTreeMap::from_iter(requested), ItemResults::new());
+        let mut requested = BTreeMap::from_iter(requested);
+        let mut outcomes = ItemResults::new();
         for topic in topics {
             for data in topic.partitions {
                 let name = TopicPartition::new(&*topic.topic, data.partition_index);
@@ -89,11 +92,17 @@ fn verified(
     decoded_bytes_max: usize,
 ) -> Result<FetchedPartition, ClientError> {
     ClientError::check(data.error_code, || name.to_string())?;
-    let (bytes, mut size, mut end) = (data.records.unwrap_or_default(), 0, offset);
-    let (topic, partition) = (Arc::clone(&name.topic), name.partition);
+    let bytes = data.records.unwrap_or_default();
+    let mut size = 0;
+    let mut end = offset;
+    let topic = Arc::clone(&name.topic);
+    let partition = name.partition;
     for batch in batches(&bytes) {
         match batch.and_then(|batch| batch.verify_crc().map(|()| *batch.header())) {
-            Ok(header) => (size, end) = (size + header.size(), end.max(header.next_offset())),
+            Ok(header) => {
+                size = size + header.size();
+                end = end.max(header.next_offset());
+            }
             // Return the intact batches first. The next fetch, at `end`, reports the damage.
             Err(_) if size > 0 => break,
             Err(error) => {
@@ -113,7 +122,8 @@ fn verified(
         .map(|one| AbortedTransaction { producer_id: one.producer_id, first_offset: one.first_offset })
         .collect();
     fetched.aborted.sort_by_key(|aborted| aborted.first_offset);
-    (fetched.high_watermark, fetched.last_stable_offset, fetched.log_start_offset) =
-        (data.high_watermark, data.last_stable_offset, data.log_start_offset);
+    fetched.high_watermark = data.high_watermark;
+    fetched.last_stable_offset = data.last_stable_offset;
+    fetched.log_start_offset = data.log_start_offset;
     Ok(fetched)
 }

@@ -158,7 +158,8 @@ impl Admin {
                 Vec::from_iter(part.source_topics.iter().chain(internal)),
             );
         }
-        let (mut members, mut bytes) = (Vec::new(), 0);
+        let mut members = Vec::new();
+        let mut bytes = 0;
         for member in &group.members {
             let mut assigned = |assignment: &streams_group_describe::Assignment| {
                 let mut topics = Vec::new();

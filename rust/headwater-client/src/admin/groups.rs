@@ -185,7 +185,8 @@ impl Admin {
         offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
     ) -> Result<ItemResults<TopicPartition, ()>, ClientError> {
         let operation = || format!("altering offsets of group {group}");
-        let (committer, commit) = (Committer::standalone(), Commit::by_name(offsets));
+        let committer = Committer::standalone();
+        let commit = Commit::by_name(offsets);
         let attempt = || async {
             let outcome = offsets::commit_once(&self.client, group, &committer, &commit).await;
             if is_refused(&outcome) && self.is_share_group(group).await? {

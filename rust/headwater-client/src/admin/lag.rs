@@ -231,7 +231,9 @@ impl Admin {
         metadata: &ClusterMetadata,
         groups: &mut [GroupLag],
     ) -> Result<Vec<ClientError>, ClientError> {
-        let (mut topics, mut led, mut errors) = (BTreeSet::new(), Vec::new(), Vec::new());
+        let mut topics = BTreeSet::new();
+        let mut led = Vec::new();
+        let mut errors = Vec::new();
         for group in &mut *groups {
             group.partitions.retain(|name, _| metadata.partition(&name.topic, name.partition).is_some());
             topics.extend(group.partitions.keys().map(|name| Arc::clone(&name.topic)));

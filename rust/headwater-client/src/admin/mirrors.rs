@@ -240,7 +240,8 @@ impl Admin {
         request: &DescribeMirrorsRequest,
     ) -> Result<Vec<DescribedMirror>, ClientError> {
         let cluster = self.client.refresh_metadata(&[], self.limit()).await?;
-        let (wait, mut calls) = (LEADER_WAIT_MAX.min(self.limit() / 2), Vec::new());
+        let wait = LEADER_WAIT_MAX.min(self.limit() / 2);
+        let mut calls = Vec::new();
         for node in cluster.nodes.keys() {
             let to = Destination::Node(*node);
             calls.push(tokio::time::timeout(
@@ -257,7 +258,8 @@ impl Admin {
         operation: String,
         is_done: fn(&MirrorDescription) -> bool,
     ) -> Result<MirrorDescription, ClientError> {
-        let (topics, after) = (Some(vec![Str::from(topic)]), self.limit());
+        let topics = Some(vec![Str::from(topic)]);
+        let after = self.limit();
         let attempt = || async {
             let found = self.describe_mirrors_once(&topics).await?.remove(topic);
             found.filter(is_done).ok_or_else(|| ClientError::TimedOut { operation: operation.clone(), after })

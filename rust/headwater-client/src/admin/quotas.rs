@@ -96,7 +96,8 @@ impl Admin {
             let mut outcomes = ItemResults::new();
             for entry in &answer.entries {
                 let parts = entry.entity.iter().map(|part| (&*part.entity_type, part.entity_name.as_deref()));
-                let (entity, message) = (QuotaEntity::read(parts), entry.error_message.as_deref());
+                let entity = QuotaEntity::read(parts);
+                let message = entry.error_message.as_deref();
                 let outcome =
                     ClientError::check_with(entry.error_code, message, || format!("quotas of {entity}"));
                 outcomes.insert(entity, outcome);

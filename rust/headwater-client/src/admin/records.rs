@@ -49,8 +49,9 @@ impl Admin {
         partitions: &[TopicPartition],
     ) -> Result<ItemResults<TopicPartition, Range<i64>>, ClientError> {
         let each = |spec| partitions.iter().map(|partition| (partition.clone(), spec)).collect();
-        let (starts, ends, isolation) =
-            (each(OffsetSpec::Earliest), each(OffsetSpec::Latest), IsolationLevel::ReadUncommitted);
+        let starts = each(OffsetSpec::Earliest);
+        let ends = each(OffsetSpec::Latest);
+        let isolation = IsolationLevel::ReadUncommitted;
         let (starts, ends) =
             tokio::try_join!(self.list_offsets(&starts, isolation), self.list_offsets(&ends, isolation))?;
         let ranges = starts.into_iter().zip(ends.into_values()).filter_map(|((partition, start), end)| {

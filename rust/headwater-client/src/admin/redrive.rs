@@ -89,8 +89,8 @@ impl Admin {
         let positions = self.group_positions(group.to_owned()).await?;
         let connection = self.client.connection(&Destination::Any, Lane::General).await?;
         if connection.version_of::<RedriveShareGroupRequest>(0).is_err() {
-            let (node, feature) =
-                (connection.node().to_owned(), "sending dead letters back to one group".into());
+            let node = connection.node().to_owned();
+            let feature = "sending dead letters back to one group".into();
             let hint =
                 Some("let the workers also subscribe to a topic for retries, and copy the letters into it");
             return Err(ClientError::Unsupported { node, feature, hint });
@@ -112,10 +112,13 @@ impl Admin {
         let topic = image.topics.get(name).cloned().unwrap_or_else(unknown)?;
         let partitions =
             Vec::from_iter(topic.partitions.iter().map(|one| TopicPartition::new(name, one.partition)));
-        let (consumed, mut outcome) = (&positions.partitions.into_keys().collect(), Redriven::default());
+        let consumed = &positions.partitions.into_keys().collect();
+        let mut outcome = Redriven::default();
         // The ends are fixed first, so a record that fails again is not sent back again.
         for (letters, offsets) in self.log_ranges(&partitions).await? {
-            let (letter_topic_id, full, outcome) = (topic.id, BTreeSet::new(), &mut outcome);
+            let letter_topic_id = topic.id;
+            let full = BTreeSet::new();
+            let outcome = &mut outcome;
             Redrive { admin: self, group, consumed, letters, letter_topic_id, full, outcome }
                 .run(offsets?)
                 .await?;
@@ -128,7 +131,8 @@ impl Redrive<'_> {
     async fn run(&mut self, mut offsets: Range<i64>) -> Result<(), ClientError> {
         while !offsets.is_empty() {
             let fetched = self.fetch(&self.letters, offsets.start, LETTER_FETCH_BYTES).await?;
-            let (mut by_source, mut cursor) = (BTreeMap::<_, Vec<Found>>::new(), fetched.records());
+            let mut by_source = BTreeMap::<_, Vec<Found>>::new();
+            let mut cursor = fetched.records();
             while let Some(letter) = cursor.next_record()?.filter(|letter| letter.offset < offsets.end) {
                 if let Some((source, found)) = parse(&letter, self.group) {
                     by_source.entry(source).or_default().push(found);
@@ -151,7 +155,8 @@ impl Redrive<'_> {
         offset: i64,
         bytes: i32,
     ) -> Result<FetchedPartition, ClientError> {
-        let (admin, offsets) = (self.admin, &BTreeMap::from([(name.clone(), offset)]));
+        let admin = self.admin;
+        let offsets = &BTreeMap::from([(name.clone(), offset)]);
         let attempt = || async move {
             let fetched = only(admin.fetch(offsets, bytes, IsolationLevel::ReadUncommitted).await?, name)?;
             (fetched.end_offset > offset).then_some(fetched).ok_or_else(|| unavailable(name))
@@ -165,7 +170,8 @@ impl Redrive<'_> {
         } else if self.full.contains(source) {
             self.outcome.remaining += letters.len() as i64;
         } else {
-            let (admin, letters) = (self.admin, self.verify(source, letters).await?);
+            let admin = self.admin;
+            let letters = self.verify(source, letters).await?;
             let operation = || format!("sending dead letters back to {source}");
             let response =
                 admin.client.retrying(admin.limit(), &operation, || self.request(source, &letters)).await?;
@@ -204,7 +210,8 @@ impl Redrive<'_> {
         source: &TopicPartition,
         letters: &[Letter],
     ) -> Result<RedriveShareGroupResponse, ClientError> {
-        let (client, partition) = (&self.admin.client, source.partition);
+        let client = &self.admin.client;
+        let partition = source.partition;
         let image = client.refresh_metadata(&[&*source.topic], self.admin.limit()).await?;
         let found =
             image.topic(&source.topic).map(|topic| topic.id).zip(image.leader(&source.topic, partition));

@@ -50,7 +50,8 @@ impl Admin {
         let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics: None }];
         let request = DescribeShareGroupOffsetsRequest { groups };
         let answer = self.client.send(&Destination::Group(group.to_owned()), request).await?;
-        let (mut offsets, known) = (BTreeMap::new(), |number: i64| (number >= 0).then_some(number));
+        let mut offsets = BTreeMap::new();
+        let known = |number: i64| (number >= 0).then_some(number);
         for described in &answer.groups {
             check(group, described.error_code, described.error_message.as_deref())?;
             for topic in &described.topics {

@@ -108,9 +108,11 @@ impl Admin {
     where
         A: Future<Output = Result<(ItemResults<String, T>, i32), ClientError>> + Send,
     {
-        let (env, operation) = (self.client.env(), || operation.to_owned());
+        let env = self.client.env();
+        let operation = || operation.to_owned();
         let deadline = env.now() + self.limit();
-        let (mut outcomes, mut limit) = (ItemResults::new(), self.limit());
+        let mut outcomes = ItemResults::new();
+        let mut limit = self.limit();
         loop {
             let items: Vec<I> = topics.iter().map(|(_, item)| item.clone()).collect();
             let round = self.client.retrying(limit, &operation, || {

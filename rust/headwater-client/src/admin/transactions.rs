@@ -39,7 +39,8 @@ impl Admin {
     }
 
     async fn open_transactions_once(&self, node: i32) -> Result<Vec<TransactionDescription>, ClientError> {
-        let (destination, state_filters) = (Destination::Node(node), OPEN_STATES.map(Str::from).into());
+        let destination = Destination::Node(node);
+        let state_filters = OPEN_STATES.map(Str::from).into();
         let request = ListTransactionsRequest { state_filters, ..Default::default() };
         let listed = self.client.send(&destination, request).await?;
         ClientError::check(listed.error_code, || format!("the transactions of node {node}"))?;

@@ -16,7 +16,8 @@ pub(super) fn assign(members: &[&Member], counts: &BTreeMap<Arc<str>, usize>) ->
         if subscribers.is_empty() {
             continue;
         }
-        let (each, more) = (count / subscribers.len(), count % subscribers.len());
+        let each = count / subscribers.len();
+        let more = count % subscribers.len();
         let mut next = 0;
         for (index, member) in subscribers.into_iter().enumerate() {
             let end = next + each + usize::from(index < more);

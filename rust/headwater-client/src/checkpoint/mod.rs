@@ -204,7 +204,8 @@ fn recreation(checkpoint: &Checkpoint, topic: &TopicState) -> Option<Loss> {
     } else if checkpoint.topic_id.is_zero() || id.is_zero() {
         let (partition, held) =
             topic.partitions.iter().find(|(at, held)| checkpoint.offset(**at) > held.end)?;
-        let (offset, end) = (checkpoint.offset(*partition), held.end);
+        let offset = checkpoint.offset(*partition);
+        let end = held.end;
         let cause = match offset {
             ..TIME_LIKE_MIN => "the topic may have been recreated",
             _ => "a time in milliseconds is written `@MILLISECONDS`",
@@ -227,7 +228,8 @@ struct Cursor<'a> {
 
 impl Cursor<'_> {
     fn enter_copy(&mut self, origin: &Origin) -> Result<(), NotReached> {
-        let (partition, offset) = (self.partition, self.offset);
+        let partition = self.partition;
+        let offset = self.offset;
         let end = origin.ends.get(&partition).copied().unwrap_or(0);
         if offset > end {
             if origin.is_growing {

@@ -74,9 +74,11 @@ impl Search {
     /// Examines the result of that read. `read_to` is the offset below which it is complete, if the source says so.
     pub fn add(&mut self, bytes: &[u8], read_to: Option<i64>) {
         let Some(missing) = self.missing else { return };
-        let (from, mut is_intact) = (self.next, true);
+        let from = self.next;
+        let mut is_intact = true;
         for batch in batches(bytes).map_while(Result::ok) {
-            let (unseen, is_marker) = (self.next..i64::MAX, batch.header().is_control());
+            let unseen = self.next..i64::MAX;
+            let is_marker = batch.header().is_control();
             let mut note = |record| self.note(missing, record, is_marker);
             is_intact &= RecordId::for_each(&batch, unseen, &mut note).is_some();
             self.next = self.next.max(batch.header().next_offset());

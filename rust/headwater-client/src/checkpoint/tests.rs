@@ -104,7 +104,8 @@ fn the_option_names_the_accepted_kinds() {
 #[test]
 fn a_log_with_another_last_record_was_rolled_back() {
     let records = |texts: [&str; 2]| (0..).zip(texts.map(|text| text.parse().unwrap())).collect();
-    let (topic_id, offsets) = (OWN.parse().unwrap(), [(0, 15), (1, 7)].into());
+    let topic_id = OWN.parse().unwrap();
+    let offsets = [(0, 15), (1, 7)].into();
     let checkpoint = Checkpoint { topic_id, offsets, last_records: records(["14-a", "6-b"]) };
     let found = |texts| {
         let resumed = resume(&checkpoint, &TopicState { records: records(texts), ..topic() }).unwrap();

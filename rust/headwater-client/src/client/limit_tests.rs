@@ -65,7 +65,8 @@ fn requests_in_flight_survive_several_throttle_times() {
         let producer =
             Producer::new(env.clone().into(), bootstrap, ProducerConfig::from_pairs(settings).unwrap())
                 .unwrap();
-        let (topic, began) = (producer.topic("t").unwrap(), env.now());
+        let topic = producer.topic("t").unwrap();
+        let began = env.now();
         for number in 0..20 {
             producer
                 .send(&topic, &ProduceRecord { value: Some(&[number]), ..Default::default() })

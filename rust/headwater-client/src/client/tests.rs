@@ -22,7 +22,8 @@ fn a_late_response_refreshes_the_metadata_and_keeps_fetched_topics() {
     sim::run(1, |env| async move {
         let (client, _broker) = start(env);
         let before = client.refresh_metadata(&["t"], LIMIT).await.unwrap().version;
-        let (to, timeout) = (Destination::Node(1), Duration::from_secs(300));
+        let to = Destination::Node(1);
+        let timeout = Duration::from_secs(300);
         let late = client.call(&to, Lane::Group, i16::MAX, timeout, |_| ProduceRequest::default());
         assert!(tokio::time::timeout(Duration::from_secs(10), late).await.is_err());
         let image = client.metadata();
@@ -60,7 +61,8 @@ fn connecting_ends_when_the_broker_is_not_in_refreshed_metadata() {
 fn a_connection_is_replaced_after_an_abandoned_request_has_timed_out() {
     sim::run(4, |env| async move {
         let (client, _broker) = start(env);
-        let (to, timeout) = (Destination::Node(1), Duration::from_secs(10));
+        let to = Destination::Node(1);
+        let timeout = Duration::from_secs(10);
         let first = client.connection(&to, Lane::General).await.unwrap();
         drop(first.submit(&ProduceRequest::default(), 9, timeout).unwrap());
         tokio::time::sleep(timeout / 2).await;
@@ -85,7 +87,8 @@ async fn connect_to_advertised(
         broker.listen_at(machine.into(), address).await;
     }
     let client = Client::new(env.into(), Bootstrap::parse(&bootstrap.to_string())?, ClientConfig::default())?;
-    let (to, operation) = (Destination::Node(1), || "connecting".to_owned());
+    let to = Destination::Node(1);
+    let operation = || "connecting".to_owned();
     client.retrying(LIMIT, &operation, || client.connection(&to, Lane::General)).await.map(drop)
 }
 

@@ -45,7 +45,8 @@ impl ConfigFile {
 
     fn parse(text: &str, path: &Path) -> Result<Self, Explanation> {
         let known = [ProducerConfig::keys(), ConsumerConfig::keys(), AdminConfig::keys()].concat();
-        let (mut file, mut ignored) = (Self::default(), Vec::new());
+        let mut file = Self::default();
+        let mut ignored = Vec::new();
         let entries = properties::parse(text)?;
         check_security_protocol(&entries)?;
         for (name, value) in entries {
@@ -142,8 +143,8 @@ mod tests {
     fn a_file_is_read_in_its_encoding_or_refused() {
         let text = "security.protocol=SSL\r\nssl.key.password=é\r\n";
         let utf16 = |text: &str, unit: fn(u16) -> [u8; 2]| Vec::from_iter(text.encode_utf16().flat_map(unit));
-        let (marked, read) =
-            (format!("\u{feff}{text}"), |bytes: &[u8]| ConfigFile::from_bytes(bytes, Path::new("f")));
+        let marked = format!("\u{feff}{text}");
+        let read = |bytes: &[u8]| ConfigFile::from_bytes(bytes, Path::new("f"));
         for bytes in [
             utf16(&marked, u16::to_le_bytes),
             utf16(&marked, u16::to_be_bytes),

@@ -107,7 +107,8 @@ impl FetchBuffer {
             records: 0,
             finished: false,
         };
-        let (mut start, mut last_batch) = (None, None);
+        let mut start = None;
+        let mut last_batch = None;
         let mut end = self.position;
         let mut aborted = Vec::new();
         let bytes = self.bytes.clone();

@@ -65,7 +65,8 @@ fn a_stale_commit_is_repeated_only_for_partitions_that_the_member_has_kept() {
         sim::run(6, |env| async move {
             let (consumer, broker) = start(env, 0);
             broker.script().commit_errors.push_back(ErrorCode::StaleMemberEpoch);
-            let (shared, partition) = (consumer.shared(), TopicPartition::new("t", 0));
+            let shared = consumer.shared();
+            let partition = TopicPartition::new("t", 0);
             let member =
                 |generation| Some(Committer { member_id: "m".into(), generation, instance_id: None });
             consumer.assign(std::slice::from_ref(&partition)).unwrap();

@@ -198,7 +198,9 @@ impl RecordCursor<'_> {
             if offset >= self.fetched.end_offset {
                 // Keep the decompressed records for the next poll.
                 if let Some(mut block) = self.block.take() {
-                    (block.position, block.done, block.next_offset) = (start, done, offset);
+                    block.position = start;
+                    block.done = done;
+                    block.next_offset = offset;
                     self.fetched.decoded.store(Some(block));
                 }
                 self.position = self.fetched.bytes.len();
@@ -306,7 +308,8 @@ impl RecordCursor<'_> {
     fn decompress(&self, view: &BatchView<'_>, start: usize) -> Result<Bytes, ClientError> {
         let corrupt = |error: &dyn std::fmt::Display| self.fetched.corrupt(view.header().base_offset, error);
         let too_large = || self.fetched.too_large(view.header().base_offset..view.header().next_offset());
-        let (encoded, bytes_max) = (view.encoded_records(), self.fetched.decoded_bytes_max);
+        let encoded = view.encoded_records();
+        let bytes_max = self.fetched.decoded_bytes_max;
         match view.header().compression().map_err(|error| corrupt(&error))? {
             Compression::None if encoded.len() > bytes_max => Err(too_large()),
             Compression::None => {

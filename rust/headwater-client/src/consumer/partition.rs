@@ -113,7 +113,8 @@ impl PartitionState {
     /// Moves to another position, and drops data that was fetched for the old one.
     pub(super) fn go_to(&mut self, position: Position) {
         self.position = position;
-        (self.leader_epoch, self.last_batch) = (None, None);
+        self.leader_epoch = None;
+        self.last_batch = None;
         self.committable = None;
         if let Position::At(offset) = position {
             self.fetch_offset = offset;

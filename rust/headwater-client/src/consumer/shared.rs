@@ -195,7 +195,8 @@ impl Shared {
     /// Sends a commit. Before KIP-1251, a coordinator rejects it if a heartbeat has raised the member epoch meanwhile. It
     /// is then repeated with the new epoch, but only if no other member can have owned its partitions in between.
     async fn send_commit(&self, view: &CommitView, mut limit: Duration) -> Result<(), ClientError> {
-        let (mut committer, offsets) = (view.committer.clone(), &view.positions);
+        let mut committer = view.committer.clone();
+        let offsets = &view.positions;
         if offsets.is_empty() {
             return Ok(());
         }

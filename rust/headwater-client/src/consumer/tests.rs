@@ -168,7 +168,8 @@ fn records_before_a_damaged_batch_are_returned_first() {
 fn skipped_batches_are_verified_even_if_readers_verify() {
     let name = TopicPartition::new("t", 0);
     let budget = PollBudget { records: 100, bytes: usize::MAX };
-    let (attributes_low, count_high) = (22, 57);
+    let attributes_low = 22;
+    let count_high = 57;
     for (index, bit) in [(attributes_low, 0x20), (count_high, 0x80)] {
         let mut bytes = [batch(Compression::None, 0, 3, None), batch(Compression::None, 3, 3, None)].concat();
         bytes[index] ^= bit;
@@ -401,8 +402,10 @@ fn a_seek_to_the_end_or_beginning_does_not_commit_the_records_before_it() {
 #[test]
 fn the_wait_for_a_leader_with_the_epoch_of_the_position_is_limited() {
     sim::run(1, |env| async move {
-        let (now, limit) = (env.now(), Duration::from_secs(30));
-        let (name, mut partition) = (TopicPartition::new("t", 0), PartitionState::new(Position::Unknown, 0));
+        let now = env.now();
+        let limit = Duration::from_secs(30);
+        let name = TopicPartition::new("t", 0);
+        let mut partition = PartitionState::new(Position::Unknown, 0);
         partition.found(at(4, Some(5)));
         for current_or_unknown in [5, 6, -1] {
             assert_eq!(partition.wait_for_newer_leader(&name, current_or_unknown, now, limit), None);

@@ -98,7 +98,9 @@ impl Script {
             Fault::Silence => return Some(None),
         };
         let header = RequestHeader::decode(&mut Reader::new(whole.clone())).unwrap();
-        let (key, version, id) = (header.api_key, header.api_version, header.correlation_id);
+        let key = header.api_key;
+        let version = header.api_version;
+        let id = header.correlation_id;
         let answer = match key {
             ApiKey::FindCoordinator => {
                 let (_, _) = frame::decode_request::<FindCoordinatorRequest>(whole).unwrap();
@@ -139,7 +141,8 @@ impl Script {
             }
             ApiKey::EndTxn => {
                 let (_, request) = frame::decode_request::<EndTxnRequest>(whole).unwrap();
-                let (epoch, committed) = (request.producer_epoch, request.committed);
+                let epoch = request.producer_epoch;
+                let committed = request.committed;
                 let end = || self.coordinator.end(epoch, committed, &self.values);
                 let error_code = rejection.unwrap_or_else(end).code();
                 let producer_epoch = self.coordinator.epoch;

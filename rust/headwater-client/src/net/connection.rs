@@ -441,7 +441,8 @@ impl Connection {
         version: i16,
         timeout: Duration,
     ) -> Result<BoxFuture<'static, Answer>, ClientError> {
-        let (shared, api) = (Arc::clone(&self.shared), request.api());
+        let shared = Arc::clone(&self.shared);
+        let api = request.api();
         let (outgoing, answered) = shared.prepare(request, version, timeout)?;
         self.queue(api, outgoing)?;
         Ok(Box::pin(async move { shared.wait_for(answered, api.name(), timeout).await? }))

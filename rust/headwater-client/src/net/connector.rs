@@ -291,6 +291,7 @@ pub(super) fn over_memory(
 /// ignored: its name would refer to a socket on this machine.
 fn ip_on_this_machine(connection: &net::Connection) -> Option<IpAddr> {
     let net::Connection::Tcp(stream) = connection else { return None };
-    let (local, peer) = (stream.local_addr().ok()?.ip(), stream.peer_addr().ok()?.ip());
+    let local = stream.local_addr().ok()?.ip();
+    let peer = stream.peer_addr().ok()?.ip();
     (local == peer).then_some(peer)
 }

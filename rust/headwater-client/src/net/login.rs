@@ -100,7 +100,8 @@ impl Session {
         }
         let mut next = Some(self.sasl.begin().await.map_err(failed)?);
         while let Some((conversation, message)) = next {
-            let (request, sent_at) = (SaslAuthenticateRequest { auth_bytes: message.into() }, route.now());
+            let request = SaslAuthenticateRequest { auth_bytes: message.into() };
+            let sent_at = route.now();
             // `join` polls in order, so the message is queued first.
             let follow = async { conversation.has_sent_last_message().then(&mut *after_last) };
             let answer = join(route.call(&request, self.version, self.timeout), follow).await.0?;

@@ -377,7 +377,8 @@ mod tests {
         let (header, _): (RequestHeader, ApiVersionsRequest) = frame::decode_request(request).unwrap();
         let answer =
             ApiVersionsResponse { local_name: offer.map(Str::from), ..ApiVersionsResponse::default() };
-        let (version, id) = (header.api_version, header.correlation_id);
+        let version = header.api_version;
+        let id = header.correlation_id;
         let body = frame::encode_response(&answer, ApiKey::ApiVersions, version, id).unwrap().into_bytes();
         let length = u32::try_from(body.len()).unwrap().to_be_bytes();
         let part = if in_parts { [&[0], &length[..]].concat() } else { Vec::new() };

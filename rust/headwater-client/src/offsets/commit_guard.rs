@@ -100,7 +100,8 @@ impl<'a> CommitGuard<'a> {
             let is_recreated = !id.is_zero() && self.topic_ids.get(name).is_some_and(|read| *read != id);
             // Offset 0 skips no record in any topic.
             if is_recreated && committed.offset > 0 {
-                let (topic, partition) = (Arc::clone(&name.topic), name.partition);
+                let topic = Arc::clone(&name.topic);
+                let partition = name.partition;
                 commit.error =
                     Some(ClientError::TopicRecreated { topic, partition, offset: committed.offset });
             } else {

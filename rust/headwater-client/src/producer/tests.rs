@@ -306,7 +306,8 @@ fn a_batch_without_a_response_is_not_duplicated_when_the_next_one_is_rejected() 
             tokio::time::sleep(Duration::from_secs(1)).await;
             send(&producer, 1).await;
             tokio::time::sleep(Duration::from_millis(200)).await;
-            let (client, lane) = (producer.client(), crate::net::Lane::General);
+            let client = producer.client();
+            let lane = crate::net::Lane::General;
             let silent = client.existing_connection(1, lane).unwrap();
             client.node_connection(2, lane).await.unwrap();
             broker.script().moved_to = Some(2);

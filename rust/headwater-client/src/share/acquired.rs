@@ -73,7 +73,9 @@ impl<'a> Reader<'a> {
         let is_valid = |range: &&AcquiredRecords| (range.first_offset..i64::MAX).contains(&range.last_offset);
         let mut ranges: Vec<_> = data.acquired_records.iter().filter(is_valid).collect();
         ranges.sort_by_key(|range| range.first_offset);
-        let (mut records, mut unread_from, mut end) = (Records::new(), i64::MAX, 0);
+        let mut records = Records::new();
+        let mut unread_from = i64::MAX;
+        let mut end = 0;
         let mut size_read = 0;
         for batch in batches(&data.records).map_while(Result::ok) {
             let outcome = match self.config.check_crcs.then(|| batch.verify_crc()) {
@@ -97,7 +99,8 @@ impl<'a> Reader<'a> {
                 if last < unread_from { Content::Gap } else { Content::Unread },
             ))
         };
-        let (mut parts, mut next) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut next = 0;
         for range in ranges {
             next = range.first_offset.max(next);
             while let Some(entry) = records.first_entry().filter(|entry| *entry.key() <= range.last_offset) {
@@ -120,7 +123,8 @@ impl<'a> Reader<'a> {
         records: &mut Records,
     ) -> Result<(), ClientError> {
         let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { return Ok(()) };
-        let (start, end) = (first.first_offset, last.last_offset + 1);
+        let start = first.first_offset;
+        let end = last.last_offset + 1;
         let mut fetched =
             FetchedPartition::from_batches(Arc::clone(&source.topic), source.partition, batch, start, end);
         fetched.decoded_bytes_max = self.config.client.headwater_decoded_bytes_max;

@@ -108,7 +108,8 @@ impl Departures {
         if held.place == Place::Fixed || !error.retriable() || held.lock.has_expired() {
             return held.end(Err(error));
         }
-        (held.place, held.renew_at) = (Place::Moving, now);
+        held.place = Place::Moving;
+        held.renew_at = now;
         self.locks.push((key, held, error));
         self.due_at.get_or_insert(now + MOVE_INTERVAL);
         shared.client.request_refresh();

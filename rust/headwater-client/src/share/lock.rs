@@ -40,7 +40,8 @@ pub(super) struct LockState {
 
 impl LockState {
     pub(super) fn new(env: Env, expires_at_ms: i64, wake_session: Arc<Notify>) -> Self {
-        let (decision, outcome) = (OnceLock::new(), OnceLock::new());
+        let decision = OnceLock::new();
+        let outcome = OnceLock::new();
         Self {
             decision,
             env,

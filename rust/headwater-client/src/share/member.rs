@@ -96,8 +96,10 @@ async fn announce_while_busy(shared: &Arc<Shared>) {
 }
 
 async fn send_heartbeats(shared: &Shared) {
-    let (env, mut backoff) = (shared.client.env(), shared.client.backoff());
-    let (mut epoch, mut is_complete) = (JOIN_EPOCH, true);
+    let env = shared.client.env();
+    let mut backoff = shared.client.backoff();
+    let mut epoch = JOIN_EPOCH;
+    let mut is_complete = true;
     loop {
         let outcome = heartbeat(shared, epoch, is_complete).await;
         // A lost response may have had an assignment, which is only repeated for a complete request.
@@ -144,7 +146,9 @@ async fn heartbeat(
     member_epoch: i32,
     is_complete: bool,
 ) -> Result<ShareGroupHeartbeatResponse, ClientError> {
-    let (client, group, rack) = (&shared.client, &shared.config.group_id, &shared.config.client_rack);
+    let client = &shared.client;
+    let group = &shared.config.group_id;
+    let rack = &shared.config.client_rack;
     let request = ShareGroupHeartbeatRequest {
         group_id: Str::from(group),
         member_id: shared.member_id.clone(),
@@ -153,7 +157,8 @@ async fn heartbeat(
         subscribed_topic_names: is_complete
             .then(|| shared.topics.iter().map(|name| Str::from(&**name)).collect()),
     };
-    let (to, timeout) = (Destination::Group(group.clone()), client.config().request_timeout());
+    let to = Destination::Group(group.clone());
+    let timeout = client.config().request_timeout();
     let reply = client.call(&to, Lane::Group, i16::MAX, timeout, |_| request).await;
     let checked = reply.and_then(|reply| {
         let message = reply.body.error_message.as_deref();

@@ -247,7 +247,8 @@ impl Shared {
         };
         while let Some(record) = ready.pop_front_if(is_due) {
             if !record.can_withdraw && record.lock.is_held() {
-                let (group, seconds) = (&self.config.group_id, SURPLUS_WAIT_MAX.as_secs());
+                let group = &self.config.group_id;
+                let seconds = SURPLUS_WAIT_MAX.as_secs();
                 let warning = format!(
                     "released records of group `{group}` that waited {seconds} s for a poll, which uses up a delivery"
                 );
@@ -278,7 +279,8 @@ impl Shared {
         }
         let names: BTreeMap<Uuid, &Arc<str>> =
             self.topics.iter().filter_map(|name| Some((image.topic(name)?.id, name))).collect();
-        let (mut leaders, mut is_complete) = (BTreeMap::<i32, Partitions>::new(), true);
+        let mut leaders = BTreeMap::<i32, Partitions>::new();
+        let mut is_complete = true;
         for &(topic_id, index) in &self.state.lock().assignment {
             match names.get(&topic_id).and_then(|name| Some((*name, image.leader(name, index)?))) {
                 Some((name, leader)) => {

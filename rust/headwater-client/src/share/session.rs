@@ -143,7 +143,8 @@ impl Session {
         mut announcements: mpsc::Receiver<Partitions>,
         _ended: DropGuard,
     ) {
-        let (shared, decided) = (Arc::clone(&self.shared), Arc::clone(&self.decided));
+        let shared = Arc::clone(&self.shared);
+        let decided = Arc::clone(&self.decided);
         loop {
             let surplus_due_at = shared.withdraw_surplus();
             self.acknowledge_due().await;
@@ -214,7 +215,8 @@ impl Session {
     }
 
     fn lost_lock(&self, reason: &str) -> ClientError {
-        let (code, message) = (ErrorCode::InvalidRecordState, Some(reason.into()));
+        let code = ErrorCode::InvalidRecordState;
+        let message = Some(reason.into());
         ClientError::Rejected { code, subject: self.subject(), message }
     }
 
@@ -232,8 +234,8 @@ impl Session {
     }
 
     async fn send<R: Request>(&mut self, request: R, wait: Duration) -> Result<R::Response, ClientError> {
-        let (client, connection) =
-            (&self.shared.client, self.connection.as_ref().ok_or(ClientError::Closed)?);
+        let client = &self.shared.client;
+        let connection = self.connection.as_ref().ok_or(ClientError::Closed)?;
         let response = connection.submit(&request, VERSION, wait + client.config().request_timeout())?;
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
         client.refresh_while_late(wait + LATE_AFTER, response).await
@@ -311,7 +313,8 @@ impl Session {
 
     /// Keeps what a response says about the retries of the group.
     fn update_retries(&self, response: &ShareFetchResponse) {
-        let (mut state, retries) = (self.shared.state.lock(), response.retries.as_ref());
+        let mut state = self.shared.state.lock();
+        let retries = response.retries.as_ref();
         let warning = state.setup.update(&self.shared.config.group_id, retries);
         state.warnings.extend(warning);
         state.needs_idle_consumer =
@@ -325,11 +328,15 @@ impl Session {
         response: &ShareFetchResponse,
         sent_at: SentAt,
     ) -> Found {
-        let (shared, acquired_at, lease) = (Arc::clone(&self.shared), self.now(), self.lease(sent_at));
+        let shared = Arc::clone(&self.shared);
+        let acquired_at = self.now();
+        let lease = self.lease(sent_at);
         let place = if response.retries.is_some() { Place::Movable } else { Place::Fixed };
         let is_alone = response.retries.as_ref().is_some_and(|retries| retries.is_alone);
         let mut reader = Reader::new(&shared.config);
-        let (mut records, mut has_acquired, mut has_failed) = (Vec::new(), false, false);
+        let mut records = Vec::new();
+        let mut has_acquired = false;
+        let mut has_failed = false;
         let mut late = Due::new();
         for topic in &response.responses {
             for data in &topic.partitions {
@@ -350,7 +357,8 @@ impl Session {
                         if lock.has_expired() {
                             late.entry(id).or_default().push((offset, last_offset, RENEW));
                         }
-                        let (source, lock) = (source.clone(), RecordLock(lock));
+                        let source = source.clone();
+                        let lock = RecordLock(lock);
                         records.push(ShareRecord {
                             source,
                             offset,
@@ -445,7 +453,9 @@ impl Session {
 
     /// Sends one request with the decisions of the application and the renewals that are due, if there are any.
     async fn acknowledge_due(&mut self) {
-        let (now, mut due, mut full) = (self.now(), Due::new(), None);
+        let now = self.now();
+        let mut due = Due::new();
+        let mut full = None;
         for (&(id, offset), held) in &mut self.held {
             let Some(kind) = held.due(now) else {
                 continue;
@@ -468,7 +478,8 @@ impl Session {
         if self.epoch == 0 {
             Box::pin(self.fetch_nothing(&Partitions::new())).await?;
         }
-        let (request, sent_at) = (self.acknowledge_request(&due), self.sent_now());
+        let request = self.acknowledge_request(&due);
+        let sent_at = self.sent_now();
         let response = self.send(request, Duration::ZERO).await?;
         ClientError::check_with(response.error_code, response.error_message.as_deref(), || self.subject())?;
         self.set_lock_duration(response.acquisition_lock_timeout_ms);
@@ -484,7 +495,8 @@ impl Session {
         if due.is_empty() {
             return Ok(());
         }
-        let (node, reason) = (format!("broker {}", self.node), "a partition has no result".into());
+        let node = format!("broker {}", self.node);
+        let reason = "a partition has no result".into();
         Err(ClientError::Malformed { node, api: "ShareAcknowledge", reason })
     }
 
@@ -493,7 +505,8 @@ impl Session {
             let runs = locks
                 .chunk_by(|(_, last, kind), (first, _, next_kind)| last + 1 == *first && kind == next_kind);
             let batches = runs.map(|run| {
-                let ((first_offset, _, kind), (_, last_offset, _)) = (run[0], run[run.len() - 1]);
+                let (first_offset, _, kind) = run[0];
+                let (_, last_offset, _) = run[run.len() - 1];
                 AcknowledgementBatch { first_offset, last_offset, acknowledge_types: vec![kind] }
             });
             (topic_id, AcknowledgePartition { partition_index, acknowledgement_batches: batches.collect() })

@@ -99,7 +99,9 @@ enum Age {
 
 /// Configures the group if this consumer is its first member, and finds out what it lacks.
 pub(super) async fn prepare(shared: &Shared) -> Result<(), ClientError> {
-    let (client, config, group) = (&shared.client, &shared.config, &shared.config.group_id);
+    let client = &shared.client;
+    let config = &shared.config;
+    let group = &shared.config.group_id;
     let connection = client.connection(&Destination::Any, Lane::General).await?;
     session::check_version(&connection)?;
     let settings =
@@ -184,8 +186,9 @@ async fn configure(
     if !changes.is_empty() {
         alter(admin, resource, &changes, false).await?;
     }
-    (*start, setup.lacks_backoff, setup.lacks_dead_letters) =
-        (None, configs.find(BACKOFF).is_none(), lacks_dead_letters);
+    *start = None;
+    setup.lacks_backoff = configs.find(BACKOFF).is_none();
+    setup.lacks_dead_letters = lacks_dead_letters;
     awaited.extend(changes.iter().map(|(name, _)| *name));
     if awaited.is_empty() { Ok(()) } else { propagated(admin, resource, &awaited).await }
 }
@@ -212,7 +215,8 @@ async fn create_dead_letter_topic(admin: &Admin, group: &str) -> Result<String, 
     let legal = |c: char| if c.is_ascii_alphanumeric() || "._".contains(c) { c } else { '-' };
     let name: String =
         prefix.unwrap_or("dlq.").chars().chain(group.chars().map(legal)).take(TOPIC_LENGTH_MAX).collect();
-    let (retention, size) = (LETTER_RETENTION.as_millis().to_string(), LETTER_BYTES_MAX.to_string());
+    let retention = LETTER_RETENTION.as_millis().to_string();
+    let size = LETTER_BYTES_MAX.to_string();
     let configs = [
         (ACCEPTS_LETTERS, "true"),
         ("cleanup.policy", "delete"),

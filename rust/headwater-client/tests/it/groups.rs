@@ -144,7 +144,8 @@ async fn a_restarted_static_member_gets_its_partitions_back() {
         consumer.subscribe(&[&topic]).unwrap();
         consumer
     };
-    let (first, second) = (named("one"), named("two"));
+    let first = named("one");
+    let second = named("two");
     let shares = poll_until_assigned(&[&first, &second], 4, 2).await;
     let (_, generation) = first.group_membership().unwrap();
     second.close(TIMEOUT).await.unwrap();

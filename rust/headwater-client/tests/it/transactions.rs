@@ -270,7 +270,8 @@ async fn a_member_that_was_removed_without_noticing_cannot_commit() {
     send(&source, &topic, 0, 0..1).await;
     source.close(TIMEOUT).await.unwrap();
     assert_eq!(read(&member, 1, ALL).await, [(0, 0)]);
-    let (before, positions) = (member.group_metadata().unwrap(), member.positions());
+    let before = member.group_metadata().unwrap();
+    let positions = member.positions();
     assert_eq!(positions.values().map(|reached| reached.offset).collect::<Vec<_>>(), [1]);
     // Applications collect the records of several polls, and the last of them may be empty.
     assert!(member.try_poll(ALL).unwrap().is_empty());

@@ -52,7 +52,8 @@ impl ClusterMonitor {
         let mut blames = 0_u32;
         loop {
             self.liveness.reported.notified().await;
-            let (own_id, is_cut_off) = (self.liveness.own_id, self.liveness.is_cut_off(&self.quorum));
+            let own_id = self.liveness.own_id;
+            let is_cut_off = self.liveness.is_cut_off(&self.quorum);
             let reports = self.liveness.state().reports.clone();
             blames = if demotions::is_to_blame(own_id, &reports) { blames.saturating_add(1) } else { 0 };
             let is_unfit = blames >= BLAMES_MIN || reports.get(&own_id).is_some_and(|own| own.has_slow_disk);
@@ -81,8 +82,9 @@ impl ClusterMonitor {
 
     /// Brings the list of demoted brokers up to date. Returns when the next broker may have been silent for too long.
     pub(super) async fn demote(&self, image: &MetadataImage, watch: &mut MonitorState) -> Option<Instant> {
-        let (mut reports, earlier, now) =
-            (self.liveness.state().reports.clone(), image.brokers.demoted(), self.env.awake_now());
+        let mut reports = self.liveness.state().reports.clone();
+        let earlier = image.brokers.demoted();
+        let now = self.env.awake_now();
         let own_id = self.liveness.own_id;
         let is_broken = demotions::broken_links(&reports).iter().any(|link| link.contains(&own_id));
         watch.broken_since = is_broken.then(|| watch.broken_since.unwrap_or(now));
@@ -140,7 +142,8 @@ impl ClusterMonitor {
         reports: &Reports,
         watch: &MonitorState,
     ) -> (Vec<i32>, Option<Instant>) {
-        let (now, members) = (self.env.awake_now(), self.quorum.members());
+        let now = self.env.awake_now();
+        let members = self.quorum.members();
         // By then, the leases that earlier leaders have granted are over.
         let earliest = watch.majority_since + lease_of_leaders(self.session_timeout);
         let heard_at = self.liveness.state().heard_at.clone();

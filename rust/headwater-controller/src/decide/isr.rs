@@ -296,7 +296,8 @@ mod tests {
     #[test]
     fn a_lost_log_takes_leadership_away() {
         let (mut image, request) = fixture();
-        let (node, epoch) = (request.node_id, request.broker_epoch);
+        let node = request.node_id;
+        let epoch = request.broker_epoch;
         let lost = LostReplica { topic_id: request.topic_id, partition: 0 };
         let policy = &super::super::configs::AcceptAnyConfig;
         let record =

@@ -255,7 +255,8 @@ fn change_partitions(
     changes: &[(i32, PartitionChange)],
     now_ms: i64,
 ) -> Result<Records, TopicError> {
-    let (name, mut changed) = (&mirror.topic, BTreeMap::new());
+    let name = &mirror.topic;
+    let mut changed = BTreeMap::new();
     let only_clears = changes.iter().all(|(_, change)| *change == PartitionChange::Clear);
     if mirror.bytes_in_memory() > MIRROR_BYTES_MAX && !only_clears {
         return Err(TopicError::TooMany(format!(
@@ -278,7 +279,8 @@ fn change_partitions(
 
 /// Returns the records for a leader's report; `None` if it is outdated. The next leader then repeats the step.
 pub(crate) fn complete(image: &MetadataImage, step: &MirrorStep) -> Option<Records> {
-    let (mirror, index) = (image.mirrors.get(step.topic_id)?, step.partition);
+    let mirror = image.mirrors.get(step.topic_id)?;
+    let index = step.partition;
     let assigned = image.topics.by_id(step.topic_id)?.partition(index)?;
     let mut partition =
         mirror.partition(index).filter(|_| assigned.leader_epoch == step.leader_epoch)?.clone();
@@ -298,7 +300,8 @@ pub(crate) fn complete(image: &MetadataImage, step: &MirrorStep) -> Option<Recor
         MirrorStepKind::Promoted(promotion, report)
             if mirror.state == MirrorState::Promoting && partition.promotion.is_none() =>
         {
-            (partition.promotion, partition.report) = (Some(promotion.clone()), *report);
+            partition.promotion = Some(promotion.clone());
+            partition.report = *report;
             // Leaders report in ascending order, so this search is short.
             let is_last =
                 mirror.partitions.iter().rev().filter(|one| one.promotion.is_none()).nth(1).is_none();

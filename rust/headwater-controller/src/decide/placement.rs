@@ -28,7 +28,8 @@ pub(crate) fn place(
     count: usize,
     replication_factor: usize,
 ) -> Result<Vec<Vec<i32>>, TopicError> {
-    let (ring, brokers) = (ring(image, replication_factor), image.undrained_brokers().count());
+    let ring = ring(image, replication_factor);
+    let brokers = image.undrained_brokers().count();
     if ring.is_empty() || replication_factor > brokers {
         let drained = match image.brokers.len() - brokers {
             0 => String::new(),

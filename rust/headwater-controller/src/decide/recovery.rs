@@ -69,10 +69,14 @@ pub(crate) fn recover(
     let skipped = generation.epochs_skipped();
     let wide = u64::from(skipped) * WIDE_FACTOR;
     let mut image = MetadataImage::empty(last.cluster_id);
-    (image.index, image.term) = (last.index + wide, last.term + u64::from(skipped));
+    image.index = last.index + wide;
+    image.term = last.term + u64::from(skipped);
     for mut record in last.to_records() {
         match &mut record {
-            MetadataRecord::Broker(broker) => (broker.state, broker.epoch) = (BrokerState::Fenced, None),
+            MetadataRecord::Broker(broker) => {
+                broker.state = BrokerState::Fenced;
+                broker.epoch = None;
+            }
             MetadataRecord::Partition(partition) => {
                 partition.elr.append(&mut partition.isr);
                 partition.leader = NO_LEADER;
@@ -119,7 +123,8 @@ pub(crate) fn rejoin(
         return Ok((Vec::new(), membership(own)));
     }
     let raft_id = image.raft_ids.last_key_value().map_or(own, |(last, _)| *last) + 1;
-    let (directory, endpoints) = (*directory, endpoints.clone());
+    let directory = *directory;
+    let endpoints = endpoints.clone();
     let record = RaftIdRecord { raft_id, node_id, directory, endpoints, retired: false };
     Ok((vec![MetadataRecord::RaftId(record)], membership(raft_id)))
 }

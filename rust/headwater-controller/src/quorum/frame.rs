@@ -152,7 +152,8 @@ fn prefix(bytes: &[u8; FRAME_PREFIX_SIZE]) -> Prefix {
 fn decode_covered(kind: u8, version: u8, decoder: &mut Decoder<'_>, size: usize) -> Result<Framed, NoFrame> {
     let parse = |decoder: &mut Decoder<'_>| -> Result<Option<Framed>, RecordError> {
         decoder.u16()?;
-        let (sequence, synced) = (decoder.u64()?, decoder.u64()?);
+        let sequence = decoder.u64()?;
+        let synced = decoder.u64()?;
         let frame = match kind {
             ENTRY => Frame::Entry(decode_entry(decoder)?),
             VOTE => Frame::Vote(decode_vote(decoder)?),
@@ -226,7 +227,8 @@ pub(super) fn decode_segment_header(bytes: &[u8]) -> Result<SegmentHeader, Recor
     if version != VERSION {
         return Err(RecordError::Newer { record_type: 0, version: u8::try_from(version).unwrap_or(u8::MAX) });
     }
-    let (number, first_sequence) = (header.u64()?, header.u64()?);
+    let number = header.u64()?;
+    let first_sequence = header.u64()?;
     if number.min(first_sequence) == 0 || number.max(first_sequence) > NUMBER_MAX {
         return Err(RecordError::Malformed(format!(
             "segment {number} cannot begin with frame {first_sequence}: both are counted from 1"

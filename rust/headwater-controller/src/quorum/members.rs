@@ -59,7 +59,8 @@ impl Quorum {
     /// Returns the state of the quorum; `None` if this node does not lead it.
     pub(crate) fn view(&self) -> Option<QuorumView> {
         let metrics = self.raft.metrics().borrow_watched().clone();
-        let (replicated, heard) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
+        let replicated = metrics.replication.as_ref()?;
+        let heard = metrics.heartbeat.as_ref()?;
         let end = |last: Option<u64>| last.map_or(0, |index| index + 1);
         let membership = metrics.membership_config.membership();
         let voters: BTreeSet<u64> = membership.voter_ids().collect();

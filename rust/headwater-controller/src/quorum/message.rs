@@ -144,8 +144,10 @@ pub(super) fn decode_request(bytes: &Bytes) -> Result<(u64, Request), RecordErro
             if kind == VOTE { Request::Vote(vote) } else { Request::PreVote(vote) }
         }
         SNAPSHOT => {
-            let (vote, meta) = (decode_vote(&mut decoder)?, decode_meta_fields(&mut decoder)?);
-            let (position, size) = (decoder.u64()?, decoder.u64()?);
+            let vote = decode_vote(&mut decoder)?;
+            let meta = decode_meta_fields(&mut decoder)?;
+            let position = decoder.u64()?;
+            let size = decoder.u64()?;
             let piece = bytes.slice_ref(decoder.raw(decoder.remaining())?);
             Request::Snapshot(SnapshotPiece { vote, meta, position, size, bytes: piece })
         }

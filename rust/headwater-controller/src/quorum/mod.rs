@@ -177,7 +177,9 @@ impl Quorum {
         options: QuorumOptions,
     ) -> Result<Quorum, OpenError> {
         let stored = {
-            let (env, options, directory) = (env.clone(), options.clone(), directory.clone());
+            let env = env.clone();
+            let options = options.clone();
+            let directory = directory.clone();
             env.clone()
                 .blocking(move || {
                     let new = identity::first(&env, options.node_id, options.cluster_id);
@@ -191,7 +193,8 @@ impl Quorum {
         wal.start(stop.clone());
         let published = Arc::new(Published::new(MetadataImage::empty(identity.cluster_id)));
         let machine = StateMachine::new(snapshots.clone(), published.clone());
-        let (transport, election_pause) = (options.transport.clone(), wal.election_pause().clone());
+        let transport = options.transport.clone();
+        let election_pause = wal.election_pause().clone();
         let network = Network { transport, published: published.clone(), election_pause };
         let raft = match start(&identity, &wal, machine, network, options.guards_vote).await {
             Ok(raft) => raft,
@@ -372,8 +375,11 @@ impl Quorum {
 
     /// Takes snapshots and deletes the log before them. Sleeps until the log has grown.
     fn start_housekeeping(&self, env: &Env) {
-        let (raft, wal, limits) = (self.raft.clone(), self.wal.clone(), self.limits);
-        let (grown, stop) = (self.grown.clone(), self.stop.clone());
+        let raft = self.raft.clone();
+        let wal = self.wal.clone();
+        let limits = self.limits;
+        let grown = self.grown.clone();
+        let stop = self.stop.clone();
         let mut images = self.published.subscribe();
         if limits.reached(&wal) {
             grown.notify_one();

@@ -125,7 +125,8 @@ impl Survivor {
     /// [`OpenError`] as from [`Controller::open`](crate::Controller::open).
     #[boxed]
     pub async fn read(env: &Env, directory: PathBuf) -> Result<Option<Survivor>, OpenError> {
-        let (owned_env, path) = (env.clone(), directory.clone());
+        let owned_env = env.clone();
+        let path = directory.clone();
         let open = move || {
             finish_replacement(owned_env.disk(), &path)?;
             let identity = identity::read(owned_env.disk(), &path)?;
@@ -164,7 +165,8 @@ impl Survivor {
             RaftVote { leader_id: LeaderId { term: image.term, voted_for: raft_id }, committed: false };
         let marks = [Frame::Vote(vote), Frame::Purged(last), Frame::Committed(Some(last))];
 
-        let (owned_env, new) = (env.clone(), directory.with_extension(NEW));
+        let owned_env = env.clone();
+        let new = directory.with_extension(NEW);
         let create = move || {
             let disk = owned_env.disk();
             remove_if_present(disk, &new)?;
@@ -184,7 +186,8 @@ impl Survivor {
 
 /// See `Owner::rejoin`.
 pub(crate) fn create_rejoined(env: &Env, path: &Path, membership: Membership) -> Result<(), OpenError> {
-    let (disk, new) = (env.disk(), path.with_extension(NEW));
+    let disk = env.disk();
+    let new = path.with_extension(NEW);
     let identity = identity::read(disk, path)?.ok_or_else(|| damaged(path, 0, "it has no identity"))?;
     remove_if_present(disk, &new)?;
     create_joined(env, &new, identity.directory, membership)?;

@@ -129,7 +129,8 @@ pub(super) fn decode(bytes: &[u8], cluster_id: Uuid) -> Result<MetadataImage, Re
     }
     let mut image = MetadataImage::empty(cluster_id);
     if let Some(last) = header.meta.last_log_id {
-        (image.index, image.term) = (last.index, last.leader_id.term);
+        image.index = last.index;
+        image.term = last.leader_id.term;
     }
     for _ in 0..header.batches {
         for record in decode_batch(read_block(&mut decoder)?)? {
@@ -224,7 +225,8 @@ impl SnapshotStore {
     /// Writes a snapshot from the leader to disk. [`SnapshotStore::write`] then only renames the file.
     pub(super) async fn receive(&self, meta: &Meta, bytes: SnapshotBytes) -> io::Result<()> {
         let _write_guard = self.writing.lock().await;
-        let (disk, path) = (self.env.disk().clone(), self.path(meta, RECEIVED_SUFFIX));
+        let disk = self.env.disk().clone();
+        let path = self.path(meta, RECEIVED_SUFFIX);
         self.env.blocking(move || crashsafe::write_file(&disk, &path, &bytes)).await
     }
 
@@ -235,8 +237,10 @@ impl SnapshotStore {
         if self.meta().is_some_and(|current| current.last_log_id >= meta.last_log_id) {
             return Ok(());
         }
-        let (path, received) = (self.path(meta, SUFFIX), self.path(meta, RECEIVED_SUFFIX));
-        let (disk, target) = (self.env.disk().with_patience(LONG_PATIENCE), path.clone());
+        let path = self.path(meta, SUFFIX);
+        let received = self.path(meta, RECEIVED_SUFFIX);
+        let disk = self.env.disk().with_patience(LONG_PATIENCE);
+        let target = path.clone();
         self.env
             .blocking(move || match disk.exists(&received)? {
                 true => crashsafe::rename(&disk, &received, &target),
@@ -245,7 +249,8 @@ impl SnapshotStore {
             .await?;
         // Switch to the new snapshot before removing the old file, so that readers always find one.
         *self.current() = Some((meta.clone(), path.clone()));
-        let (disk, directory) = (self.env.disk().clone(), self.directory.clone());
+        let disk = self.env.disk().clone();
+        let directory = self.directory.clone();
         if let Err(error) = self.env.blocking(move || remove_others(&disk, &directory, &path)).await {
             tracing::warn!(%error, "cannot remove old snapshots of the metadata; the next snapshot removes them");
         }
@@ -257,7 +262,8 @@ impl SnapshotStore {
 fn suffix_of(entry: &DirEntry) -> Option<&str> {
     let (numbers, suffix) = entry.name.split_at(entry.name.find('.')?);
     let (index, term) = numbers.split_once('-')?;
-    let (index, term): (u64, u64) = (index.parse().ok()?, term.parse().ok()?);
+    let index: u64 = index.parse().ok()?;
+    let term: u64 = term.parse().ok()?;
     (!entry.is_dir && numbers == format!("{index:020}-{term:010}")).then_some(suffix)
 }
 

@@ -163,7 +163,8 @@ impl StateMachine {
     /// # Errors
     /// For records of a newer version and for damaged entries: this node cannot apply anything after them.
     fn replay(&mut self, log_id: RaftLogId, payload: &Payload) -> io::Result<Applied> {
-        (self.image.index, self.image.term) = (log_id.index, log_id.leader_id.term);
+        self.image.index = log_id.index;
+        self.image.term = log_id.leader_id.term;
         let applied = match payload {
             EntryPayload::Blank => None,
             EntryPayload::Normal(proposal) => {

@@ -119,7 +119,8 @@ pub(super) fn encode_log_id(encoder: &mut Encoder, id: &RaftLogId) {
 }
 
 pub(super) fn decode_log_id(decoder: &mut Decoder<'_>) -> Result<RaftLogId, RecordError> {
-    let (term, index) = (decoder.u64()?, decoder.u64()?);
+    let term = decoder.u64()?;
+    let index = decoder.u64()?;
     // No entry could follow it, so it is never written. Rejecting it lets readers increment the index.
     if index == u64::MAX {
         return Err(RecordError::Malformed("the index of the log entry is out of range".into()));

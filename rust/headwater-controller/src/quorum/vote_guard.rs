@@ -198,7 +198,8 @@ impl Quorum {
             let mut guard = self.vote_guard.lock();
             let guard = guard.as_mut()?;
             let is_first_round = guard.heard.is_empty();
-            (guard.can_vote, guard.required) = (can_vote, required);
+            guard.can_vote = can_vote;
+            guard.required = required;
             guard.heard.extend(heard);
             self.raft.runtime_config().elect(can_lead);
             is_first_round
@@ -235,7 +236,8 @@ impl Quorum {
     pub(super) fn may_vote_for(&self, request: &VoteRequest<TypeConfig>) -> bool {
         let mut guard = self.vote_guard.lock();
         let Some(guard) = guard.as_mut() else { return true };
-        let (candidate, now) = (request.vote.leader_id.voted_for, self.env.now());
+        let candidate = request.vote.leader_id.voted_for;
+        let now = self.env.now();
         let was_asked = guard.heard.contains(&candidate)
             || now - *guard.unknown_since.entry(candidate).or_insert(now) >= UNKNOWN_CANDIDATE_DELAY;
         guard.can_vote && was_asked && position(request.last_log_id) >= guard.required
@@ -246,7 +248,8 @@ impl Quorum {
     pub(super) fn check_leader(&self, request: &Request) -> Result<(), RecordError> {
         let Some(committed) = self.wal.committed() else { return Ok(()) };
         let contradicts = |id: &RaftLogId| {
-            let (term, own) = (id.leader_id.term, committed.leader_id.term);
+            let term = id.leader_id.term;
+            let own = committed.leader_id.term;
             (id.index <= committed.index && term > own) || (id.index >= committed.index && term < own)
         };
         let is_behind = match request {

@@ -27,7 +27,9 @@ struct SimTransport(SimEnv);
 
 impl Transport for SimTransport {
     fn call(&self, peer: &Peer, _: Lane, message: Bytes, time: Duration) -> Answer {
-        let (env, node_id, endpoint) = (self.0.clone(), peer.node_id, peer.endpoints.first().cloned());
+        let env = self.0.clone();
+        let node_id = peer.node_id;
+        let endpoint = peer.endpoints.first().cloned();
         Box::pin(async move {
             let Some(endpoint) = endpoint else {
                 // The address of node 1 is unknown until its registration has been replayed.
@@ -490,7 +492,8 @@ async fn chaos(env: SimEnv, faults: usize) -> History {
                 cluster.nodes[index].env.resume();
             }
             3 => {
-                let (one, other) = (&cluster.nodes[index], &cluster.nodes[(index + 1) % 3]);
+                let one = &cluster.nodes[index];
+                let other = &cluster.nodes[(index + 1) % 3];
                 env.network().cut(one.env.ip(), other.env.ip());
             }
             4 => {

@@ -265,7 +265,8 @@ impl DurableState {
     /// Reverts everything replayed at `offset` and after. Returns the groups whose offsets or classic records were
     /// affected, and the other records that were restored.
     pub(crate) fn revert(&mut self, offset: i64) -> (BTreeSet<Name>, Vec<Record>) {
-        let (mut groups, mut restored) = (BTreeSet::new(), Vec::new());
+        let mut groups = BTreeSet::new();
+        let mut restored = Vec::new();
         while self.undo_log.back().is_some_and(|(position, _)| *position >= offset) {
             let Some((_, undo)) = self.undo_log.pop_back() else { break };
             match undo {

@@ -59,7 +59,8 @@ impl GroupShard {
 
     /// Adds tombstones for the expired offsets of a group. Returns whether it has neither members nor other offsets.
     fn expire_group(&self, now_ms: i64, group_id: &Name, written: &mut Vec<Record>) -> bool {
-        let (classic, consumer) = (self.groups.get(group_id), self.consumer.get(group_id));
+        let classic = self.groups.get(group_id);
+        let consumer = self.consumer.get(group_id);
         let (retention, is_empty) = match (classic, consumer) {
             (Some(group), _) => {
                 (retention_of(group), group.state() == GroupState::Empty && group.pending_join.is_empty())

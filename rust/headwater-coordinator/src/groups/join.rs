@@ -257,7 +257,8 @@ impl Step<'_> {
         if !self.still_waits(replacement) {
             return;
         }
-        let (old, new_id) = (&replacement.old, &replacement.new_id);
+        let old = &replacement.old;
+        let new_id = &replacement.new_id;
         self.group.take_join(new_id);
         self.unwatch(new_id);
         self.group.rename(new_id, &old.id);

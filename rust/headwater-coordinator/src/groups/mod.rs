@@ -156,7 +156,8 @@ impl GroupShard {
 
     fn step(&mut self, now_ms: i64, group_id: &str) -> Option<Step<'_>> {
         let group = self.groups.get_mut(group_id)?;
-        let (timers, config) = (&mut self.timers, &self.config);
+        let timers = &mut self.timers;
+        let config = &self.config;
         Some(Step { group, timers, config, now_ms, out: Decision::default() })
     }
 

@@ -46,7 +46,8 @@ impl GroupShard {
                     topic_id: topic.topic_id,
                     ..offset_value(now_ms, request.retention_ms, partition)
                 };
-                let (group_id, topic) = (&request.group_id, &topic.topic);
+                let group_id = &request.group_id;
+                let topic = &topic.topic;
                 match records::offset_record(group_id, topic, partition.partition, &value) {
                     Ok(record) => {
                         written_bytes += record.size();
@@ -207,7 +208,8 @@ impl GroupShard {
         if request.group_id.is_empty() {
             return reject(GroupError::InvalidGroupId);
         }
-        let (classic, consumer) = (self.groups.get(&request.group_id), self.consumer.get(&request.group_id));
+        let classic = self.groups.get(&request.group_id);
+        let consumer = self.consumer.get(&request.group_id);
         if classic.is_none() && consumer.is_none() {
             return reject(self.not_found(&request.group_id));
         }

@@ -145,7 +145,8 @@ impl GroupShard {
     }
 
     fn commit_growth(&self, CommitRequest { group_id, topics, transaction, .. }: &CommitRequest) -> usize {
-        let (stored, mut bytes) = (self.durable.offsets_of(group_id), 0);
+        let stored = self.durable.offsets_of(group_id);
+        let mut bytes = 0;
         for topic in topics {
             let stored = stored.and_then(|topics| topics.get(&topic.topic));
             bytes += if stored.is_some() { 0 } else { TOPIC_BYTES };

@@ -52,7 +52,8 @@ pub struct GivenUp {
 impl GivenUp {
     pub(super) fn add_removed(&mut self, now_ms: i64, count: u64) {
         if count > 0 {
-            (self.removed, self.last_at_ms) = (self.removed.saturating_add(count), now_ms);
+            self.removed = self.removed.saturating_add(count);
+            self.last_at_ms = now_ms;
         }
     }
 }

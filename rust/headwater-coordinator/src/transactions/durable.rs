@@ -130,7 +130,8 @@ impl DurableState {
     /// Returns the state as records, starting after the id `after`.
     pub(super) fn snapshot(&self, after: Option<&Name>, bytes_max: usize) -> SnapshotChunk<Name> {
         let from = after.map_or(Unbounded, Excluded);
-        let (mut written, mut bytes) = (Vec::new(), 0);
+        let mut written = Vec::new();
+        let mut bytes = 0;
         for (id, kept) in self.ids.range::<Name, _>((from, Unbounded)) {
             // The state was decoded from a record, so it can be encoded as one.
             let Ok(record) = records::record(id, &kept.transaction) else { continue };

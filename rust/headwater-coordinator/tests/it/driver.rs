@@ -115,7 +115,8 @@ impl<S: TestShard> Driver<S> {
             }
             _ => {
                 self.log.extend(decision.records);
-                let (end, parked) = (self.log.len() as i64, decision.parked);
+                let end = self.log.len() as i64;
+                let parked = decision.parked;
                 self.writes.push_back(Write { end, parked, effects: decision.effects, then: decision.then });
                 if !self.hold {
                     self.commit();

@@ -203,7 +203,8 @@ fn released_records_stay_together_and_do_not_hold_up_fresh_ones() {
 
 #[test]
 fn an_acquisition_that_is_not_sent_costs_no_delivery() {
-    let (mut leader, acquired) = (Leader::new(&[5]), [Acquired { offsets: 0..5, delivery_count: 1 }]);
+    let mut leader = Leader::new(&[5]);
+    let acquired = [Acquired { offsets: 0..5, delivery_count: 1 }];
     leader.fetch(about(A, 5));
     leader.records.withdraw(A, &acquired);
     assert_eq!(leader.fetch(about(B, 5)), [(0..5, 1)]);
@@ -213,7 +214,8 @@ fn an_acquisition_that_is_not_sent_costs_no_delivery() {
 
 #[test]
 fn a_session_that_the_broker_ends_costs_no_delivery() {
-    let (mut leader, first) = (Leader::new(&[2, 3]), Holder { session: 2, member: Some(7) });
+    let mut leader = Leader::new(&[2, 3]);
+    let first = Holder { session: 2, member: Some(7) };
     leader.fetch(exactly(first, 2));
     leader.fetch(exactly(A, 3));
     let stored = leader.records.progress();
@@ -221,7 +223,8 @@ fn a_session_that_the_broker_ends_costs_no_delivery() {
     leader.records.detach_all(A);
     assert_eq!(leader.records.progress(), stored);
     assert_eq!(leader.fetch(exactly(B, 5)), [(2..5, 1)]);
-    let (next, kept) = (Holder { session: 3, ..first }, [Acquired { offsets: 0..1, delivery_count: 1 }]);
+    let next = Holder { session: 3, ..first };
+    let kept = [Acquired { offsets: 0..1, delivery_count: 1 }];
     assert!(leader.records.deliver(700, next, &kept));
     leader.advance(1000);
     assert_eq!(leader.fetch(exactly(B, 1)), [(1..2, 1)]);
@@ -328,8 +331,8 @@ fn records_that_a_fetch_passes_over_stay() {
 
 #[test]
 fn only_its_member_continues_the_lock_of_an_earlier_leader() {
-    let (mut leader, holder) =
-        (Leader::new(&[2]), |session, member| Holder { session, member: Some(member) });
+    let mut leader = Leader::new(&[2]);
+    let holder = |session, member| Holder { session, member: Some(member) };
     leader.fetch(exactly(holder(0, 7), 2));
     leader.replace();
     leader.replace();
@@ -342,7 +345,8 @@ fn only_its_member_continues_the_lock_of_an_earlier_leader() {
 
 #[test]
 fn a_redrive_waits_for_archiving_and_continues_when_there_is_room() {
-    let (end, source) = (UNFINISHED_MAX + 2, Default::default());
+    let end = UNFINISHED_MAX + 2;
+    let source = Default::default();
     let letters = Vec::from_iter((0..end).map(|offset| Letter { offset, record: Some(offset) }));
     let mut leader = Leader::new(&[end]);
     leader.fetch(exactly(A, 1));
@@ -422,8 +426,9 @@ impl Model {
     }
 
     fn step(&mut self, leader: &mut Leader, (action, holder, count, choice): (u8, u64, i64, usize)) {
-        let (holder, version, before) =
-            (Holder { session: holder, member: None }, leader.records.version(), leader.records.progress());
+        let holder = Holder { session: holder, member: None };
+        let version = leader.records.version();
+        let before = leader.records.progress();
         match action {
             0..3 => _ = self.fetch(leader, exactly(holder, count)),
             3..5 => _ = self.fetch(leader, Demand { bytes: choice as u64, ..about(holder, count) }),

@@ -198,7 +198,8 @@ fn requests_wait_while_a_transaction_is_ending() {
     driver.add(producer, &[0], V1).expect("added");
     driver.decide(producer, true, V1);
     let add = |partition| Change::AddPartitions { producer, partitions: of_t(&[partition]), version: V1 };
-    let (first, second) = (driver.change(add(1)), driver.change(add(2)));
+    let first = driver.change(add(1));
+    let second = driver.change(add(2));
     assert!(driver.is_waiting(first) && driver.is_waiting(second));
     driver.write_markers();
     assert_eq!((driver.finish(first), driver.finish(second)), (Ok(producer), Ok(producer)));

@@ -130,7 +130,8 @@ pub(crate) async fn restore(admin: &Admin, state: &State, job: &Job) -> Result<A
             usize::from(is_applied(&what, reply.and_then(|all| all.into_values().collect()), job)?);
     }
     for Quotas { entity, quotas } in state.cluster.quotas.clone() {
-        let (entity, mut has_any) = (QuotaEntity(entity), false);
+        let entity = QuotaEntity(entity);
+        let mut has_any = false;
         for (name, value) in quotas {
             let what = format!("`{name}` of {entity}");
             let reply =
@@ -145,7 +146,8 @@ pub(crate) async fn restore(admin: &Admin, state: &State, job: &Job) -> Result<A
 }
 
 async fn restore_acls(admin: &Admin, state: &State, job: &Job) -> Result<usize> {
-    let (mut acls, mut count) = (Vec::new(), 0);
+    let mut acls = Vec::new();
+    let mut count = 0;
     for item in &state.cluster.acls {
         acls.push(read_acl(item).ok_or_else(|| unknown(item))?);
     }

@@ -45,7 +45,8 @@ pub(super) async fn compare(
             }
         }
     }
-    let (mut problems, mut lag) = (Vec::new(), 0_u64);
+    let mut problems = Vec::new();
+    let mut lag = 0_u64;
     while !reader.is_empty() {
         for (_, event) in reader.next().await? {
             match event {

@@ -62,7 +62,8 @@ fn set_aside(state: &mut State, subject: &str, number: i32, id: &Value) {
     else {
         return;
     };
-    let (aside, old_id) = (format!("{subject}{REPLACED_SUFFIX}"), old["id"].clone());
+    let aside = format!("{subject}{REPLACED_SUFFIX}");
+    let old_id = old["id"].clone();
     let rename = |version: &mut Value| {
         if version["subject"] == subject && version["version"] == number {
             version["subject"] = json!(aside);

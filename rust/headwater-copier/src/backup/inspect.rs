@@ -182,7 +182,8 @@ pub fn check_backup(
 ) -> BoxFuture<'_, Result<BackupCheck>> {
     let backup = store::open(bucket, job);
     Box::pin(unless_stopped(job, async move {
-        let (cluster_id, mut check) = (backup.cluster_id().await?, BackupCheck::default());
+        let cluster_id = backup.cluster_id().await?;
+        let mut check = BackupCheck::default();
         job.update(|progress| progress.state = "running");
         let Some((state, audit)) = check.unless_damaged(audit(&backup, is_full).await)? else {
             return Ok(check);
@@ -219,7 +220,8 @@ pub fn check_backup(
 /// Audits the newest state. A running backup can merge objects meanwhile, which looks like damage. So the audit is
 /// repeated until it finds no damage, or the same damage twice in a row.
 async fn audit(backup: &Backup, is_full: bool) -> headwater_bucket::Result<(State, Audit)> {
-    let (mut suspected, mut attempts) = (None, 0);
+    let mut suspected = None;
+    let mut attempts = 0;
     loop {
         let state = backup.state(At::Latest).await?;
         let audit = backup.audit(&state, is_full).await;
@@ -292,7 +294,8 @@ impl BackupCheck {
     }
 
     async fn records(&mut self, backup: &Backup, log: &StoredLog, job: &Job) -> Result<()> {
-        let (mut reader, mut offset) = (backup.reader(log.clone()), log.state.start);
+        let mut reader = backup.reader(log.clone());
+        let mut offset = log.state.start;
         while offset < log.state.end {
             let next = match log.state.gaps.iter().find(|gap| gap.offsets.contains(&offset)) {
                 Some(gap) => gap.offsets.end,

@@ -183,7 +183,8 @@ impl<'a> Run<'a> {
                 None => tokio::time::sleep(RETRY_PAUSE).await,
             }
         };
-        let (backup, mut required) = (store::open(bucket.clone(), job), options.topics.clone());
+        let backup = store::open(bucket.clone(), job);
+        let mut required = options.topics.clone();
         // The deletion of a topic must not keep its backup from restarting.
         if check_found(&required, &found, job).is_err() {
             let known = backup.state(At::Latest).await.unwrap_or_default();
@@ -200,7 +201,8 @@ impl<'a> Run<'a> {
         }
         let audit = writer.delete_strays().await?;
         audit.copies.iter().for_each(|damage| job.warn(inspect::lost_copy(damage)));
-        let (schemas, failed_recopies) = (entries::schemas(&next), BTreeMap::new());
+        let schemas = entries::schemas(&next);
+        let failed_recopies = BTreeMap::new();
         let mut run = Self {
             admin,
             source,
@@ -244,9 +246,11 @@ impl<'a> Run<'a> {
     }
 
     async fn rounds(&mut self) -> Result<()> {
-        let (job, mut pruned) = (self.job, None);
+        let job = self.job;
+        let mut pruned = None;
         while !job.stopping().is_cancelled() {
-            let (goal, began) = (job.open_goal(), job.env().now());
+            let goal = job.open_goal();
+            let began = job.env().now();
             let plan = match self.round().await {
                 Err(Error::Bucket(BucketError::Full(_))) if self.free_space().await? => continue,
                 outcome => outcome?,
@@ -373,7 +377,8 @@ impl<'a> Run<'a> {
             }
         }
         let calls = Vec::from_iter(queues.values().map(|partitions| self.source.ranges(partitions)));
-        let (mut ranges, mut outcome) = (BTreeMap::new(), Ok(()));
+        let mut ranges = BTreeMap::new();
+        let mut outcome = Ok(());
         for answers in join_all(calls).await {
             for (partition, range) in answers.map_err(|error| outcome = Err(error)).unwrap_or_default() {
                 match range {
@@ -399,7 +404,9 @@ impl<'a> Run<'a> {
 
     /// Stores new, changed and deleted topics. Returns the existing ones by id.
     fn update_topics(&mut self, found: Vec<SourceTopic>, now_ms: i64) -> BTreeMap<Uuid, SourceTopic> {
-        let (env, offline, mut topics) = (self.job.env(), self.source.offline_topics(), BTreeMap::new());
+        let env = self.job.env();
+        let offline = self.source.offline_topics();
+        let mut topics = BTreeMap::new();
         for topic in found {
             let id = if topic.id.is_zero() {
                 let known = self.next.topic(&topic.name).filter(|(_, stored)| stored.deleted_ms.is_none());
@@ -408,9 +415,12 @@ impl<'a> Run<'a> {
                 topic.id
             };
             let stored = self.next.topics.entry(id).or_default();
-            (stored.name, stored.settings) = (topic.name.clone(), topic.settings.clone());
-            (stored.replication_factor, stored.deleted_ms) = (topic.replication_factor, None);
-            (stored.unselected, stored.offline) = (false, offline.contains(&topic.name));
+            stored.name = topic.name.clone();
+            stored.settings = topic.settings.clone();
+            stored.replication_factor = topic.replication_factor;
+            stored.deleted_ms = None;
+            stored.unselected = false;
+            stored.offline = offline.contains(&topic.name);
             let count = stored.partitions.len().max(topic.partitions as usize);
             // All records of a partition that was added since the last round belong to the backup.
             let added = if stored.partitions.iter().any(|partition| partition.copied_ms != 0) {

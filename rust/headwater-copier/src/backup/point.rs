@@ -22,7 +22,8 @@ impl Run<'_> {
             return false;
         };
         let exact = taken.values().all(|(_, part)| part.is_exact);
-        let (time_ms, mut parts) = (time_of(taken).unwrap_or(plan.time_ms), BTreeMap::new());
+        let time_ms = time_of(taken).unwrap_or(plan.time_ms);
+        let mut parts = BTreeMap::new();
         for (id, topic) in plan.topics.iter().filter(|(id, _)| !self.next.topics[id].offline) {
             // A topic that is newer than the point was empty.
             let part =

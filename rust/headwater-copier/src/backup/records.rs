@@ -113,8 +113,10 @@ impl Run<'_> {
 
     /// Copies and uploads all topics of the plan, or only the one that is copied again.
     async fn transfer(&mut self, plan: &RoundPlan, recopied: Option<Uuid>) -> Result<Transfer> {
-        let (job, mut transfer) = (self.job, self.assign(plan, recopied));
-        let (mut interval, mut committed_bytes) = (CHECKPOINT_INTERVAL_MIN, 0);
+        let job = self.job;
+        let mut transfer = self.assign(plan, recopied);
+        let mut interval = CHECKPOINT_INTERVAL_MIN;
+        let mut committed_bytes = 0;
         let mut checkpoint = job.env().now() + interval;
         loop {
             let lag = transfer.partitions.values().map(|(_, lag)| lag).sum();
@@ -142,7 +144,8 @@ impl Run<'_> {
                     self.commit(None).await?;
                 }
                 interval = CHECKPOINT_INTERVAL_MAX.min(2 * interval);
-                (checkpoint, committed_bytes) = (job.env().now() + interval, transfer.read_bytes);
+                checkpoint = job.env().now() + interval;
+                committed_bytes = transfer.read_bytes;
                 continue;
             };
             for (partition, event) in events {
@@ -206,7 +209,9 @@ impl Run<'_> {
     fn store(&mut self, plan: &RoundPlan, transfer: &mut Transfer, partition: &TopicPartition, read: Read) {
         let Some((id, lag)) = transfer.partitions.get_mut(partition) else { return };
         let has_holes = read.has_holes();
-        let (id, job, Read { from, next, batches, records, log, .. }) = (*id, self.job, read);
+        let id = *id;
+        let job = self.job;
+        let Read { from, next, batches, records, log, .. } = read;
         let part = plan.point.as_ref().and_then(|point| point.get(&*partition.topic));
         if log.end > part.map_or(next.end, |(_, part)| part.partition(partition.partition as usize).end)
             && has_holes
@@ -216,7 +221,8 @@ impl Run<'_> {
         }
         *lag = (next.end - next.offset).max(0) as u64;
         let log = LogId { topic: id, copy: self.next.topics[&id].copy, partition: partition.partition };
-        let (stored, size) = (self.partition(id, partition), batches.len());
+        let stored = self.partition(id, partition);
+        let size = batches.len();
         if from.is_new {
             *stored = Partition { copied_ms: plan.time_ms, ..Partition::starting_at(from.offset) };
         }
@@ -235,8 +241,9 @@ impl Run<'_> {
         if next.epoch.is_none() {
             forget_epoch(stored);
         }
-        (stored.caught_up_ms, stored.tombstones_removed_below, stored.stopped) =
-            (next.caught_up_ms, next.forgotten, None);
+        stored.caught_up_ms = next.caught_up_ms;
+        stored.tombstones_removed_below = next.forgotten;
+        stored.stopped = None;
         stored.last_record = next.last_record;
         transfer.read_bytes += size;
         job.update(|progress| {
@@ -262,8 +269,8 @@ impl Run<'_> {
             return transfer.reader.assign(stop.partition, Position { is_new: false, ..position });
         }
         let gap = if resume.is_some() { "accept the gap with `--on-data-loss warn`, or " } else { "" };
-        let (stored, partition) =
-            (stop.stored(&format!("{gap}copy the topic again with `--recopy`")), stop.partition.clone());
+        let stored = stop.stored(&format!("{gap}copy the topic again with `--recopy`"));
+        let partition = stop.partition.clone();
         match stop.cause {
             // The next round finds out what has become of the topic.
             Cause::Deleted | Cause::Recreated => {

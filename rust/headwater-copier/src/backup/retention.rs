@@ -69,7 +69,8 @@ impl Run<'_> {
     pub(super) async fn free_space(&mut self) -> Result<bool> {
         let Some(retention) = self.options.retention else { return Ok(false) };
         self.writer.discard(std::mem::take(&mut self.uploaded)).await?;
-        let (objects, mut damage) = (self.writer.state().objects, Vec::new());
+        let objects = self.writer.state().objects;
+        let mut damage = Vec::new();
         // Only merged objects can expire.
         self.writer.free_space(retention, &mut damage).await?;
         self.next = self.writer.state().clone();

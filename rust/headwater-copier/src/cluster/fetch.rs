@@ -151,7 +151,9 @@ impl ClusterSource {
         });
         let request = ReadRequest { positions: earlier.collect(), wait: Duration::ZERO, ..*request };
         let (found, answering) = self.send_fetch(&request, COMPARED_BYTES).await?;
-        let (mut errors, mut missing, mut is_first) = (Each::new(), Vec::new(), true);
+        let mut errors = Each::new();
+        let mut missing = Vec::new();
+        let mut is_first = true;
         unchecked.retain(|(name, position, last)| {
             let may_be_cut_off = !std::mem::take(&mut is_first);
             let Fetched { bytes, log, .. } = match found.get(name) {
@@ -165,7 +167,8 @@ impl ClusterSource {
             if batches(bytes).next().is_none() && may_be_cut_off {
                 return true;
             }
-            let (now, mut doubts) = (self.job.env().now(), self.doubts.lock());
+            let now = self.job.env().now();
+            let mut doubts = self.doubts.lock();
             let offsets = last.offset..position.offset;
             match RecordId::last_before(bytes, last.offset + 1) {
                 Some(found) if last.is_replaced_by(found) => {
@@ -264,7 +267,8 @@ impl ClusterSource {
     }
 
     fn fetch_request(&self, request: &ReadRequest, partition_bytes: usize, version: i16) -> FetchRequest {
-        let (image, max_bytes) = (self.admin.client().metadata(), request.bytes_max as i32);
+        let image = self.admin.client().metadata();
+        let max_bytes = request.bytes_max as i32;
         let mut topics: Vec<FetchTopic> = Vec::new();
         for (name, position) in &request.positions {
             let partition = FetchPartition {

@@ -245,7 +245,8 @@ impl Source for ClusterSource {
     }
 
     fn offline_topics(&self) -> BTreeSet<String> {
-        let (now, wait) = (self.job.env().now(), self.offline_wait());
+        let now = self.job.env().now();
+        let wait = self.offline_wait();
         self.offline
             .lock()
             .iter()

@@ -47,7 +47,8 @@ impl ClusterSource {
         groups: &Selection,
     ) -> Result<Option<PointTopics>> {
         let topics = &self.without_offline(topics).await?;
-        let (began, mut backoff) = (self.job.env().now(), BACKOFF);
+        let began = self.job.env().now();
+        let mut backoff = BACKOFF;
         while self.is_headwater().await? {
             let error = match Box::pin(self.take_exact(topics, groups)).await {
                 Err(Error::Source(error)) => error,
@@ -85,8 +86,8 @@ impl ClusterSource {
             }
             _ => false,
         };
-        let (found, now) =
-            (BTreeSet::from_iter(names.iter().copied().filter(is_offline)), self.job.env().now());
+        let found = BTreeSet::from_iter(names.iter().copied().filter(is_offline));
+        let now = self.job.env().now();
         {
             let mut offline = self.offline.lock();
             offline.retain(|name, _| found.contains(name.as_str()));
@@ -94,7 +95,8 @@ impl ClusterSource {
         }
         let left_out = self.offline_topics();
         if let Some(name) = found.iter().find(|name| !left_out.contains(**name)) {
-            let (code, subject) = (ErrorCode::LeaderNotAvailable, format!("topic `{name}`"));
+            let code = ErrorCode::LeaderNotAvailable;
+            let subject = format!("topic `{name}`");
             return Err(Error::Source(ClientError::Rejected { code, subject, message: None }));
         }
         let exclude = topics.exclude.iter().cloned().chain(left_out).collect();
@@ -111,7 +113,8 @@ impl ClusterSource {
 
     async fn take_exact(&self, topics: &Selection, groups: &Selection) -> Result<PointTopics> {
         let time_ms = self.job.env().wall_ms();
-        let (topic_names, group_names) = (self.topic_names(topics).await?, self.group_names(groups).await?);
+        let topic_names = self.topic_names(topics).await?;
+        let group_names = self.group_names(groups).await?;
         // Share groups take no part in transactions, so it is enough to read them first.
         let (shared, others): (BTreeMap<_, _>, _) = group_names.clone().into_iter().partition(|one| one.1);
         let shared = self.read_groups(shared).await?;
@@ -137,12 +140,14 @@ impl ClusterSource {
     }
 
     async fn take_in_order(&self, topics: &Selection, groups: &Selection) -> Result<Option<PointTopics>> {
-        let (began, mut backoff, earlier) = (self.job.env().now(), BACKOFF, self.early.lock().take());
+        let began = self.job.env().now();
+        let mut backoff = BACKOFF;
+        let earlier = self.early.lock().take();
         let early = match earlier {
             Some(early) => early,
             None => {
-                let (time_ms, groups) =
-                    (self.job.env().wall_ms(), self.read_groups(self.group_names(groups).await?).await?);
+                let time_ms = self.job.env().wall_ms();
+                let groups = self.read_groups(self.group_names(groups).await?).await?;
                 let ends =
                     self.ends(&self.blank_point(topics).await?, IsolationLevel::ReadUncommitted).await?;
                 EarlyGroups { time_ms, groups, ends }
@@ -182,7 +187,8 @@ impl ClusterSource {
 
     /// Returns a point with the current topics and partitions, and no offsets.
     async fn blank_point(&self, topics: &Selection) -> Result<PointTopics> {
-        let (names, mut point) = (self.topic_names(topics).await?, PointTopics::new());
+        let names = self.topic_names(topics).await?;
+        let mut point = PointTopics::new();
         let names = Vec::from_iter(names.iter().map(String::as_str));
         for (name, topic) in self.admin.describe_topics(&names).await.map_err(Error::Source)? {
             let topic = match topic {
@@ -196,7 +202,8 @@ impl ClusterSource {
     }
 
     async fn ends(&self, point: &PointTopics, isolation: IsolationLevel) -> Result<Ends> {
-        let (mut specs, mut ends) = (BTreeMap::new(), Ends::new());
+        let mut specs = BTreeMap::new();
+        let mut ends = Ends::new();
         for (name, (_, part)) in point {
             for index in 0..part.partitions.len() as i32 {
                 specs.insert(TopicPartition::new(name.as_str(), index), OffsetSpec::Latest);

@@ -127,14 +127,16 @@ impl Group {
         mut wanted: GroupOffsets,
         reversed: &BTreeSet<String>,
     ) -> std::result::Result<(), ClientError> {
-        let (target, now) = (context.target, context.job.env().now());
+        let target = context.target;
+        let now = context.job.env().now();
         let (has_members, had_members) = match target.describe_groups(&[name]).await?.remove(name) {
             Some(Ok(group))
                 if group.state != "Dead" && (group.group_type == GroupType::Share) != self.is_share =>
             {
                 let message =
                     Some(format!("the target has a {} group of that name", group.group_type.name()));
-                let (code, subject) = (ErrorCode::InconsistentGroupProtocol, format!("group {name}"));
+                let code = ErrorCode::InconsistentGroupProtocol;
+                let subject = format!("group {name}");
                 return Err(ClientError::Rejected { code, subject, message });
             }
             // Only a member gives a group its protocol type, but a share group always has one.
@@ -193,7 +195,8 @@ impl Group {
                 .retain(|partition, offset| stored.get(partition).and_then(Option::as_ref) != Some(offset));
         }
         write_offsets(target, name, self.is_share, &changed).await?;
-        (self.written, self.is_uncertain) = (wanted, false);
+        self.written = wanted;
+        self.is_uncertain = false;
         self.written_at = Some(now);
         Ok(())
     }
@@ -270,7 +273,8 @@ pub(super) fn limit(context: &Context<'_>, topic: &Topic, starts: &[i64], part: 
             offsets.extend(unread.map(|(index, start)| (index, *start, String::new())));
         }
         for (index, offset, _) in offsets {
-            let (start, end) = (starts[*index as usize], part.partitions[*index as usize].end);
+            let start = starts[*index as usize];
+            let end = part.partitions[*index as usize].end;
             *offset = end.min(*offset);
             if *offset < start && topic.notes.has_start {
                 *offset = start;

@@ -214,7 +214,9 @@ impl<'a> Rounds<'a> {
     }
 
     async fn run(&mut self) -> Result<Report> {
-        let (context, job, mut pursued) = (self.context, self.context.job, None);
+        let context = self.context;
+        let job = self.context.job;
+        let mut pursued = None;
         loop {
             let began = job.env().now();
             if let Some(goal) = job.open_goal().filter(|goal| job.follows() && pursued != Some(*goal)) {
@@ -302,7 +304,9 @@ impl<'a> Rounds<'a> {
 
     /// Gives up the topics that were promoted, and fails if another copier has taken over.
     async fn check_mirrors(&mut self) -> Result<()> {
-        let (context, mut promoted, mut deleted) = (self.context, Vec::new(), Vec::new());
+        let context = self.context;
+        let mut promoted = Vec::new();
+        let mut deleted = Vec::new();
         let described = self.mirrors_of(self.topics.keys().collect()).await?;
         for (name, Topic { mirror: own, .. }) in &self.topics {
             let has_stopped = || context.partitions_where(Some(name), &|one| !one.is_stopped()).is_empty();
@@ -343,7 +347,8 @@ impl<'a> Rounds<'a> {
     }
 
     async fn find_topics(&mut self) -> Result<()> {
-        let (context, is_first) = (self.context, self.ids.is_none());
+        let context = self.context;
+        let is_first = self.ids.is_none();
         let Context { source, options, job, .. } = context;
         let mut found = source.topics(&options.topics).await?;
         let ids = match self.ids.clone() {
@@ -366,7 +371,8 @@ impl<'a> Rounds<'a> {
         let circular = Box::pin(topic::circular(context, &ids, &found)).await?;
         self.refused.clear();
         for topic in found {
-            let (name, existing) = (topic.name.clone(), existing.get(&options.target_name(&topic.name)));
+            let name = topic.name.clone();
+            let existing = existing.get(&options.target_name(&topic.name));
             if let Some(MirrorDescription { mirror, .. }) = existing
                 && matches!(mirror.state, MirrorState::Promoting | MirrorState::Promoted)
                 && mirror.source == ids.origin(&topic)
@@ -485,7 +491,8 @@ impl<'a> Rounds<'a> {
 
     /// Reports the stopped partitions. They fail the job when it has nothing else to do.
     fn publish_stops(&self, is_last: bool) -> Result<()> {
-        let (job, partitions) = (self.context.job, self.context.partitions.lock());
+        let job = self.context.job;
+        let partitions = self.context.partitions.lock();
         let mut reasons = Vec::from_iter(self.refused.values().cloned());
         reasons.extend(self.context.source.offline_topics().iter().map(|name| offline_reason(name)));
         for partition in partitions.values() {

@@ -127,7 +127,8 @@ impl Partition {
 }
 
 pub(super) fn progress(position: &Position, source_end: Option<i64>) -> PartitionChange {
-    let (caught_up_ms, forgotten) = (Some(position.caught_up_ms), position.forgotten);
+    let caught_up_ms = Some(position.caught_up_ms);
+    let forgotten = position.forgotten;
     PartitionChange::Progress { source_end: source_end.unwrap_or(-1), caught_up_ms, forgotten }
 }
 
@@ -174,7 +175,8 @@ pub(super) async fn set_goals(
         context.change(&name, &mut |partition| {
             partition.source_start = log.start;
             partition.goal = Goal::Offset(end.unwrap_or(log.end).min(log.end));
-            (partition.start, partition.source_end) = (partition.start.or(Some(start)), Some(log.end));
+            partition.start = partition.start.or(Some(start));
+            partition.source_end = Some(log.end);
         });
     }
     Ok(())
@@ -247,8 +249,10 @@ impl Topic {
                 Some(Ok(log)) => {
                     let position = self.position(context, &partition, &log);
                     context.change(&name, &mut |partition| {
-                        (partition.phase, partition.mirror) = (Phase::Ready(position), Arc::clone(&mirror));
-                        (partition.log, partition.reported) = (Some(log), None);
+                        partition.phase = Phase::Ready(position);
+                        partition.mirror = Arc::clone(&mirror);
+                        partition.log = Some(log);
+                        partition.reported = None;
                     });
                 }
                 Some(Err(error)) => context.blocked(&name.to_string(), Error::Target(error))?,
@@ -260,7 +264,8 @@ impl Topic {
     }
 
     fn position(&self, context: &Context<'_>, partition: &Partition, log: &Appended) -> Position {
-        let (index, target_end) = (partition.target.partition, log.end);
+        let index = partition.target.partition;
+        let target_end = log.end;
         let stored = self.mirror.partition(index).cloned().unwrap_or_default();
         let mut position = Position::new(&self.source, partition.start.unwrap_or(0));
         position.delete_retention_ms = partition.delete_retention_ms;

@@ -62,7 +62,8 @@ pub(super) struct Points {
 impl Points {
     /// Makes the job catch up with a new point.
     pub(super) fn renew_goal(&mut self) {
-        (self.last_attempt, self.goal) = (None, None);
+        self.last_attempt = None;
+        self.goal = None;
         self.groups.check_again();
     }
 
@@ -81,7 +82,8 @@ impl Points {
 
     /// Takes a point if one is due. A job that does not follow its source takes only one.
     pub(super) async fn take(&mut self, context: &Context<'_>, topics: &Topics) -> Result<()> {
-        let (Context { source, options, job, .. }, taken) = (context, context.job.env().now());
+        let Context { source, options, job, .. } = context;
+        let taken = context.job.env().now();
         if self.last_attempt.is_some_and(|last| !job.follows() || taken - last < INTERVAL) {
             return Ok(());
         }
@@ -95,7 +97,8 @@ impl Points {
                 "the next recovery point and its group offsets wait for open transactions in the source",
             );
         }
-        (self.last_attempt, self.goal) = (Some(taken), self.goal.or(Some(taken)));
+        self.last_attempt = Some(taken);
+        self.goal = self.goal.or(Some(taken));
         let Some(point) = point else { return Ok(()) };
         self.newest = point.iter().map(|(name, (id, _))| (name.clone(), *id)).collect();
         self.pending.push(Pending { taken, needed: needed_offsets(&point, &starts), point });
@@ -120,7 +123,8 @@ impl Points {
         self.stored.retain(|name, _| topics.contains_key(name));
         if let Some(index) = self.pending.iter().rposition(|one| self.is_copied(context, topics, one)) {
             self.write(context, topics, parts_of(context, topics, &self.pending[index].point)).await?;
-            let (needed, until) = (&self.pending[index].needed, env.now() + KEEP_MAX);
+            let needed = &self.pending[index].needed;
+            let until = env.now() + KEEP_MAX;
             for (name, partition) in context.partitions.lock().iter_mut() {
                 partition.kept = needed.get(name).map(|offset| (*offset, until));
             }
@@ -180,10 +184,12 @@ impl Points {
 
 /// Returns the parts for the copied topics, limited to what the target has.
 fn parts_of(context: &Context<'_>, topics: &Topics, point: &PointTopics) -> Parts {
-    let (mut parts, mut is_exact) = (Parts::new(), true);
+    let mut parts = Parts::new();
+    let mut is_exact = true;
     for (name, (id, part)) in point {
         let Some(topic) = topics.get(name).filter(|topic| topic.source.id == *id) else { continue };
-        let (mut part, mut starts) = (part.clone(), Vec::new());
+        let mut part = part.clone();
+        let mut starts = Vec::new();
         is_exact &= part.is_exact && part.partitions.len() <= topic.mirror.partitions.len();
         part.partitions.truncate(topic.mirror.partitions.len());
         for (index, at) in part.partitions.iter_mut().enumerate() {

@@ -53,7 +53,8 @@ pub(super) async fn run(context: &Context<'_>) -> Result<Infallible> {
 async fn run_lane(context: &Context<'_>, lane: i32, lanes: i32) -> Result<Infallible> {
     let mut reader = Reader::new(Arc::clone(&context.source), context.job, context.options.rate);
     reader.awaits_permission = context.job.follows();
-    let (mut pump, mut attached) = (Pump { context, lane, lanes, reader }, context.attached.subscribe());
+    let mut pump = Pump { context, lane, lanes, reader };
+    let mut attached = context.attached.subscribe();
     attached.mark_changed();
     loop {
         tokio::select! {
@@ -121,7 +122,8 @@ impl Pump<'_> {
                 None => self.reader.remove(&name),
             }
         }
-        let (mut appends, mut reads) = (BTreeMap::new(), Vec::new());
+        let mut appends = BTreeMap::new();
+        let mut reads = Vec::new();
         for steps in by_topic.into_values() {
             let stored = store(context, &steps).await;
             for Step { name, partition, event } in steps {
@@ -245,9 +247,11 @@ impl Pump<'_> {
     fn appended(&self, name: &TopicPartition, read: &Read, log: Appended) {
         let job = self.context.job;
         self.context.change(name, &mut |partition| {
-            (partition.log, partition.copied) = (Some(log), Some(read.next));
+            partition.log = Some(log);
+            partition.copied = Some(read.next);
             partition.source_start = read.log.start;
-            (partition.source_end, partition.reported) = (Some(read.log.end), Some(job.env().now()));
+            partition.source_end = Some(read.log.end);
+            partition.reported = Some(job.env().now());
             if matches!(partition.goal, Goal::Offset(goal) if goal <= read.next.offset) {
                 partition.goal = Goal::Reached;
             }

@@ -46,7 +46,8 @@ impl Topic {
         is_initial: bool,
     ) -> Result<Self> {
         let Context { options, job, .. } = context;
-        let (name, origin) = (options.target_name(&source.name), ids.origin(&source));
+        let name = options.target_name(&source.name);
+        let origin = ids.origin(&source);
         if let Some(existing) = existing {
             check_existing(context, &origin, existing)?;
         }
@@ -125,7 +126,8 @@ impl Topic {
         context: &Context<'_>,
         wanted: &Settings,
     ) -> std::result::Result<(), ClientError> {
-        let (target, name) = (context.target, self.mirror.topic.as_str());
+        let target = context.target;
+        let name = self.mirror.topic.as_str();
         let current = match settings_of(target, name).await {
             Err(error) if error.is_authorization() => Settings::new(),
             current => current?,
@@ -171,7 +173,8 @@ pub(super) async fn circular(
     ids: &ClusterIds,
     topics: &[SourceTopic],
 ) -> Result<BTreeSet<String>> {
-    let (selection, prefix) = (&context.options.topics, context.options.prefix.as_str());
+    let selection = &context.options.topics;
+    let prefix = context.options.prefix.as_str();
     let matched = topics.iter().filter(|topic| !selection.include.contains(&topic.name));
     let names = Vec::from_iter(matched.map(|topic| topic.name.as_str()));
     let Some(source) = context.source.admin().filter(|_| !names.is_empty()) else {

@@ -78,7 +78,8 @@ pub(super) async fn complete_groups(target: &Admin, mirrors: &Mirrors, job: &Job
         job.warn(problem.with_hint("allow Describe and Read on the copied groups"));
     }
     let stopped = points(mirrors).flat_map(|(_, point)| point.stopped_groups());
-    let (stopped, mut complete) = (BTreeSet::from_iter(stopped.flat_map(|group| &group.name)), Vec::new());
+    let stopped = BTreeSet::from_iter(stopped.flat_map(|group| &group.name));
+    let mut complete = Vec::new();
     for (name, group) in groups::by_name(&mut points(mirrors)) {
         let reason = match complete_group(target, &name, &group, stopped.contains(&name)).await {
             Ok(true) => {
@@ -127,7 +128,8 @@ pub(super) async fn rewind_groups(target: &Admin, mirrors: &Mirrors, job: &Job) 
     for group in
         target.list_groups().await.map_err(unknown).into_iter().flatten().filter(|one| !one.is_share())
     {
-        let (name, mut offsets) = (&group.group_id, GroupOffsets::new());
+        let name = &group.group_id;
+        let mut offsets = GroupOffsets::new();
         for (partition, stored) in
             target.list_group_offsets(name, None).await.map_err(unknown).unwrap_or_default()
         {
@@ -173,7 +175,8 @@ async fn complete_group(
     group: &SourceGroup,
     is_stopped: bool,
 ) -> std::result::Result<bool, ClientError> {
-    let (stored, mut changed) = (target.list_group_offsets(name, None).await?, group.offsets.clone());
+    let stored = target.list_group_offsets(name, None).await?;
+    let mut changed = group.offsets.clone();
     let stored_at = |partition: &_| stored.get(partition).and_then(Option::as_ref);
     changed.retain(|partition, wanted| stored_at(partition).is_none_or(|at| at.offset != wanted.offset));
     // Only a consumer commits a leader epoch.

@@ -96,8 +96,8 @@ fn options_of(plan: &PromotionPlan, mirrors: &Mirrors, given: &Options) -> Resul
     let mut options = Options { read_only: true, skips_schemas: true, ..given.clone() };
     let mut groups = BTreeSet::new();
     for (name, description) in mirrors {
-        let (notes, source) =
-            (description.mirror.notes.clone().unwrap_or_default(), &description.mirror.source);
+        let notes = description.mirror.notes.clone().unwrap_or_default();
+        let source = &description.mirror.source;
         if notes.has_external_registry && !notes.skips_schemas && plan.registry.is_none() {
             return Err(Error::Invalid(
                 format!("the schemas of `{name}` come from a separate registry")
@@ -147,8 +147,8 @@ async fn lock(source: &Admin, topics: &[&str], locked: &mut Vec<String>, job: &J
     if !source.has_mirrors().await.map_err(Error::Source)? {
         return Ok(false);
     }
-    let (described, mut is_complete) =
-        (source.describe_mirrors(Some(topics)).await.map_err(Error::Source)?, true);
+    let described = source.describe_mirrors(Some(topics)).await.map_err(Error::Source)?;
+    let mut is_complete = true;
     for &topic in topics {
         match described.get(topic).map(|one| one.mirror.state) {
             Some(MirrorState::Mirroring | MirrorState::Promoting) => {
@@ -213,7 +213,8 @@ fn check_unmoved(before: &Ends, after: &Ends) -> Result<()> {
 
 /// Leaves a backlog to the running copier, so that it is not transferred twice.
 async fn wait_for_copier(target: &Admin, mirrors: &Mirrors, job: &Job) -> Result<()> {
-    let (names, mut before) = (Vec::from_iter(mirrors.keys().cloned()), u64::MAX);
+    let names = Vec::from_iter(mirrors.keys().cloned());
+    let mut before = u64::MAX;
     loop {
         let lag =
             describe(target, &names).await?.values().filter_map(|one| one.lag()).fold(0, i64::saturating_add)

@@ -14,7 +14,8 @@ use crate::job::Job;
 use crate::options::Options;
 
 pub(super) async fn check(target: &Admin, mirror: &Mirror, options: &Options, job: &Job) -> Result<()> {
-    let (topic, notes) = (mirror.topic.as_str(), mirror.notes.clone().unwrap_or_default());
+    let topic = mirror.topic.as_str();
+    let notes = mirror.notes.clone().unwrap_or_default();
     let settings = match settings_of(target, topic).await {
         Err(error) if error.is_authorization() => notes.settings,
         settings => settings.map_err(Error::Target)?,

@@ -24,7 +24,8 @@ pub(super) fn choose(
     for (id, topic) in topics.iter().filter(|(_, topic)| options.topics.matches(&topic.name)) {
         named.entry(&topic.name).or_default().push(*id);
     }
-    let (mut given, mut chosen) = (BTreeSet::from_iter(options.topic_ids.iter().cloned()), Vec::new());
+    let mut given = BTreeSet::from_iter(options.topic_ids.iter().cloned());
+    let mut chosen = Vec::new();
     for (name, mut ids) in named {
         ids.sort_by_key(|id| topics[id].deleted_ms.unwrap_or(i64::MAX));
         let begun = mirrors.get(&options.target_name(name)).map(|one| one.mirror.source.topic_id);

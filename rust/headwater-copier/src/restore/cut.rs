@@ -54,13 +54,15 @@ impl Cut {
         if let Some(damage) = &state.skipped {
             job.warn(damage.context(&format!("restoring manifest {} instead of a later one", state.number)));
         }
-        let (earlier, mut keeps) = (state.topics.clone(), options.beyond == Some(Beyond::Keep));
+        let earlier = state.topics.clone();
+        let mut keeps = options.beyond == Some(Beyond::Keep);
         if let At::Time(time_ms) = at
             && (keeps
                 || state.round == Round::None
                 || shared_point(&state, &choose(&state.topics, mirrors, options, job)?).0.is_none())
         {
-            (state, keeps) = (extended(backup, state, &latest, time_ms, job).await?, true);
+            state = extended(backup, state, &latest, time_ms, job).await?;
+            keeps = true;
         }
         let ids = choose(&state.topics, mirrors, options, job)?;
         let (point, parts) = shared_point(&state, &ids);
@@ -71,9 +73,12 @@ impl Cut {
                 state.number
             ));
         }
-        let (mut topics, mut beyond) = (BTreeMap::new(), Vec::new());
+        let mut topics = BTreeMap::new();
+        let mut beyond = Vec::new();
         for id in ids {
-            let (topic, part, mut logs) = (&state.topics[&id], parts.get(&id), state.logs(id));
+            let topic = &state.topics[&id];
+            let part = parts.get(&id);
+            let mut logs = state.logs(id);
             warn_of_missing(topic, job);
             if part.zip(point).is_some_and(|(part, point)| part.point.time_ms != point.time_ms) {
                 job.warn(
@@ -227,7 +232,8 @@ async fn extended(
     time_ms: i64,
     job: &Job,
 ) -> Result<State> {
-    let (is_before_first_round, mut numbers) = (state.round == Round::None, backup.manifests().await?);
+    let is_before_first_round = state.round == Round::None;
+    let mut numbers = backup.manifests().await?;
     numbers.retain(|number| (state.number + 1..=latest.number).contains(number));
     state.use_index_of(latest);
     let mut later = state.clone();
@@ -251,7 +257,9 @@ async fn extended(
     if is_before_first_round {
         job.warn("the requested time is before the oldest round of the backup: groups get no offsets, settings are those of \
              that round, and records that the cluster had removed by then are missing");
-        (state.number, state.time_ms, state.cluster) = (later.number, later.time_ms, later.cluster);
+        state.number = later.number;
+        state.time_ms = later.time_ms;
+        state.cluster = later.cluster;
     }
     Ok(state)
 }
@@ -265,7 +273,8 @@ fn extend(state: &mut State, later: &State) {
             Some(known) if known.copy == topic.copy => {
                 known.partitions.clone_from(&topic.partitions);
                 known.origins.clone_from(&topic.origins);
-                (known.unselected, known.offline) = (topic.unselected, topic.offline);
+                known.unselected = topic.unselected;
+                known.offline = topic.offline;
             }
             None if !names.contains(&topic.name) => {
                 state.topics.insert(*id, Topic { point: None, partial_point: None, ..topic.clone() });

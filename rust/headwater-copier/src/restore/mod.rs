@@ -88,7 +88,8 @@ pub async fn restore(
     }
     let backup = store::open(bucket, job);
     let planning = async {
-        let (cluster_id, mirrors) = (backup.cluster_id().await?, mirrors_in(target, job).await?);
+        let cluster_id = backup.cluster_id().await?;
+        let mirrors = mirrors_in(target, job).await?;
         let cut = Cut::at(&backup, at, &mirrors, &options, job).await?;
         check_target(&mirrors, &cut, &options)?;
         Ok((cluster_id, cut))
@@ -139,7 +140,8 @@ fn report_point(cut: &Cut, at: At, job: &Job) -> Option<RestoredPoint> {
     let PointSummary { time_ms, exact } = point?;
     let age_ms = job.env().wall_ms().saturating_sub(time_ms).max(0);
     if at == At::Latest && !kept && records_beyond > 0 {
-        let (records, age) = (counted(records_beyond as usize, "record"), age_ms / 1000);
+        let records = counted(records_beyond as usize, "record");
+        let age = age_ms / 1000;
         job.warn(
             format!("leaving out {records} beyond the last recovery point, which is {age} s old")
                 .with_hint("they stay in the backup, and a restore into new topics with `--beyond keep` has them too")

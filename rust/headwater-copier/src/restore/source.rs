@@ -117,7 +117,8 @@ impl Source for BackupSource {
             positions.sort_by_key(|(partition, _)| {
                 current.as_ref().is_none_or(|reader| reader.log().partition != *partition)
             });
-            let (mut results, mut room) = (Each::new(), request.bytes_max.max(1));
+            let mut results = Each::new();
+            let mut room = request.bytes_max.max(1);
             for (partition, position) in positions {
                 let log = self.log(partition)?;
                 current.take_if(|reader| reader.log().partition != *partition);
@@ -143,8 +144,8 @@ impl Source for BackupSource {
         _: &'a Selection,
         groups: &'a Selection,
     ) -> Answer<'a, Option<PointTopics>> {
-        let (Cut { state, topics, parts, point, keeps, records_beyond }, mut found) =
-            (&self.cut, PointTopics::new());
+        let Cut { state, topics, parts, point, keeps, records_beyond } = &self.cut;
+        let mut found = PointTopics::new();
         for (name, (id, logs)) in topics {
             let stored = parts.get(id).into_iter().flat_map(|part| &part.point.groups);
             let groups =
@@ -169,8 +170,9 @@ impl Source for BackupSource {
 /// Reads batches until `room` bytes are used up.
 async fn read(reader: &mut LogReader, position: &Position, room: &mut usize) -> Result<Bytes> {
     check_position(reader.log(), position)?;
-    let (mut offset, end, mut parts) =
-        (position.offset, reader.log().state.end.min(position.end), Vec::new());
+    let mut offset = position.offset;
+    let end = reader.log().state.end.min(position.end);
+    let mut parts = Vec::new();
     while offset < end && *room > 0 {
         let piece = match reader.read(offset..end).await {
             Ok(piece) => piece.bytes,
@@ -191,7 +193,8 @@ async fn read(reader: &mut LogReader, position: &Position, room: &mut usize) -> 
         };
         let mut size = 0_usize;
         for batch in batches(&piece).flatten() {
-            (size, offset) = (size + batch.bytes().len(), batch.header().next_offset());
+            size = size + batch.bytes().len();
+            offset = batch.header().next_offset();
             if offset >= end || (size >= *room && parts.is_empty()) {
                 break;
             }
@@ -204,7 +207,9 @@ async fn read(reader: &mut LogReader, position: &Position, room: &mut usize) -> 
 
 /// Checks that what an earlier run has restored is a beginning of this log.
 fn check_position(log: &StoredLog, position: &Position) -> Result<()> {
-    let (partition, state, offset) = (&log.partition, &log.state, position.offset);
+    let partition = &log.partition;
+    let state = &log.state;
+    let offset = position.offset;
     if offset < state.start {
         return Err(Error::stopped(partition, offset..state.start, Cause::Removed));
     }

@@ -10,7 +10,8 @@ const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
 /// Returns the ids that keys, values and headers name; `None` if a batch cannot be decoded.
 pub(super) fn named_in(bytes: &[u8]) -> Option<BTreeSet<SchemaId>> {
-    let (mut ids, mut buffer) = (BTreeSet::new(), DecompressBuffer::new());
+    let mut ids = BTreeSet::new();
+    let mut buffer = DecompressBuffer::new();
     for batch in batches(bytes).flatten() {
         if batch.header().is_control() || batch.header().record_count == 0 {
             continue;

@@ -116,7 +116,8 @@ impl Importer<'_> {
             let name = names.in_target(&version.subject);
             let original = referenced.get(&version.subject).copied().filter(|original| *original != name);
             for name in original.into_iter().chain([name]) {
-                let (precedence, mut version) = (names.precedence(&version.subject, name), version.clone());
+                let precedence = names.precedence(&version.subject, name);
+                let mut version = version.clone();
                 version.subject.clone_from(name);
                 let imported = self.import(&version, precedence, &existing, rejection.as_ref()).await?;
                 self.record(&version, imported);
@@ -147,7 +148,8 @@ impl Importer<'_> {
             .topics
             .iter()
             .flat_map(|(from, to)| subjects_of(from).into_iter().zip(subjects_of(to)));
-        let (own, mut precedences) = (BTreeMap::from_iter(pairs), BTreeMap::new());
+        let own = BTreeMap::from_iter(pairs);
+        let mut precedences = BTreeMap::new();
         if self.scope.is_mirror {
             precedences.extend(own.values().map(|name| (name.clone(), Precedence::Source)));
         }
@@ -201,7 +203,8 @@ impl Importer<'_> {
         existing: &Export,
         rejection: Option<&Explanation>,
     ) -> Result<std::result::Result<Imported, Explanation>> {
-        let (mut reference_ids, mut has_references) = (Vec::new(), true);
+        let mut reference_ids = Vec::new();
+        let mut has_references = true;
         for to in &version.content.references {
             let id = self.source.version(&to.subject, to.version).map(|one| one.id);
             let Some(id) = id.filter(|id| self.outcome.copied.contains(&SchemaId::Number(*id))) else {
@@ -222,7 +225,8 @@ impl Importer<'_> {
     }
 
     fn record(&mut self, version: &Version, imported: std::result::Result<Imported, Explanation>) {
-        let (Version { subject, version: number, id, .. }, outcome) = (version, &mut self.outcome);
+        let Version { subject, version: number, id, .. } = version;
+        let outcome = &mut self.outcome;
         let ids = [SchemaId::Number(*id)].into_iter().chain(version.guid.parse().ok());
         let name = format!("version {number} of the subject `{subject}` with the id {id}");
         match imported {
@@ -248,7 +252,8 @@ impl Importer<'_> {
     async fn copy_settings(&mut self, names: &Names, existing: &Export) -> Result<()> {
         for versions in self.source.versions.chunk_by(|one, next| one.subject == next.subject) {
             let subject = &versions[0].subject;
-            let (name, is_own) = (names.in_target(subject), names.own.contains_key(subject));
+            let name = names.in_target(subject);
+            let is_own = names.own.contains_key(subject);
             let is_copied =
                 versions.iter().any(|one| self.outcome.copied.contains(&SchemaId::Number(one.id)));
             if names.precedence(subject, name) == Precedence::Target || !is_copied {
@@ -260,7 +265,8 @@ impl Importer<'_> {
                 self.locked.extend(outcome.is_ok().then(|| name.clone()));
             }
             // Only changes are applied, so an operator's own changes last.
-            let (old, current) = (self.previous.configs.get(subject), existing.configs.get(name));
+            let old = self.previous.configs.get(subject);
+            let current = existing.configs.get(name);
             if let Some(new) = self.source.configs.get(subject).filter(|new| Some(*new) != current)
                 && (current.is_none() || (Some(new) != old && (is_own || old.is_some())))
             {
@@ -285,7 +291,8 @@ fn lasting<T>(
 
 /// Returns each version after those that it refers to, unless they form a cycle.
 fn in_order(source: &Export) -> Vec<&Version> {
-    let (mut ordered, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut ordered = Vec::new();
+    let mut seen = BTreeSet::new();
     let mut stack = Vec::from_iter(source.versions.iter().rev().map(|version| (version, false)));
     while let Some((version, is_ready)) = stack.pop() {
         if is_ready {

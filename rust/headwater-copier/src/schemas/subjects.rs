@@ -75,7 +75,9 @@ struct State {
 
 impl Subjects {
     pub(crate) fn new(source: Registry, target: &Admin, job: &Job) -> Self {
-        let (admin, job, (last, state)) = (target.clone(), job.clone(), Default::default());
+        let admin = target.clone();
+        let job = job.clone();
+        let (last, state) = Default::default();
         Self { source, target: Registry::in_cluster(admin.clone()), admin, job, last, state }
     }
 
@@ -138,7 +140,8 @@ impl Subjects {
     /// Reads the source, and imports it if it has changed, or if there are problems and the caller `retries` them.
     async fn update(&self, retries: bool) -> Result<()> {
         let mut last = self.last.lock().await;
-        let (began, scope) = (self.job.env().now(), self.state.lock().scope.clone());
+        let began = self.job.env().now();
+        let scope = self.state.lock().scope.clone();
         let (read, denial) = match self.source.export(&last.source).await {
             // Kafka also denies a topic that does not exist, so this source may have no schemas at all.
             Err(error) if error.status() == 403 && last.source.versions.is_empty() => {
@@ -149,7 +152,8 @@ impl Subjects {
         let retries = retries && !self.state.lock().outcome.problems.is_empty();
         if read.is_some() || retries || last.scope.as_ref() != Some(&scope) {
             let LastCopy { source: previous, locked, .. } = &mut *last;
-            let (Self { target, admin, job, .. }, source) = (self, read.as_ref().unwrap_or(previous));
+            let Self { target, admin, job, .. } = self;
+            let source = read.as_ref().unwrap_or(previous);
             let outcome = Outcome { problems: Vec::from_iter(denial), ..Outcome::default() };
             let importer = Importer { target, admin, job, scope: &scope, source, previous, locked, outcome };
             let outcome = Box::pin(importer.run()).await?;
@@ -158,8 +162,11 @@ impl Subjects {
             last.scope = Some(scope);
             read.into_iter().for_each(|read| last.source = read);
         }
-        let (now, mut state) = (self.job.env().now(), self.state.lock());
-        (state.duration, state.outage, state.is_awaited) = (now - began, None, false);
+        let now = self.job.env().now();
+        let mut state = self.state.lock();
+        state.duration = now - began;
+        state.outage = None;
+        state.is_awaited = false;
         let highest = || last.source.versions.iter().map(|one| one.id).max().unwrap_or(0);
         state.remote_highest_id = last.source.revision.is_empty().then(highest);
         state.due = Some(now + (state.duration * PAUSE_FACTOR).min(PAUSE_MAX));
@@ -178,7 +185,8 @@ impl Subjects {
             }
             _ => None,
         }));
-        let (mut unknown, mut held) = (Some(BTreeSet::new()), BTreeMap::new());
+        let mut unknown = Some(BTreeSet::new());
+        let mut held = BTreeMap::new();
         for &(name, read) in &reads {
             let ids = self.unknown_ids(name, read);
             if ids.as_ref().is_none_or(|ids| !ids.is_empty()) {
@@ -200,7 +208,8 @@ impl Subjects {
         if self.state.lock().covered.get(name).is_some_and(|end| read.next.offset <= *end) {
             return Some(BTreeSet::new());
         }
-        let (mut ids, state) = (named_in(&read.batches)?, self.state.lock());
+        let mut ids = named_in(&read.batches)?;
+        let state = self.state.lock();
         ids.retain(|id| !state.outcome.copied.contains(id) && !state.outcome.failed.contains_key(id));
         Some(ids)
     }
@@ -246,7 +255,8 @@ impl Subjects {
     /// Returns those of `ids` that the source has. Binary data can look like many ids, so only a few are looked up.
     /// GUIDs come first, and then the numbers from `highest` on, where the ids of new schemas are.
     async fn look_up(&self, ids: BTreeSet<SchemaId>, highest: i32) -> Result<Vec<SchemaId>> {
-        let (guids, next) = (SchemaId::Guid([0; 16]), SchemaId::Number(highest));
+        let guids = SchemaId::Guid([0; 16]);
+        let next = SchemaId::Number(highest);
         let likely = ids.range(guids..).chain(ids.range(next..guids)).chain(ids.range(..next));
         let lookups =
             likely.take(LOOKUPS_MAX).map(|&id| async move { (id, self.source.text_of_id(id).await) });

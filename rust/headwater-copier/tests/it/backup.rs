@@ -37,9 +37,11 @@ struct Sites {
 
 impl Sites {
     async fn start(env: SimEnv, partitions: i32, settings: &[(&str, &str)]) -> Sites {
-        let (source, target) = (Cluster::start(&env, 1).await, Cluster::start(&env, 1).await);
+        let source = Cluster::start(&env, 1).await;
+        let target = Cluster::start(&env, 1).await;
         source.create("t", partitions, settings).await;
-        let (bucket, options) = (SimulatedBucket::new(env.random_u64()), BackupOptions::default());
+        let bucket = SimulatedBucket::new(env.random_u64());
+        let options = BackupOptions::default();
         Sites {
             env,
             source,
@@ -65,7 +67,8 @@ impl Sites {
         let outcome = restore(Arc::new(self.bucket.clone()), at, &self.target.admin, &options, &job).await;
         let (repeats, others): (Vec<_>, Vec<_>) =
             job.take_warnings().into_iter().partition(|one| one.message().starts_with("groups may repeat"));
-        (self.warnings, self.warns_of_repeats) = (lines(&others), !repeats.is_empty());
+        self.warnings = lines(&others);
+        self.warns_of_repeats = !repeats.is_empty();
         outcome
     }
 
@@ -75,7 +78,8 @@ impl Sites {
 
     /// Restores `t` under another name.
     async fn restore_as(&mut self, name: &str, at: At) -> Result<RestoreReport> {
-        let (topics, rename) = (Selection::of(&["t"]), [("t".into(), name.into())].into());
+        let topics = Selection::of(&["t"]);
+        let rename = [("t".into(), name.into())].into();
         self.restore_with(at, Options { topics, rename, beyond: self.beyond, ..Options::default() }).await
     }
 
@@ -155,7 +159,8 @@ fn later_rounds_add_records_topics_partitions_and_offsets() {
 fn null_headers_and_missing_timestamps_survive() {
     sim::run(0, |env| async move {
         let mut sites = Sites::start(env, 1, &[]).await;
-        let (producer, headers) = (sites.source.producer(&[]), [RecordHeader { key: b"null", value: None }]);
+        let producer = sites.source.producer(&[]);
+        let headers = [RecordHeader { key: b"null", value: None }];
         let record = ProduceRecord { timestamp: Some(-1), headers: &headers, ..ProduceRecord::default() };
         producer.send(&producer.topic("t").unwrap(), &record).await.unwrap().wait().await.unwrap();
         sites.back_up().await.unwrap();

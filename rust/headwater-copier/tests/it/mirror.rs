@@ -27,7 +27,9 @@ pub(crate) struct Copier {
 impl Copier {
     fn start(machine: &SimEnv, source: &Cluster, target: &Cluster, options: Options, follows: bool) -> Self {
         let job = Job::new(&machine.clone().into(), follows);
-        let (source, target, own) = (source.admin_on(machine), target.admin_on(machine), job.clone());
+        let source = source.admin_on(machine);
+        let target = target.admin_on(machine);
+        let own = job.clone();
         Self {
             job,
             task: machine.spawn("copier", async move { copy(&source, None, &target, &options, &own).await }),
@@ -196,7 +198,8 @@ fn a_group_never_passes_a_throttled_copy_and_is_left_alone_once_it_is_used() {
 fn retention_that_overtakes_a_paused_copier_stops_only_that_partition() {
     sim::run(3, async |env| {
         let sites = Sites::start(env, 1, &[]).await;
-        let (Sites { source, target, .. }, machine) = (&sites, sites.env.new_machine());
+        let Sites { source, target, .. } = &sites;
+        let machine = sites.env.new_machine();
         source.write("t", 0, 0..3).await;
         let mut mirror = sites.mirror(&machine, everything());
         mirror.catch_up().await;
@@ -225,7 +228,8 @@ fn retention_that_overtakes_a_paused_copier_stops_only_that_partition() {
 fn a_recreated_topic_with_more_records_stops_the_copy() {
     sim::run(4, async |env| {
         let sites = Sites::start(env, 1, &[]).await;
-        let (source, machine) = (&sites.source, sites.env.new_machine());
+        let source = &sites.source;
+        let machine = sites.env.new_machine();
         source.write("t", 0, 0..3).await;
         let mut mirror = sites.mirror(&machine, everything());
         mirror.catch_up().await;
@@ -252,7 +256,8 @@ fn a_missed_tombstone_stops_the_copy_until_it_is_copied_again_or_accepted() {
     for recopies in [true, false] {
         sim::run(5, async |env| {
             let sites = Sites::start(env, 1, COMPACTED).await;
-            let (source, producer) = (&sites.source, sites.source.producer(&[]));
+            let source = &sites.source;
+            let producer = sites.source.producer(&[]);
             send(&producer, "t", 0, "deleted", Some("value")).await;
             sites.copy(everything()).await.unwrap();
             send(&producer, "t", 0, "deleted", None).await;
@@ -272,7 +277,8 @@ fn a_missed_tombstone_stops_the_copy_until_it_is_copied_again_or_accepted() {
 fn old_tombstones_that_expire_during_a_clone_do_not_stop_it() {
     sim::run(11, async |env| {
         let sites = Sites::start(env, 1, &[COMPACTED, &[("delete.retention.ms", "20000")]].concat()).await;
-        let (source, producer) = (&sites.source, sites.source.producer(&[]));
+        let source = &sites.source;
+        let producer = sites.source.producer(&[]);
         source.write("t", 0, 0..14).await;
         send(&producer, "t", 0, "0", None).await;
         let keep_writing = async || {
@@ -343,7 +349,8 @@ fn a_mirror_follows_topics_partitions_and_the_log_start_without_delay() {
 #[test]
 fn new_records_of_a_promoted_mirror_reach_the_next_mirror() {
     sim::run(7, async |env| {
-        let (third, sites) = (Cluster::start(&env, 1).await, Sites::start(env, 1, &[]).await);
+        let third = Cluster::start(&env, 1).await;
+        let sites = Sites::start(env, 1, &[]).await;
         sites.source.write("t", 0, 0..1).await;
         sites.copy(everything()).await.unwrap();
         let mut onward = Copier::start(&sites.env, &sites.target, &third, everything(), true);
@@ -432,8 +439,8 @@ fn kills_second_copiers_lost_answers_and_outages_leave_an_exact_copy() {
                 sleep(Duration::from_millis(env.random_below(30))).await;
                 let side = if env.random_below(3) == 0 { &mut sites.source } else { &mut sites.target };
                 let node = env.random_below(side.machines.len() as u64) as usize;
-                let (address, outage) =
-                    (side.machines[node].ip(), Duration::from_millis(env.random_below(4000)));
+                let address = side.machines[node].ip();
+                let outage = Duration::from_millis(env.random_below(4000));
                 assert!(!mirror.task.is_finished(), "{:?}", mirror.task.await);
                 match env.random_below(4) {
                     0 => {
@@ -500,7 +507,8 @@ fn an_accepted_gap_leaves_no_transaction_open() {
 fn a_gap_from_compaction_is_not_accepted_while_a_transaction_is_open() {
     sim::run(12, async |env| {
         let sites = Sites::start(env, 1, COMPACTED).await;
-        let (source, producer) = (&sites.source, sites.source.producer(&[]));
+        let source = &sites.source;
+        let producer = sites.source.producer(&[]);
         let open = source.transaction("open").await;
         send(&open, "t", 0, "kept", Some("value")).await;
         sites.copy(everything()).await.unwrap();

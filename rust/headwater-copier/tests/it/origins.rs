@@ -92,7 +92,9 @@ fn a_running_mirror_learns_where_its_source_was_promoted() {
     sim::run(2, async |env| {
         let [a, b, c] = start(&env).await;
         mirror(&env, &a, &b).await;
-        let (source, target, job) = (b.admin.clone(), c.admin.clone(), Job::new(&env, true));
+        let source = b.admin.clone();
+        let target = c.admin.clone();
+        let job = Job::new(&env, true);
         let _copier =
             env.spawn("copier", async move { copy(&source, None, &target, &options(), &job).await });
         let expected = [growing(up_to(&b, 3).await), growing(up_to(&a, 3).await)];
@@ -120,7 +122,8 @@ fn switching_back_and_forth_keeps_one_entry_for_each_other_topic() {
         switch(&env, Some(&first), &old).await;
         for _ in 0..4 {
             old.write("t", 0, 0..2).await;
-            let (near, far) = (up_to(&old, old.range("t", 0).await.end).await, up_to(&first, 3).await);
+            let near = up_to(&old, old.range("t", 0).await.end).await;
+            let far = up_to(&first, 3).await;
             mirror(&env, &old, &new).await;
             assert_eq!(origins(&new).await, [growing(near.clone()), far.clone()]);
             switch(&env, Some(&old), &new).await;
@@ -135,7 +138,8 @@ fn a_restored_topic_has_the_origins_of_the_one_that_was_backed_up() {
     for is_between_rounds in [false, true] {
         sim::run(4, async |env| {
             let [a, b, c] = start(&env).await;
-            let (bucket, everything) = (Arc::new(SimulatedBucket::new(4)), BackupOptions::default());
+            let bucket = Arc::new(SimulatedBucket::new(4));
+            let everything = BackupOptions::default();
             let mut time_ms = 0;
             for numbers in [3..5, 5..7] {
                 a.write("t", 0, numbers).await;

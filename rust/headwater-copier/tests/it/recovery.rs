@@ -26,7 +26,8 @@ const INPUTS: usize = 3000;
 /// Starts the pipeline on a new machine, and returns that.
 pub(crate) async fn start_pipeline(env: &SimEnv, source: &Cluster) -> SimEnv {
     source.create("results", OUTPUTS, &[]).await;
-    let (machine, inputs) = (env.new_machine(), source.producer(&[("compression.type", "lz4")]));
+    let machine = env.new_machine();
+    let inputs = source.producer(&[("compression.type", "lz4")]);
     for worker in 0..WORKERS {
         let record = ProduceRecord { partition: Some(worker), ..ProduceRecord::default() };
         for _ in 0..INPUTS {
@@ -35,7 +36,9 @@ pub(crate) async fn start_pipeline(env: &SimEnv, source: &Cluster) -> SimEnv {
     }
     inputs.close(Duration::from_secs(60)).await.unwrap();
     for worker in 0..WORKERS {
-        let (own, addresses, admin) = (machine.clone(), source.addresses.clone(), source.admin_on(&machine));
+        let own = machine.clone();
+        let addresses = source.addresses.clone();
+        let admin = source.admin_on(&machine);
         machine.spawn("worker", async move {
             loop {
                 let producer =
@@ -66,9 +69,12 @@ async fn work(
     };
     for offset in first..INPUTS as i64 {
         producer.begin_transaction()?;
-        let (key, value) = (worker.to_string(), offset.to_string());
+        let key = worker.to_string();
+        let value = offset.to_string();
         for partition in 0..OUTPUTS {
-            let (partition, key, value) = (Some(partition), Some(key.as_bytes()), Some(value.as_bytes()));
+            let partition = Some(partition);
+            let key = Some(key.as_bytes());
+            let value = Some(value.as_bytes());
             let record = ProduceRecord { partition, key, value, ..ProduceRecord::default() };
             drop(producer.send(&producer.topic("results")?, &record).await?);
         }
@@ -134,8 +140,9 @@ fn no_point_splits_a_transaction_under_any_faults() {
         sim::run(seed, async |env| {
             let mut source = Cluster::start(&env, 3).await;
             source.create("t", WORKERS, &[]).await;
-            let (machine, admin, mut points) =
-                (start_pipeline(&env, &source).await, source.admin.clone(), Vec::new());
+            let machine = start_pipeline(&env, &source).await;
+            let admin = source.admin.clone();
+            let mut points = Vec::new();
             let taking = async {
                 loop {
                     points.extend(
@@ -173,7 +180,8 @@ fn a_forced_promotion_keeps_a_pipeline_exact_under_any_faults() {
     for seed in sim::seeds(1) {
         sim::run(seed, async |env| {
             let mut sites = Sites::start(env.clone(), if seed % 2 == 0 { 3 } else { 1 }, &[]).await;
-            let (pipeline, mut machine) = (start_pipeline(&env, &sites.source).await, env.new_machine());
+            let pipeline = start_pipeline(&env, &sites.source).await;
+            let mut machine = env.new_machine();
             let _mirror = sites.mirror(&machine, everything());
             for worker in 0..WORKERS {
                 until("the group is copied", async || {
@@ -206,7 +214,8 @@ fn a_forced_promotion_keeps_a_pipeline_exact_under_any_faults() {
 fn records_beyond_the_point_need_a_decision() {
     for beyond in [Beyond::Keep, Beyond::Discard] {
         sim::run(1, async |env| {
-            let (machine, sites) = (env.new_machine(), Sites::start(env, 1, &[]).await);
+            let machine = env.new_machine();
+            let sites = Sites::start(env, 1, &[]).await;
             let pipeline = start_pipeline(&sites.env, &sites.source).await;
             sleep(Duration::from_secs(1)).await;
             let mut mirror = sites.mirror(&machine, everything());
@@ -220,13 +229,15 @@ fn records_beyond_the_point_need_a_decision() {
             sites.target.commit("g", "t", 0, 0).await;
             let read = sites.target.range("results", 0).await.end;
             sites.target.commit("local", "results", 0, read).await;
-            let (job, topics) = (Job::new(&sites.env.clone().into(), false), everything().topics);
+            let job = Job::new(&sites.env.clone().into(), false);
+            let topics = everything().topics;
             job.stop();
             let stopped = promote(&sites.target.admin, &topics, None, Some(beyond), [].into(), &job).await;
             assert!(matches!(stopped, Err(Error::Interrupted)));
             assert_eq!(sites.target.committed("local", "results", 0).await, Some(read));
 
-            let (warnings, keeps) = (force(&sites, Some(beyond)).await.unwrap(), beyond == Beyond::Keep);
+            let warnings = force(&sites, Some(beyond)).await.unwrap();
+            let keeps = beyond == Beyond::Keep;
             let expected = if keeps {
                 ["were kept", "may repeat"]
             } else {
@@ -276,8 +287,10 @@ fn the_point_of_a_quiet_mirror_is_never_five_seconds_old() {
 #[test]
 fn compaction_and_deletion_leave_what_the_point_needs() {
     sim::run(4, async |env| {
-        let (machine, sites) = (env.new_machine(), Sites::start(env, 1, COMPACTED).await);
-        let (Sites { source, target, .. }, writer) = (&sites, sites.source.producer(&[]));
+        let machine = env.new_machine();
+        let sites = Sites::start(env, 1, COMPACTED).await;
+        let Sites { source, target, .. } = &sites;
+        let writer = sites.source.producer(&[]);
         source.create("purged", 1, &[]).await;
         source.write("purged", 0, 0..3).await;
         source.commit("g", "purged", 0, 1).await;
@@ -332,7 +345,8 @@ fn status_and_promotion_report_a_group_that_a_trial_read_has_stopped() {
 #[test]
 fn a_suggested_command_quotes_the_group() {
     sim::run(5, async |env| {
-        let (sites, group) = (Sites::start(env, 1, &[]).await, "$(reboot)");
+        let sites = Sites::start(env, 1, &[]).await;
+        let group = "$(reboot)";
         sites.source.write("t", 0, 0..9).await;
         sites.source.commit(group, "t", 0, 2).await;
         let mut mirror = sites.mirror(&sites.env, everything());

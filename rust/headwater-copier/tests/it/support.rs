@@ -81,8 +81,9 @@ impl Cluster {
     /// Stops a single node for a moment, and returns its files.
     pub(crate) async fn snapshot(&mut self) -> Vec<(PathBuf, Vec<u8>)> {
         self.crash(0).await;
-        let (disk, mut folders, mut files) =
-            (self.machines[0].disk(), vec![PathBuf::from("/data")], Vec::new());
+        let disk = self.machines[0].disk();
+        let mut folders = vec![PathBuf::from("/data")];
+        let mut files = Vec::new();
         while let Some(folder) = folders.pop() {
             for entry in disk.read_dir(&folder).unwrap() {
                 let path = folder.join(entry.name);
@@ -168,7 +169,8 @@ impl Cluster {
         let producers = [self.transaction("first").await, self.transaction("second").await];
         for producer in producers.iter().cycle().take(6) {
             let partition = self.env.random_below(partitions as u64) as i32;
-            let (key, value) = (self.env.random_below(8).to_string(), self.env.random_u64().to_string());
+            let key = self.env.random_below(8).to_string();
+            let value = self.env.random_u64().to_string();
             send(producer, topic, partition, &key, Some(&value)).await;
         }
         for producer in producers {
@@ -211,7 +213,9 @@ impl Cluster {
     /// Returns the offsets of the markers that commit records. A new coordinator can write a marker again.
     pub(crate) async fn commit_markers(&self, topic: &str, partition: i32) -> Vec<i64> {
         let Range { start: mut offset, end } = self.range(topic, partition).await;
-        let (mut open, mut commits, mut buffer) = (BTreeSet::new(), Vec::new(), DecompressBuffer::new());
+        let mut open = BTreeSet::new();
+        let mut commits = Vec::new();
+        let mut buffer = DecompressBuffer::new();
         while offset < end {
             let wanted = [(TopicPartition::new(topic, partition), offset)].into();
             let fetched = only(self.admin.fetch(&wanted, 1 << 20, IsolationLevel::ReadUncommitted).await);
@@ -237,7 +241,9 @@ impl Cluster {
         isolation: IsolationLevel,
     ) -> (Vec<Record>, Vec<(i64, u32)>) {
         let Range { start: mut offset, end } = self.range(topic, partition).await;
-        let (mut records, mut checksums, mut buffer) = (Vec::new(), Vec::new(), DecompressBuffer::new());
+        let mut records = Vec::new();
+        let mut checksums = Vec::new();
+        let mut buffer = DecompressBuffer::new();
         let text = |bytes: Option<&[u8]>| bytes.map(|bytes| String::from_utf8_lossy(bytes).into_owned());
         while offset < end {
             let wanted = [(TopicPartition::new(topic, partition), offset)].into();
@@ -281,7 +287,8 @@ pub(crate) async fn assert_same(source: &Cluster, target: &Cluster, topic: &str)
 
 /// Sends one record, and waits for its acknowledgement.
 pub(crate) async fn send(producer: &Producer, topic: &str, partition: i32, key: &str, value: Option<&str>) {
-    let (key, value) = (Some(key.as_bytes()), value.map(str::as_bytes));
+    let key = Some(key.as_bytes());
+    let value = value.map(str::as_bytes);
     let record = ProduceRecord { partition: Some(partition), key, value, ..ProduceRecord::default() };
     producer.send(&producer.topic(topic).unwrap(), &record).await.unwrap().wait().await.unwrap();
 }

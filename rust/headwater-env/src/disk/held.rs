@@ -126,7 +126,8 @@ pub(crate) fn retry<T>(
     pause: &dyn Fn(Duration),
     call: &dyn Fn() -> io::Result<T>,
 ) -> io::Result<T> {
-    let (mut pauses, mut waited) = (PAUSES, Duration::ZERO);
+    let mut pauses = PAUSES;
+    let mut waited = Duration::ZERO;
     loop {
         match call() {
             Err(error) if is_held(&error) && waited < patience => {

@@ -142,7 +142,8 @@ impl ReadOnlyFile {
                 "the buffer's capacity is too small for the range",
             ));
         }
-        let (mut position, mut left) = (position, length);
+        let mut position = position;
+        let mut left = length;
         while left > 0 {
             let turn = left.min(TURN_BYTES);
             if !is_cached(self.0.as_fd(), position, turn) {

@@ -65,7 +65,9 @@ pub async fn listen(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
 }
 
 fn bind_all(addresses: &[SocketAddr]) -> io::Result<TcpListener> {
-    let (mut sockets, mut port, mut skipped) = (Vec::new(), None, no_address());
+    let mut sockets = Vec::new();
+    let mut port = None;
+    let mut skipped = no_address();
     for mut address in addresses.iter().copied() {
         address.set_port(port.unwrap_or(address.port()));
         match bind(address) {

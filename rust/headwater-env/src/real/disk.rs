@@ -320,7 +320,8 @@ mod linux {
 
     pub(super) fn write_back(file: &File, position: u64, length: u64) -> io::Result<()> {
         let flags = libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-        let (position, length) = (position.cast_signed(), length.cast_signed());
+        let position = position.cast_signed();
+        let length = length.cast_signed();
         // SAFETY: the descriptor is open, and the call takes no pointers.
         if unsafe { libc::sync_file_range(file.as_raw_fd(), position, length, flags) } == 0 {
             return Ok(());

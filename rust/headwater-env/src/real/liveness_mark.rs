@@ -68,7 +68,8 @@ fn identity(directory: &Path) -> io::Result<Vec<u8>> {
     if !os::is_own(&metadata) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
-    let (boot_id, FileId { device, number }) = (os::boot_id()?, FileId::of(directory)?);
+    let boot_id = os::boot_id()?;
+    let FileId { device, number } = FileId::of(directory)?;
     let numbers = format!("{device} {number}\n");
     Ok([&boot_id, numbers.as_bytes(), fs::canonicalize(directory)?.as_os_str().as_encoded_bytes()].concat())
 }

@@ -197,7 +197,8 @@ impl SimEnv {
     ///
     /// Must not be called from a task of this machine.
     pub async fn power_cut(&self) -> Self {
-        let (machine, network) = (&self.machine, self.network());
+        let machine = &self.machine;
+        let network = self.network();
         machine.disk.power_off();
         network.power_off(machine.ip);
         machine.process.end().await;
@@ -313,7 +314,8 @@ impl SimEnv {
     /// Creates the machine on which the scenario itself runs, so that [`ambient`](crate::ambient) works there, too. It
     /// has no network.
     fn outside(&self, seed: u64) -> Self {
-        let (ip, boot_id) = (Ipv4Addr::UNSPECIFIED.into(), String::new());
+        let ip = Ipv4Addr::UNSPECIFIED.into();
+        let boot_id = String::new();
         let scenario = self.machine.scenario.clone();
         Self::of(Arc::new(Machine::new(scenario, ip, boot_id, SimDisk::new(!seed), !seed)))
     }
@@ -383,7 +385,8 @@ impl Machine {
     }
 
     pub(crate) fn blocking(self: &Arc<Self>, work: Work) -> TaskHandle<Outcome> {
-        let (before, after) = (self.scenario.schedule.delay(), self.scenario.schedule.delay());
+        let before = self.scenario.schedule.delay();
+        let after = self.scenario.schedule.delay();
         let delay_ms_max = self.blocking_delay_ms_max.load(Ordering::Relaxed);
         let random_ms = if delay_ms_max > 0 { self.random.lock().random_range(0..delay_ms_max) } else { 0 };
         let delay = *self.disk_delay.lock() + Duration::from_millis(random_ms);

@@ -332,8 +332,8 @@ impl SimNetwork {
             [End::new(from.ip(), near_end, near.hangup()), End::new(to.ip(), far_end, far.hangup())];
         state.connections.insert(id, Wire { ends, lost: Some(lost) });
         self.0.handle.spawn(Relay::new(self.clone(), id, relay_ends, is_lost).run());
-        let (near_addresses, far_addresses) =
-            (Addresses { local: from, peer: to }, Addresses { local: to, peer: from });
+        let near_addresses = Addresses { local: from, peer: to };
+        let far_addresses = Addresses { local: to, peer: from };
         Ok((near.between(near_addresses), far.between(far_addresses)))
     }
 

@@ -107,7 +107,8 @@ impl Relay {
     /// Runs until the connection has ended for both machines.
     pub(super) async fn run(mut self) {
         let [one, other] = &mut self.ends;
-        let (network, route) = (&self.network, Route { id: self.id, client: one.ip, server: other.ip });
+        let network = &self.network;
+        let route = Route { id: self.id, client: one.ip, server: other.ip };
         let there = async {
             carry(network, route, Direction::ToServer, &mut one.outgoing, &mut other.incoming).await;
             network.report(route, Traffic::Closed);
@@ -144,7 +145,8 @@ async fn carry(
     };
     // Frames with their arrival times. `None` is the end of the connection.
     let mut in_flight: VecDeque<(Instant, Option<Frame>)> = VecDeque::new();
-    let (mut bytes_in_flight, mut unacknowledged) = (0, 0);
+    let mut bytes_in_flight = 0;
+    let mut unacknowledged = 0;
     loop {
         let has_ended = in_flight.back().is_some_and(|(_, last)| last.is_none());
         let has_room =

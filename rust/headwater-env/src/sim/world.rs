@@ -243,13 +243,15 @@ impl World {
 
     /// Returns the names in a path. If case is ignored, those that exist are spelled as they are stored.
     fn components(&self, path: &Path) -> Vec<String> {
-        let (mut names, mut dir) = (components(path), ROOT);
+        let mut names = components(path);
+        let mut dir = ROOT;
         for name in names.iter_mut().filter(|_| self.ignores_case) {
             let mut entries = self.dir(dir).into_iter().flat_map(|dir| &dir.names);
             let Some((stored, node)) = entries.find(|(stored, _)| stored.eq_ignore_ascii_case(name)) else {
                 break;
             };
-            (*name, dir) = (stored.clone(), *node);
+            *name = stored.clone();
+            dir = *node;
         }
         names
     }
@@ -424,8 +426,10 @@ impl World {
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let node = self.resolve(from)?;
-        let (source, target) = (self.locate(from)?, self.locate(to)?);
-        let (origin, destination) = (self.components(from), self.components(to));
+        let source = self.locate(from)?;
+        let target = self.locate(to)?;
+        let origin = self.components(from);
+        let destination = self.components(to);
         if self.is_dir(node) && destination.len() > origin.len() && destination.starts_with(&origin) {
             return Err(error_of(io::ErrorKind::InvalidInput));
         }

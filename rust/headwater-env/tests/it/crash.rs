@@ -164,7 +164,8 @@ fn prepared(seed: u64) -> SimDisk {
 proptest! {
     #[test]
     fn a_crash_leaves_only_allowed_states(seed: u64, steps in vec(step(), 0..60)) {
-        let (disk, mut model) = (prepared(seed), Model::new());
+        let disk = prepared(seed);
+        let mut model = Model::new();
         for step in &steps {
             apply(&disk, &mut model, step);
             for (path, name) in PATHS.iter().enumerate() {

@@ -31,8 +31,9 @@ fn relative_paths_start_at_the_simulated_root() {
 #[test]
 fn a_handle_is_the_last_reference_only_without_names_readers_and_maps() {
     let directory = tempfile::tempdir().unwrap();
-    let (disk, path, link) =
-        (headwater_env::Disk::REAL, directory.path().join("file"), directory.path().join("link"));
+    let disk = headwater_env::Disk::REAL;
+    let path = directory.path().join("file");
+    let link = directory.path().join("link");
     let check = |share: &dyn Fn() -> Box<dyn std::any::Any>| {
         let file = disk.open(&path, OpenMode::CreateNew).unwrap();
         file.write_all_at(b"content", 0).unwrap();

@@ -30,7 +30,8 @@ async fn a_child_closes_listeners_and_streams_and_nothing_else() {
     let listener = listen(("127.0.0.1", 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
     let (stream, accepted) = tokio::join!(connect("127.0.0.1", address.port()), listener.accept());
-    let (stream, accepted) = (stream.unwrap(), accepted.unwrap().0);
+    let stream = stream.unwrap();
+    let accepted = accepted.unwrap().0;
     let released = connect("127.0.0.1", address.port()).await.unwrap();
     drop(released);
     // Probably reuses the descriptor number that has just become free. The child must not close it.
@@ -58,7 +59,8 @@ async fn dropping_a_stream_ends_the_connection_even_if_a_child_has_a_copy() {
     let listener = listen("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let (stream, accepted) = tokio::join!(connect("127.0.0.1", port), listener.accept());
-    let (stream, (accepted, _)) = (stream.unwrap(), accepted.unwrap());
+    let stream = stream.unwrap();
+    let (accepted, _) = accepted.unwrap();
     // SAFETY: a valid descriptor; the copy stands for the one a child inherits.
     let copy = unsafe { libc::dup(stream.as_raw_fd()) };
     assert!(copy >= 0);

@@ -48,8 +48,10 @@ fn the_name_of_a_removed_file_is_free_while_the_file_is_open() {
 #[test]
 fn an_open_and_claimed_file_can_be_displaced() {
     on_all_disks(|disk, root| {
-        let (from, to) = (root.join("from"), root.join("to"));
-        let (_new, old) = (create(disk, &from, b"new"), create(disk, &to, b"old"));
+        let from = root.join("from");
+        let to = root.join("to");
+        let _new = create(disk, &from, b"new");
+        let old = create(disk, &to, b"old");
         let _claims = disk.claim(&mut [from.clone(), to.clone(), root.join("missing")].into_iter()).unwrap();
         disk.displace(&from, &to).unwrap();
         assert_eq!(disk.displace(&from, &to).unwrap_err().kind(), ErrorKind::NotFound);
@@ -75,8 +77,10 @@ fn names_may_be_long_or_those_of_devices() {
 
 #[test]
 fn a_strict_disk_rejects_what_some_windows_rejects() {
-    let (disk, data) = (strict(1), Path::new("/data"));
-    let (one, other) = (data.join("one"), data.join("other"));
+    let disk = strict(1);
+    let data = Path::new("/data");
+    let one = data.join("one");
+    let other = data.join("other");
     drop(create(&disk, &other, b"new"));
     let file = create(&disk, &one, b"old");
     assert!(is_held(&disk.rename(&other, &one).unwrap_err()));
@@ -95,8 +99,10 @@ fn a_strict_disk_rejects_what_some_windows_rejects() {
 
 #[test]
 fn a_file_that_another_program_holds_stays_as_it_is() {
-    let (disk, data) = (strict(1), Path::new("/data"));
-    let (held, other) = (data.join("held"), data.join("other"));
+    let disk = strict(1);
+    let data = Path::new("/data");
+    let held = data.join("held");
+    let other = data.join("other");
     drop((create(&disk, &held, b"old"), create(&disk, &other, b"new")));
     let hold = disk.hold(&held);
     assert!(is_held(&disk.remove_file(&held).unwrap_err()));
@@ -114,7 +120,8 @@ fn a_file_that_another_program_holds_stays_as_it_is() {
 #[test]
 fn a_removal_that_a_crash_interrupts_leaves_no_file_behind() {
     for seed in 0..50 {
-        let (disk, path) = (strict(seed), Path::new("/file"));
+        let disk = strict(seed);
+        let path = Path::new("/file");
         crashsafe::write_file(&disk, path, b"old").unwrap();
         let _open = disk.open(path, OpenMode::Read).unwrap();
         crashsafe::remove_file_durably(&disk, path).unwrap();

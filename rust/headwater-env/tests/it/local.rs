@@ -44,7 +44,9 @@ fn descriptors_of(path: &Path) -> Vec<i32> {
 
 /// Receives all bytes and files up to the end of the stream.
 async fn receive_all(stream: &LocalStream) -> (Vec<u8>, Vec<ReadOnlyFile>) {
-    let (mut bytes, mut files, mut buffer) = (Vec::new(), Vec::new(), [0; 7]);
+    let mut bytes = Vec::new();
+    let mut files = Vec::new();
+    let mut buffer = [0; 7];
     loop {
         let count = stream.receive(&mut buffer, &mut files).await.unwrap();
         if count == 0 {

@@ -159,7 +159,8 @@ fn connecting_over_a_cut_link_waits_or_times_out() {
             env.network().heal_all();
         }
         env.network().cut_both(env.ip(), other.ip());
-        let (from, to) = (env.clone(), other.clone());
+        let from = env.clone();
+        let to = other.clone();
         let connecting = env.spawn("connects", async move { connect(&from, &to).await });
         sleep(DELIVERY_TIME).await;
         assert!(!connecting.is_finished());
@@ -214,7 +215,9 @@ async fn serve(env: SimEnv, note: impl Fn(&SimEnv, String) + Clone + Send + 'sta
     // A second process on the same machine finds the port taken.
     let Ok(listener) = env.listen(&format!("0.0.0.0:{PORT}")).await else { return };
     while let Ok((connection, peer)) = listener.accept().await {
-        let (mut connection, env_of_task, note) = (in_memory(connection), env.clone(), note.clone());
+        let mut connection = in_memory(connection);
+        let env_of_task = env.clone();
+        let note = note.clone();
         env.spawn("serves", async move {
             while let Ok(Some(request)) = connection.recv().await {
                 note(&env_of_task, format!("{request:?} of {peer}"));
@@ -249,7 +252,8 @@ async fn send_requests(env: SimEnv, servers: Vec<IpAddr>, note: impl Fn(&SimEnv,
 fn history(seed: u64) -> History {
     sim::run(seed, |env| async move {
         let history = Arc::new(Mutex::new(History::new()));
-        let (start, notes) = (env.now(), history.clone());
+        let start = env.now();
+        let notes = history.clone();
         let note = move |env: &SimEnv, what: String| {
             notes.lock().push((env.now() - start, env.ip(), what));
         };
@@ -264,7 +268,8 @@ fn history(seed: u64) -> History {
         }
         for _ in 0..30 {
             sleep(Duration::from_millis(env.random_below(300))).await;
-            let (index, peer) = (env.random_below(3) as usize, env.random_below(5) as usize);
+            let index = env.random_below(3) as usize;
+            let peer = env.random_below(5) as usize;
             let peer = IpAddr::from([10, 0, 0, 2 + peer as u8]);
             let server = &servers[index];
             note(&env, format!("{index} {peer}"));

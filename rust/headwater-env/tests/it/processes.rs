@@ -195,7 +195,8 @@ fn ambient_tasks_belong_to_the_machine_that_starts_them() {
                 starting.await.unwrap()
             }
         };
-        let (ours, theirs) = (start(&env).await, start(&other).await);
+        let ours = start(&env).await;
+        let theirs = start(&other).await;
         let from_work = other.blocking(move || clock(|task| drop(ambient::spawn("work", task)))).await;
         let outside = clock(|task| drop(ambient::spawn("of the scenario", task)));
         let read = || [&ours, &theirs, &from_work, &outside].map(|clock| clock.load(Ordering::Relaxed));
@@ -237,7 +238,8 @@ async fn the_real_environment_has_a_network_a_boot_id_and_ambient_tasks() {
     let listener = env.listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (ours, theirs) = tokio::join!(env.connect("127.0.0.1", address.port()), listener.accept());
-    let (ours, (theirs, peer)) = (ours.unwrap(), theirs.unwrap());
+    let ours = ours.unwrap();
+    let (theirs, peer) = theirs.unwrap();
     assert_eq!((ours.local_addr(), ours.peer_addr()), (Some(peer), Some(address)));
     assert_eq!((theirs.local_addr(), theirs.peer_addr()), (Some(address), Some(peer)));
 }

@@ -35,7 +35,9 @@ async fn a_slow_reader_receives_the_exact_bytes() {
     let file = file(&directory, &content);
     let (mut sender, mut receiver) = connected().await;
     let sending = tokio::spawn(async move {
-        let (mut position, mut left, mut turns) = (1000, LENGTH, 0);
+        let mut position = 1000;
+        let mut left = LENGTH;
+        let mut turns = 0;
         while left > 0 {
             let sent = sendfile(&sender, descriptor(&file), &mut position, left).await.unwrap();
             assert!(sent > 0 && sent <= SENDFILE_BYTES_MAX);

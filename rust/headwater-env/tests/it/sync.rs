@@ -4,7 +4,8 @@ use headwater_env::sync::{Mutex, RwLock};
 
 #[test]
 fn locks_are_usable_after_a_panic() {
-    let (mutex, shared) = (Mutex::new(1), RwLock::new(2));
+    let mutex = Mutex::new(1);
+    let shared = RwLock::new(2);
     let outcome = std::panic::catch_unwind(|| {
         let _guards = (mutex.lock(), shared.write());
         panic!("while both are held");

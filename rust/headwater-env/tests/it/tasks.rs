@@ -58,7 +58,9 @@ fn real_time_and_randomness() {
     let env = Env::real();
     let system =
         || std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis() as i64;
-    let (before, now, after) = (system(), env.wall_ms(), system());
+    let before = system();
+    let now = env.wall_ms();
+    let after = system();
     assert!((before..=after).contains(&now));
     assert_ne!(env.random_u64(), env.random_u64());
 }

@@ -70,7 +70,8 @@ pub(crate) async fn doctor(call: AdminCall, Query(examination): Query<Examinatio
 }
 
 pub(crate) async fn transactions(call: AdminCall) -> Answer {
-    let (admin, mut warnings) = (call.briefly(), Warnings::default());
+    let admin = call.briefly();
+    let mut warnings = Warnings::default();
     let outcomes = join_all(call.nodes().await?.into_iter().map(|node| admin.open_transactions(node))).await;
     let mut open: Vec<_> =
         outcomes.into_iter().filter_map(|one| warnings.known("transactions", one)).flatten().collect();

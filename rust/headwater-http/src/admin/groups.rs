@@ -20,7 +20,8 @@ use crate::request::JsonBody;
 use crate::{budgets, lag, reset};
 
 fn summary(group: &GroupLag) -> Value {
-    let (total, ages) = (group.total(), group.partitions.values().map(|one| one.seconds));
+    let total = group.total();
+    let ages = group.partitions.values().map(|one| one.seconds);
     let is_age_exact = total.is_exact && ages.clone().all(|age| age.is_some());
     let oldest = ages.flatten().fold(0.0, f64::max);
     json!({
@@ -36,7 +37,8 @@ fn summary(group: &GroupLag) -> Value {
 
 pub(crate) async fn list(call: AdminCall) -> Answer {
     let _slot = budgets::take(&call.app.budgets.scrapes, &call.user, 1).await?;
-    let (metadata, mut warnings) = (call.metadata().await?, Warnings::default());
+    let metadata = call.metadata().await?;
+    let mut warnings = Warnings::default();
     let mut of_groups = metadata.topic("__consumer_offsets").into_iter().flat_map(|topic| &topic.partitions);
     if of_groups.any(|partition| partition.leader.is_none()) {
         warnings.add("groups may be missing, because a partition of __consumer_offsets has no leader");
@@ -64,7 +66,8 @@ pub(crate) async fn describe(call: AdminCall, Path(id): Path<String>) -> Answer 
         Some(_) => {}
     }
     lag::measure(&call, &metadata, std::slice::from_mut(&mut group), &mut warnings).await?;
-    let (description, mut answer) = (group.description.as_ref(), summary(&group));
+    let description = group.description.as_ref();
+    let mut answer = summary(&group);
     let members = description.iter().flat_map(|group| &group.members).map(|member| {
         json!({
             "id": member.member_id,
@@ -132,7 +135,8 @@ pub(crate) async fn commit(
     Path(group): Path<String>,
     JsonBody(commit): JsonBody<Commit>,
 ) -> Done {
-    let (mut offsets, mut counts) = (BTreeMap::new(), BTreeMap::new());
+    let mut offsets = BTreeMap::new();
+    let mut counts = BTreeMap::new();
     for Offset { topic, partition, offset, metadata } in commit.offsets {
         if !counts.contains_key(&topic) {
             counts.insert(topic.clone(), call.topic(&topic).await?.partitions.len() as i32);
@@ -140,8 +144,8 @@ pub(crate) async fn commit(
         if !(0..counts[&topic]).contains(&partition) {
             return Err(Error::unknown_partition(&topic, partition));
         }
-        let (name, committed) =
-            (TopicPartition::new(topic, partition), OffsetAndMetadata { metadata, ..offset.into() });
+        let name = TopicPartition::new(topic, partition);
+        let committed = OffsetAndMetadata { metadata, ..offset.into() };
         if offset < 0 || offsets.insert(name.clone(), committed).is_some() {
             return Err(Error::unprocessable(format!("{name} needs one offset, which is not negative")));
         }
@@ -167,7 +171,8 @@ pub(crate) async fn reset(
     if call.app.config.read_only && !reset.preview {
         return Err(Error::read_only());
     }
-    let (topic, partitions) = (call.topic(&reset.topic).await?, reset.partitions.map(|chosen| chosen.0));
+    let topic = call.topic(&reset.topic).await?;
+    let partitions = reset.partitions.map(|chosen| chosen.0);
     let moves = reset::plan(&call.admin, &group, &topic, partitions, &reset.to).await?;
     if !reset.preview {
         reset::apply(&call.admin, &group, &moves).await?;

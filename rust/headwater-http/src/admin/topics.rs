@@ -35,14 +35,16 @@ struct Logs {
 impl Logs {
     async fn read(call: &Call, topics: Vec<(&Arc<str>, &[PartitionMetadata])>) -> Result<Self> {
         let names: Vec<&str> = topics.iter().map(|&(name, _)| &**name).collect();
-        let (mut by_leader, mut warnings) = (BTreeMap::<i32, Vec<_>>::new(), Warnings::default());
+        let mut by_leader = BTreeMap::<i32, Vec<_>>::new();
+        let mut warnings = Warnings::default();
         for (name, partition) in topics.into_iter().flat_map(|(topic, partitions)| named(topic, partitions)) {
             match partition.leader {
                 Some(leader) => by_leader.entry(leader).or_default().push(name),
                 None => warnings.add(format_args!("{name} has no leader")),
             }
         }
-        let (admin, led) = (call.briefly(), by_leader.values().flatten().cloned().collect());
+        let admin = call.briefly();
+        let led = by_leader.values().flatten().cloned().collect();
         let directories =
             join_all(by_leader.iter().map(|(leader, names)| admin.describe_log_dirs(*leader, Some(names))));
         let mirrors = admin.describe_mirrors(Some(&names));
@@ -118,7 +120,8 @@ pub(crate) async fn cleanup_policies(call: AdminCall) -> Answer {
 }
 
 pub(crate) async fn describe(call: AdminCall, Path(name): Path<String>) -> Answer {
-    let (topic, name) = (call.topic(&name).await?, name.into());
+    let topic = call.topic(&name).await?;
+    let name = name.into();
     let Logs { ranges, sizes, holds, mirrors, warnings } =
         Logs::read(&call, vec![(&name, &topic.partitions)]).await?;
     let partitions = named(&name, &topic.partitions).map(|(name, partition)| {

@@ -104,8 +104,11 @@ pub(crate) async fn download(
     let slot = call.reserve(DOWNLOAD_BYTES).await?;
     let mut table = parameters.table(&call)?;
     call.topic(&topic).await?;
-    let (env, (sender, pieces)) = (call.app.env.clone(), mpsc::channel(1));
-    let (own_env, client, deadline) = (env.clone(), sender.clone(), env.now() + DURATION_MAX);
+    let env = call.app.env.clone();
+    let (sender, pieces) = mpsc::channel(1);
+    let own_env = env.clone();
+    let client = sender.clone();
+    let deadline = env.now() + DURATION_MAX;
     let plan = ScanPlan {
         start: parameters.start,
         end: parameters.end,

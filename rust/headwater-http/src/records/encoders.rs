@@ -19,7 +19,8 @@ pub(super) async fn encode(
     format: Format,
     records: &mut [JsonRecord<'_>],
 ) -> Result<()> {
-    let (name, mut schema) = (part.name(), None);
+    let name = part.name();
+    let mut schema = None;
     if format.has_schemas() {
         let subject = format!("{topic}-{name}");
         schema = match call.registry().version(&subject.parse()?, VersionId::default()).await {

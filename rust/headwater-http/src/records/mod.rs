@@ -125,7 +125,8 @@ impl Search {
         if let (Some(Decoded { error: Some(reason), .. }), Some(Decoders { bad_rows: BadRows::Fail, .. })) =
             (&decoded, &self.decoders)
         {
-            let (name, offset) = (fetched.topic_partition(), record.offset);
+            let name = fetched.topic_partition();
+            let offset = record.offset;
             let error = Error::unprocessable(
                 reason.context(&format!("{name}: the record at offset {offset} is bad")),
             );
@@ -174,7 +175,8 @@ fn to_json(
     transaction: Option<Uncommitted>,
     bytes_max: usize,
 ) -> Result<Box<RawValue>> {
-    let (offset, mut json) = (record.offset, Limited(Vec::new(), bytes_max));
+    let offset = record.offset;
+    let mut json = Limited(Vec::new(), bytes_max);
     let located = LocatedRecord { topic: &fetched.topic, partition: fetched.partition, record };
     serde_json::to_writer(&mut json, &Shown { located, decoded, transaction })
         .and_then(|()| serde_json::from_slice(&json.0))

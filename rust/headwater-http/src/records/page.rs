@@ -282,9 +282,10 @@ impl Page {
     }
 
     fn add(&mut self, mut fetched: FetchedPartition, is_late: &dyn Fn() -> bool) -> Result<()> {
-        let (order, partition) = (self.order, self.partition(fetched.partition));
-        let (covered, missing) =
-            (fetched.end_offset - fetched.start_offset, partition.unread.end - fetched.end_offset);
+        let order = self.order;
+        let partition = self.partition(fetched.partition);
+        let covered = fetched.end_offset - fetched.start_offset;
+        let missing = partition.unread.end - fetched.end_offset;
         fetched.end_offset = fetched.end_offset.min(partition.unread.end);
         match order {
             _ if partition.is_stopped || is_late() => {}
@@ -308,14 +309,16 @@ impl Page {
             Ok(None) => return Ok(None),
             Ok(Some(record)) => {
                 self.scanned += 1;
-                let (offset, timestamp) = (record.offset, record.timestamp);
+                let offset = record.offset;
+                let timestamp = record.timestamp;
                 let found = self.search.select(fetched, record).map(|json| Match { offset, timestamp, json });
                 return Ok(Some((offset + 1, found)));
             }
             Err(ClientError::TooLarge(large)) => large,
             Err(error) => return Err(error.into()),
         };
-        let (start, end) = (large.offsets.start, large.offsets.end.min(fetched.end_offset));
+        let start = large.offsets.start;
+        let end = large.offsets.end.min(fetched.end_offset);
         let error = Error::from(ClientError::from(large));
         if matches!(self.search.decoders, Some(Decoders { bad_rows: BadRows::Column, .. })) {
             self.warnings.add(format_args!("records are left out: {error}"));
@@ -328,7 +331,8 @@ impl Page {
     }
 
     fn add_forwards(&mut self, fetched: &FetchedPartition, is_late: &dyn Fn() -> bool) -> Result<()> {
-        let (index, mut records) = (fetched.partition, fetched.records());
+        let index = fetched.partition;
+        let mut records = fetched.records();
         while let Some((end, found)) = self.examine(fetched, &mut records)? {
             self.partition(index).unread.start = end;
             if let Some(found) = found {
@@ -343,9 +347,12 @@ impl Page {
     }
 
     fn add_backwards(&mut self, fetched: &FetchedPartition, is_late: &dyn Fn() -> bool) -> Result<()> {
-        let (index, mut records) = (fetched.partition, fetched.records());
+        let index = fetched.partition;
+        let mut records = fetched.records();
         // The last matches, which are all those from `first` on.
-        let (mut last, mut bytes, mut first) = (VecDeque::new(), 0, fetched.start_offset);
+        let mut last = VecDeque::new();
+        let mut bytes = 0;
+        let mut first = fetched.start_offset;
         while let Some((_, found)) = self.examine(fetched, &mut records)? {
             if is_late() {
                 return Ok(());
@@ -357,7 +364,8 @@ impl Page {
             while self.overflows(last.len(), bytes)
                 && let Some(dropped) = last.pop_front()
             {
-                (bytes, first) = (bytes - dropped.size(), dropped.offset + 1);
+                bytes = bytes - dropped.size();
+                first = dropped.offset + 1;
             }
         }
         self.partition(index).unread.end = first;

@@ -115,7 +115,8 @@ impl Written {
     fn rejected(&self) -> Vec<usize> {
         let rejections =
             [ErrorCode::InvalidRecord, ErrorCode::InvalidTimestamp].map(|code| Some(code.name()));
-        let (mut rejected, mut with_later_records) = (Vec::new(), BTreeSet::new());
+        let mut rejected = Vec::new();
+        let mut with_later_records = BTreeSet::new();
         for (index, outcome) in self.offsets.iter().enumerate().rev().take_while(|_| self.error.is_some()) {
             if !rejections.contains(&outcome.error) {
                 with_later_records.insert(outcome.partition);
@@ -231,7 +232,8 @@ async fn look_up(call: &Call, name: &str, allow_auto_creation: bool) -> Result<T
         .look_up_topic(name, allow_auto_creation)
         .await
         .inspect_err(|_| call.writer.lock().forget(name))?;
-    let (id, partitions) = (topic.topic_id, topic.partitions.len() as i32);
+    let id = topic.topic_id;
+    let partitions = topic.partitions.len() as i32;
     let topics = &mut call.writer.lock().topics;
     if topics
         .get(name)
@@ -267,12 +269,15 @@ async fn send<'a>(
     topic: &TopicHandle,
     records: impl ExactSizeIterator<Item = &'a JsonRecord<'a>>,
 ) -> Written {
-    let (mut written, mut unsent) = (Written::default(), Outcome::default());
-    let (count, mut deliveries) = (records.len(), Vec::with_capacity(records.len()));
+    let mut written = Written::default();
+    let mut unsent = Outcome::default();
+    let count = records.len();
+    let mut deliveries = Vec::with_capacity(records.len());
     for JsonRecord { partition, timestamp, key, value, headers } in records {
         let headers: Vec<_> =
             headers.iter().map(|(key, value)| RecordHeader { key, value: value.as_deref() }).collect();
-        let (key, value) = (key.as_deref(), value.as_deref());
+        let key = key.as_deref();
+        let value = value.as_deref();
         let record = ProduceRecord {
             partition: *partition,
             timestamp: *timestamp,

@@ -62,11 +62,13 @@ impl Selection {
         let topic = described.name.as_str();
         let all = 0..described.partitions.len() as i32;
         let chosen = partitions.map_or_else(|| all.clone().collect(), |partitions| partitions.0.clone());
-        let (starts, ends) = (start.partitions(), end.partitions());
+        let starts = start.partitions();
+        let ends = end.partitions();
         if let Some(unknown) = chosen.iter().chain(&starts).chain(&ends).find(|index| !all.contains(index)) {
             return Err(Error::unknown_partition(topic, *unknown));
         }
-        let (topic, mut warnings) = (Arc::<str>::from(topic), Warnings::default());
+        let topic = Arc::<str>::from(topic);
+        let mut warnings = Warnings::default();
         let names = chosen.iter().map(|index| TopicPartition::new(Arc::clone(&topic), *index)).collect();
         let held = log_ranges(admin, names, &mut warnings).await?;
         for loss in losses(admin, described, start, &held).await? {
@@ -91,7 +93,8 @@ impl Selection {
         };
         let range = |(index, start): (i32, Option<i64>)| {
             let visible = (*visible.get(&index)?)?;
-            let (start, end) = (start.unwrap_or(visible), ends.get(&index)?.unwrap_or(visible));
+            let start = start.unwrap_or(visible);
+            let end = ends.get(&index)?.unwrap_or(visible);
             Some((index, start..end.min(visible).max(start)))
         };
         let ranges: BTreeMap<_, _> = starts.into_iter().filter_map(range).collect();
@@ -187,7 +190,8 @@ impl Lookup<'_> {
         place: &ScanBound,
         unnamed: fn(&Range<i64>) -> i64,
     ) -> Result<BTreeMap<i32, Option<i64>>> {
-        let (mut offsets, mut specs) = (BTreeMap::new(), BTreeMap::new());
+        let mut offsets = BTreeMap::new();
+        let mut specs = BTreeMap::new();
         for (name, held) in &self.held {
             let known = match (&place.offsets, place.time_ms) {
                 _ if held.is_empty() => Ok(held.end),

@@ -159,7 +159,8 @@ impl Tail {
 
         let config = tail_config(&call, isolation_level);
         let consumer = ClusterSources::consumer(call.env.clone(), call.brokers(), config)?;
-        let (now, starts) = (call.app.env.now(), selection.starts());
+        let now = call.app.env.now();
+        let starts = selection.starts();
         let mut tail = Self {
             positions: selection.unread(&start, &ScanBound::EARLIEST)?,
             headers,
@@ -205,10 +206,8 @@ impl Tail {
         if added.0.is_empty() {
             return Ok(());
         }
-        let (start, isolation_level) = (
-            ScanBound::continuing(self.positions.clone(), topic.topic_id),
-            self.consumer.config().isolation_level,
-        );
+        let start = ScanBound::continuing(self.positions.clone(), topic.topic_id);
+        let isolation_level = self.consumer.config().isolation_level;
         match Selection::find(
             &self.call,
             &topic.name,
@@ -229,8 +228,11 @@ impl Tail {
 
     /// Returns the next events, and the tail unless they are the last.
     async fn next_piece(mut self: Box<Self>) -> (String, Option<Box<Self>>) {
-        let (app, user) = (Arc::clone(&self.call.app), Arc::clone(&self.call.user));
-        let (env, stop, mut piece) = (&app.env, &app.stop, String::new());
+        let app = Arc::clone(&self.call.app);
+        let user = Arc::clone(&self.call.user);
+        let env = &app.env;
+        let stop = &app.stop;
+        let mut piece = String::new();
         while piece.is_empty() {
             if self.records_left == 0 || env.now() >= self.ends_at || stop.is_cancelled() {
                 return (self.event("end", &json!({})), None);
@@ -270,12 +272,14 @@ impl Tail {
     fn write_records(&mut self, piece: &mut String) -> Result<()> {
         let has_each_id = self.positions.len() <= PARTITIONS_WITH_EACH_ID_MAX;
         let is_full = |piece: &str, left| piece.len() >= PIECE_BYTES || left == 0;
-        let (turn_ends_at, mut is_late) = (self.call.app.env.now() + TURN_MAX, false);
+        let turn_ends_at = self.call.app.env.now() + TURN_MAX;
+        let mut is_late = false;
         while !is_full(piece, self.records_left)
             && !is_late
             && let Some(mut fetched) = self.polled.pop_front()
         {
-            let (mut records, mut next) = (fetched.records(), fetched.end_offset);
+            let mut records = fetched.records();
+            let mut next = fetched.end_offset;
             while let Some(record) = records.next_record()? {
                 if is_full(piece, self.records_left) || is_late {
                     next = record.offset;

@@ -222,7 +222,8 @@ impl Flusher {
             }
             let next_scheduled = self.mark_scheduled(&env);
             for job in self.take_jobs(JOBS_MAX - running.len()) {
-                let (this, own_env) = (Arc::clone(&self), env.clone());
+                let this = Arc::clone(&self);
+                let own_env = env.clone();
                 let queued_at = env.now();
                 running.push(env.blocking(move || this.work(&own_env, job, queued_at)));
             }

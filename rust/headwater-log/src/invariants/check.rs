@@ -55,7 +55,9 @@ pub(super) fn read_all_read_only(log: &ReadOnlyLog) -> Vec<u8> {
 }
 
 fn read(from: i64, to: i64, mut read: impl FnMut(i64) -> Result<Slice, ReadError>) -> Vec<u8> {
-    let (mut offset, mut all, mut buffer) = (from, Vec::new(), Vec::new());
+    let mut offset = from;
+    let mut all = Vec::new();
+    let mut buffer = Vec::new();
     while offset < to {
         let slice = read(offset).unwrap_or_else(|error| panic!("cannot read at {offset}: {error}"));
         slice.read_into(&mut buffer).expect("a slice is readable");
@@ -178,7 +180,8 @@ fn aborted(log: &Log, model: &Model, random: &mut Random) {
     }
     let mut filter = AbortedFilter::new(slice.aborted.clone());
     for view in batches(&buffer).flatten() {
-        let (header, is_hidden) = (view.header(), filter.hides(&view).expect("readable"));
+        let header = view.header();
+        let is_hidden = filter.hides(&view).expect("readable");
         let is_aborted = aborted.iter().any(|(producer_id, first, marker)| {
             *producer_id == header.producer_id && (*first..*marker).contains(&header.base_offset)
         });

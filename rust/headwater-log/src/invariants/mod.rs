@@ -271,8 +271,9 @@ impl<'a, W: World> Run<'a, W> {
         let Some((batch, is_last)) = self.generator.sent(&mut self.random, &self.model) else {
             return Ok(());
         };
-        let (base, last, mut bytes) =
-            (batch.header.base_offset, batch.header.last_offset(), batch.sent.clone());
+        let base = batch.header.base_offset;
+        let last = batch.header.last_offset();
+        let mut bytes = batch.sent.clone();
         let epoch = self.generator.leader_epoch();
         match self.log().append_as_leader(&mut bytes[..], epoch, Origin::Client, now_ms) {
             Ok(appended) => {
@@ -287,7 +288,8 @@ impl<'a, W: World> Run<'a, W> {
     }
 
     fn move_high_watermark(&mut self) -> Result<(), StorageError> {
-        let (flushed, before) = (self.log().flushed(), self.log().high_watermark());
+        let flushed = self.log().flushed();
+        let before = self.log().high_watermark();
         let lowest = if self.random.one_in(3) { self.model.start } else { flushed };
         let target = self.random.between(lowest, flushed).max(self.model.start);
         let moved = self.log().set_high_watermark(self.model.boundary_below(target));

@@ -36,7 +36,8 @@ impl ModelBatch {
         let mut buffer = DecompressBuffer::new();
         let records = view.records(&mut buffer, 1 << 20).expect("records").map(|record| {
             let record = record.expect("a record");
-            let (key, value) = (record.key.unwrap_or_default().to_vec(), record.value.map(<[u8]>::to_vec));
+            let key = record.key.unwrap_or_default().to_vec();
+            let value = record.value.map(<[u8]>::to_vec);
             ModelRecord { offset: record.offset, timestamp: record.timestamp, key, value }
         });
         records.collect()
@@ -130,7 +131,8 @@ impl Model {
 
     pub(super) fn restarted_at(&mut self, offset: i64) {
         *self = Model { start: offset, end: offset, origin: offset, durable_end: offset, ..Model::default() };
-        (self.start_min, self.start_max) = (offset, offset);
+        self.start_min = offset;
+        self.start_max = offset;
     }
 
     /// Returns the base offset of the batch that contains `offset`, or `offset` itself between batches.
@@ -174,8 +176,11 @@ impl Model {
             || log_end == self.end;
         assert!(is_boundary, "the log ends inside a batch, at {log_end}");
         self.batches.retain(|batch| batch.header.base_offset < log_end);
-        (self.start, self.end, self.durable_end) = (log_start, log_end, flushed);
-        (self.start_min, self.start_max) = (log_start, log_start);
+        self.start = log_start;
+        self.end = log_end;
+        self.durable_end = flushed;
+        self.start_min = log_start;
+        self.start_max = log_start;
     }
 
     /// Checks that compaction removed only superseded records, aborted records and expired tombstones, and left the
@@ -192,7 +197,8 @@ impl Model {
         // The newest committed record of each key, and whether it is still in the log.
         let mut newest: BTreeMap<Vec<u8>, (i64, bool)> = BTreeMap::new();
         for batch in self.batches.iter_mut().rev().filter(|batch| batch.header.last_offset() >= self.start) {
-            let (header, after) = (batch.header, left.remove(&batch.header.base_offset));
+            let header = batch.header;
+            let after = left.remove(&batch.header.base_offset);
             if let Some(after) = &after {
                 let of =
                     |header: &BatchHeader| (header.next_offset(), header.producer_id, header.last_sequence());
@@ -212,7 +218,8 @@ impl Model {
                 let before = batch.records();
                 assert!(kept.iter().all(|record| before.contains(record)), "compaction invented a record");
                 for record in before.iter().rev() {
-                    let (newer, is_there) = (newest.get(&record.key), kept.contains(record));
+                    let newer = newest.get(&record.key);
+                    let is_there = kept.contains(record);
                     let is_forgotten = record.value.is_none() && may_forget_tombstones;
                     let may_go = is_aborted || newer.is_some() || is_forgotten;
                     assert!(may_go || is_there, "compaction lost {record:?}");
@@ -224,7 +231,10 @@ impl Model {
                 }
             }
             match after {
-                Some(after) => (batch.header, batch.bytes) = (after.header, after.bytes),
+                Some(after) => {
+                    batch.header = after.header;
+                    batch.bytes = after.bytes;
+                }
                 None => batch.bytes.clear(),
             }
         }

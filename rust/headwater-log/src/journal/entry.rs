@@ -105,7 +105,8 @@ pub(super) fn finish(buffer: &mut [u8], start: usize) {
 
 /// Returns the valid entries of a journal file with this number, and the position of the first damaged one.
 pub(super) fn entries(file: &[u8], number: u64) -> (Vec<Entry<'_>>, Option<usize>) {
-    let (mut entries, mut at) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut at = 0;
     // The position of the first invalid entry, and the number of entries before it.
     let mut invalid = None;
     while let Some((start, entry, end)) = next_valid(file, at, number) {

@@ -159,7 +159,8 @@ impl Journal {
         for Tail { log, segment, range, end, .. } in tails {
             let file = segment.writable_file(&self.context)?;
             let partition = log.identity().topic_partition();
-            let (folder, base_offset) = (partition.to_string(), segment.base_offset());
+            let folder = partition.to_string();
+            let base_offset = segment.base_offset();
             let start = entry::begin_write(buffer, current.number, &folder, base_offset, range.start);
             file.read_exact_at(buffer.grow((range.end - range.start) as usize), range.start)
                 .map_err(|error| crate::context::read_failed(log.folder(), error))?;
@@ -230,7 +231,8 @@ impl Journal {
             (file.map_err(|error| self.context.write_failed(&path, "create", error))?, 0)
         };
         *next_number += 1;
-        let (block_bytes, logs) = (file.enable_direct_io(), BTreeMap::new());
+        let block_bytes = file.enable_direct_io();
+        let logs = BTreeMap::new();
         files.push_back(JournalFile {
             number,
             file,

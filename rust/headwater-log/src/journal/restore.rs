@@ -93,8 +93,8 @@ impl Restore {
                     Entry::Padding => {}
                     // Ignoring it, or the entries after it, could lose acknowledged records.
                     Entry::Unknown { kind } => {
-                        let (journal, hint) =
-                            (journal.display(), "use the version of Headwater that wrote it");
+                        let journal = journal.display();
+                        let hint = "use the version of Headwater that wrote it";
                         let message = format!("{journal} has an entry of unknown kind {kind}; {hint}");
                         return Err(io::Error::new(io::ErrorKind::InvalidData, message));
                     }
@@ -127,7 +127,8 @@ impl Journal {
                 mark_incomplete(disk, &found.folder).ok();
             }
         }
-        let (mut kept, mut errors) = (BTreeMap::new(), BTreeMap::new());
+        let mut kept = BTreeMap::new();
+        let mut errors = BTreeMap::new();
         for (patch, error) in failed {
             let buffer: &mut AlignedBuffer = kept.entry(patch.partition.clone()).or_default();
             patch
@@ -147,7 +148,8 @@ impl Journal {
 
     /// Durably removes the entries of a log that could not be restored, if there are any.
     pub(crate) fn discard_unrestored(&self, partition: &TopicPartition) -> Result<(), StorageError> {
-        let (disk, path) = (self.context.env.disk(), unrestored_path(&self.directory, partition));
+        let disk = self.context.env.disk();
+        let path = unrestored_path(&self.directory, partition);
         if !disk.exists(&path).unwrap_or(false) {
             return Ok(());
         }

@@ -89,7 +89,8 @@ impl Log {
             return Err(AppendError::FencedLeaderEpoch { leader_epoch, current_epoch });
         }
         let published = self.0.published();
-        let (log_start, first_offset) = (published.log_start, published.log_end);
+        let log_start = published.log_start;
+        let first_offset = published.log_end;
         // If a failed write advanced the producer state, the retry would look like a duplicate. So the checks record
         // their changes in a draft, which is committed only after the write succeeds.
         state.draft.clear();
@@ -194,7 +195,8 @@ impl Log {
     }
 
     fn append_group(&self, config: &LogConfig, group: &Group<'_>) -> Result<Appended, AppendError> {
-        let (first_offset, last_offset) = (group.first_offset, group.last_offset);
+        let first_offset = group.first_offset;
+        let last_offset = group.last_offset;
         if !self.0.state().active.can_hold(last_offset) && first_offset - self.log_end() > FOLLOWER_SPAN_MAX {
             self.jump_to(first_offset)?;
         }
@@ -258,7 +260,8 @@ impl Log {
     fn write(&self, state: &mut State, bytes: &[u8]) -> Result<(), StorageError> {
         let position = state.active.size();
         self.preallocate(state, position..position + bytes.len() as u64)?;
-        let (context, active) = (&self.0.context, &state.active);
+        let context = &self.0.context;
+        let active = &state.active;
         let file = active.writable_file(context)?;
         let Err(error) = file.write_all_at(bytes, position) else { return Ok(()) };
         let path = active.path(FileKind::Log);
@@ -313,7 +316,8 @@ impl Log {
         // The flush writes the snapshot after the sealed segment's indexes: recovery trusts index entries below a
         // snapshot.
         state.unsynced_snapshots.push((base_offset, state.producers.to_snapshot().into()));
-        (state.snapshot_offset, state.snapshot_position) = (base_offset, 0);
+        state.snapshot_offset = base_offset;
+        state.snapshot_position = 0;
         state.active = Arc::clone(&segment);
         let mut segments = Vec::clone(&self.0.segments.load());
         segments.push(segment);

@@ -54,7 +54,8 @@ impl CheckedCopy {
         let is_filler = bytes.is_empty();
         let mut copy =
             CheckedCopy { bytes, leader_epoch, offsets: None, is_filler, records: 0, open: BTreeSet::new() };
-        let (mut position, mut end) = (0, offsets.start.max(0));
+        let mut position = 0;
+        let mut end = offsets.start.max(0);
         while position < copy.bytes.len() || end < offsets.end {
             if position == copy.bytes.len() {
                 copy.bytes.extend(empty_batch(offsets.end - 1, leader_epoch));
@@ -63,7 +64,8 @@ impl CheckedCopy {
             let header = checked
                 .map_err(|error| format!("the next batch from offset {end} on is invalid: {error}"))?;
             patch::set_leader_epoch(&mut copy.bytes[position..], leader_epoch);
-            (position, end) = (position + header.size(), header.next_offset());
+            position = position + header.size();
+            end = header.next_offset();
         }
         Ok(copy)
     }
@@ -178,7 +180,8 @@ impl Log {
             }
         };
         self.flush()?;
-        let (segments, mut aborted) = (self.0.segments.load_full(), Vec::new());
+        let segments = self.0.segments.load_full();
+        let mut aborted = Vec::new();
         let newest = segments.iter().skip(Inner::floor(&segments, end).unwrap_or(0));
         for block in newest.flat_map(|segment| segment.aborted_blocks(&self.0.context)) {
             for entry in block?.into_iter().filter(|entry| (end..barrier).contains(&entry.last_offset)) {

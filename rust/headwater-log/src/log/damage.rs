@@ -89,7 +89,8 @@ impl Inner {
     }
 
     fn segment_of(&self, file: &Path) -> Option<Arc<Segment>> {
-        let (base, segments) = (base_of(file)?, self.segments.load());
+        let base = base_of(file)?;
+        let segments = self.segments.load();
         Inner::floor(&segments, base)
             .map(|index| Arc::clone(&segments[index]))
             .filter(|one| one.base_offset() == base)
@@ -151,7 +152,8 @@ impl Inner {
         if known == Some(next) {
             return Ok(());
         }
-        let (disk, path) = (self.context.env.disk(), next.path(&self.folder));
+        let disk = self.context.env.disk();
+        let path = next.path(&self.folder);
         match known.map(|known| disk.rename(&known.path(&self.folder), &path)) {
             Some(Err(error)) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
             Some(Ok(())) => Ok(()),

@@ -199,7 +199,8 @@ impl Log {
         };
         let mut bytes = vec![0; REWRITTEN_BYTES];
         for segment in segments {
-            let (path, file) = (segment.path(FileKind::Log), segment.writable_file(&self.0.context)?);
+            let path = segment.path(FileKind::Log);
+            let file = segment.writable_file(&self.0.context)?;
             for start in (0..segment.size()).step_by(REWRITTEN_BYTES) {
                 let length = usize::try_from(segment.size() - start)
                     .map_or(REWRITTEN_BYTES, |left| left.min(REWRITTEN_BYTES));
@@ -426,7 +427,8 @@ impl Log {
                 // A roll happened meanwhile and took a newer snapshot.
                 return Ok(());
             }
-            (state.snapshot_offset, state.snapshot_position) = (offset, position);
+            state.snapshot_offset = offset;
+            state.snapshot_position = position;
             replaced
         };
         // Recovery ignores snapshots above the recovery point, so flush before removing the older one.

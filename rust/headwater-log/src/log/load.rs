@@ -258,7 +258,9 @@ fn open_segments(
         if one.cut.is_some() {
             repairs.torn = Some(Arc::clone(&one.segment));
         }
-        let (end_offset, is_unsynced, cut) = (one.end_offset, one.is_unsynced, one.cut.clone());
+        let end_offset = one.end_offset;
+        let is_unsynced = one.is_unsynced;
+        let cut = one.cut.clone();
         opened.push(one);
         let Some(next_base) = next_base else {
             report.cut = cut.map(|(at, bytes)| Cut { at, bytes, segments: 0 });
@@ -380,7 +382,8 @@ fn load_state(
         loaded.repairs.leftovers.push(path);
     }
     let now = context.env.time_range();
-    let (snapshot_offset, active_base) = (loaded.snapshot_offset, loaded.active.base_offset());
+    let snapshot_offset = loaded.snapshot_offset;
+    let active_base = loaded.active.base_offset();
     loaded.producers.set_now(now.latest_ms);
     loaded.producers.remove_expired_in_snapshot(now, config.producer_id_expiration_ms, active_base);
     if let Err(error) =
@@ -482,14 +485,16 @@ pub(super) fn restore_recent_batches(
     snapshot_offset: i64,
     producers: &mut Producers,
 ) -> Result<(), StorageError> {
-    let (mut before, mut batches) = (snapshot_offset, 0);
+    let mut before = snapshot_offset;
+    let mut batches = 0;
     for _ in 0..RECALL_STEPS_MAX {
         if batches >= RECALL_BATCHES_MAX || !producers.lacks_older_batches() {
             break;
         }
         let headers = headers_before(context, segments, before)?;
         let Some(oldest) = headers.first() else { break };
-        (before, batches) = (oldest.base_offset, batches + headers.len());
+        before = oldest.base_offset;
+        batches = batches + headers.len();
         for header in headers.iter().rev() {
             if is_barrier(header) {
                 // Earlier batches with the same ids are those of other producers.

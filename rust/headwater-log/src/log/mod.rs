@@ -204,7 +204,8 @@ impl Log {
         finish_interrupted(context.env.disk(), folder).map_err(|error| read_failed(folder, error))?;
         let mut loaded = load(&context, folder, &config, hints)?;
         repair::apply(&context, &mut loaded)?;
-        let (report, is_new) = (std::mem::take(&mut loaded.report), loaded.repairs.create);
+        let report = std::mem::take(&mut loaded.report);
+        let is_new = loaded.repairs.create;
         let log = Log::from_loaded(context, identity, config, hints, loaded);
         if is_new {
             log.flush()?;

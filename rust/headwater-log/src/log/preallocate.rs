@@ -71,7 +71,8 @@ impl State {
 impl Log {
     /// Writes a block of zeros if the log is busy and a small append is about to start that block.
     pub(super) fn preallocate(&self, state: &mut State, append: Range<u64>) -> Result<(), StorageError> {
-        let (context, config) = (&self.0.context, self.0.config.load());
+        let context = &self.0.context;
+        let config = self.0.config.load();
         let segment_bytes = u64::from(config.segment_bytes);
         let block_bytes = (segment_bytes / BLOCKS_MIN).clamp(1, ZEROS.len() as u64);
         let block_start = append.start.next_multiple_of(block_bytes);
@@ -102,7 +103,8 @@ impl Log {
     /// Removes the zeros after the last batch. This is durable after the next sync of the segment.
     pub(super) fn trim(&self, state: &mut State) -> Result<(), StorageError> {
         if state.has_zeros() {
-            let (context, active) = (&self.0.context, &state.active);
+            let context = &self.0.context;
+            let active = &state.active;
             let trimmed = active.writable_file(context)?.set_len(active.size());
             trimmed.map_err(|error| context.write_failed(&active.path(FileKind::Log), "truncate", error))?;
         }

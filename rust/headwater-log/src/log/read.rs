@@ -90,9 +90,11 @@ impl Log {
         isolation: Isolation,
     ) -> Result<(Slice, Option<BatchHeader>), ReadError> {
         let mut slice = self.read(offset, max_bytes, true, isolation)?;
-        let (start, end) = (slice.position, slice.position + slice.length);
+        let start = slice.position;
+        let end = slice.position + slice.length;
         let last_from = |position| {
-            let (file, path) = (slice.file.clone(), PathBuf::new());
+            let file = slice.file.clone();
+            let path = PathBuf::new();
             Slice { file, path, position, length: end - position, aborted: Vec::new(), ..slice }
                 .batches()
                 .last()
@@ -129,7 +131,8 @@ impl Inner {
     /// could lack the marker of a transaction below the last stable offset.
     pub(super) fn with_offsets(&self, mut segments: SegmentList) -> (SegmentList, Published) {
         loop {
-            let (published, latest) = (self.published(), self.segments.load());
+            let published = self.published();
+            let latest = self.segments.load();
             if Arc::ptr_eq(&segments, &latest) {
                 return (segments, published);
             }
@@ -147,7 +150,8 @@ impl Inner {
         let (segments, published) = self.with_offsets(self.segments.load());
         let progress = published.progress();
         if offset < progress.log_start || offset > progress.log_end {
-            let (log_start, log_end) = (progress.log_start, progress.log_end);
+            let log_start = progress.log_start;
+            let log_end = progress.log_end;
             return Err(ReadError::OffsetOutOfRange { offset, log_start, log_end });
         }
         let bound = match isolation {
@@ -225,7 +229,8 @@ impl Inner {
         bytes: Range<u64>,
         end_offset: i64,
     ) -> Result<u64, StorageError> {
-        let (mut position, length) = (bytes.start, bytes.end - bytes.start);
+        let mut position = bytes.start;
+        let length = bytes.end - bytes.start;
         if !self.context.directory.upgrade().is_some_and(|directory| directory.may_recheck(length)) {
             while position < bytes.end
                 && let Some(until) = segment.checked_ranges().checked_until(position)
@@ -236,17 +241,21 @@ impl Inner {
         if position >= bytes.end {
             return Ok(bytes.end);
         }
-        let (from, size, epochs) = (position, segment.size(), self.epochs());
+        let from = position;
+        let size = segment.size();
+        let epochs = self.epochs();
         let file = Buffered::new(Arc::clone(file), bytes.end - from);
         let mut walk = Walk::new(&file, from, size);
-        let (mut offset, mut buffer) = (segment.base_offset(), Vec::new());
+        let mut offset = segment.base_offset();
+        let mut buffer = Vec::new();
         let mut check = || {
             // The byte limit may cut off the last batch. The reader ignores the part and fetches the batch again.
             while position < bytes.end
                 && let Some(found) = walk.next()?.filter(|found| found.end() <= bytes.end)
             {
                 check_batch(&file, &found, size, offset..end_offset, Some(&epochs), &mut buffer)?;
-                (position, offset) = (found.end(), found.header.next_offset());
+                position = found.end();
+                offset = found.header.next_offset();
             }
             Ok(())
         };
@@ -306,7 +315,8 @@ impl Inner {
         for block in searched.flat_map(|segment| segment.aborted_blocks(&self.context)) {
             for entry in block? {
                 if entry.last_offset >= offset && entry.first_offset < upper && aborted.len() < ABORTED_MAX {
-                    let (producer_id, first_offset) = (entry.producer_id, entry.first_offset);
+                    let producer_id = entry.producer_id;
+                    let first_offset = entry.first_offset;
                     aborted.push(AbortedTransaction { producer_id, first_offset });
                 }
                 if entry.last_stable >= upper {

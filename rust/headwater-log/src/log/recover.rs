@@ -318,7 +318,8 @@ impl Recovery<'_> {
 
     /// Rejects a batch that crosses the log end of a clean shutdown. No later batch can reveal its wrong offsets.
     fn check_clean_end(&self, end_offset: i64, found: &Found) -> Result<(), WalkError> {
-        let (log_end, end) = (self.hints.recovery_point, found.header.next_offset());
+        let log_end = self.hints.recovery_point;
+        let end = found.header.next_offset();
         if self.hints.clean_shutdown && end_offset < log_end && end > log_end {
             let reason = format!("a batch ends at offset {end}, but the log ended at {log_end}");
             return Err(WalkError::Bad { position: found.position, reason });
@@ -338,7 +339,8 @@ impl Recovery<'_> {
         let below = |relative: u32| base + i64::from(relative) < self.indexed_to;
         let (offsets, offsets_whole) = self.entries::<OffsetEntry>(base, FileKind::OffsetIndex)?;
         let (times, times_whole) = self.entries::<TimeEntry>(base, FileKind::TimeIndex)?;
-        let (offset_count, time_count) = (offsets.len(), times.len());
+        let offset_count = offsets.len();
+        let time_count = times.len();
         let mut offsets = ascending(offsets, |entry| {
             (below(entry.relative_offset) && u64::from(entry.position) < length).then_some(entry.position)
         });
@@ -351,7 +353,8 @@ impl Recovery<'_> {
             times.pop();
         }
         let mut indexes = Indexes::lost(self.context.env.wall_ms());
-        let (all_offsets, all_times) = (offsets.len() == offset_count, times.len() == time_count);
+        let all_offsets = offsets.len() == offset_count;
+        let all_times = times.len() == time_count;
         let times_lost = times.is_empty() && !offsets.is_empty();
         if times_lost || (self.hints.clean_shutdown && !(all_offsets && all_times)) {
             report.rebuilt_indexes.push(base);
@@ -395,8 +398,8 @@ impl Recovery<'_> {
 
     /// Returns whether the entries of a transaction index have the stored checksums. Logs of Apache Kafka have none.
     fn matches_checksums(&self, base: i64, entries: &[AbortedEntry]) -> Result<bool, StorageError> {
-        let (path, expected) =
-            (file_path(self.folder, base, FileKind::TransactionChecksums), checksums(entries));
+        let path = file_path(self.folder, base, FileKind::TransactionChecksums);
+        let expected = checksums(entries);
         match crashsafe::read_file(self.context.env.disk(), &path, expected.as_flattened().len()) {
             Ok(stored) => Ok(stored == expected.as_flattened()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),

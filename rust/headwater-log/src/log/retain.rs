@@ -76,7 +76,8 @@ impl Log {
     /// # Errors
     /// The first error of any log. The others are still changed.
     pub fn delete_records_of_all(offsets: &[(Log, i64)]) -> Result<(), DeleteRecordsError> {
-        let (mut moved, mut outcome) = (Vec::new(), Ok(()));
+        let mut moved = Vec::new();
+        let mut outcome = Ok(());
         for (log, offset) in offsets {
             match log.hide_records_before(*offset) {
                 Ok(log_start) => moved.extend(log_start.map(|log_start| (log, log_start))),
@@ -136,7 +137,8 @@ impl Log {
     pub(crate) fn expiring(&self, now: TimeRange, limits: Limits) -> Vec<Expiring> {
         let count = self.expired_segments(now, limits).count;
         let segments = self.0.segments.load();
-        let (mut expiring, mut newest_ms) = (Vec::new(), i64::MIN);
+        let mut expiring = Vec::new();
+        let mut newest_ms = i64::MIN;
         for (index, segment) in segments.iter().enumerate().take(count) {
             newest_ms = newest_ms.max(segment.indexes().max_timestamp);
             let end = segments.get(index + 1).map_or(self.log_end(), |next| next.base_offset());

@@ -32,10 +32,12 @@ impl Log {
     /// Begins to check the first segment with records at or above `offset`. Returns `None` if there is none.
     pub(crate) fn scrub(&self, offset: i64) -> Option<Scrub> {
         let state = self.0.state();
-        let (segments, published) = (self.0.segments.load(), self.0.published());
+        let segments = self.0.segments.load();
+        let published = self.0.published();
         let offset = offset.max(published.log_start);
         let index = Inner::floor(&segments, offset).filter(|_| offset < published.log_end)?;
-        let (segment, next) = (Arc::clone(&segments[index]), segments.get(index + 1));
+        let segment = Arc::clone(&segments[index]);
+        let next = segments.get(index + 1);
         let is_written = next.is_some()
             && !state.unsynced.iter().any(|other| Arc::ptr_eq(other, &segment))
             && !segment.indexes().has_pending();
@@ -83,8 +85,11 @@ impl Scrub {
     }
 
     fn advance(&mut self, bytes_max: u64) -> Result<bool, StorageError> {
-        let (context, folder, base) = (&self.log.0.context, self.log.folder(), self.segment.base_offset());
-        let (disk, path) = (context.env.disk(), self.segment.path(FileKind::Log));
+        let context = &self.log.0.context;
+        let folder = self.log.folder();
+        let base = self.segment.base_offset();
+        let disk = context.env.disk();
+        let path = self.segment.path(FileKind::Log);
         let failed = |error: io::Error| match error.kind() {
             io::ErrorKind::NotFound => missing_segment(folder, base).into(),
             _ => read_failed(&path, error),
@@ -126,7 +131,8 @@ impl Scrub {
     }
 
     fn expectations(&self) -> Expectations {
-        let (inner, base) = (&self.log.0, self.segment.base_offset());
+        let inner = &self.log.0;
+        let base = self.segment.base_offset();
         let has_snapshot =
             || inner.context.env.disk().exists(&snapshot_path(&inner.folder, base)).unwrap_or(false);
         let producers = (self.size.is_none() && has_snapshot())

@@ -112,7 +112,8 @@ fn first_record(
     let header = &found.header;
     let leader_epoch = header.partition_leader_epoch;
     let file = segment.log_file(&log.context)?;
-    let (offsets, mut bytes) = (segment.base_offset()..log.published().log_end, Vec::new());
+    let offsets = segment.base_offset()..log.published().log_end;
+    let mut bytes = Vec::new();
     check_batch(&*file, found, segment.size(), offsets, Some(&log.epochs()), &mut bytes)
         .map_err(|error| segment.walk_failed(error))?;
     if header.timestamp_type() == TimestampType::LogAppendTime {

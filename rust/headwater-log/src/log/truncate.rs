@@ -170,12 +170,14 @@ impl Log {
         self.publish_restart(offset);
         {
             let mut published = self.0.published_mut();
-            (published.flushed, published.synced) = (offset, offset);
+            published.flushed = offset;
+            published.synced = offset;
         }
         state.unsynced.clear();
         state.unsynced_snapshots.clear();
         state.dir_changes_synced = state.dir_changes;
-        (state.epochs, state.epochs_dirty) = (EpochCache::default(), true);
+        state.epochs = EpochCache::default();
+        state.epochs_dirty = true;
         let restored = Restored { producers: Producers::default(), snapshot_offset: -1 };
         self.reset_state(state, &segment, restored, offset);
         self.0.is_start_outdated.store(true, Ordering::Release);
@@ -258,7 +260,8 @@ impl Log {
         let mut epochs = state.epochs.clone();
         let is_outdated = epochs.truncate_from_end(end) || state.epochs_dirty;
         self.lower_recovery_point(end, || if is_outdated { self.write_epochs(&epochs) } else { Ok(()) })?;
-        (state.epochs, state.epochs_dirty) = (epochs, false);
+        state.epochs = epochs;
+        state.epochs_dirty = false;
         Ok(())
     }
 
@@ -277,13 +280,15 @@ impl Log {
         let (flushed, synced) = {
             let mut published = self.0.published_mut();
             let before = (published.flushed, published.synced);
-            (published.flushed, published.synced) = (before.0.min(offset), before.1.min(offset));
+            published.flushed = before.0.min(offset);
+            published.synced = before.1.min(offset);
             before
         };
         let persisted = if offset < synced { self.0.context.persist_offsets() } else { Ok(()) };
         persisted.and_then(|()| then()).inspect_err(|_| {
             let mut published = self.0.published_mut();
-            (published.flushed, published.synced) = (flushed, synced);
+            published.flushed = flushed;
+            published.synced = synced;
         })
     }
 
@@ -322,7 +327,8 @@ impl Log {
     fn reset_state(&self, state: &mut State, active: &Arc<Segment>, restored: Restored, end: i64) {
         state.unsynced.retain(|segment| segment.base_offset() < active.base_offset());
         state.unsynced_snapshots.retain(|(offset, _)| *offset <= end);
-        (state.snapshot_offset, state.snapshot_position) = (restored.snapshot_offset, 0);
+        state.snapshot_offset = restored.snapshot_offset;
+        state.snapshot_position = 0;
         state.active = Arc::clone(active);
         state.producers = restored.producers;
         let mut published = self.0.published_mut();
@@ -341,7 +347,8 @@ impl Log {
     /// Removes the segments after the active one and truncates its log file. The indexes are truncated in memory; their
     /// files follow when they are written next.
     fn cut_files(&self, state: &mut State, removed: &[Arc<Segment>], end: i64) -> Result<(), StorageError> {
-        let (context, active) = (&self.0.context, Arc::clone(&state.active));
+        let context = &self.0.context;
+        let active = Arc::clone(&state.active);
         for segment in removed.iter().rev() {
             segment.release(context);
             remove_segment_files(context, &self.0.folder, segment.base_offset())?;
@@ -370,7 +377,8 @@ impl Log {
         ordered: bool,
         sync_folder: impl Fn() -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let (context, folder) = (&self.0.context, &self.0.folder);
+        let context = &self.0.context;
+        let folder = &self.0.folder;
         for segment in self.0.segments.load().iter().rev() {
             segment.release(context);
             remove_segment_files(context, folder, segment.base_offset())?;

@@ -24,7 +24,8 @@ pub(super) fn start(shared: &Arc<Shared>) {
     let flushing = shared.env.spawn("log-flusher", flusher.run(shared.env.clone()));
     let housekeeping = shared.env.spawn("log-housekeeping", housekeeping(Housekeeping::of(shared)));
     let compacting = shared.options.compaction_check_interval.map(|_| {
-        let (closing, interval) = (shared.closing.subscribe(), shared.compaction_interval.subscribe());
+        let closing = shared.closing.subscribe();
+        let interval = shared.compaction_interval.subscribe();
         shared.env.spawn(
             "log-compaction",
             compaction(Arc::downgrade(shared), shared.env.clone(), closing, interval),
@@ -83,8 +84,8 @@ impl Housekeeping {
 async fn housekeeping(mut task: Housekeeping) {
     let env = task.env;
     let mut failure_reported = false;
-    let (mut checkpoint_at, mut retention_at) =
-        (env.now() + task.checkpoint_interval, env.now() + task.retention_interval);
+    let mut checkpoint_at = env.now() + task.checkpoint_interval;
+    let mut retention_at = env.now() + task.retention_interval;
     loop {
         let woken = tokio::select! {
             biased;
@@ -196,7 +197,8 @@ impl Shared {
     /// Deletes expired records because the disk is almost full. If that is not enough, it also deletes the oldest ones
     /// that only wait for the clock to be confirmed: rejecting new records is the greater harm if the clock is right.
     fn free_space_for_records(&self) {
-        let (shortage, now) = (self.reserve.measure_shortage(), self.env.time_range());
+        let shortage = self.reserve.measure_shortage();
+        let now = self.env.time_range();
         let mut freed = self.apply_retention(now);
         // Until the clock has been compared with others, the earliest time is not above 0.
         if freed < shortage && now.earliest_ms > 0 && now.earliest_ms < now.latest_ms {
@@ -215,7 +217,8 @@ impl Shared {
             );
         }
         expiring.sort_by_key(|(_, segment)| segment.newest_ms);
-        let (mut ends, mut chosen_bytes) = (BTreeMap::new(), 0);
+        let mut ends = BTreeMap::new();
+        let mut chosen_bytes = 0;
         for (index, segment) in expiring {
             if chosen_bytes >= bytes {
                 break;

@@ -29,7 +29,8 @@ pub(super) struct Rechecks {
 impl Shared {
     /// Returns whether a read of `bytes` should check them again.
     pub(crate) fn may_recheck(&self, bytes: u64) -> bool {
-        let (now, mut rechecks) = (self.env.now(), self.rechecks.lock());
+        let now = self.env.now();
+        let mut rechecks = self.rechecks.lock();
         if now >= rechecks.since + Duration::from_secs(1) {
             *rechecks = Rechecks { since: now, bytes: 0 };
         }
@@ -122,7 +123,8 @@ impl LogDir {
         config: LogConfig,
         mut rebuilt: Vec<SegmentRebuild>,
     ) -> Result<(Log, RecoveryReport), OpenError> {
-        let (shared, partition) = (&self.0, identity.topic_partition());
+        let shared = &self.0;
+        let partition = identity.topic_partition();
         if let Some(log) = self.log(&partition) {
             // A truncation since the inspection makes the new files useless.
             let closed = log.close().and_then(|()| shared.journal.discard(&partition, i64::MAX));

@@ -133,7 +133,8 @@ impl LogDir {
 impl Shared {
     /// Checks that a new log can use the folder of `partition`: it is missing, or empty, or remains of a deleted log.
     pub(super) fn check_unused(&self, partition: &TopicPartition) -> Result<(), OpenError> {
-        let (disk, folder) = (self.env.disk(), self.directory.join(partition.to_string()));
+        let disk = self.env.disk();
+        let folder = self.directory.join(partition.to_string());
         let Some(found) = self.folder_of(partition)? else { return Ok(()) };
         let read = || Ok((Contents::list(disk, &found)?, FolderMetadata::read(disk, &found)?));
         let (contents, metadata) = match read() {

@@ -120,7 +120,8 @@ impl LogDir {
     /// Copies the journaled records to their segments, and removes the journal. Returns the logs for which this has
     /// failed, and whether the journal was damaged.
     async fn restore_journal(&self) -> Result<(BTreeMap<TopicPartition, StorageError>, bool), StorageError> {
-        let (shared, env) = (Arc::clone(&self.0), &self.0.env);
+        let shared = Arc::clone(&self.0);
+        let env = &self.0.env;
         // After a clean shutdown, a journal can only come from another copy of the directory.
         let read = move || {
             if shared.was_closed {
@@ -130,10 +131,12 @@ impl LogDir {
             }
         };
         let mut restore = env.blocking(read).await.map_err(|error| read_failed(&self.0.directory, error))?;
-        let (disk, patches) = (env.disk().clone(), std::mem::take(&mut restore.patches));
+        let disk = env.disk().clone();
+        let patches = std::mem::take(&mut restore.patches);
         let apply = move |patch: SegmentPatch| patch.apply(&disk).err().map(|error| (patch, error));
         let failed = in_parallel(env, self.0.options.parallel_opens_max, patches, apply).await;
-        let (journal, is_damaged) = (Arc::clone(&self.0.journal), restore.damage.is_some());
+        let journal = Arc::clone(&self.0.journal);
+        let is_damaged = restore.damage.is_some();
         let finish = move || journal.finish_restore(&restore, failed.into_iter().flatten().collect());
         Ok((env.blocking(finish).await?, is_damaged))
     }
@@ -164,7 +167,8 @@ impl LogDir {
                 carried.entry(found.topic_partition.clone()).or_default().clean_shutdown = true;
             }
         }
-        let (mut to_open, mut stray) = (Vec::new(), Vec::new());
+        let mut to_open = Vec::new();
+        let mut stray = Vec::new();
         for (placement, found) in placed {
             match placement {
                 Placement::Open(identity, config) => to_open.push((found, identity, config)),
@@ -213,7 +217,9 @@ fn open_one(
                 tracing::warn!(partition = %found.topic_partition, %error, "failed to flush recovered records");
             }
             if let Some(cut) = &report.cut {
-                let (file, position, reason) = (cut.at.file.display(), cut.at.position, &cut.at.reason);
+                let file = cut.at.file.display();
+                let position = cut.at.position;
+                let reason = &cut.at.reason;
                 tracing::warn!(%file, position, reason, bytes = cut.bytes, segments = cut.segments, "truncated incomplete log tail");
             }
             for warning in &report.warnings {
@@ -239,7 +245,8 @@ pub(super) async fn in_parallel<T: Send + 'static, R: Send + 'static>(
     let work = Arc::new(work);
     let started: Vec<_> = (0..workers)
         .map(|_| {
-            let (queue, work) = (Arc::clone(&queue), Arc::clone(&work));
+            let queue = Arc::clone(&queue);
+            let work = Arc::clone(&work);
             env.blocking(move || {
                 let mut results = Vec::new();
                 let next = || queue.lock().pop_front();

@@ -577,7 +577,8 @@ impl Shared {
 
     /// Adds a log that was opened. Its offsets are checkpointed from now on.
     fn add_opened(&self, log: &Log) {
-        let (partition, mut checkpoints) = (log.identity().topic_partition(), self.checkpoints());
+        let partition = log.identity().topic_partition();
+        let mut checkpoints = self.checkpoints();
         checkpoints.carried.remove(&partition);
         self.unopened.lock().remove(&partition);
         self.logs().insert(partition, log.clone());
@@ -594,7 +595,8 @@ impl Shared {
 
     /// Returns the folder to which the name of a partition leads. It belongs to another topic if it is spelled otherwise.
     fn folder_of(&self, partition: &TopicPartition) -> Result<Option<PathBuf>, StorageError> {
-        let (disk, name) = (self.env.disk(), partition.to_string());
+        let disk = self.env.disk();
+        let name = partition.to_string();
         let folder = self.directory.join(&name);
         let failed = |error| crate::context::read_failed(&folder, error);
         if !disk.has_entry(&folder).map_err(failed)? {

@@ -52,7 +52,9 @@ impl StoredOffsets {
     pub(crate) fn read(disk: &Disk, directory: &Path) -> Result<StoredOffsets, StorageError> {
         let marker = directory.join(CLEAN_MARKER);
         let clean_shutdown = disk.exists(&marker).map_err(|error| read_failed(&marker, error))?;
-        let (mut offsets, mut damaged, mut intact) = (Offsets::new(), Vec::new(), Vec::new());
+        let mut offsets = Offsets::new();
+        let mut damaged = Vec::new();
+        let mut intact = Vec::new();
         for (name, field) in FILES {
             let path = directory.join(name);
             let Some(text) = read_text(disk, &path).map_err(|error| read_failed(&path, error))? else {

@@ -108,12 +108,14 @@ impl Shared {
     }
 
     fn retry_later(self: &Arc<Self>, partition: TopicPartition) {
-        let (weak, env) = (Arc::downgrade(self), self.env.clone());
+        let weak = Arc::downgrade(self);
+        let env = self.env.clone();
         self.env.spawn("log-removal", async move {
             loop {
                 tokio::time::sleep(HELD_RETRY).await;
                 let Some(shared) = weak.upgrade() else { return };
-                let (disk, partition) = (env.disk().with_patience(Duration::ZERO), partition.clone());
+                let disk = env.disk().with_patience(Duration::ZERO);
+                let partition = partition.clone();
                 let outcome = env.blocking(move || shared.finish_removal(&disk, &partition)).await;
                 if !matches!(outcome, Err(StorageError::Temporary { .. })) {
                     return;

@@ -69,7 +69,8 @@ impl Pacer {
     }
 
     fn start(self: &Arc<Self>, mut deletion: Deletion) {
-        let (pacer, wait_until) = (Arc::clone(self), self.context.env.now() + READER_WAIT_MAX);
+        let pacer = Arc::clone(self);
+        let wait_until = self.context.env.now() + READER_WAIT_MAX;
         self.context.env.spawn("log-delete", async move {
             let turn = pacer.deleting.lock().await;
             while deletion.file.is_some() || deletion.folder.is_some() {
@@ -109,8 +110,8 @@ impl Deletion {
     /// Does one step, or all that is left if work is not paced. Returns the pause after it. Blocking.
     fn step(&mut self, pacer: &Pacer, wait_until: Instant) -> Duration {
         // Other deletions wait for this one, so it does not wait for held files.
-        let (disk, started) =
-            (&pacer.context.env.disk().with_patience(Duration::ZERO), pacer.context.env.now());
+        let disk = &pacer.context.env.disk().with_patience(Duration::ZERO);
+        let started = pacer.context.env.now();
         if !pacer.is_pacing() {
             self.finish(disk);
             return Duration::ZERO;

@@ -144,7 +144,8 @@ impl Producers {
         if origin.is_client()
             && let Some(trace) = entry.find_duplicate(header)
         {
-            let (first_offset, last_offset) = (trace.first_offset(), trace.last_offset);
+            let first_offset = trace.first_offset();
+            let last_offset = trace.last_offset;
             return Ok(Checked::Duplicate { first_offset, last_offset, timestamp: trace.timestamp });
         }
         entry.check_epoch(header.producer_epoch, origin)?;
@@ -309,7 +310,8 @@ impl Producers {
         self.ongoing.values_mut().for_each(|since_ms| *since_ms = now.latest_ms);
         self.entries.retain(|_, entry| {
             let recent = entry.traces().last().is_some_and(|trace| trace.last_offset >= active_base);
-            let (is_active, last_ms) = (entry.transaction_start.is_some() || recent, entry.last_timestamp);
+            let is_active = entry.transaction_start.is_some() || recent;
+            let last_ms = entry.last_timestamp;
             let is_alive_at = |now_ms: i64| is_active || now_ms.saturating_sub(last_ms) < expiration_ms;
             entry.seen_ms = if is_alive_at(now.latest_ms) { now.latest_ms } else { last_ms };
             is_alive_at(now.earliest_ms)

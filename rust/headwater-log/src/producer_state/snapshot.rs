@@ -53,7 +53,8 @@ impl Producers {
             return Err(SnapshotError::Version { version });
         }
         let Some((stored, covered)) = rest.split_first_chunk() else { return Err(wrong_length) };
-        let (stored, computed) = (u32::from_be_bytes(*stored), crc32c(covered));
+        let stored = u32::from_be_bytes(*stored);
+        let computed = crc32c(covered);
         if stored != computed {
             return Err(SnapshotError::Crc { stored, computed });
         }

@@ -67,8 +67,10 @@ impl LogFiles {
         let generation = Some(log.0.generation());
         // Read the log end first, so that the segments and epochs that are read next cover all offsets below it.
         let end = log.log_end();
-        let (bases, epochs) = (log.0.bases().into_iter().collect(), Arc::new(log.0.epochs()));
-        let (context, folder) = (log.0.context.clone(), Arc::clone(&log.0.folder));
+        let bases = log.0.bases().into_iter().collect();
+        let epochs = Arc::new(log.0.epochs());
+        let context = log.0.context.clone();
+        let folder = Arc::clone(&log.0.folder);
         LogFiles {
             context,
             folder,
@@ -152,7 +154,8 @@ impl LogFiles {
                     }
                     Some(Piece::Batch(found)) => {
                         copied.bytes.extend(scanner.read(found.position..found.end())?);
-                        (copied.next_offset, copied.cursor) = (found.header.next_offset(), found.position);
+                        copied.next_offset = found.header.next_offset();
+                        copied.cursor = found.position;
                     }
                     Some(Piece::Hole(hole)) if hole.offsets.end <= offsets.start => {}
                     Some(Piece::Hole(_)) | None => break,

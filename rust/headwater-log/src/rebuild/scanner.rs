@@ -91,7 +91,8 @@ impl Scanner {
         if let Ok(Some(found)) = self.batch_at(position, self.offset, true)
             && found.header.next_offset() == offset
         {
-            (self.position, self.offset) = (found.end(), offset);
+            self.position = found.end();
+            self.offset = offset;
         }
     }
 
@@ -108,7 +109,8 @@ impl Scanner {
         }
         let reason = match self.batch_at(self.position, self.offset, true) {
             Ok(Some(found)) => {
-                (self.position, self.offset) = (found.end(), found.header.next_offset());
+                self.position = found.end();
+                self.offset = found.header.next_offset();
                 return Ok(Some(Piece::Batch(found)));
             }
             _ if self.offset >= self.required_end => return Ok(None),
@@ -129,7 +131,8 @@ impl Scanner {
     pub(super) fn skip_to(&mut self, position: u64, offset: i64, reason: String) -> Hole {
         let damage = Damage { file: self.path.clone(), position: self.position, reason };
         let hole = Hole { offsets: self.offset..offset, damage, length: position - self.position };
-        (self.position, self.offset) = (position, offset);
+        self.position = position;
+        self.offset = offset;
         hole
     }
 

@@ -128,7 +128,8 @@ impl SegmentRebuild {
             if !is_ours || header.base_offset < end || header.next_offset() <= header.base_offset {
                 return Ok(false);
             }
-            (end, length) = (header.next_offset(), length + header.size());
+            end = header.next_offset();
+            length = length + header.size();
         }
         if length != bytes.len()
             || end > next_offset
@@ -209,7 +210,8 @@ impl SegmentRebuild {
                 self.copied = chunk.end;
             }
             let Some(after) = after else { return Ok(()) };
-            (self.copied, self.filled) = (after, self.filled + 1);
+            self.copied = after;
+            self.filled = self.filled + 1;
         }
     }
 

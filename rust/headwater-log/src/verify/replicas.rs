@@ -94,7 +94,8 @@ fn difference(
     (replica, batch): (&Replica<'_>, &Batch),
     (other_replica, other): (&Replica<'_>, &Batch),
 ) -> (Severity, String) {
-    let (header, other_header) = (&batch.found.header, &other.found.header);
+    let header = &batch.found.header;
+    let other_header = &other.found.header;
     let offset = header.base_offset.min(other_header.base_offset);
     let is_committed = offset < replica.hints.high_watermark.min(other_replica.hints.high_watermark);
     let is_error = is_committed || header.partition_leader_epoch == other_header.partition_leader_epoch;

@@ -109,7 +109,8 @@ impl SegmentCheck {
         report: &mut VerifyReport,
     ) -> io::Result<bool> {
         let path = file_path(&self.folder, self.base, FileKind::Log);
-        let (until, mut buffer) = (self.position.saturating_add(bytes_max), Vec::new());
+        let until = self.position.saturating_add(bytes_max);
+        let mut buffer = Vec::new();
         let mut walk = Walk::new(&self.log, self.position, self.length).starting_at(self.end_offset);
         while self.position < until {
             let step = walk.next().and_then(|found| {
@@ -142,7 +143,8 @@ impl SegmentCheck {
             report.batches += 1;
             report.records += u64::try_from(found.header.record_count).unwrap_or_default();
             report.bytes += found.header.size() as u64;
-            (self.position, self.end_offset) = (found.end(), found.header.next_offset());
+            self.position = found.end();
+            self.end_offset = found.header.next_offset();
             expectations.last_epoch = found.header.partition_leader_epoch;
             epoch_fits(&path, expectations, &found, report);
             if self.checks_indexes {
@@ -332,7 +334,8 @@ impl Aborted {
         }
         let marker = BatchView::new(&bytes).ok().and_then(|view| marker_of(&view).ok().flatten());
         if marker.is_some_and(|marker| !marker.commit) {
-            let (producer_id, offset) = (found.header.producer_id, found.header.last_offset());
+            let producer_id = found.header.producer_id;
+            let offset = found.header.last_offset();
             self.markers.insert(AbortMarker { producer_id, offset });
         }
         producers.replay(&found.header, marker, |entry| self.entries.push(entry));

@@ -59,7 +59,8 @@ pub(crate) fn seal_and_commit(log: &Log) {
 
 /// Returns offset, key and value of every record except the fillers.
 pub(crate) fn records(log: &Log) -> Vec<(i64, String, Option<String>)> {
-    let (bytes, mut buffer) = (read_all(log, log.log_start()), DecompressBuffer::new());
+    let bytes = read_all(log, log.log_start());
+    let mut buffer = DecompressBuffer::new();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let mut found = Vec::new();
     for view in batches(&bytes).map(|view| view.expect("a batch")).filter(|view| !view.header().is_control())
@@ -90,7 +91,8 @@ fn the_newest_record_of_each_key_keeps_its_offset() {
             }
         }
         seal_and_commit(&log);
-        let (end, before) = (log.log_end(), log.size());
+        let end = log.log_end();
+        let before = log.size();
         let compacted = log.compact(0, KEYS_MAX).expect("compacted");
         assert!(compacted.segments > 1 && before - log.size() == compacted.bytes, "{compacted:?}");
         let mut expected: Vec<_> =
@@ -227,7 +229,8 @@ fn readers_can_continue_during_compaction() {
     }
     seal_and_commit(&log);
     let slice = log.read(10, 1 << 20, true, Isolation::HighWatermark).expect("readable");
-    let (mut before, mut after) = (Vec::new(), Vec::new());
+    let mut before = Vec::new();
+    let mut after = Vec::new();
     slice.read_into(&mut before).expect("readable");
     log.compact(0, KEYS_MAX).expect("compacted");
     slice.read_into(&mut after).expect("still readable");

@@ -33,7 +33,8 @@ fn partition() -> TopicPartition {
 }
 
 fn flip(env: &SimEnv, path: &Path, position: u64, bit: u64) {
-    let (file, mut byte) = (env.disk().open(path, OpenMode::ReadWrite).unwrap(), [0]);
+    let file = env.disk().open(path, OpenMode::ReadWrite).unwrap();
+    let mut byte = [0];
     file.read_exact_at(&mut byte, position).unwrap();
     file.write_all_at(&[byte[0] ^ (1 << bit)], position).unwrap();
 }
@@ -50,7 +51,9 @@ async fn filled(env: &SimEnv, path: &str) -> Vec<u8> {
 
 /// Returns the batches that a reader gets before the first error.
 fn readable(log: &Log) -> Vec<u8> {
-    let (mut offset, mut all, mut bytes) = (0, Vec::new(), Vec::new());
+    let mut offset = 0;
+    let mut all = Vec::new();
+    let mut bytes = Vec::new();
     while let Ok(slice) = log.read(offset, 1 << 20, true, Isolation::LogEnd)
         && !slice.is_empty()
     {
@@ -118,8 +121,8 @@ fn a_power_cut_during_a_repair_leaves_the_old_or_the_new_segment() {
             flip(&env, Path::new(FIRST_SEGMENT), 100, 0);
             env.disk().open(Path::new(FIRST_SEGMENT), OpenMode::ReadWrite).unwrap().sync().unwrap();
             let repair = async |env: &SimEnv, change: Option<u64>| {
-                let ((directory, loaded), (other, _)) =
-                    (start(env, "/data").await, start(env, "/other").await);
+                let (directory, loaded) = start(env, "/data").await;
+                let (other, _) = start(env, "/other").await;
                 if readable(&loaded.logs[0].0) == bytes {
                     return Some(false);
                 }
@@ -234,7 +237,8 @@ async fn replaced_with_older_copy(env: &SimEnv) -> (LogDir, Log, Vec<u8>) {
     let (directory, _) = start(env, "/data").await;
     let log = directory.create_log(identity(), small()).unwrap();
     append(&log).unwrap();
-    let (path, copy) = (Path::new(FIRST_SEGMENT), read_all(&log, 0));
+    let path = Path::new(FIRST_SEGMENT);
+    let copy = read_all(&log, 0);
     append(&log).unwrap();
     log.flush().unwrap();
     env.disk().remove_file(path).unwrap();
@@ -291,7 +295,8 @@ fn an_active_segment_that_is_overwritten_with_an_older_copy_is_reported_and_late
             let (directory, _) = start(&env, "/data").await;
             let log = directory.create_log(identity(), small()).unwrap();
             append(&log).unwrap();
-            let (copy, copied_end) = (read_all(&log, 0), log.log_end());
+            let copy = read_all(&log, 0);
+            let copied_end = log.log_end();
             append(&log).unwrap();
             let lost_end = log.flush().unwrap();
             let file = env.disk().open(Path::new(FIRST_SEGMENT), OpenMode::Truncate).unwrap();
@@ -375,8 +380,8 @@ fn no_change_of_the_leader_epochs_or_the_topic_id_harms_a_log() {
             directory.close().await.unwrap();
             assert!(verify_directory(env.disk(), Path::new("/data")).unwrap().has_no_errors());
         };
-        let (epochs, topic_id) =
-            (files(&env, "epoch-checkpoint").remove(0), files(&env, ".metadata").remove(0));
+        let epochs = files(&env, "epoch-checkpoint").remove(0);
+        let topic_id = files(&env, ".metadata").remove(0);
         for bit in 0..20 * 8 {
             flip(
                 &env,

@@ -61,7 +61,8 @@ async fn a_directory_has_the_same_state_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let (directory, loaded) = start(folder.path()).await;
     assert!(loaded.logs.is_empty());
-    let (cluster_id, directory_id) = (directory.cluster_id(), directory.directory_id());
+    let cluster_id = directory.cluster_id();
+    let directory_id = directory.directory_id();
     for partition in 0..5 {
         let log = directory.create_log(identity(partition), small()).unwrap();
         (0..20).for_each(|_| _ = append(&log));
@@ -232,7 +233,9 @@ async fn the_directory_of_a_stopped_broker_is_readable() {
     let found = stopped.partitions().unwrap();
     assert_eq!((found.len(), found[0].topic_id), (1, Some(TOPIC_ID)));
     let log = stopped.open_log(&found[0].topic_partition).unwrap();
-    let (mut all, mut bytes, mut offset) = (Vec::new(), Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut bytes = Vec::new();
+    let mut offset = 0;
     while offset < log.progress().log_end {
         let slice = log.read(offset, 1 << 20, true, headwater_log::Isolation::HighWatermark).unwrap();
         slice.read_into(&mut bytes).unwrap();

@@ -198,7 +198,8 @@ async fn without_descriptors(env: SimEnv, change: Change, operation: Operation, 
     assert!(directory.failure().is_none(), "{operation:?} {nth}: {:?}", directory.failure());
     change(&log).unwrap();
     append(&log).unwrap();
-    let (log_start, expected) = (log.log_start(), read_all(&log, log.log_start()));
+    let log_start = log.log_start();
+    let expected = read_all(&log, log.log_start());
     log.flush().unwrap();
     drop((log, directory));
     let env = env.power_cut().await;
@@ -244,7 +245,8 @@ fn a_failed_flush_is_retried_while_other_logs_are_busy() {
         let create = |partition| {
             directory.create_log(LogIdentity::new("flights", TOPIC_ID, partition), small()).unwrap()
         };
-        let (waiting, busy) = (create(0), create(1));
+        let waiting = create(0);
+        let busy = create(1);
         let full = Fault::new(Operation::Write, ErrorKind::StorageFull);
         env.disk().fail(full.on("flights-0/leader-epoch-checkpoint"));
         append(&waiting).unwrap();
@@ -270,7 +272,8 @@ fn retention_frees_a_disk_that_is_too_full_for_a_checkpoint() {
         env.disk().set_capacity(0);
         let retired = log.apply_retention(env.wall_ms()).unwrap();
         assert!(retired.segments > 3 && log.size() < 4 * 4096, "{retired:?}, {} bytes left", log.size());
-        let (log_start, rest) = (log.log_start(), read_all(&log, log.log_start()));
+        let log_start = log.log_start();
+        let rest = read_all(&log, log.log_start());
         env.disk().remove_capacity_limit();
         drop((log, directory));
         let env = env.power_cut().await;

@@ -150,7 +150,8 @@ fn the_power_can_fail_while_a_mapped_segment_is_truncated() {
     let completes = |operation| {
         sim::run(operation, |env| async move {
             let (directory, log) = filled(&env, small()).await;
-            let (before, map) = (read_all(&log, 0), first_segment(&env).map().unwrap());
+            let before = read_all(&log, 0);
+            let map = first_segment(&env).map().unwrap();
             env.disk().crash_at_op(operation);
             let is_complete = log.truncate_to(10).is_ok();
             drop((log, directory, map));
@@ -180,7 +181,8 @@ fn recovery_erases_the_incomplete_tail_of_a_mapped_segment() {
     sim::run(1, |env| async move {
         let (directory, log) = filled(&env, small()).await;
         log.truncate_to(10).unwrap();
-        let (size, env) = (log.size(), env.kill().await);
+        let size = log.size();
+        let env = env.kill().await;
         drop((log, directory));
         let file = first_segment(&env);
         file.write_all_at(&[7; 3000], size).unwrap();
@@ -200,7 +202,9 @@ fn the_power_can_fail_while_recovery_erases_the_tail_of_a_mapped_segment() {
         sim::run(operation, |env| async move {
             let (directory, log) = filled(&env, small()).await;
             log.truncate_to(10).unwrap();
-            let (before, size, env) = (read_all(&log, 0), log.size(), env.kill().await);
+            let before = read_all(&log, 0);
+            let size = log.size();
+            let env = env.kill().await;
             drop((log, directory));
             first_segment(&env).write_all_at(&[7; 3000], size).unwrap();
             let map = first_segment(&env).map().unwrap();
@@ -223,7 +227,8 @@ fn the_power_can_fail_while_an_append_to_a_mapped_segment_is_undone() {
     let completes = |operation| {
         sim::run(operation, |env| async move {
             let (directory, log) = filled(&env, LogConfig { segment_bytes: 1 << 20, ..small() }).await;
-            let (before, map) = (read_all(&log, 0), first_segment(&env).map().unwrap());
+            let before = read_all(&log, 0);
+            let map = first_segment(&env).map().unwrap();
             env.disk().fail(Fault::new(Operation::Write, ErrorKind::StorageFull).on(".log"));
             env.disk().crash_at_op(operation);
             assert!(append(&log).is_err());
@@ -244,7 +249,8 @@ fn a_mapped_segment_does_not_prevent_the_start_after_a_failed_fsync() {
     sim::run(1, |env| async move {
         let (directory, log) = filled(&env, LogConfig { segment_bytes: 1 << 20, ..small() }).await;
         append(&log).unwrap();
-        let (before, size) = (read_all(&log, 0), log.size());
+        let before = read_all(&log, 0);
+        let size = log.size();
         env.disk().fail(Fault::new(Operation::Sync, ErrorKind::Other).on(".log"));
         log.flush().unwrap_err();
         sleep(Duration::from_secs(1)).await;

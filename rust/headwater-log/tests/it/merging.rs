@@ -47,7 +47,8 @@ fn compact(log: &Log, now_ms: i64) -> Compacted {
 
 /// Returns the number of the log's files, and their bytes.
 fn usage(env: &SimEnv) -> (usize, usize) {
-    let (disk, folder) = (env.disk(), Path::new(FOLDER));
+    let disk = env.disk();
+    let folder = Path::new(FOLDER);
     let files = disk.read_dir(folder).unwrap();
     let size = |name| headwater_env::crashsafe::read_file(disk, &folder.join(name), 1 << 20).unwrap().len();
     (files.len(), files.iter().map(|file| size(&file.name)).sum())
@@ -58,7 +59,9 @@ type Table = BTreeMap<Vec<u8>, i64>;
 
 /// Returns what a `read_committed` consumer knows after it has read up to `end`.
 fn consume(end: i64, read: impl Fn(i64) -> Slice) -> Table {
-    let (mut table, mut offset, mut bytes) = (Table::new(), 0, Vec::new());
+    let mut table = Table::new();
+    let mut offset = 0;
+    let mut bytes = Vec::new();
     while offset < end {
         let slice = read(offset);
         assert!(!slice.is_empty(), "a transaction is open at {offset}");
@@ -261,7 +264,8 @@ async fn before_a_pass(env: &SimEnv) -> (LogDir, Log) {
 
 /// Checks the directory, and that compaction can continue. `first` selects the code that sees the files first.
 async fn check_recovery(env: &SimEnv, expected: &Table, first: u64) {
-    let (data, partition) = (Path::new(DATA), identity().topic_partition());
+    let data = Path::new(DATA);
+    let partition = identity().topic_partition();
     let read_only = || ReadOnlyDir::open(env.clone().into(), data).unwrap();
     match first {
         0 => {

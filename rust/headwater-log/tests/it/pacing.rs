@@ -19,7 +19,8 @@ const TICK: Duration = Duration::from_millis(1);
 const FIRST_SEGMENT: &str = "/data/flights-0/00000000000000000000.log";
 
 fn append(log: &Log, key: u8, bytes: usize) {
-    let (mut builder, headers): (_, &[RecordHeader<'_>]) = (BatchBuilder::new(Compression::None), &[]);
+    let mut builder = BatchBuilder::new(Compression::None);
+    let headers: &[RecordHeader<'_>] = &[];
     builder.append(1000, Some(&[key]), Some(&vec![key; bytes]), headers).unwrap();
     log.append_as_leader(builder.finish().unwrap().to_vec(), 0, Origin::Client, 0).unwrap();
 }
@@ -57,7 +58,8 @@ const REMOVALS: [fn(&LogDir, &Log); 3] = [delete, expire, compact];
 
 /// Returns the number of truncations in each of the next milliseconds that has any.
 async fn truncations(env: &SimEnv, milliseconds: u32) -> Vec<u64> {
-    let (mut counts, total) = (Vec::new(), || env.disk().counters().calls(Operation::SetLength));
+    let mut counts = Vec::new();
+    let total = || env.disk().counters().calls(Operation::SetLength);
     for _ in 0..milliseconds {
         let before = total();
         sleep(TICK).await;
@@ -219,7 +221,8 @@ fn a_power_failure_never_brings_back_a_truncated_segment() {
         sim::run(seed, |env| async move {
             let (directory, log) = filled(&env).await;
             let length = |env: &SimEnv| env.disk().open(Path::new(FIRST_SEGMENT), OpenMode::Read)?.len();
-            let (whole, kept) = (length(&env).unwrap(), read_all(&log, 9));
+            let whole = length(&env).unwrap();
+            let kept = read_all(&log, 9);
             // One of these syncs makes the removal durable.
             env.disk().fail(Fault::out_of_descriptors(Operation::OpenDir).on("flights-0").nth(seed % 4 + 1));
             expire(&directory, &log);

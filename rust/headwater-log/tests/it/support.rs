@@ -53,7 +53,9 @@ pub(crate) fn marker(commit: bool, timestamp: i64, producer_id: i64, epoch: i16)
 
 /// Returns all bytes from offset `from` to the log end.
 pub(crate) fn read_all(log: &Log, from: i64) -> Vec<u8> {
-    let (mut offset, mut all, mut bytes) = (from, Vec::new(), Vec::new());
+    let mut offset = from;
+    let mut all = Vec::new();
+    let mut bytes = Vec::new();
     while offset < log.log_end() {
         let slice = log.read(offset, 1 << 20, true, Isolation::LogEnd).expect("readable");
         slice.read_into(&mut bytes).expect("whole");

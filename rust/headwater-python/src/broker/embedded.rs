@@ -57,7 +57,8 @@ pub(crate) fn lock_file(directory: &Path) -> Option<FileId> {
 
 /// Remembers a new broker until it is dropped.
 pub(crate) fn add(_: Python<'_>, broker: Embedded) -> Arc<Embedded> {
-    let (broker, mut started) = (Arc::new(broker), STARTED.lock());
+    let broker = Arc::new(broker);
+    let mut started = STARTED.lock();
     started.retain(|known| known.strong_count() > 0);
     started.push(Arc::downgrade(&broker));
     broker

@@ -192,7 +192,8 @@ fn start(py: Python<'_>, mut prepared: Prepared) -> PyResult<Broker> {
     let mut broker = match prepared.running.take() {
         Some(running) => running,
         None => {
-            let (settings, memory) = (prepared.settings.clone(), MemoryNetwork::new());
+            let settings = prepared.settings.clone();
+            let memory = MemoryNetwork::new();
             let handle = wait(py, headwater_broker::Broker::start(env()?, settings, Some(memory.clone())))?;
             prepared.started(py, handle, memory)
         }

@@ -129,7 +129,8 @@ impl Member {
                 warn(py, &self.blocked_by(py, &other)?)?;
             } else if !member.assignment.is_empty() {
                 // A lesson may poll two consumers in turn, so this is no warning.
-                let (name, seconds) = (other.name(py)?, other.duration.as_secs());
+                let name = other.name(py)?;
+                let seconds = other.duration.as_secs();
                 let text = format!(
                     "no records: {name} has other partitions of the group {:?}, and has not polled for {seconds} s; close it to read them here",
                     self.group

@@ -69,7 +69,8 @@ impl TopicFormats {
             }
         }
         let topics_before = self.0.lock().by_topic.len();
-        let (mut first, mut count) = (None, 0);
+        let mut first = None;
+        let mut count = 0;
         for partitions in fetched.chunk_by(|one, next| one.topic == next.topic) {
             let own = self.of_topic(&partitions[0].topic, &table, choices, limits, fetched)?;
             let first = first.get_or_insert_with(|| own.clone());

@@ -509,8 +509,8 @@ impl Consumer {
 
     #[pyo3(signature = (timeout=Some(CLOSE_TIMEOUT)))]
     fn close(slf: &Bound<'_, Self>, timeout: Option<Timeout>) -> Outcome {
-        let (timeout, has_failed) =
-            (timeout.unwrap_or(CLOSE_TIMEOUT), close::is_handling_exception(slf.py()));
+        let timeout = timeout.unwrap_or(CLOSE_TIMEOUT);
+        let has_failed = close::is_handling_exception(slf.py());
         call(slf, async move |py, this| this.revoke_and_leave(py, timeout.0, has_failed).await)
     }
 

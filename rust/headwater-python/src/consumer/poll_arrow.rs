@@ -190,7 +190,8 @@ pub(super) async fn poll_arrow(
         table.known().map_err(|error| error.into_py_err(py))?;
     }
     let decoder = |fetched, is_sample| {
-        let (table, state) = (table.clone(), consumer.state());
+        let table = table.clone();
+        let state = consumer.state();
         let infers = table.infers(Part::Value) || table.infers(Part::Key);
         let inferred = if infers { state.inferred.clone() } else { Inferred::default() };
         let formats = state.formats.clone();

@@ -71,7 +71,8 @@ impl PollWarning {
     /// A poll returned records.
     pub(crate) fn end(&self) {
         let mut state = self.state.lock();
-        (state.since, state.has_started) = (None, true);
+        state.since = None;
+        state.has_started = true;
         // A topic can still be missing while others have records.
         if matches!(state.last, Some(Reason::Unreachable(_))) {
             state.end_outage();

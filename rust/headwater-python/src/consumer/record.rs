@@ -174,7 +174,9 @@ impl Record {
     /// Returns the arguments of the constructor.
     fn fields<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyTuple>> {
         let Batch { topic, source, leader_epoch, timestamp_type, .. } = &*self.batch;
-        let (key, value, headers) = (self.key(py), self.value(py), self.headers(py)?);
+        let key = self.key(py);
+        let value = self.value(py);
+        let headers = self.headers(py)?;
         (
             topic,
             source.partition,
@@ -387,7 +389,9 @@ fn field(
 
 /// Adds a note that names the record to the exception of a deserializer.
 fn add_note(py: Python<'_>, error: PyErr, batch: &Batch, (part, offset): (&str, i64)) -> PyErr {
-    let (topic, partition, next) = (batch.topic.bind(py), batch.source.partition, offset + 1);
+    let topic = batch.topic.bind(py);
+    let partition = batch.source.partition;
+    let next = offset + 1;
     let remedy = match batch.delivery_count {
         Some(_) => "poll again until it reaches the delivery limit".to_owned(),
         None => format!("call seek((\"{topic}\", {partition}), {next}) to skip it"),

@@ -81,8 +81,8 @@ impl RowDecoder {
 
     #[staticmethod]
     fn has_schema_id(record: &Bound<'_, Record>) -> PyResult<bool> {
-        let (value, header) =
-            (record.get().bytes(record.py(), Part::Value)?, record.get().schema_header(Part::Value));
+        let value = record.get().bytes(record.py(), Part::Value)?;
+        let header = record.get().schema_header(Part::Value);
         Ok(value.is_some_and(|value| headwater_arrow::has_schema_id(value, header)))
     }
 

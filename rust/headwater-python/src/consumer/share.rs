@@ -88,7 +88,8 @@ impl ShareConsumer {
         given.of_file.extend(group.map(|group| ("group.id".to_owned(), group)));
         py.import("headwater._clients.share_loops")?
             .call_method1("check_settings", (Vec::from_iter(given.pairs()),))?;
-        let (settings, topics) = (given.parse(py, &[])?, names_of(topics)?);
+        let settings = given.parse(py, &[])?;
+        let topics = names_of(topics)?;
         let topics: Vec<&str> = topics.iter().map(String::as_str).collect();
         let inner =
             headwater_client::ShareConsumer::new(env()?, cluster::bootstrap(cluster)?, settings, &topics)

@@ -53,7 +53,8 @@ impl ClientSettings {
     pub(crate) fn for_reading(mut self) -> Self {
         // A Spark stream gets here three times for each topic of each micro-batch.
         static OF_PRODUCERS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| {
-            let (mut keys, shared) = (ProducerConfig::keys(), ConsumerConfig::keys());
+            let mut keys = ProducerConfig::keys();
+            let shared = ConsumerConfig::keys();
             keys.retain(|key| shared.iter().all(|other| other.name != key.name));
             keys
         });

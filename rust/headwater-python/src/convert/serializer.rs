@@ -19,7 +19,8 @@ impl Serializer {
     /// Takes an argument such as `key_serializer` out of `config`.
     pub(crate) fn take(config: Option<&Bound<'_, PyDict>>, name: &'static str) -> PyResult<Option<Self>> {
         let Some((config, function)) = config.zip(take_callable(config, name)?) else { return Ok(None) };
-        let (py, mut context) = (config.py(), None);
+        let py = config.py();
+        let mut context = None;
         if let Ok(module) = py.import("sys")?.getattr("modules")?.get_item("confluent_kafka.serialization") {
             for class in ["Serializer", "Deserializer"] {
                 if function.bind(py).is_instance(&module.getattr(class)?)? {

@@ -212,7 +212,8 @@ impl Producer {
         check_sequences(slf.py(), &values, keys.as_ref())?;
         call(slf, async move |py, this| {
             this.check_open(py)?;
-            let (name, topic) = (topic.bind(py), this.topic(topic.bind(py))?);
+            let name = topic.bind(py);
+            let topic = this.topic(topic.bind(py))?;
             let mut since = Some(now());
             let _place = this.turn(topic.name()).await;
             let mut keys = keys.map(|keys| keys.bind(py).try_iter()).transpose()?;
@@ -234,7 +235,8 @@ impl Producer {
                     partition,
                     timestamp,
                 )?;
-                let (receipt, since) = (Receipt::Callback(None), since.take());
+                let receipt = Receipt::Callback(None);
+                let since = since.take();
                 if this.try_append(py, &topic, &parts, &receipt)?.is_none() {
                     this.append(py, &topic, &parts, &receipt, since.unwrap_or_else(now)).await?;
                 }
@@ -492,7 +494,8 @@ impl Producer {
         timestamp: Option<&Bound<'_, PyAny>>,
         receipt: Receipt,
     ) -> Outcome {
-        let (py, this) = (slf.py(), slf.get());
+        let py = slf.py();
+        let this = slf.get();
         this.check_open(py)?;
         let topic = this.topic(name)?;
         let [key, value, headers] = this.serialized(name, fields)?;
@@ -505,7 +508,8 @@ impl Producer {
         {
             return this.appended(py, &receipt, result);
         }
-        let (parts, since) = (parts.into_owned(), now());
+        let parts = parts.into_owned();
+        let since = now();
         call(slf, async move |py, this| {
             let _place = this.turn(topic.name()).await;
             let result = this.append(py, &topic, &parts, &receipt, since).await?;
@@ -587,7 +591,8 @@ impl Producer {
         if !self.style.is_asyncio() {
             return Ok(());
         }
-        let (started, after) = (now(), timeout.unwrap_or(Duration::MAX));
+        let started = now();
+        let after = timeout.unwrap_or(Duration::MAX);
         let earlier = async {
             self.queue.earlier_calls().await;
             drop(self.ending.lock().await);
@@ -670,7 +675,8 @@ impl Drop for Producer {
         // Without `close`, the remaining records are still sent and an open transaction is aborted, but no callbacks
         // run.
         let was_closed = *self.close_returned.get_mut();
-        let (producer, reports) = (Arc::clone(&self.inner), Arc::clone(&self.reports));
+        let producer = Arc::clone(&self.inner);
+        let reports = Arc::clone(&self.reports);
         let mut sent = Ok(());
         if !was_closed
             && !producer.is_idle()

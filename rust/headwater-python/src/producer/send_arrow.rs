@@ -70,7 +70,8 @@ pub(super) async fn run(
             &columns,
         );
     };
-    let (inner, (task, _until_cancelled)) = (Arc::clone(&producer.inner), oneshot::channel());
+    let inner = Arc::clone(&producer.inner);
+    let (task, _until_cancelled) = oneshot::channel();
     let sending = runtime()?.spawn_blocking(move || {
         // Later sends also wait for a cancelled call, until it has stopped.
         let _place = place;

@@ -50,8 +50,10 @@ impl Producer {
     /// Commits or aborts at the end of a block.
     pub(super) async fn end_block(&self, py: Python<'_>, commit: bool) -> PyResult<()> {
         self.check_open(py)?;
-        let (producer, queue) = (Arc::clone(&self.inner), Arc::clone(&self.queue));
-        let (ending, failure) = (Arc::clone(&self.ending), Arc::clone(&self.commit_failure));
+        let producer = Arc::clone(&self.inner);
+        let queue = Arc::clone(&self.queue);
+        let ending = Arc::clone(&self.ending);
+        let failure = Arc::clone(&self.commit_failure);
         let mut end: BoxFuture<'static, ()> = Box::pin(async move {
             let _ending = ending.lock().await;
             queue.earlier_calls().await;

@@ -28,7 +28,8 @@ pub(super) fn compress(source: &[u8], target: &mut Vec<u8>) -> Result<(), snap::
 /// Compresses a stream in the same framing, block by block.
 pub(super) fn compress_stream(source: &mut dyn Read, target: &mut dyn Write) -> io::Result<()> {
     let mut encoder = snap::raw::Encoder::new();
-    let (mut block, mut framed) = (Vec::with_capacity(BLOCK_SIZE), Vec::new());
+    let mut block = Vec::with_capacity(BLOCK_SIZE);
+    let mut framed = Vec::new();
     write_head(&mut framed);
     while source.take(BLOCK_SIZE as u64).read_to_end(&mut block)? > 0 {
         write_block(&mut encoder, &block, &mut framed).map_err(io::Error::other)?;

@@ -65,7 +65,8 @@ impl Read for ZstdReader<'_> {
             let mut input = InBuffer::around(self.source);
             let mut output = OutBuffer::around(&mut *target);
             let hint = self.decoder.decompress_stream(&mut output, &mut input).map_err(zstd_error)?;
-            let (consumed, written) = (input.pos(), output.pos());
+            let consumed = input.pos();
+            let written = output.pos();
             self.source = &self.source[consumed..];
             // A hint of zero means the end of a frame. Another frame may follow.
             self.in_frame = hint != 0;

@@ -30,7 +30,8 @@ fn records(bytes: &[u8]) -> Vec<Record> {
     let mut buffer = DecompressBuffer::new();
     let records = view.records(&mut buffer, 1 << 20).expect("records").map(|record| {
         let record = record.expect("a record");
-        let (key, value) = (record.key.expect("a key").to_vec(), record.value.map(<[u8]>::to_vec));
+        let key = record.key.expect("a key").to_vec();
+        let value = record.value.map(<[u8]>::to_vec);
         (record.offset, record.timestamp, key, value, record.headers.iter().count())
     });
     records.collect()
@@ -50,7 +51,8 @@ fn kept_records_do_not_change() {
         };
         let expected: Vec<_> = records(&bytes).into_iter().filter(|(offset, ..)| offset % 2 == 1).collect();
         assert_eq!(records(&part), expected);
-        let (before, after) = (view.header(), *BatchView::new(&part).expect("a batch").header());
+        let before = view.header();
+        let after = *BatchView::new(&part).expect("a batch").header();
         assert_eq!(after.delete_horizon_ms(), Some(HORIZON), "a tombstone remains");
         assert_eq!((after.base_offset, after.last_offset()), (before.base_offset, before.last_offset()));
         assert_eq!((after.producer_id, after.last_sequence()), (before.producer_id, before.last_sequence()));
@@ -84,12 +86,14 @@ fn a_batch_is_unchanged_if_it_has_no_tombstones_and_loses_no_records() {
 #[test]
 fn large_records_are_compressed_as_a_stream() {
     // `COPIED_BYTES_MAX`, above which the records are not copied before they are compressed.
-    let (mut builder, large) = (BatchBuilder::new(Compression::Zstd), vec![7_u8; 16 << 20]);
+    let mut builder = BatchBuilder::new(Compression::Zstd);
+    let large = vec![7_u8; 16 << 20];
     let values = [Some(&large[..1]), Some(&large[..]), None];
     for value in values {
         builder.append(1_000, Some(b"k"), value, &[]).expect("it fits");
     }
-    let (bytes, mut buffer) = (builder.finish().expect("a batch"), DecompressBuffer::new());
+    let bytes = builder.finish().expect("a batch");
+    let mut buffer = DecompressBuffer::new();
     let view = BatchView::new(&bytes).expect("a batch");
     let filtered = filter_records(&view, &mut buffer, 1 << 30, HORIZON, |record| record.offset > 0);
     let Ok(Filtered::Part(part)) = filtered else { panic!("a record is removed") };

@@ -30,7 +30,9 @@ proptest! {
         prop_assert_eq!(read(&other).unwrap(), read(&batch).unwrap());
         let after = *BatchView::new(&other).unwrap().header();
         prop_assert_eq!(after.compression(), Ok(to));
-        let (attributes, batch_length, crc) = (after.attributes, after.batch_length, after.crc);
+        let attributes = after.attributes;
+        let batch_length = after.batch_length;
+        let crc = after.crc;
         prop_assert_eq!(after, BatchHeader { attributes, batch_length, crc, ..*before.header() });
         prop_assert_eq!(after.is_transactional(), is_transactional);
         prop_assert_eq!(after.delete_horizon_ms(), horizon);

@@ -33,7 +33,8 @@ impl Call<'_> {
             content.or_else(|error| Code::InvalidBody.fail(format_args!("invalid request: {error}")))?;
         contract::check_rules(&content.rule_set)?;
         // An import is stored as it is.
-        let (config, is_import) = (self.config(Some(subject)), self.mode(Some(subject)) == "IMPORT");
+        let config = self.config(Some(subject));
+        let is_import = self.mode(Some(subject)) == "IMPORT";
         if !is_import {
             let previous =
                 self.state.latest(subject, false).map(|latest| latest.content.clone()).unwrap_or_default();
@@ -74,8 +75,10 @@ impl Call<'_> {
         candidate: &Candidate,
         with_deleted: bool,
     ) -> Result<Vec<&Version>> {
-        let (new, form) = (&candidate.content, usize::from(candidate.matches_normalized));
-        let (hash, mut found) = (forms(&candidate.schema)[form], Vec::new());
+        let new = &candidate.content;
+        let form = usize::from(candidate.matches_normalized);
+        let hash = forms(&candidate.schema)[form];
+        let mut found = Vec::new();
         // Avro's serializers send the imported types as part of the schema.
         let may_be_resolved = new.schema_type == Format::Avro && new.references.is_empty();
         for version in self.state.of_subject(subject, with_deleted).rev() {

@@ -82,7 +82,8 @@ impl Call<'_> {
         for (reference, &id) in new.content.references.iter_mut().zip(reference_ids) {
             if self.id_of(reference) != Some(id) {
                 let found = self.with_id(id).ok_or_else(|| crate::imports::dangling(reference))?;
-                (reference.subject, reference.version) = (found.subject.clone(), found.version);
+                reference.subject = found.subject.clone();
+                reference.version = found.version;
             }
         }
         if let Some(known) = self.with_id(new.id) {
@@ -146,7 +147,8 @@ fn redirected(user: &Version, from: &Version, to: &Version) -> Record {
     let mut user = user.clone();
     for reference in &mut user.content.references {
         if (&reference.subject, reference.version) == (&from.subject, from.version) {
-            (reference.subject, reference.version) = (to.subject.clone(), to.version);
+            reference.subject = to.subject.clone();
+            reference.version = to.version;
         }
     }
     user.record(user.deleted)

@@ -11,8 +11,8 @@ const DELETED: &str = "was soft deleted.Set permanent=true to delete permanently
 
 impl Call<'_> {
     pub(super) fn delete_subject(&self, subject: &str) -> Result<Decision> {
-        let (last, is_permanent) =
-            (self.state.latest(subject, true)?.version, self.request.flag("permanent"));
+        let last = self.state.latest(subject, true)?.version;
+        let is_permanent = self.request.flag("permanent");
         let versions: Vec<&Version> = self.state.of_subject(subject, is_permanent).collect();
         let key = Key::DeleteSubject { subject: subject.to_owned() };
         let mut records = match (is_permanent, self.state.latest(subject, false).is_ok()) {
@@ -36,7 +36,8 @@ impl Call<'_> {
     }
 
     pub(super) fn delete_version(&self, subject: &str, version: &str) -> Result<Decision> {
-        let (number, is_permanent) = (version_number(version)?, self.request.flag("permanent"));
+        let number = version_number(version)?;
+        let is_permanent = self.request.flag("permanent");
         let version = self.state.version(subject, number, is_permanent || number.is_some())?;
         let name = format!("Subject '{subject}' Version {}", version.version);
         let mut records = match (is_permanent, version.deleted) {

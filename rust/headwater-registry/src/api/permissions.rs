@@ -45,7 +45,8 @@ impl Call<'_> {
 
     pub(super) fn require(&self, operation: Operation, subject: &str) -> Result<()> {
         let Some(caller) = self.caller.filter(|_| !self.may(operation, subject)) else { return Ok(()) };
-        let (principal, topic) = (caller.principal(), topic_of(subject));
+        let principal = caller.principal();
+        let topic = topic_of(subject);
         caller.log_denial(operation, topic);
         Code::Denied.fail(
             format!(

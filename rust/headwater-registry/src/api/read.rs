@@ -37,7 +37,8 @@ impl Call<'_> {
     fn listed(&self) -> impl Iterator<Item = &Version> {
         // `:*:` selects all contexts.
         let prefix = unqualified(self.request.parameter("subjectPrefix")).trim_start_matches(":*:");
-        let (deleted, live) = (self.wants_deleted(), !self.wants_only_deleted());
+        let deleted = self.wants_deleted();
+        let live = !self.wants_only_deleted();
         self.state
             .all()
             .filter(move |one| one.subject.starts_with(prefix) && if one.deleted { deleted } else { live })

@@ -65,7 +65,8 @@ impl Call<'_> {
 
     pub(super) fn register(&self, subject: &str) -> Result<Decision> {
         check_subject(subject)?;
-        let (mut candidate, is_import) = (self.candidate(subject)?, self.mode(Some(subject)) == "IMPORT");
+        let mut candidate = self.candidate(subject)?;
+        let is_import = self.mode(Some(subject)) == "IMPORT";
         // Clients send -1 or 0 to leave the choice to the registry.
         let id = self.number("id")?.filter(|id| *id > 0 || (is_import && *id == 0));
         let requested = self.number("version")?.filter(|number| *number != 0);
@@ -238,8 +239,8 @@ impl Call<'_> {
     /// Explains the conflicts with the first of the `earlier` versions that has any. They start with the newest.
     fn problems(&self, subject: &str, new: &Candidate, mut earlier: Vec<&Version>) -> Result<Vec<String>> {
         let config = self.config(Some(subject));
-        let (level, is_lenient) =
-            (config[LEVEL].as_str().unwrap_or_default(), config["compatibilityPolicy"] == "LENIENT");
+        let level = config[LEVEL].as_str().unwrap_or_default();
+        let is_lenient = config["compatibilityPolicy"] == "LENIENT";
         let directions: &[Direction] = match level.trim_end_matches("_TRANSITIVE") {
             "NONE" => return Ok(Vec::new()),
             "BACKWARD" => &[Direction::Backward],

@@ -247,8 +247,8 @@ fn an_alias_stands_for_its_subject() {
 #[test]
 fn new_rules_make_a_version_that_keeps_the_schema_and_the_metadata() {
     let mut registry = Registry::default();
-    let (text, rule) =
-        (optional("a")["schema"].take(), json!({"name": "positive", "type": "CEL", "mode": "WRITE"}));
+    let text = optional("a")["schema"].take();
+    let rule = json!({"name": "positive", "type": "CEL", "mode": "WRITE"});
     registry.call(REGISTER, &json!({"schema": text, "metadata": {"properties": {"team": "sales"}}}));
     registry.fails(42210, REGISTER, &json!({"ruleSet": {"migrationRules": [rule]}}));
     let change = json!({"version": 2, "ruleSet": {"domainRules": [rule]}});

@@ -39,7 +39,8 @@ enum Fit {
 impl Comparison<'_> {
     fn types(&mut self, read: &Type, written: &Type, path: &str) {
         let (reader, writer) = self.report.sides;
-        let (read_name, name) = (read.kind.name(&self.reader.named), written.kind.name(&self.writer.named));
+        let read_name = read.kind.name(&self.reader.named);
+        let name = written.kind.name(&self.writer.named);
         match (&read.kind, &written.kind) {
             _ if !self.report.spend(1) => {}
             (_, Kind::Union(branches)) => branches.iter().for_each(|branch| self.types(read, branch, path)),
@@ -90,7 +91,8 @@ impl Comparison<'_> {
         use Kind::{Bytes, Double, Float, Int, Long, String};
         match (&read.kind, &written.kind) {
             (Kind::Named(read), Kind::Named(written)) => {
-                let (read, written) = (&self.reader.named[*read], &self.writer.named[*written]);
+                let read = &self.reader.named[*read];
+                let written = &self.writer.named[*written];
                 let steps = 1 + read.aliases.len() + (read.name.len() + written.name.len()) / 256;
                 self.report.spend(steps).then(|| fit_of_names(read, written))?
             }

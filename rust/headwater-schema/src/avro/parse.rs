@@ -90,7 +90,8 @@ impl Parser {
         let (namespace, simple) =
             split_name(string(json, "name")?, json["namespace"].as_str().unwrap_or(outer));
         check_name(simple)?;
-        let (name, index) = (self.full_name(simple, namespace)?, self.named.len());
+        let name = self.full_name(simple, namespace)?;
+        let index = self.named.len();
         let earlier = self.indexes.insert(name.clone(), index);
         if earlier.is_some_and(|earlier| earlier >= self.imported) || Kind::primitive(&name).is_some() {
             return invalid(
@@ -132,7 +133,8 @@ impl Parser {
 
     fn field(&mut self, name: &str, json: &Value, namespace: &str) -> Result<Field> {
         check_name(name)?;
-        let (ty, aliases) = (self.ty(required(json, "type")?, namespace)?, strings(json, "aliases")?);
+        let ty = self.ty(required(json, "type")?, namespace)?;
+        let aliases = strings(json, "aliases")?;
         Ok(Field { name: name.to_owned(), aliases, ty, default: json.get("default").cloned() })
     }
 }

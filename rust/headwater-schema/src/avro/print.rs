@@ -57,8 +57,8 @@ impl<'a> Printer<'a> {
             _ if self.is_too_deep => String::new(),
             _ if text.starts_with('[') => map_items(text, |branch| self.ty(branch, outer)),
             "record" | "error" | "enum" | "fixed" if !members.is_empty() => {
-                let (name, namespace) =
-                    (string(&members, "name").unwrap_or_default(), string(&members, "namespace"));
+                let name = string(&members, "name").unwrap_or_default();
+                let namespace = string(&members, "namespace");
                 self.named(text, split_name(&name, namespace.as_deref().unwrap_or(outer)), outer)
             }
             "array" if !members.is_empty() => self.unnamed(members, Some("items"), outer),

@@ -59,7 +59,9 @@ impl<'a> Checker<'a> {
     }
 
     fn keywords(&mut self, node: Node<'a>, value: &Value) -> Outcome {
-        let (text, allowed, types) = (value.to_string(), values(node.value), types_of(node.value));
+        let text = value.to_string();
+        let allowed = values(node.value);
+        let types = types_of(node.value);
         self.obstacle =
             UNSUPPORTED.iter().find(|name| node.get(name).is_some()).map(|name| format!("`{name}`"));
         self.spend(text.len() * (1 + allowed.map_or(0, <[_]>::len)))?;
@@ -171,7 +173,8 @@ impl<'a> Checker<'a> {
 }
 
 fn check_count(node: Node<'_>, what: &str, count: usize) -> Outcome {
-    let (min, max) = (format!("min{what}"), format!("max{what}"));
+    let min = format!("min{what}");
+    let max = format!("max{what}");
     require(node.value[&min].as_f64().is_none_or(|limit| count as f64 >= limit), &min)?;
     require(node.value[&max].as_f64().is_none_or(|limit| count as f64 <= limit), &max)
 }

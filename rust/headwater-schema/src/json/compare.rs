@@ -67,7 +67,8 @@ impl<'a> Comparison<'a> {
 
     /// Runs `check`, and returns its problems instead of reporting them.
     pub(super) fn attempt(&mut self, check: impl FnOnce(&mut Self)) -> Vec<Problem> {
-        let (earlier, assumptions) = (mem::take(&mut self.report.problems), self.trail.len());
+        let earlier = mem::take(&mut self.report.problems);
+        let assumptions = self.trail.len();
         check(self);
         if !self.report.problems.is_empty() {
             for pair in self.trail.drain(assumptions..) {

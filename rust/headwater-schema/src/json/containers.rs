@@ -28,7 +28,8 @@ impl<'a> Comparison<'a> {
             self.check_property(name, read, written, &child(path, name));
         }
         self.check_other_properties(read, written, path);
-        let ((reader, writer), required) = (self.report.sides, names(&written.value["required"]));
+        let (reader, writer) = self.report.sides;
+        let required = names(&written.value["required"]);
         for name in names(&read.value["required"]).difference(&required) {
             // Like Confluent, ignores a name that both versions leave out of their `properties`.
             let is_unknown = [read, written]
@@ -51,7 +52,8 @@ impl<'a> Comparison<'a> {
                 if types_of(earlier.value) & OBJECT == 0 { ALL } else { OBJECT },
                 path,
             );
-            let (needed, earlier) = (names(needed.value), names(earlier.value));
+            let needed = names(needed.value);
+            let earlier = names(earlier.value);
             self.report.spend(needed.len() + earlier.len());
             for other in needed.difference(&earlier).filter(|other| !required.contains(*other)) {
                 let problem = format_args!("requires `{other}` in {reader}, but not in {writer}");
@@ -127,7 +129,8 @@ impl<'a> Comparison<'a> {
         for (pattern, _) in read.members("patternProperties").chain(written.members("patternProperties")) {
             self.check(of_pattern(read, pattern), of_pattern(written, pattern), ALL, &child(path, pattern));
         }
-        let (read, written) = (other_properties(read), other_properties(written));
+        let read = other_properties(read);
+        let written = other_properties(written);
         if read.value == false && written.value != false {
             self.report.differs("ADDITIONAL_PROPERTIES_REMOVED", path, "none", "additional properties");
         } else {
@@ -136,10 +139,11 @@ impl<'a> Comparison<'a> {
     }
 
     pub(super) fn check_array(&mut self, read: Node<'a>, written: Node<'a>, path: &str) {
-        let ((first, rest), (written_first, written_rest)) = (items(read), items(written));
+        let (first, rest) = items(read);
+        let (written_first, written_rest) = items(written);
         for index in 0..first.len().max(written_first.len()) {
-            let (read, written) =
-                (first.get(index).unwrap_or(&rest), written_first.get(index).unwrap_or(&written_rest));
+            let read = first.get(index).unwrap_or(&rest);
+            let written = written_first.get(index).unwrap_or(&written_rest);
             self.check(*read, *written, ALL, &format!("{path}[{index}]"));
         }
         self.check(rest, written_rest, ALL, &format!("{path}[]"));

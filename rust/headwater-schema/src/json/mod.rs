@@ -62,7 +62,8 @@ impl Schema {
     /// Parses `text`, whose `$ref` may name `imports`.
     pub fn parse(text: &str, imports: &[Import]) -> Result<Self, InvalidSchema> {
         let mut memory_bytes = check_size(text, imports, Format::Json)?;
-        let (mut documents, mut targets) = (vec![json_text::parse(text)?], BTreeMap::new());
+        let mut documents = vec![json_text::parse(text)?];
+        let mut targets = BTreeMap::new();
         for import in imports {
             targets.insert(import.name.clone(), (documents.len(), Arc::<str>::default()));
             documents.push(

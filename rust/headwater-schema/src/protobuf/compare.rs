@@ -8,7 +8,8 @@ use super::{Schema, type_name};
 use crate::compatibility::Report;
 
 pub(crate) fn compare(reader: &Schema, writer: &Schema, report: &mut Report) {
-    let (read, written) = (reader.file.package_name(), writer.file.package_name());
+    let read = reader.file.package_name();
+    let written = writer.file.package_name();
     if read != written {
         return report.differs(
             "PACKAGE_CHANGED",

@@ -82,7 +82,8 @@ struct Opened {
 impl FileResolver for Files {
     fn open_file(&self, name: &str) -> Result<File, Error> {
         let file = self.find(name)?;
-        let (proto, mut opened) = (file.file_descriptor_proto(), self.opened.borrow_mut());
+        let proto = file.file_descriptor_proto();
+        let mut opened = self.opened.borrow_mut();
         opened.import_count += proto.dependency.len();
         opened.public_paths = opened.public_paths.max(1).saturating_mul(proto.public_dependency.len().max(1));
         if opened.import_count.saturating_pow(2).saturating_mul(opened.public_paths) > IMPORT_CHECKS_MAX {
@@ -142,7 +143,8 @@ impl Files {
         // Drops the text, which the compiler would copy into each of its errors.
         let mut file = FileDescriptorProto::from(File::from_source(name, text)?);
         let positions = file.source_code_info.take().filter(|info| info.location.len() <= POSITIONS_MAX);
-        let (mut content, mut undefined) = (file.transcode_to_dynamic(), Options::new());
+        let mut content = file.transcode_to_dynamic();
+        let mut undefined = Options::new();
         check_limits(&content, 0, &mut 0).map_err(Error::new)?;
         self.defined.take_others(&mut content, &[], &mut undefined);
         if !undefined.is_empty() {
@@ -193,7 +195,10 @@ fn check_limits(
     mut name_bytes: usize,
     range_checks: &mut usize,
 ) -> Result<(), String> {
-    let (mut option_parts, mut ranges, mut numbers, mut children) = (0, 0, 0, Vec::new());
+    let mut option_parts = 0;
+    let mut ranges = 0;
+    let mut numbers = 0;
+    let mut children = Vec::new();
     for (field, value) in part.fields() {
         match (field.name(), value) {
             ("name" | "package", Value::String(name)) => name_bytes += name.len(),

@@ -47,8 +47,8 @@ impl Schema {
     pub fn message(&self, indexes: &[i32]) -> Option<MessageDescriptor> {
         let (first, nested) = indexes.split_first().unwrap_or((&0, &[]));
         nested.iter().try_fold(self.file.messages().nth(usize::try_from(*first).ok()?)?, |parent, index| {
-            let (index, is_declared) =
-                (usize::try_from(*index).ok()?, |one: &MessageDescriptor| !one.is_map_entry());
+            let index = usize::try_from(*index).ok()?;
+            let is_declared = |one: &MessageDescriptor| !one.is_map_entry();
             // Serializers that work from text do not count the messages that the compiler adds for maps.
             let counting_all = parent.child_messages().nth(index).filter(is_declared);
             counting_all.or_else(|| parent.child_messages().filter(is_declared).nth(index))
@@ -58,7 +58,8 @@ impl Schema {
     /// Returns the file descriptor in base64.
     pub fn serialized(&self) -> String {
         // Unlike the generated type, a dynamic message keeps custom options.
-        let (descriptor, bytes) = (self.file.file_descriptor_proto().descriptor(), self.file.encode_to_vec());
+        let descriptor = self.file.file_descriptor_proto().descriptor();
+        let bytes = self.file.encode_to_vec();
         let without_positions = DynamicMessage::decode(descriptor, &*bytes).map(|mut file| {
             file.clear_field_by_name("source_code_info");
             file.encode_to_vec()

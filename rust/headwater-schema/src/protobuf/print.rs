@@ -17,7 +17,8 @@ const FIELD_NUMBER_MAX: i64 = (1 << 29) - 1;
 /// Prints `file` with the order and the type names of `written`. Without it, prints the normalized form: sorted, and
 /// with full names.
 pub(super) fn file(file: &FileDescriptor, source: &Source, written: Option<&FileDescriptorProto>) -> String {
-    let (proto, printer) = (file.file_descriptor_proto(), Printer { syntax: file.syntax(), source, written });
+    let proto = file.file_descriptor_proto();
+    let printer = Printer { syntax: file.syntax(), source, written };
     let mut head = format!("syntax = \"proto{}\";\n", if file.syntax() == Syntax::Proto2 { 2 } else { 3 });
     if !file.package_name().is_empty() {
         head += &format!("package {};\n", file.package_name());
@@ -67,7 +68,8 @@ impl Printer<'_> {
         let groups: Vec<Kind> = groups.chain(extensions.map(|one| one.kind())).collect();
         let is_declared =
             |one: &MessageDescriptor| !one.is_map_entry() && !groups.contains(&Kind::Message(one.clone()));
-        let (mut nested, mut fields) = (message.child_messages(), String::new());
+        let mut nested = message.child_messages();
+        let mut fields = String::new();
         let all =
             message.descriptor_proto().field.iter().filter_map(|one| message.get_field_by_name(one.name()));
         for field in self.ordered(all, FieldDescriptor::number) {
@@ -131,7 +133,8 @@ impl Printer<'_> {
     }
 
     fn extension(&self, extension: &ExtensionDescriptor) -> String {
-        let (proto, kind) = (extension.field_descriptor_proto(), extension.kind());
+        let proto = extension.field_descriptor_proto();
+        let kind = extension.kind();
         let ty = format!("{}{}", self.label(proto), type_name(&kind));
         let head = format!("extend .{}", extension.containing_message().full_name());
         block(

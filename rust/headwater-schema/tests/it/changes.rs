@@ -8,7 +8,8 @@ const NUMBER: &str = r#""type": "number""#;
 const CLOSED: &str = r#""additionalProperties": false"#;
 
 fn check(old: Text, new: Text, kind: &str, is_forward_compatible: bool) {
-    let (old, new) = (old.parse().unwrap(), new.parse().unwrap());
+    let old = old.parse().unwrap();
+    let new = new.parse().unwrap();
     assert_eq!(old.problems(&old, Backward, false), []);
     let problems: String = new.problems(&old, Backward, false).iter().map(ToString::to_string).collect();
     assert!(problems.contains(kind) && problems.contains("price"), "{problems}");

@@ -59,7 +59,8 @@ impl Api {
         headers: Headers,
     ) -> Result<Self, SettingsError> {
         let invalid = || SettingsError("expected a URL such as http://host:port or https://host/path".into());
-        let (url, mut settings) = (Url::parse(url).ok_or_else(invalid)?, Unread::new(settings));
+        let url = Url::parse(url).ok_or_else(invalid)?;
+        let mut settings = Unread::new(settings);
         let tls = url.is_https.then(|| Tls::for_brokers(env, &mut settings)).transpose()?;
         if let Some(name) = settings.names().first() {
             return Err(SettingsError(format!("`{name}` has no effect for this URL").with_hint("remove it")));
@@ -139,11 +140,12 @@ impl Url {
             "http" => (false, 80),
             _ => return None,
         };
-        let (authority, host) =
-            (url.authority()?.as_str().to_ascii_lowercase(), url.host()?.to_ascii_lowercase());
+        let authority = url.authority()?.as_str().to_ascii_lowercase();
+        let host = url.host()?.to_ascii_lowercase();
         let port = if authority == host { default_port } else { url.port_u16()? };
         let authority = authority.trim_end_matches(&format!(":{default_port}")).to_owned();
-        let (host, path) = (host.trim_matches(['[', ']']).to_owned(), url.path_and_query()?.to_string());
+        let host = host.trim_matches(['[', ']']).to_owned();
+        let path = url.path_and_query()?.to_string();
         (!host.is_empty() && !authority.contains('@')).then_some(Self {
             is_https,
             authority,

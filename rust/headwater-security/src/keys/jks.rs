@@ -41,10 +41,13 @@ pub(super) fn decode(bytes: &[u8], passwords: Passwords<'_>) -> Result<Store, Ex
 
 /// Adds the certificates to `store`, and returns the protected keys.
 fn read_entries<'a>(mut reader: Reader<'a>, store: &mut Store) -> Option<Vec<&'a [u8]>> {
-    let (_magic, version) = (reader.number()?, reader.number().filter(|version| matches!(version, 1 | 2))?);
+    let _magic = reader.number()?;
+    let version = reader.number().filter(|version| matches!(version, 1 | 2))?;
     let mut keys = Vec::new();
     for _ in 0..reader.number()? {
-        let (kind, _alias, _date) = (reader.number()?, reader.text()?, reader.take(8)?);
+        let kind = reader.number()?;
+        let _alias = reader.text()?;
+        let _date = reader.take(8)?;
         let certificates = match kind {
             KEY_ENTRY => {
                 keys.push(reader.bytes()?);

@@ -37,7 +37,8 @@ impl JaasFile {
     /// If its syntax is invalid.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
         let tokens = tokens(text, "{}")?;
-        let (mut rest, mut sections) = (&tokens[..], BTreeMap::new());
+        let mut rest = &tokens[..];
+        let mut sections = BTreeMap::new();
         while let [Token::Word(name) | Token::Quoted(name), Token::Brace('{'), body @ ..] = rest {
             let end = body.iter().position(|token| matches!(token, Token::Brace(_)));
             let (inside, after) = body.split_at(end.unwrap_or(body.len()));
@@ -98,7 +99,8 @@ fn module(tokens: &[Token]) -> Result<LoginModule, &'static str> {
     if !["required", "requisite", "sufficient", "optional"].contains(&flag.to_ascii_lowercase().as_str()) {
         return Err("the login module must be followed by `required`, and have no section name before it");
     }
-    let (mut rest, mut options) = (rest, Vec::new());
+    let mut rest = rest;
+    let mut options = Vec::new();
     loop {
         match rest {
             [Token::Word(name), Token::Equals, Token::Word(value) | Token::Quoted(value), more @ ..] => {

@@ -164,7 +164,8 @@ fn read_password(
     settings: &mut Unread,
     scram: Option<scram::ScramMechanism>,
 ) -> Result<Credentials, SettingsError> {
-    let (username, password) = (take_part(settings, "username")?, take_part(settings, "password")?);
+    let username = take_part(settings, "username")?;
+    let password = take_part(settings, "password")?;
     Ok(Credentials::Password { username, password, scram })
 }
 

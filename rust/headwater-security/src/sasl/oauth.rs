@@ -208,7 +208,9 @@ impl Tokens {
         if requests == earlier {
             // The task continues if the login times out. So a slow source still gets its outcome to the next login, and
             // a callback that hangs occupies only one thread.
-            let (env, source, cache) = (self.env.clone(), Arc::clone(&self.source), Arc::clone(&self.cache));
+            let env = self.env.clone();
+            let source = Arc::clone(&self.source);
+            let cache = Arc::clone(&self.cache);
             let request = self.env.spawn("oauth-token", async move {
                 let outcome = source.request(&env).await;
                 cache.store(outcome, env.wall_ms());
@@ -250,7 +252,8 @@ mod tests {
 
     /// Returns tokens for 100 seconds in the calls `working`, and fails in the others.
     fn callback(env: &Env, working: std::ops::Range<u32>) -> TokenCallback {
-        let (clock, calls) = (env.clone(), AtomicU32::new(0));
+        let clock = env.clone();
+        let calls = AtomicU32::new(0);
         TokenCallback::new("callback", move || match calls.fetch_add(1, Ordering::Relaxed) {
             call if working.contains(&call) => Ok(Token {
                 value: format!("token{call}"),

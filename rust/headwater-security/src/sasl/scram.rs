@@ -96,7 +96,9 @@ impl Started {
         let mut attributes = challenge.split(',');
         let mut next =
             |name| attributes.next().and_then(|found| found.strip_prefix(name)).ok_or_else(invalid);
-        let (nonce, salt, iterations) = (next("r=")?, next("s=")?, next("i=")?);
+        let nonce = next("r=")?;
+        let salt = next("s=")?;
+        let iterations = next("i=")?;
         if !nonce.starts_with(&self.nonce) {
             return Err("its SCRAM challenge belongs to another login".into());
         }

@@ -70,7 +70,8 @@ struct Trial {
 impl Certificates {
     pub(super) fn load(env: &Env, settings: &ListenerSettings) -> Result<Self, SettingsError> {
         let set = CertificateSet::load(env, settings, settings.read_stores(env, None))?;
-        let (for_users, (hosts, rejection)) = (set.settings.tls_for_users(env).ok(), Default::default());
+        let for_users = set.settings.tls_for_users(env).ok();
+        let (hosts, rejection) = Default::default();
         Ok(Self { env: env.clone(), current: watch::Sender::new(Arc::new(set)), hosts, rejection, for_users })
     }
 
@@ -99,11 +100,12 @@ impl Certificates {
     /// Files that `leader` also uses change only when it has accepted them.
     #[boxed]
     pub async fn reload(&self, leader: Option<&Self>, nodes: Option<&NodeCheck>) -> bool {
-        let (old, leader) = (self.current(), leader.map(Self::current));
+        let old = self.current();
+        let leader = leader.map(Self::current);
         let own = Arc::clone(&old);
         let read = move || own.settings.read_stores(&own.env, leader.as_ref().map(|set| &set.settings));
-        let ([keys, trust], [old_keys, old_trust]) =
-            (self.env.blocking(read).await, old.settings.stores.clone());
+        let [keys, trust] = self.env.blocking(read).await;
+        let [old_keys, old_trust] = old.settings.stores.clone();
         let candidates = match (keys == old_keys, trust == old_trust) {
             (true, true) => Vec::new(),
             (false, false) => vec![[keys.clone(), trust.clone()], [old_keys, trust], [keys, old_trust]],
@@ -125,7 +127,8 @@ impl Certificates {
     }
 
     async fn try_stores(&self, stores: Stores, nodes: Option<&NodeCheck>) -> Result<(), String> {
-        let (old, hosts) = (self.current(), self.hosts.lock().clone());
+        let old = self.current();
+        let hosts = self.hosts.lock().clone();
         let load = move || {
             let new = CertificateSet::load(&old.env, &old.settings, stores).map_err(|error| error.0)?;
             new.check_replaces(&old, None)?;
@@ -159,7 +162,8 @@ impl CertificateSet {
     fn load(env: &Env, settings: &ListenerSettings, stores: Stores) -> Result<Self, SettingsError> {
         let settings = ListenerSettings { stores, ..settings.clone() };
         let server = Arc::new(ServerTls::read(env, &settings)?);
-        let (mut trusting, key) = (settings.tls_settings(), "enable.ssl.certificate.verification");
+        let mut trusting = settings.tls_settings();
+        let key = "enable.ssl.certificate.verification";
         trusting.put(key, Given::new(key, "false"));
         let client = Tls::for_brokers(env, &mut settings.tls_settings());
         Ok(Self {
@@ -298,7 +302,8 @@ impl CertificateSet {
 }
 
 fn transfer(from: &mut Connection, to: &mut Connection) -> Result<(), Error> {
-    let (mut bytes, failed) = (Vec::new(), |error: std::io::Error| Error::General(error.to_string()));
+    let mut bytes = Vec::new();
+    let failed = |error: std::io::Error| Error::General(error.to_string());
     while from.wants_write() {
         from.write_tls(&mut bytes).map_err(failed)?;
     }

@@ -168,7 +168,8 @@ impl Validator {
         let document = match &self.source {
             Source::Endpoint(endpoint) => endpoint.document(env).await,
             Source::File(path) => {
-                let (disk, path) = (env.clone(), path.clone());
+                let disk = env.clone();
+                let path = path.clone();
                 env.blocking(move || files::read(&disk, &path).map_err(|error| error.to_string())).await
             }
         };
@@ -284,7 +285,8 @@ impl<'a> Jwt<'a> {
     fn verify(&self, key: &Value) -> Option<()> {
         let algorithm =
             Some(self.algorithm.as_str()).filter(|name| key["alg"].is_null() || key["alg"] == **name)?;
-        let (message, part) = (self.signed.as_bytes(), |name: &str| decode(key[name].as_str()?));
+        let message = self.signed.as_bytes();
+        let part = |name: &str| decode(key[name].as_str()?);
         let rsa = |parameters| {
             // Some issuers write the sign byte of Java's `BigInteger`.
             let number =

@@ -274,7 +274,8 @@ impl Mechanisms {
         let is_correct = if self.passwords.is_empty() {
             let decoy = ScramCredential::decoy(ScramMechanism::Sha256, &self.decoy_secret, user);
             let credential = users(user.to_owned()).await.into_iter().next().unwrap_or(decoy);
-            let (turn, password) = (self.derivations.turn(address, user).await, password.to_owned());
+            let turn = self.derivations.turn(address, user).await;
+            let password = password.to_owned();
             self.env.blocking(move || (credential.accepts(password.as_bytes()), turn).0).await
         } else {
             // Hashed, so that the comparison does not depend on the lengths. No password is empty.

@@ -60,9 +60,11 @@ pub struct Expiry {
 
 impl ServerTls {
     pub(super) fn read(env: &Env, listener: &ListenerSettings) -> Result<Self, SettingsError> {
-        let (mut settings, mut provider) = (listener.tls_settings(), tls::provider());
+        let mut settings = listener.tls_settings();
+        let mut provider = tls::provider();
         tls::select_cipher_suites(&mut provider.cipher_suites, &mut settings)?;
-        let (versions, provider) = (tls::versions(&mut settings)?, Arc::new(provider));
+        let versions = tls::versions(&mut settings)?;
+        let provider = Arc::new(provider);
         let identities = Identities::read(env, &mut settings, &provider)?;
         let expiry = first_expiry(identities.certificates()).ok_or_else(|| {
             SettingsError(
@@ -70,7 +72,8 @@ impl ServerTls {
                     .with_hint("set `ssl.keystore.location`, or run `headwater secure init`"),
             )
         })?;
-        let (client_auth, requires_certificate) = (listener.client_auth(), listener.requires_certificate());
+        let client_auth = listener.client_auth();
+        let requires_certificate = listener.requires_certificate();
         let verifier: Arc<dyn ClientCertVerifier> = match client_auth {
             None => WebPkiClientVerifier::no_client_auth(),
             Some(given) => {
@@ -102,7 +105,8 @@ impl ServerTls {
             .with_client_cert_verifier(Arc::clone(&verifier))
             .with_cert_resolver(Arc::new(identities));
         // Connections live long, so resuming saves little, and it would skip the check of the client's certificate.
-        (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
         // Use the server's order of ciphers, because most clients prefer a slower one.
         config.ignore_client_order = true;
         let rules = listener.get("ssl.principal.mapping.rules");

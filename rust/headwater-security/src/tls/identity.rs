@@ -43,7 +43,8 @@ impl Identities {
         if names.is_empty() {
             return Ok(Self::default());
         }
-        let (of_store, of_key) = (settings.take("ssl.keystore.password"), settings.take("ssl.key.password"));
+        let of_store = settings.take("ssl.keystore.password");
+        let of_key = settings.take("ssl.key.password");
         // As in Java, the password of the store is the default for its keys.
         let key = Password::new("ssl.key.password", of_key.as_ref().or(of_store.as_ref()));
         let passwords =
@@ -113,7 +114,8 @@ impl Identity {
             })?;
         super::trust::check_validity(&last.1, now_seconds)
             .map_err(|why| why.between("the certificate ", ""))?;
-        let (mut chain, mut issuers) = (Vec::new(), Vec::new());
+        let mut chain = Vec::new();
+        let mut issuers = Vec::new();
         loop {
             let issuer = last.1.issuer().as_raw();
             chain.push(last.0.clone());

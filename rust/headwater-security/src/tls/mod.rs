@@ -81,7 +81,8 @@ impl Tls {
         trust: Trust,
         identities: Identities,
     ) -> Result<Self, SettingsError> {
-        let (trust, has_identity) = (Arc::new(trust), !identities.is_empty());
+        let trust = Arc::new(trust);
+        let has_identity = !identities.is_empty();
         let mut config = ClientConfig::builder_with_details(provider, Arc::new(Clock(env.clone())))
             .with_protocol_versions(versions)
             .map_err(|_| no_cipher_suite())?

@@ -51,7 +51,8 @@ impl Trust {
             },
         };
         if settings.flag("enable.ssl.certificate.verification")? == Some(false) {
-            let (provider, unknown_issuer) = (Arc::clone(provider), Explanation::default());
+            let provider = Arc::clone(provider);
+            let unknown_issuer = Explanation::default();
             return Ok(Self {
                 provider,
                 chains: None,
@@ -85,7 +86,8 @@ impl Trust {
         settings.one_of("jaas.ssl.truststore.type", &["JKS", "PKCS12", "PEM"])?;
         let password = settings.take("jaas.ssl.truststore.password");
         let password = Password::new("sasl.jaas.config: ssl.truststore.password", password.as_ref());
-        let (is_file, passwords) = (file.is_some(), Passwords { store: password, key: None });
+        let is_file = file.is_some();
+        let passwords = Passwords { store: password, key: None };
         let source = at_most_one([file, settings.take("https.ca.pem")])?;
         let store = match &source {
             Some(path) if is_file => Store::of_file(env, path, passwords)?,
@@ -159,7 +161,8 @@ impl Trust {
                 // rustls shows the names as `DnsName("a")` and `IpAddress(1.2.3.4)`.
                 let names = presented.iter().filter_map(|name| name.split(['(', ')']).nth(1));
                 let names: Vec<&str> = names.map(|name| name.trim_matches('"')).collect();
-                let (host, names) = (expected.to_str(), names.join(", "));
+                let host = expected.to_str();
+                let names = names.join(", ");
                 let found = if names.is_empty() { "none (the CN does not count)" } else { &names };
                 format!(
                     "is not valid for `{host}`, its subject alternative names are: {}",

@@ -353,7 +353,10 @@ pub(super) fn whole_batches(
     let mut largest = 0;
     for batch in iter.by_ref() {
         match batch {
-            Ok(batch) => (last, largest) = (Some(*batch.header()), largest.max(batch.bytes().len())),
+            Ok(batch) => {
+                last = Some(*batch.header());
+                largest = largest.max(batch.bytes().len());
+            }
             Err(error) if last.is_none() => return Err(error.to_string()),
             Err(_) => {}
         }

@@ -36,7 +36,8 @@ async fn partition(env: &SimEnv) -> (LogDir, LedLog) {
         Some((log, _)) => log,
         None => log_dir.create_log(identity(), settings.log.clone()).expect("a log"),
     };
-    let (topic_id, lag_max) = (Uuid::from_bytes([3; 16]), Duration::from_secs(30));
+    let topic_id = Uuid::from_bytes([3; 16]);
+    let lag_max = Duration::from_secs(30);
     let partition = Partition::new(
         env.clone().into(),
         1,
@@ -46,7 +47,9 @@ async fn partition(env: &SimEnv) -> (LogDir, LedLog) {
         Arc::default(),
         lag_max,
     );
-    let (replicas, isr, active) = (vec![1], vec![1], vec![1]);
+    let replicas = vec![1];
+    let isr = vec![1];
+    let active = vec![1];
     let members = Members { replicas, isr, active, needed: 1, partition_epoch: 0, image_index: 0 };
     partition.take_role(&Assignment { leader: 1, leader_epoch: 0, members }, |_| Arc::default());
     (log_dir, LedLog { partition, epoch: 0 })
@@ -63,7 +66,8 @@ fn acknowledged_commits_survive_power_failures() {
                 let runtime = loaded(env.clone().into(), partition).await;
                 for key in 0..8 {
                     let found = committed(&runtime, "g", key).await.expect("loaded");
-                    let (least, most) = (answered[key as usize], tried[key as usize]);
+                    let least = answered[key as usize];
+                    let most = tried[key as usize];
                     assert!((least..=most).contains(&found), "seed {seed}: {found} of {least}..={most}");
                 }
                 for step in 0..20 {

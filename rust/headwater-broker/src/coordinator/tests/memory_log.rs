@@ -90,7 +90,9 @@ impl MemoryLog {
         let high_watermark = state.high_watermark;
         state.batches.retain(|(base, _)| *base < high_watermark);
         state.end = high_watermark;
-        (state.hold, state.fail_with, state.gone) = (false, None, false);
+        state.hold = false;
+        state.fail_with = None;
+        state.gone = false;
         MemoryLog { state: Arc::new(Mutex::new(state)), moved: Arc::default() }
     }
 }

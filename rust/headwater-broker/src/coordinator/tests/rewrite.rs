@@ -45,7 +45,9 @@ fn a_new_leader_finds_all_offsets_during_a_rewrite() {
     sim::run(22, |env| async move {
         let log = MemoryLog::default();
         let runtime = loaded(env.clone().into(), log.clone()).await;
-        let (mut rewrites, mut start, mut checked) = (0, 0, 0);
+        let mut rewrites = 0;
+        let mut start = 0;
+        let mut checked = 0;
         // A rewrite of 12,000 keys has several pieces, with other commits in between.
         for offset in 0..9 {
             for first in (0..12_000).step_by(1_000) {
@@ -60,7 +62,8 @@ fn a_new_leader_finds_all_offsets_during_a_rewrite() {
                     checked += 1;
                 }
                 if log.start() != start {
-                    (start, rewrites) = (log.start(), rewrites + 1);
+                    start = log.start();
+                    rewrites = rewrites + 1;
                 }
             }
         }

@@ -22,7 +22,8 @@ struct Fixture {
 
 impl Fixture {
     async fn load(env: &SimEnv, log: &MemoryLog) -> Fixture {
-        let (runtime, (sender, effects)) = (runtime(env.clone().into()), mpsc::unbounded_channel());
+        let runtime = runtime(env.clone().into());
+        let (sender, effects) = mpsc::unbounded_channel();
         let empty = || TransactionShard::new(TransactionConfig::default());
         runtime.load(0, TERM, log.clone(), empty, move |ending, _| drop(sender.send(ending)));
         runtime.wait_until_loaded(0).await;

@@ -16,7 +16,8 @@ use crate::security::users::credentials;
 
 /// Handles a DescribeUserScramCredentials request.
 pub(crate) async fn handle(call: Call, request: DescribeUserScramCredentialsRequest) -> HandlerResult {
-    let (access, allowed) = (&call.context.access, check_cluster(&call, Operation::Describe));
+    let access = &call.context.access;
+    let allowed = check_cluster(&call, Operation::Describe);
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     request.users.iter().flatten().for_each(|user| *counts.entry(&user.name).or_default() += 1);
     if counts.is_empty() && allowed.is_ok() {
@@ -44,7 +45,8 @@ pub(crate) async fn handle(call: Call, request: DescribeUserScramCredentialsRequ
             credential_infos: infos.collect(),
         }
     });
-    let ((error_code, error_message), throttle_time_ms) = (status(&allowed), call.throttle_ms());
+    let (error_code, error_message) = status(&allowed);
+    let throttle_time_ms = call.throttle_ms();
     call.reply(&DescribeUserScramCredentialsResponse {
         throttle_time_ms,
         error_code,

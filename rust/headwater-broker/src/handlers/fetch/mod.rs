@@ -142,7 +142,8 @@ pub(crate) async fn handle(mut call: Call, request: FetchRequest, parts: &Parts<
     if report.is_some() && call.context.connection.authorize_node(&call.context.access).is_err() {
         return call.reply(&follower::denial(&request));
     }
-    let (client, now_ms) = ((call.context.connection.principal(), follower_id), parts.env.wall_ms());
+    let client = (call.context.connection.principal(), follower_id);
+    let now_ms = parts.env.wall_ms();
     let (kind, requested) = match parts.fetch_sessions.begin(&request, uses_ids, client, now_ms) {
         Ok(begun) => begun,
         Err(code) => {
@@ -263,7 +264,8 @@ fn needs_confirmation(parts: &Parts<'_>, found: &PartitionRead) -> bool {
         outcome => matches!(outcome, Err(Rejection::Diverging { .. })),
     };
     let is_replicated = |partition: &Arc<Partition>| {
-        let (image, id) = (parts.cluster.controller.image(), partition.id());
+        let image = parts.cluster.controller.image();
+        let id = partition.id();
         let known = image.topics.partition(&id.topic, id.partition);
         known.is_some_and(|known| known.leader == parts.cluster.node_id && known.replicas.len() > 1)
     };

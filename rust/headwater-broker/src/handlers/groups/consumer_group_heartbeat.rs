@@ -66,7 +66,8 @@ async fn heartbeat(
     image: Arc<MetadataImage>,
     groups: &GroupCoordinator,
 ) -> Result<ConsumerHeartbeatReply, Failure> {
-    let (group_id, topics) = (request.group_id.as_str(), request.subscribed_topic_names.as_deref());
+    let group_id = request.group_id.as_str();
+    let topics = request.subscribed_topic_names.as_deref();
     if !groups.offers_consumer_protocol() {
         let message = "the broker's `group.coordinator.rebalance.protocols` lacks `consumer`; add it, or use \
                        `group.protocol=classic`";

@@ -48,7 +48,8 @@ pub(crate) async fn handle(
         let mut occurrences = Occurrences::of(request.groups.iter().map(|group| &group.group_id));
         let order = call.order.clone();
         let _hold = (request.groups.len() > GROUPS_AT_ONCE).then(|| order.hold());
-        let (mut fetched, mut kept) = (Vec::new(), request.groups.len() * ENTRY_BYTES);
+        let mut fetched = Vec::new();
+        let mut kept = request.groups.len() * ENTRY_BYTES;
         for some in request.groups.chunks(GROUPS_AT_ONCE) {
             let fetches = some.iter().map(|group| {
                 let is_accepted = occurrences.next(&&group.group_id) != Occurrence::Repeated;

@@ -159,7 +159,8 @@ fn join(group: &str, member: &str) -> JoinGroupRequest {
 async fn run_all_apis(client: &mut Client, group: &str, topic_id: Uuid, version: i16) {
     find_coordinator(client, group, version).await;
     let joined = join_group(client, group, version).await;
-    let (member, generation) = (&*joined.member_id, joined.generation_id);
+    let member = &*joined.member_id;
+    let generation = joined.generation_id;
     assert_eq!((generation, joined.protocol_name.as_deref()), (1, Some("range")));
     assert_eq!((joined.leader.as_str(), joined.members.len()), (member, 1));
 

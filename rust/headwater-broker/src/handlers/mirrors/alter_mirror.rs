@@ -39,7 +39,8 @@ pub(crate) async fn handle(mut call: Call, request: AlterMirrorRequest, parts: &
     match alter(&mut call, &request, parts).await {
         Ok(mirror) => response.mirror = mirror.into(),
         Err((code, message)) => {
-            (response.error_code, response.error_message) = (code.code(), Some(message.into()))
+            response.error_code = code.code();
+            response.error_message = Some(message.into());
         }
     }
     call.reply(&AlterMirrorResponse { throttle_time_ms: call.throttle_ms(), ..response })
@@ -51,7 +52,8 @@ async fn alter(
     request: &AlterMirrorRequest,
     parts: &Parts<'_>,
 ) -> Result<Vec<u8>, Rejection> {
-    let (name, image) = (&*request.topic, parts.controller.image());
+    let name = &*request.topic;
+    let image = parts.controller.image();
     authorize_copier(&call.context, name)?;
     let change = Some(&request.change[..])
         .filter(|bytes| bytes.len() <= CHANGE_BYTES_MAX)
@@ -88,7 +90,8 @@ async fn alter(
     // With its id, a topic that is deleted meanwhile is not created again without the permission for that.
     let topic_id =
         existing.filter(|_| request.topic_id == Uuid::ZERO).map_or(request.topic_id, |topic| topic.id);
-    let (generation, now_ms) = (request.generation, parts.env.wall_ms());
+    let generation = request.generation;
+    let now_ms = parts.env.wall_ms();
     let command =
         AlterMirror { topic: name.to_owned(), topic_id, generation, change: change.clone(), now_ms };
     let altered = parts.controller.alter_mirror(command).await;
@@ -182,7 +185,8 @@ fn audit(context: &RequestContext, topic: &str, change: &Change) {
         Change::Partitions(changes) => changes.iter().find_map(loss),
         Change::Grow { .. } | Change::Notes(_) | Change::Origins(_) | Change::RecoveryPoint(_) => None,
     };
-    let (principal, peer) = (context.connection.principal(), context.connection.peer);
+    let principal = context.connection.principal();
+    let peer = context.connection.peer;
     if let Some(action) = action
         && context.connection.audit.admits(Actor::Principal(principal), (topic, action))
     {

@@ -128,8 +128,12 @@ async fn append(
     if !target.is_accepted || (batches.is_empty() && next_offset <= expected_end) {
         return Ok(target);
     }
-    let (partition, epoch, skips_gap) = (target.partition.clone(), target.epoch, target.skips_gap);
-    let (user, rules, bytes) = (call.user(), partition.settings().rules.clone(), batches.len() as u64);
+    let partition = target.partition.clone();
+    let epoch = target.epoch;
+    let skips_gap = target.skips_gap;
+    let user = call.user();
+    let rules = partition.settings().rules.clone();
+    let bytes = batches.len() as u64;
     // Compaction will decompress the records, so they must be valid and of limited size.
     let size_max = rules.compacted.then_some(rules.decompressed_size_max);
     let turns = if rules.compacted { &user.expansions } else { &user.compute };
@@ -160,7 +164,8 @@ async fn append(
 
 /// Checks everything but the batches, and records the copier's report.
 fn find(call: &Call, parts: &Parts<'_>, requested: &MirrorAppend) -> Result<Target, Rejection> {
-    let (image, index) = (parts.controller.image(), requested.partition);
+    let image = parts.controller.image();
+    let index = requested.partition;
     let topic = image.topics.by_id(requested.topic_id).ok_or_else(|| rejection(ErrorCode::UnknownTopicId))?;
     authorize_copier(&call.context, &topic.name)?;
     let retry = || rejection(ErrorCode::NotLeaderOrFollower);
@@ -230,7 +235,8 @@ async fn move_log_starts(env: &Env, outcomes: &mut [Result<Target, Rejection>]) 
         let is_reached = target.is_accepted || target.start <= target.end;
         target.partition.next_log_start(target.start).filter(|_| is_reached)
     };
-    let (mut starts, mut moved) = (Vec::new(), Vec::new());
+    let mut starts = Vec::new();
+    let mut moved = Vec::new();
     for outcome in outcomes {
         if let Ok(target) = &*outcome
             && let Some(start) = next_start(target)

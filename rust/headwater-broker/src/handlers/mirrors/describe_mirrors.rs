@@ -23,7 +23,9 @@ pub(crate) async fn handle(
     partitions: &LocalPartitions,
     session_expiry: &SessionExpiry,
 ) -> HandlerResult {
-    let (image, table, now_ms) = (controller.image(), partitions.table(), env.wall_ms());
+    let image = controller.image();
+    let table = partitions.table();
+    let now_ms = env.wall_ms();
     let wanted: Option<BTreeSet<&str>> =
         request.topics.as_ref().map(|names| names.iter().map(|name| &**name).collect());
     let mut mirrors = Vec::new();
@@ -38,7 +40,8 @@ pub(crate) async fn handle(
             let replica = table.replica(mirror.topic_id, index)?;
             // In an earlier epoch, a write that the state forbids could still arrive.
             let is_current = replica.leader_epoch() == image.topics.partition(name, index)?.leader_epoch;
-            let (progress, report) = (replica.log().progress(), replica.report(state));
+            let progress = replica.log().progress();
+            let report = replica.report(state);
             (is_current && state.truncation.is_none() && session_expiry.still_leads(name, index)).then(|| {
                 MirrorLog {
                     partition: index,
@@ -53,7 +56,8 @@ pub(crate) async fn handle(
         });
         let is_visible = |resource: Resource<'_>| is_allowed(&call.context, Operation::Describe, resource);
         let encoded = if request.only_logs { Vec::new() } else { super::encode_visible(mirror, &is_visible) };
-        let (topic, state) = (name.into(), mirror.state.name().into());
+        let topic = name.into();
+        let state = mirror.state.name().into();
         mirrors.push(DescribedMirror { topic, state, mirror: encoded.into(), logs: logs.collect() });
     }
     call.reply(&DescribeMirrorsResponse { throttle_time_ms: call.throttle_ms(), mirrors })

@@ -20,7 +20,8 @@ pub(crate) async fn handle(
     controller: &Controller,
     recovery_points: &RecoveryPoints,
 ) -> HandlerResult {
-    let (image, context) = (controller.image(), &call.context);
+    let image = controller.image();
+    let context = &call.context;
     let mut names = distinct(&request.topics);
     names.retain(|name| authorize(context, Operation::Describe, Resource::Topic(name)));
     let (groups, denied): (Vec<_>, Vec<_>) = (distinct(&request.groups).into_iter())

@@ -149,7 +149,8 @@ mod tests {
             builder.append(-1, None, Some(&vec![0; length]), &[]).unwrap();
             builder.finish().unwrap()
         };
-        let (usual, bomb) = (zeros(100_000), zeros(100 << 20));
+        let usual = zeros(100_000);
+        let bomb = zeros(100 << 20);
         assert!(bomb.len() < INLINE_COMPRESSED_BYTES_MAX);
         assert!(matches!(validate_quickly(&usual, &settings, 0), Some(Ok(_))));
         assert!(validate_quickly(&bomb, &settings, 0).is_none());

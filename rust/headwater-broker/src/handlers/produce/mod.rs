@@ -272,7 +272,9 @@ async fn append(
     if let Some(registry) = parts.registry.filter(|_| &*partition.id().topic == SCHEMAS) {
         protect_schemas(call, registry).await?;
     }
-    let (settings, version, now_ms) = (partition.settings(), call.version(), params.now_ms);
+    let settings = partition.settings();
+    let version = call.version();
+    let now_ms = params.now_ms;
     let mut batch = match batch::validate_quickly(&records, &settings, now_ms) {
         Some(valid) => batch::convert(records, &valid?, &settings, version)?,
         None => {
@@ -312,7 +314,8 @@ async fn append(
         parts.topic_ledger.charge_producer(call.user(), &partition);
     }
     if !appended.duplicate {
-        let (records, bytes) = (appended.last_offset.abs_diff(appended.first_offset) + 1, batch.len() as u64);
+        let records = appended.last_offset.abs_diff(appended.first_offset) + 1;
+        let bytes = batch.len() as u64;
         parts.metrics.produced_records.inc_by(records);
         parts.metrics.produced_bytes.inc_by(bytes);
         partition.topic_metrics().records_in.inc_by(records);

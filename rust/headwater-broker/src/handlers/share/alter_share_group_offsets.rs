@@ -42,14 +42,16 @@ async fn alter(
 ) -> Result<Vec<Topic>, Failure> {
     let image = controller.image();
     admit(call, &image, Operation::Read, &request.group_id)?;
-    let (mut answers, mut altered) = (Vec::new(), BTreeMap::new());
+    let mut answers = Vec::new();
+    let mut altered = BTreeMap::new();
     for requested in request.topics {
         let found = topic(call, &image, Operation::Read, &requested.topic_name);
         let (topic_id, partition_count) =
             found.map_or((Uuid::ZERO, 0), |topic| (topic.id, topic.partitions.len() as i32));
         let mut partitions = Vec::new();
         for partition in requested.partitions {
-            let (partition_index, mut code) = (partition.partition_index, ErrorCode::None);
+            let partition_index = partition.partition_index;
+            let mut code = ErrorCode::None;
             if (0..partition_count).contains(&partition_index) {
                 let new = StartOffsets { topic_id, partition_count, offsets: BTreeMap::new() };
                 altered

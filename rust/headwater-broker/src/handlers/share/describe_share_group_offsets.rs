@@ -41,7 +41,10 @@ pub(crate) async fn handle(
     shares: &Shares,
 ) -> HandlerResult {
     let image = controller.image();
-    let (mut found, mut seen, mut started, mut count) = (Vec::new(), BTreeSet::new(), BTreeSet::new(), 0);
+    let mut found = Vec::new();
+    let mut seen = BTreeSet::new();
+    let mut started = BTreeSet::new();
+    let mut count = 0;
     for RequestedGroup { group_id, topics } in request.groups {
         if seen.insert(group_id.clone()) {
             let offsets = look_up(&call, &image, groups, &group_id).await;
@@ -114,7 +117,8 @@ fn describe(
     };
     let partitions = partitions.into_iter().map(|partition_index| {
         let id = (topic_id, partition_index);
-        let (known, log) = (offsets.get(&id).and_then(Option::as_ref), logs.get(&id));
+        let known = offsets.get(&id).and_then(Option::as_ref);
+        let log = logs.get(&id);
         let given_up = known
             .filter(|_| call.context.connection.is_from_headwater())
             .map(|known| known.progress.given_up_at(now_ms, log.map_or(0, |log| log.start)));

@@ -119,7 +119,8 @@ impl Exchange {
         let session =
             parts.shares.sessions.begin(&call.context.connection, member, epoch, parts.env.now())?;
         let settings = session.settings(parts.config, &parts.cluster.controller.image());
-        let (mut applied, mut failed) = (Vec::new(), Vec::new());
+        let mut applied = Vec::new();
+        let mut failed = Vec::new();
         for (id, acknowledgements) in received.0 {
             let outcome = find(call, parts, id).and_then(|partition| {
                 let not_held = |reason: &str| (ErrorCode::InvalidRecordState, Some(reason.to_owned()));

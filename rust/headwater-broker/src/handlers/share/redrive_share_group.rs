@@ -27,7 +27,8 @@ pub(crate) async fn handle(
     let outcome = tokio::time::timeout(STORE_WAIT_MAX, redrive(&call, &request, parts)).await;
     let outcome = outcome.unwrap_or(Err((ErrorCode::RequestTimedOut, None)));
     let Redriven { records, missing, remaining } = outcome.as_ref().copied().unwrap_or_default();
-    let ((error_code, error_message), throttle_time_ms) = (to_wire(outcome.err()), call.throttle_ms());
+    let (error_code, error_message) = to_wire(outcome.err());
+    let throttle_time_ms = call.throttle_ms();
     call.reply(&RedriveShareGroupResponse {
         throttle_time_ms,
         error_code,

@@ -22,7 +22,8 @@ const RENEWAL_SINCE: i16 = 2;
 pub(crate) async fn handle(call: Call, request: ShareAcknowledgeRequest, parts: &Parts<'_>) -> HandlerResult {
     let mut response =
         ShareAcknowledgeResponse { throttle_time_ms: call.throttle_ms(), ..Default::default() };
-    let (mut received, mut errors) = (Received::default(), BTreeMap::new());
+    let mut received = Received::default();
+    let mut errors = BTreeMap::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
             let id = (topic.topic_id, partition.partition_index);

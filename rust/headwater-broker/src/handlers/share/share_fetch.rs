@@ -62,7 +62,8 @@ pub(crate) async fn handle(mut call: Call, request: ShareFetchRequest, parts: &P
     let mut fetch = match Fetch::begin(&call, &request, parts) {
         Ok(fetch) => fetch,
         Err(error) => {
-            let ((error_code, error_message), throttle_time_ms) = (to_wire(Some(error)), call.throttle_ms());
+            let (error_code, error_message) = to_wire(Some(error));
+            let throttle_time_ms = call.throttle_ms();
             return call.reply(&ShareFetchResponse {
                 throttle_time_ms,
                 error_code,
@@ -114,7 +115,9 @@ impl Fetch {
     /// Checks the request, applies its acknowledgements, and updates the partitions of its session.
     fn begin(call: &Call, request: &ShareFetchRequest, parts: &Parts<'_>) -> Result<Fetch, Failure> {
         let member = admit(call, parts, request.group_id.as_deref(), request.member_id.as_deref())?;
-        let (mut received, mut named, epoch) = (Received::default(), Vec::new(), request.share_session_epoch);
+        let mut received = Received::default();
+        let mut named = Vec::new();
+        let epoch = request.share_session_epoch;
         for topic in &request.topics {
             for partition in &topic.partitions {
                 let id = (topic.topic_id, partition.partition_index);
@@ -164,9 +167,12 @@ impl Fetch {
         deadline: Instant,
     ) {
         let Fetch { exchange, partitions, answers, notify, needs_idle_consumer, is_alone } = self;
-        let (session, settings) = (&exchange.session, &exchange.settings);
-        let (start_deadline, mut may_wait) = (deadline.max(parts.env.now() + START_WAIT), false);
-        let (mut takes_one_partition, rules) = (false, settings.rules());
+        let session = &exchange.session;
+        let settings = &exchange.settings;
+        let start_deadline = deadline.max(parts.env.now() + START_WAIT);
+        let mut may_wait = false;
+        let mut takes_one_partition = false;
+        let rules = settings.rules();
         let failures_max =
             |queue: &Queue| parts.shares.sessions.failures_max(session, queue, &rules, parts.env.now());
         loop {
@@ -240,7 +246,9 @@ impl Fetch {
             needs_idle_consumer: self.needs_idle_consumer,
             is_alone: self.is_alone,
         });
-        let (mut hints, mut records, mut bytes) = (LeaderHints::new(call, parts.cluster), Vec::new(), 0);
+        let mut hints = LeaderHints::new(call, parts.cluster);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         for ((topic_id, partition_index), answer) in self.answers {
             let mut data = PartitionData { partition_index, ..PartitionData::default() };
             (data.error_code, data.error_message) = to_wire(answer.error);
@@ -284,7 +292,8 @@ fn find_queues(
     answers: &mut BTreeMap<PartitionId, Answer>,
 ) -> Vec<(PartitionId, Arc<Queue>)> {
     answers.values_mut().for_each(|answer| answer.error = None);
-    let (user, mut queues) = (&call.context.connection.usage().user, Vec::with_capacity(partitions.len()));
+    let user = &call.context.connection.usage().user;
+    let mut queues = Vec::with_capacity(partitions.len());
     for &id in partitions {
         match find(call, parts, id).and_then(|partition| parts.shares.queue(session, &partition, user)) {
             Ok(queue) => queues.push((id, queue)),
@@ -315,7 +324,8 @@ fn encode(call: &Call, response: &ShareFetchResponse, records: Vec<Vec<Chunk>>) 
         records.iter().map(|batches| Some(batches.iter().map(Chunk::length).sum())).collect();
     writer.detach_records(lengths);
     response.encode(&mut writer, call.version())?;
-    let (mut records, mut chunks) = (records.into_iter().filter(|batches| !batches.is_empty()), Vec::new());
+    let mut records = records.into_iter().filter(|batches| !batches.is_empty());
+    let mut chunks = Vec::new();
     for piece in writer.into_pieces() {
         match piece {
             Piece::Bytes(bytes) => chunks.push(Chunk::Bytes(bytes)),

@@ -23,7 +23,8 @@ pub(crate) async fn handle(
     controller: &Controller,
     groups: &GroupCoordinator,
 ) -> HandlerResult {
-    let (mut described, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut described = Vec::new();
+    let mut seen = BTreeSet::new();
     for group_id in request.group_ids {
         if !seen.insert(group_id.clone()) {
             continue;

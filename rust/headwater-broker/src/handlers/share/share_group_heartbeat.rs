@@ -19,7 +19,8 @@ pub(crate) async fn handle(
     controller: &Controller,
     groups: &GroupCoordinator,
 ) -> HandlerResult {
-    let (context, topics) = (&call.context, request.subscribed_topic_names.as_deref());
+    let context = &call.context;
+    let topics = request.subscribed_topic_names.as_deref();
     let reply = async {
         authorize_heartbeat(context, &request.group_id, topics)?;
         check_level(&controller.image(), "share groups")?;
@@ -43,7 +44,8 @@ pub(crate) async fn handle(
             response.assignment = assignment
                 .map(|topics| Assignment { topic_partitions: topics.into_iter().map(topic).collect() });
             response.member_id = Some(request.member_id.clone());
-            (response.member_epoch, response.heartbeat_interval_ms) = (member_epoch, interval_ms);
+            response.member_epoch = member_epoch;
+            response.heartbeat_interval_ms = interval_ms;
         }
         other => (response.error_code, response.error_message) = to_wire(other.err().or(Some(UNEXPECTED))),
     }

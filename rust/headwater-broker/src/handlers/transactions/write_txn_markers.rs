@@ -59,7 +59,8 @@ async fn write(
     let write_topic = async |topic: &WritableTxnMarkerTopic| {
         let name = name(&topic.name);
         let write_partition = async |index: &i32| {
-            let (groups, partition) = (groups.clone(), TopicPartition::new(name.clone(), *index));
+            let groups = groups.clone();
+            let partition = TopicPartition::new(name.clone(), *index);
             let key = (to_write, partition.clone());
             let write = async move { written(to_write.write(&groups, &partition).await) };
             let code = match pending {

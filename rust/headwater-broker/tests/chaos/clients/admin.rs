@@ -36,7 +36,8 @@ const PARTITIONS_MAX: i32 = 8;
 impl Client {
     /// Moves replicas, and creates and deletes a topic.
     pub(super) async fn administer(self) {
-        let (env, admin) = (&self.env, self.admin());
+        let env = &self.env;
+        let admin = self.admin();
         let mut node_ids: Vec<i32> = self.nodes.iter().map(|(id, _)| *id).collect();
         let mut topics =
             vec![EVENTS, PAYMENTS, COMPACTED, EXPIRING, "__consumer_offsets", "__transaction_state"];
@@ -70,7 +71,8 @@ impl Client {
 
     /// Changes settings, and adds partitions to [`CHANGING`] and deletes its records.
     pub(super) async fn change_topics(self) {
-        let (admin, mut partitions) = (self.admin(), self.plan.partitions);
+        let admin = self.admin();
+        let mut partitions = self.plan.partitions;
         loop {
             let is_last = self.pause(3000).await;
             let (milestone, has_succeeded) = match self.env.random_below(5) {

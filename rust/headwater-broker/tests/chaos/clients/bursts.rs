@@ -63,7 +63,8 @@ impl Client {
 
     /// Returns whether all requests have succeeded.
     async fn burst(&self, round: u32, of_commits: bool) -> bool {
-        let (env, partition) = (&self.env, self.any_partition(BURSTS));
+        let env = &self.env;
+        let partition = self.any_partition(BURSTS);
         let target = if of_commits { Target::Group(GROUP) } else { Target::Leader(partition.clone()) };
         let connections =
             join_all((0..if of_commits { COMMITTERS } else { 2 }).map(|_| self.connect(&target))).await;
@@ -74,7 +75,8 @@ impl Client {
                 kinds = (0..pick(env, &[20, 200])).map(|_| pick(env, &chosen)).collect();
                 kinds.extend(one_in(env, 2).then_some(Kind::Inflate));
             }
-            let (name, partition) = (format!("{round}.{index}"), &partition);
+            let name = format!("{round}.{index}");
+            let partition = &partition;
             async move { self.pipeline(connection?, &name, partition, &kinds).await }
         });
         join_all(bursts).await.iter().all(|succeeded| *succeeded == Some(true))

@@ -30,7 +30,8 @@ impl Client {
                 positions.remove(partition);
             }
             for record in records_of(&polled) {
-                let (partition, to) = (record.partition.clone(), Some(record.offset));
+                let partition = record.partition.clone();
+                let to = Some(record.offset);
                 let from = positions.insert(partition.clone(), record.offset + 1);
                 if let Some(from) = from.filter(|_| from != to) {
                     self.record_event(Event::Moved { partition, from, to, cause: "a poll" });
@@ -99,7 +100,8 @@ impl Client {
             self.reach(Milestone::RedirectedToFollower);
         }
         if fetched.error_code == ErrorCode::OffsetOutOfRange.code() {
-            let (partition, cause) = (partition.clone(), "OFFSET_OUT_OF_RANGE");
+            let partition = partition.clone();
+            let cause = "OFFSET_OUT_OF_RANGE";
             self.record_event(Event::Moved { partition, from, to: None, cause });
         }
         let listed = &connection.receive::<ListOffsetsRequest>(5).await?.topics[0].partitions[0];

@@ -18,7 +18,8 @@ const BEYOND_THE_END: i64 = 1 << 40;
 impl Client {
     /// Writes records, and moves the groups forward, back, and beyond the end. At last, both pass all records.
     pub(super) async fn hold_records(self) {
-        let (producer, admin) = (self.producer(&[("enable.idempotence", "false")]), self.admin());
+        let producer = self.producer(&[("enable.idempotence", "false")]);
+        let admin = self.admin();
         let mut ends = BTreeMap::new();
         while !self.pause(600).await {
             let partition = self.any_partition(HELD);

@@ -53,15 +53,16 @@ impl Client {
 
     /// Sends heartbeats until the process leaves, crashes or is fenced.
     async fn stay(&self, member: usize, mut request: ConsumerGroupHeartbeatRequest) {
-        let (mut owned, mut connection) = (Ownership { member, ..Ownership::default() }, None);
+        let mut owned = Ownership { member, ..Ownership::default() };
+        let mut connection = None;
         loop {
             request.member_epoch = owned.epoch;
             if !self.finishing.is_cancelled() && one_in(&self.env, 25) {
                 if one_in(&self.env, 4) {
                     return;
                 }
-                (owned.partitions, request.member_epoch) =
-                    (Partitions::new(), if member == 0 { -2 } else { -1 });
+                owned.partitions = Partitions::new();
+                request.member_epoch = if member == 0 { -2 } else { -1 };
             }
             self.record_event(Event::Owns(Ownership { from: self.env.elapsed(), ..owned.clone() }));
             let topic = |(topic_id, partitions)| TopicPartitions { topic_id, partitions };
@@ -86,8 +87,9 @@ impl Client {
                         .flat_map(|one| one.partitions.iter().map(|index| (one.topic_id, *index)));
                     let assigned: Partitions = assigned.collect();
                     owned.partitions.extend(&assigned);
-                    (owned.epoch, owned.from, owned.until) =
-                        (response.member_epoch, self.env.elapsed(), sent + LEASE);
+                    owned.epoch = response.member_epoch;
+                    owned.from = self.env.elapsed();
+                    owned.until = sent + LEASE;
                     self.record_event(Event::Owns(owned.clone()));
                     sleep(Duration::from_millis(response.heartbeat_interval_ms as u64)).await;
                     if owned.partitions != assigned && one_in(&self.env, 2) {

@@ -31,7 +31,8 @@ const VERSIONS_MAX: [(ApiKey, i16); 12] = [
 
 pub(super) fn start(client: &Client) {
     // The network outlives the run's tasks, and must not keep itself alive through a `Client`.
-    let (ip, events) = (client.env.ip(), client.events.clone());
+    let ip = client.env.ip();
+    let events = client.events.clone();
     // The version of ApiVersions, for each connection whose handshake is not answered yet.
     let mut handshakes = BTreeMap::new();
     client.env.network().observe(move |route, traffic| match traffic {

@@ -39,13 +39,15 @@ impl Client {
     pub(super) async fn produce_bulk(self) {
         let codec = pick(&self.env, &["none", "gzip", "snappy", "lz4", "zstd"]);
         let producer = self.producer(&[("compression.type", codec), ("max.request.size", "2000000")]);
-        let (topic, mut noise) = (producer.topic(BULK).unwrap(), vec![0; 300_000]);
+        let topic = producer.topic(BULK).unwrap();
+        let mut noise = vec![0; 300_000];
         self.env.fill_random(&mut noise);
         let zeros = vec![0; if codec == "none" { 300_000 } else { 1_100_000 }];
         let mut numbers = 0..;
         loop {
             let is_last = self.pause(8000).await;
-            let (partition, mut sent) = (Some(self.any_partition(BULK).partition), Vec::new());
+            let partition = Some(self.any_partition(BULK).partition);
+            let mut sent = Vec::new();
             for number in numbers.by_ref().take(pick(&self.env, &[1, 1, 4])) {
                 let value = format!("bulk/{number:06}");
                 let bulk = pick(&self.env, &[&noise[..5000], &noise[..70_000], &noise[..], &zeros[..]]);
@@ -74,7 +76,8 @@ impl Client {
         let producer = self.producer(&[("acks", "1"), ("enable.idempotence", "false")]);
         for number in 0.. {
             let is_last = self.pause(400).await;
-            let (partition, value) = (number % self.plan.partitions, format!("hasty/{number:06}"));
+            let partition = number % self.plan.partitions;
+            let value = format!("hasty/{number:06}");
             send(&producer, EXPIRING, partition, &value).await.unwrap().wait().await.unwrap();
             if is_last {
                 return;
@@ -94,7 +97,8 @@ pub(super) async fn send(
     partition: i32,
     value: &str,
 ) -> Result<DeliveryHandle, ClientError> {
-    let (key, value) = (Some(key_of(value).as_bytes()), Some(value.as_bytes()));
+    let key = Some(key_of(value).as_bytes());
+    let value = Some(value.as_bytes());
     let record = ProduceRecord { key, value, partition: Some(partition), ..ProduceRecord::default() };
     producer.send(&producer.topic(topic)?, &record).await
 }

@@ -57,7 +57,8 @@ impl Client {
 
     /// Sends heartbeats and reads the start offsets, until a request fails.
     async fn watch_queue(&self, has_workers: &mut bool) -> Option<()> {
-        let (mut connection, mut epoch) = (self.connect(&Target::Group(GROUP)).await?, 0);
+        let mut connection = self.connect(&Target::Group(GROUP)).await?;
+        let mut epoch = 0;
         loop {
             let joined = connection.call(&heartbeat(epoch, EVENTS), 1).await?;
             epoch = joined.member_epoch;
@@ -91,7 +92,8 @@ impl Client {
 
     /// Stays with one node until that reports an error, even if it no longer leads.
     async fn work_in_session(&self, member: &str, id: (Uuid, i32)) -> Option<()> {
-        let (env, partition) = (&self.env, TopicPartition::new(EVENTS, id.1));
+        let env = &self.env;
+        let partition = TopicPartition::new(EVENTS, id.1);
         let report = |event| self.record_event(Event::Queue(event));
         let mut connection = self.connect(&Target::Leader(partition.clone())).await?;
         let mut held: Vec<(Record, i8)> = Vec::new();
@@ -100,7 +102,8 @@ impl Client {
             let acknowledgements: Vec<_> = held.iter().map(|(record, kind)| (record.offset, *kind)).collect();
             let mut request =
                 share_fetch((member, epoch), id, &acknowledgements, pick(env, &[0, 1, 3, 50, 50]));
-            (request.share_acquire_mode, request.max_wait_ms) = (pick(env, &[0, 1]), 4000);
+            request.share_acquire_mode = pick(env, &[0, 1]);
+            request.max_wait_ms = 4000;
             let requested_at = env.elapsed();
             let data = connection.call(&request, 2).await?.responses.pop()?.partitions.pop()?;
             for (record, kind) in held.drain(..) {
@@ -141,8 +144,8 @@ impl Client {
 /// Returns `None` if the disk has damaged the batch.
 fn value_at(bytes: &[u8], offset: i64) -> Option<String> {
     for batch in batches(bytes) {
-        let (batch, mut buffer) =
-            (batch.ok().filter(|batch| batch.verify_crc().is_ok())?, DecompressBuffer::new());
+        let batch = batch.ok().filter(|batch| batch.verify_crc().is_ok())?;
+        let mut buffer = DecompressBuffer::new();
         let mut records = batch.records(&mut buffer, 1 << 24).unwrap().map(Result::unwrap);
         if let Some(record) = records.find(|record| record.offset == offset) {
             return Some(record.value.unwrap().escape_ascii().to_string());

@@ -42,7 +42,8 @@ impl Client {
     /// Each transaction writes one record to each partition, and commits its number as an offset.
     async fn transact_with_one_producer(&self, payer: &mut Payer) -> Result<(), ClientError> {
         let id = payer.id;
-        let (producer, consumer) = (self.transactional_producer(id), self.consumer(id, &[]));
+        let producer = self.transactional_producer(id);
+        let consumer = self.consumer(id, &[]);
         producer.init_transactions(None).await?;
         std::mem::take(&mut payer.fenced).cancel();
         loop {

@@ -31,7 +31,8 @@ impl Invariant for AcknowledgedRecordsSurvive {
             for log in logs
                 .filter(|log| [EVENTS, COMPACTED, BULK, BURSTS, CHANGING].contains(&&*log.identity().topic))
             {
-                let (partition, mut stored) = (log.identity().topic_partition(), BTreeMap::new());
+                let partition = log.identity().topic_partition();
+                let mut stored = BTreeMap::new();
                 read_records(log, 0, |offset, value| {
                     drop(stored.insert(offset, value.escape_ascii().to_string()))
                 });

@@ -34,7 +34,8 @@ impl Invariant for CommittedRecordsAreFlushed {
         let previous = std::mem::take(&mut self.leaders);
         for node in &nodes {
             for replica in node.replicas.iter().filter(|replica| replica.is_leader) {
-                let (log, identity) = (&replica.log, replica.log.identity());
+                let log = &replica.log;
+                let identity = replica.log.identity();
                 let topic = node.image.topics.by_id(identity.topic_id);
                 let Some(partition) = topic.and_then(|topic| topic.partition(identity.partition)) else {
                     continue;
@@ -68,7 +69,8 @@ impl Leader {
         if let Some(replica) =
             replica.filter(|replica| replica.leader_epoch == self.epoch && node.starts == 1)
         {
-            let (flushed, committed) = (replica.log.flushed(), self.high_watermark);
+            let flushed = replica.log.flushed();
+            let committed = self.high_watermark;
             assert!(
                 flushed >= committed,
                 "{} has flushed {flushed} of {committed}",

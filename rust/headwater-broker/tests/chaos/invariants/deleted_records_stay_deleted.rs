@@ -21,8 +21,8 @@ impl Invariant for DeletedRecordsStayDeleted {
     fn at_end(&self, nodes: &Nodes) -> Result<(), Violation> {
         for node in nodes.observe() {
             for log in node.replicas.iter().map(|replica| &replica.log) {
-                let (start, deleted) =
-                    (log.log_start(), self.log_starts.get(&log.identity().topic_partition()));
+                let start = log.log_start();
+                let deleted = self.log_starts.get(&log.identity().topic_partition());
                 if let Some(deleted) = deleted.filter(|deleted| start < **deleted) {
                     return Err(format!("{} starts at {start} instead of {deleted}", name_of(&node, log)));
                 }

@@ -107,7 +107,8 @@ fn name_of(node: &NodeState, log: &Log) -> String {
 
 /// Visits the committed batches from `offset` on, as far as they can be read. Returns the offset after them.
 fn read_batches(log: &Log, offset: i64, mut visit: impl FnMut(&BatchView<'_>)) -> i64 {
-    let (mut next, mut bytes) = (offset.max(log.log_start()), Vec::new());
+    let mut next = offset.max(log.log_start());
+    let mut bytes = Vec::new();
     while next < log.high_watermark()
         && let Ok(slice) = log.read(next, 1 << 24, true, Isolation::HighWatermark)
         && !slice.is_empty()

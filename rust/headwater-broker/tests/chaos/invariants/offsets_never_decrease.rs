@@ -23,7 +23,8 @@ impl Invariant for OffsetsNeverDecrease {
             let before = self.epochs.insert((id_of(log), node.id), epoch);
             assert!(before <= Some(epoch), "{}: epoch {epoch} follows {before:?}", name_of(node, log));
 
-            let (by_epoch, now) = (self.offsets.entry(id_of(log)).or_default(), log.progress());
+            let by_epoch = self.offsets.entry(id_of(log)).or_default();
+            let now = log.progress();
             let before = by_epoch.insert(epoch, now).unwrap_or(now);
             let has_grown =
                 before.high_watermark <= now.high_watermark && before.last_stable <= now.last_stable;

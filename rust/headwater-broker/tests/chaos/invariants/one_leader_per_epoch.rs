@@ -14,7 +14,8 @@ pub(super) struct OneLeaderPerEpoch {
 impl Invariant for OneLeaderPerEpoch {
     fn on_node(&mut self, node: &NodeState) {
         for replica in node.replicas.iter().filter(|replica| replica.is_leader) {
-            let (epoch, process) = (replica.leader_epoch, (node.id, node.starts));
+            let epoch = replica.leader_epoch;
+            let process = (node.id, node.starts);
             let first = self.leaders.entry((id_of(&replica.log), epoch)).or_insert(process);
             assert_eq!(
                 *first,

@@ -58,8 +58,8 @@ impl Invariant for QueuedRecordsAreFinished {
 
 /// Returns the delivery counts in the dead letters, by the values of their records.
 fn dead_letters(nodes: &Nodes) -> BTreeMap<String, String> {
-    let (mut letters, text) =
-        (BTreeMap::new(), |bytes: Option<&[u8]>| bytes.unwrap().escape_ascii().to_string());
+    let mut letters = BTreeMap::new();
+    let text = |bytes: Option<&[u8]>| bytes.unwrap().escape_ascii().to_string();
     for node in nodes.observe() {
         for replica in node.replicas.iter().filter(|replica| &*replica.log.identity().topic == DEAD_LETTERS) {
             read_batches(&replica.log, 0, |batch| {

@@ -37,7 +37,8 @@ impl Invariant for RetentionWaitsForGroups {
 
     fn on_node(&mut self, node: &NodeState) {
         for log in held_logs(node) {
-            let (start, passed) = (log.log_start(), self.passed_by_all(log));
+            let start = log.log_start();
+            let passed = self.passed_by_all(log);
             assert!(start <= passed, "{} starts at {start}, but a group is at {passed}", name_of(node, log));
         }
     }

@@ -24,7 +24,8 @@ impl Invariant for SchemasKeepTheirIds {
     }
 
     fn at_end(&self, _nodes: &Nodes) -> Result<(), Violation> {
-        let (stored, acknowledged) = (&self.longest_list, Vec::from_iter(self.acknowledged.clone()));
+        let stored = &self.longest_list;
+        let acknowledged = Vec::from_iter(self.acknowledged.clone());
         if *stored == acknowledged {
             Ok(())
         } else {

@@ -70,7 +70,8 @@ const NARROW_LINKS: [&[(usize, usize)]; 7] = [
 ];
 
 async fn write_large(producer: &Producer, partitions: &[i32], bytes: usize) {
-    let (topic, value) = (producer.topic(TOPIC).unwrap(), vec![0; bytes]);
+    let topic = producer.topic(TOPIC).unwrap();
+    let value = vec![0; bytes];
     let write = async |partition: &i32| {
         let record = ProduceRecord { value: Some(&value), partition: Some(*partition), ..Default::default() };
         producer.send(&topic, &record).await.unwrap().wait().await.unwrap();
@@ -89,7 +90,8 @@ fn large_writes_return(links: &'static [(usize, usize)], bytes_max: usize, leade
         let partitions = Vec::from_iter((0..3).filter(is_written));
         let ip = |node: usize| cluster.machines[(leader + node) % 3].env.ip();
         links.iter().for_each(|(from, to)| env.network().drop_large_packets(ip(*from), ip(*to), bytes_max));
-        let (started, case) = (env.now(), format!("{links:?}, {bytes_max} bytes, leaders {leaders:?}"));
+        let started = env.now();
+        let case = format!("{links:?}, {bytes_max} bytes, leaders {leaders:?}");
         let writes = async {
             // Long enough for the return of the preferred leaders.
             while env.now() < started + Duration::from_secs(70) {

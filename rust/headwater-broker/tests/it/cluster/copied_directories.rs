@@ -34,7 +34,8 @@ async fn expect_rejection(
     );
 
     sleep(Duration::from_secs(10)).await;
-    let (broker, after) = (cluster.broker(original), cluster.broker(original).metadata());
+    let broker = cluster.broker(original);
+    let after = cluster.broker(original).metadata();
     assert_eq!(broker.failure(), None);
     assert_eq!(after.brokers.get(broker.node_id()), before.brokers.get(broker.node_id()));
     assert!(!pause.is_zero() || after.index == before.index, "the copy has changed the metadata");

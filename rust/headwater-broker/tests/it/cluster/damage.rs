@@ -61,10 +61,12 @@ impl Harm {
             let names = disk.read_dir(Path::new(FOLDER)).unwrap().into_iter().map(|entry| entry.name);
             names.filter(|name| name.ends_with(suffix)).map(|name| Path::new(FOLDER).join(name)).collect()
         };
-        let (segments, batch_bytes) = (files(".log"), batch(&[&value(0)]).len() as u64);
+        let segments = files(".log");
+        let batch_bytes = batch(&[&value(0)]).len() as u64;
         assert_eq!(segments.len(), NEWEST + 1);
         let flip = |path: &Path, position| {
-            let (file, mut byte) = (disk.open(path, OpenMode::ReadWrite).unwrap(), [0]);
+            let file = disk.open(path, OpenMode::ReadWrite).unwrap();
+            let mut byte = [0];
             file.read_exact_at(&mut byte, position).unwrap();
             file.write_all_at(&[byte[0] ^ 2], position).unwrap();
             file.sync().unwrap();
@@ -100,9 +102,11 @@ async fn filled(
     }
     let producer = cluster.producer(&env.new_machine());
     let topic = producer.topic(TOPIC).unwrap();
-    let (is_compacted, start_ms) = (!configs.is_empty(), env.wall_ms());
+    let is_compacted = !configs.is_empty();
+    let start_ms = env.wall_ms();
     for offset in 0..RECORDS {
-        let (key, value) = (offset.to_be_bytes(), value(offset));
+        let key = offset.to_be_bytes();
+        let value = value(offset);
         let key = is_compacted.then_some(&key[..]);
         let record = ProduceRecord {
             key,
@@ -389,7 +393,8 @@ fn a_single_server_keeps_its_records_without_meta_properties() {
 fn a_coordinator_with_a_damaged_log_keeps_the_offsets_of_its_groups() {
     sim::run(1, |env| async move {
         let mut cluster = filled(&env, 3, ONE_COORDINATOR, &[]).await;
-        let (partition, addresses) = (TopicPartition::new(TOPIC, 0), cluster.addresses.clone());
+        let partition = TopicPartition::new(TOPIC, 0);
+        let addresses = cluster.addresses.clone();
         let consumer = || {
             let mut config = ConsumerConfig::default();
             config.set("group.id", "readers").unwrap();

@@ -177,8 +177,8 @@ fn a_program_that_keeps_writing_does_not_get_the_space_for_metadata() {
         }
         // These changes exceed what the metadata log has preallocated.
         for node in 0..10 {
-            let (topic, replicas) =
-                (ConfigResource::Topic(TOPIC.into()), (1000..5000).map(|index| format!("{index}:{node}")));
+            let topic = ConfigResource::Topic(TOPIC.into());
+            let replicas = (1000..5000).map(|index| format!("{index}:{node}"));
             it.clients
                 .set(topic, "leader.replication.throttled.replicas", &Vec::from_iter(replicas).join(","))
                 .await;

@@ -83,7 +83,8 @@ fn a_consumer_with_outdated_metadata_keeps_its_committed_offset() {
                 consumer.assign(&[TopicPartition::new(TOPIC, 0)]).unwrap();
                 consumer
             };
-            let (producer, first) = (cluster.producer(&machine), consumer(&cluster.addresses));
+            let producer = cluster.producer(&machine);
+            let first = consumer(&cluster.addresses);
             send(&producer, 0).await;
             while poll(&first).await.0 == 0 {}
 

@@ -44,7 +44,8 @@ fn a_throttle_slows_down_a_new_replica_but_not_the_isr() {
             let replicas =
                 listed.map_or("*".to_owned(), |index| format!("0:{}", cluster.broker(index).node_id()));
             let mut client = create_on(&cluster, TOPIC, &[0, 1], &[(setting, &replicas)]).await;
-            let (value, began) = ("x".repeat(10_000), env.now());
+            let value = "x".repeat(10_000);
+            let began = env.now();
             for _ in 0..20 {
                 produce_ok(&mut client, TOPIC, 0, batch(&[&*value; 10])).await;
             }
@@ -61,7 +62,8 @@ fn a_throttle_slows_down_a_new_replica_but_not_the_isr() {
 }
 
 async fn write(producer: &Producer, key: &str, value: Option<&str>) {
-    let (key, value) = (Some(key.as_bytes()), value.map(str::as_bytes));
+    let key = Some(key.as_bytes());
+    let value = value.map(str::as_bytes);
     let record = ProduceRecord { key, value, ..ProduceRecord::default() };
     producer.send(&producer.topic(TOPIC).unwrap(), &record).await.unwrap().wait().await.unwrap();
 }
@@ -77,7 +79,8 @@ async fn keep_compacting(producer: &Producer) {
 /// Returns the values in the replica of a broker, except the fillers. That of a tombstone is empty.
 fn values_at(cluster: &Cluster, index: usize) -> Vec<String> {
     let log = cluster.broker(index).replicas().remove(0).log;
-    let (mut found, mut next) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut next = 0;
     while next < log.log_end() {
         let mut bytes = Vec::new();
         log.read(next, 1 << 20, true, Isolation::LogEnd).unwrap().read_into(&mut bytes).unwrap();

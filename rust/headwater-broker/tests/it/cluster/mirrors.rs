@@ -106,7 +106,8 @@ impl Target {
 
     /// Returns the leader's batches from `offset` on.
     async fn batches(&self, mut offset: i64) -> Vec<Vec<u8>> {
-        let (log, mut found) = (self.log().await, Vec::new());
+        let log = self.log().await;
+        let mut found = Vec::new();
         while offset < log.log_end() {
             let mut bytes = Vec::new();
             log.read(offset, 1, true, Isolation::LogEnd).unwrap().read_into(&mut bytes).unwrap();

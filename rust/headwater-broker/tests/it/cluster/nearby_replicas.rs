@@ -11,7 +11,8 @@ use super::*;
 async fn cluster_in_racks(env: &SimEnv, settings: &[(&str, &str)]) -> (Cluster, usize, usize) {
     let mut cluster = Cluster::around_first(env, 3);
     for index in 0..3 {
-        let (machine, mut config) = (cluster.machines[index].env.clone(), cluster.config(index));
+        let machine = cluster.machines[index].env.clone();
+        let mut config = cluster.config(index);
         config.set("broker.rack", &index.to_string()).unwrap();
         settings.iter().for_each(|(name, value)| config.set(name, value).map(drop).unwrap());
         let start = Broker::start(machine.clone().into(), config, Some(MemoryNetwork::new()));

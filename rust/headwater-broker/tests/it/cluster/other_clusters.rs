@@ -37,7 +37,8 @@ async fn start_single(machine: &SimEnv, directory: &str) -> BrokerHandle {
 async fn start_misdirected(env: &SimEnv, count: usize, target: &SimEnv) -> Cluster {
     let mut cluster = Cluster::around_first(env, count);
     for index in 0..count {
-        let (machine, mut config) = (cluster.machines[index].env.clone(), cluster.config(index));
+        let machine = cluster.machines[index].env.clone();
+        let mut config = cluster.config(index);
         let inside = cluster.machines[index].listener.clone();
         config
             .listen(vec![inside.clone(), Listener { name: "OUTSIDE".into(), port: OUTSIDE_PORT, ..inside }]);
@@ -54,7 +55,8 @@ async fn start_misdirected(env: &SimEnv, count: usize, target: &SimEnv) -> Clust
 
 /// Collects the APIs of the requests from `client` to `server` from now on, except for those of the handshake.
 fn requests(client: &SimEnv, server: IpAddr) -> Arc<Mutex<BTreeSet<i16>>> {
-    let (seen, from) = (Arc::new(Mutex::new(BTreeSet::new())), client.ip());
+    let seen = Arc::new(Mutex::new(BTreeSet::new()));
+    let from = client.ip();
     let all = Arc::clone(&seen);
     client.network().observe(move |route, traffic| {
         let Traffic::Request(frame) = traffic else { return };
@@ -92,7 +94,8 @@ fn every_client_refuses_an_advertised_broker_of_another_cluster() {
             let cluster = start_misdirected(&env, 1, &machine).await;
             Clients::of(&env, &cluster).create_topic(TOPIC, "delete").await;
             clients(&env, &[&machine], PORT).create_topic(TOPIC, "delete").await;
-            let (own, seen) = (&cluster.machines[0].env, requests(&env, machine.ip()));
+            let own = &cluster.machines[0].env;
+            let seen = requests(&env, machine.ip());
             let clients = clients(&env, &[own], OUTSIDE_PORT);
             let expected = format!(
                 "the cluster at {}:{OUTSIDE_PORT} (id {}) advertises {}:{PORT}, but a broker of another cluster (id {})",
@@ -132,8 +135,8 @@ fn one_misdirected_broker_does_not_stop_the_work_with_the_others() {
         let cluster = start_misdirected(&env, 3, &machine).await;
         cluster.create_topic_with(3).await;
         sleep(Duration::from_secs(2)).await;
-        let (clients, seen) =
-            (clients(&env, &[&cluster.machines[0].env], OUTSIDE_PORT), requests(&env, machine.ip()));
+        let clients = clients(&env, &[&cluster.machines[0].env], OUTSIDE_PORT);
+        let seen = requests(&env, machine.ip());
         let (misdirected, correct): (Vec<i32>, _) =
             (0..3).partition(|index| cluster.leader(*index) == Some(2));
         assert_eq!(misdirected.len(), 1);
@@ -150,7 +153,8 @@ fn one_misdirected_broker_does_not_stop_the_work_with_the_others() {
             headwater_client::ConsumerConfig::from_pairs([("auto.offset.reset", "earliest")]).unwrap();
         let consumer = headwater_client::Consumer::new(clients.env, clients.bootstrap, config).unwrap();
         consumer.assign_topics(&[TOPIC]).unwrap();
-        let (mut read, mut errors) = (BTreeSet::new(), 0);
+        let mut read = BTreeSet::new();
+        let mut errors = 0;
         for _ in 0..20 {
             match consumer.poll(PollLimits::bytes(usize::MAX), Duration::from_secs(1)).await {
                 Ok(polled) => read.extend(polled.partitions.iter().map(|fetched| fetched.partition)),
@@ -202,7 +206,8 @@ fn a_client_follows_a_new_cluster_at_its_bootstrap_address() {
     sim::run(1, |env| async move {
         let mut machine = env.new_machine();
         let clients = clients(&env, &[&machine], PORT);
-        let (admin, producer) = (clients.admin(), clients.producer(&[]));
+        let admin = clients.admin();
+        let producer = clients.producer(&[]);
         for directory in ["/first", "/second", "/third"] {
             let broker = start_single(&machine, directory).await;
             clients.create_topic("old", "delete").await;
@@ -245,7 +250,8 @@ fn the_check_does_not_wait_for_the_successors_of_failed_leaders() {
         cluster.kill(1).await;
         cluster.kill(2).await;
         sleep(Duration::from_millis(100)).await;
-        let (admin, began) = (clients(&env, &[&cluster.machines[0].env], PORT).admin(), env.elapsed());
+        let admin = clients(&env, &[&cluster.machines[0].env], PORT).admin();
+        let began = env.elapsed();
         admin.client().send(&Destination::Any, ApiVersionsRequest::default()).await.unwrap();
         assert!(env.elapsed() - began < Duration::from_secs(1));
     });

@@ -32,7 +32,8 @@ impl Fixture {
     /// Writes numbered tasks to the partitions in turn.
     async fn add(&self, tasks: impl Iterator<Item = i32>) {
         let producer = self.clients.producer(&[]);
-        let (topic, mut sent) = (producer.topic(TOPIC).unwrap(), Vec::new());
+        let topic = producer.topic(TOPIC).unwrap();
+        let mut sent = Vec::new();
         for task in tasks {
             let value = task.to_be_bytes();
             let record =
@@ -49,8 +50,8 @@ impl Fixture {
     }
 
     fn worker_with(&self, settings: &[(&str, &str)]) -> ShareConsumer {
-        let (Clients { env, bootstrap }, config) =
-            (&self.clients, ShareConsumerConfig::from_pairs(settings.to_vec()));
+        let Clients { env, bootstrap } = &self.clients;
+        let config = ShareConsumerConfig::from_pairs(settings.to_vec());
         ShareConsumer::new(env.clone(), bootstrap.clone(), config.unwrap(), &[TOPIC]).unwrap()
     }
 
@@ -106,7 +107,8 @@ fn a_database_that_is_down_for_three_seconds_costs_no_task() {
     run(|it| {
         Box::pin(async move {
             it.add(0..200).await;
-            let (env, first) = (&it.clients.env, std::cell::OnceCell::new());
+            let env = &it.clients.env;
+            let first = std::cell::OnceCell::new();
             let decide = |_: &ShareRecord| {
                 if env.now() < *first.get_or_init(|| env.now()) + 3 * SECOND { Release } else { Accept }
             };
@@ -121,7 +123,9 @@ fn last_deliveries_after_an_outage_run_in_all_loops() {
     run(|it| {
         Box::pin(async move {
             it.add(0..200).await;
-            let (env, worker, accepted) = (&it.clients.env, it.worker(), Mutex::new(Vec::new()));
+            let env = &it.clients.env;
+            let worker = it.worker();
+            let accepted = Mutex::new(Vec::new());
             let ends_at = env.now() + 35 * SECOND;
             let one_loop = async |_| loop {
                 let record = take(&worker).await;
@@ -235,7 +239,8 @@ fn a_task_that_kills_eight_loops_is_the_only_one_given_up() {
     run(|it| {
         Box::pin(async move {
             it.add(0..21).await;
-            let (last_deliveries, running) = (std::cell::Cell::new(0), std::cell::Cell::new(0));
+            let last_deliveries = std::cell::Cell::new(0);
+            let running = std::cell::Cell::new(0);
             let one_loop = async |worker: &ShareConsumer| loop {
                 let record = take(worker).await;
                 running.update(|count| count + 1);
@@ -323,7 +328,8 @@ fn long_tasks_run_once_through_a_rolling_restart_and_a_kill() {
     run(|mut it| {
         Box::pin(async move {
             it.add(0..3).await;
-            let (worker, other) = (it.worker(), it.worker());
+            let worker = it.worker();
+            let other = it.worker();
             let held = [take(&worker).await, take(&worker).await, take(&worker).await];
             let restarts = async {
                 for round in 0..4 {
@@ -397,7 +403,8 @@ fn the_surplus_record_of_a_stalled_broker_goes_to_an_idle_worker() {
                 sleep(3 * SECOND).await;
                 it.cluster.machines.iter().for_each(|machine| machine.env.resume());
             });
-            let (idle, mut others) = (it.worker(), Vec::new());
+            let idle = it.worker();
+            let mut others = Vec::new();
             for _ in 0..2 {
                 others.extend(idle.poll(1, 5 * SECOND).await.unwrap());
             }

@@ -125,7 +125,8 @@ impl Cluster {
         request.topics[0].replication_factor = -1;
         request.topics[0].assignments.resize_with(PARTITIONS as usize, Default::default);
         for (index, assignment) in (0..).zip(&mut request.topics[0].assignments) {
-            (assignment.partition_index, assignment.broker_ids) = (index, self.node_ids(indexes));
+            assignment.partition_index = index;
+            assignment.broker_ids = self.node_ids(indexes);
         }
         let response = Client::memory(self.broker(0)).await.call(&request, 7).await;
         assert_eq!(response.topics[0].error_code, 0, "{:?}", response.topics[0].error_message);
@@ -281,7 +282,8 @@ fn a_cluster_is_restored_from_backups_that_were_taken_together() {
             request.topics[0].replication_factor = count as i16;
             Client::memory(cluster.broker(0)).await.call(&request, 7).await;
             cluster.write(&env, 5).await;
-            let (all, mut backups): (Vec<usize>, _) = ((0..count).collect(), Vec::new());
+            let all: Vec<usize> = (0..count).collect();
+            let mut backups = Vec::new();
             for index in 0..count {
                 cluster.shut_down(index).await;
                 backups.push(Backup::take(&cluster.machines[index].env, "/data").unwrap());

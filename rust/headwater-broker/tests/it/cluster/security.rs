@@ -79,7 +79,8 @@ async fn set_default_quota(cluster: &Cluster, entity_type: &str, key: &str, valu
 #[test]
 fn users_and_acls_reach_every_node_and_survive_a_power_cut() {
     sim::run(1, |env| async move {
-        let (mut cluster, outside) = (Cluster::with(&env, 3, SECURED).await, env.new_machine());
+        let mut cluster = Cluster::with(&env, 3, SECURED).await;
+        let outside = env.new_machine();
         cluster.create_topic().await;
         let write = async |cluster: &Cluster| {
             let leader = &cluster.machines[cluster.wait_for_leader(0).await];
@@ -107,7 +108,8 @@ fn a_user_cannot_act_as_a_node_or_take_its_connections() {
         cluster.create_topic().await;
         cluster.kill(2).await;
         // From the address of the stopped node.
-        let (attacker, mut open) = (cluster.machines[2].env.clone(), Vec::new());
+        let attacker = cluster.machines[2].env.clone();
+        let mut open = Vec::new();
         let hello = PeerRequest { cluster_id: cluster.broker(0).cluster_id(), ..PeerRequest::default() };
         for machine in cluster.machines[..2].iter().cycle().take(40) {
             let mut client = login(&attacker, machine, "alice").await;
@@ -130,7 +132,8 @@ fn a_user_cannot_act_as_a_node_or_take_its_connections() {
 #[test]
 fn silent_connections_are_closed_and_lock_out_no_one() {
     sim::run(1, |env| async move {
-        let (cluster, outside) = (Cluster::with(&env, 1, SECURED).await, env.new_machine());
+        let cluster = Cluster::with(&env, 1, SECURED).await;
+        let outside = env.new_machine();
         let mut silent = Vec::new();
         for _ in 0..30 {
             silent.push(connect(&outside, &cluster.machines[0]).await);
@@ -144,7 +147,8 @@ fn silent_connections_are_closed_and_lock_out_no_one() {
 #[test]
 fn a_deleted_user_gains_nothing_at_a_node_that_has_missed_the_deletion() {
     sim::run(1, |env| async move {
-        let (mut cluster, outside) = (Cluster::with(&env, 3, SECURED).await, env.new_machine());
+        let mut cluster = Cluster::with(&env, 3, SECURED).await;
+        let outside = env.new_machine();
         sleep(Duration::from_secs(5)).await;
         cluster.kill(2).await;
         let mut admin = Client::memory(cluster.broker(0)).await;
@@ -165,7 +169,8 @@ fn a_deleted_user_gains_nothing_at_a_node_that_has_missed_the_deletion() {
             "it is held"
         );
         let mut monitor = connect(&outside, &cluster.machines[2]).await;
-        let (client_software_name, client_software_version) = ("a".into(), "1".into());
+        let client_software_name = "a".into();
+        let client_software_version = "1".into();
         monitor
             .call(
                 &ApiVersionsRequest {
@@ -190,22 +195,25 @@ fn a_deleted_user_gains_nothing_at_a_node_that_has_missed_the_deletion() {
 #[test]
 fn clients_that_ignore_throttle_times_still_get_only_their_quotas() {
     sim::run(1, |env| async move {
-        let (cluster, outside) = (Cluster::with(&env, 3, SHORT_BURST).await, env.new_machine());
+        let cluster = Cluster::with(&env, 3, SHORT_BURST).await;
+        let outside = env.new_machine();
         cluster.create_topic().await;
         set_default_quota(&cluster, "user", "producer_byte_rate", 10_000.0).await;
         set_default_quota(&cluster, "user", "consumer_byte_rate", 20_000.0).await;
         sleep(Duration::from_secs(1)).await;
-        let (leader, records) =
-            (&cluster.machines[cluster.wait_for_leader(0).await], batch(&[&"v".repeat(5000)]));
+        let leader = &cluster.machines[cluster.wait_for_leader(0).await];
+        let records = batch(&[&"v".repeat(5000)]);
 
-        let (mut client, began) = (connect(&outside, leader).await, env.now());
+        let mut client = connect(&outside, leader).await;
+        let began = env.now();
         for _ in 0..60 {
             produce_ok(&mut client, TOPIC, 0, records.clone()).await;
         }
         assert!((28..31).contains(&(env.now() - began).as_secs()), "followers are not throttled");
 
         // A new connection for each request does not help.
-        let (mut offset, began) = (0, env.now());
+        let mut offset = 0;
+        let began = env.now();
         while offset < 60 {
             let response =
                 connect(&outside, leader).await.call(&fetch_request(TOPIC, 0, offset), FETCH).await;
@@ -220,13 +228,14 @@ fn clients_that_ignore_throttle_times_still_get_only_their_quotas() {
 #[test]
 fn pipelined_requests_do_not_escape_a_quota() {
     sim::run(1, |env| async move {
-        let (cluster, outside) = (Cluster::with(&env, 3, SHORT_BURST).await, env.new_machine());
+        let cluster = Cluster::with(&env, 3, SHORT_BURST).await;
+        let outside = env.new_machine();
         cluster.create_topic().await;
         set_default_quota(&cluster, "user", "producer_byte_rate", 1000.0).await;
         sleep(Duration::from_secs(1)).await;
         let leader = &cluster.machines[cluster.wait_for_leader(0).await];
-        let (mut client, request) =
-            (connect(&outside, leader).await, produce_request(TOPIC, 0, batch(&[&"v".repeat(10_000)]), -1));
+        let mut client = connect(&outside, leader).await;
+        let request = produce_request(TOPIC, 0, batch(&[&"v".repeat(10_000)]), -1);
         for _ in 0..4 {
             client.send(&request, PRODUCE).await;
         }
@@ -238,7 +247,8 @@ fn pipelined_requests_do_not_escape_a_quota() {
 #[test]
 fn the_connection_rate_of_an_address_is_limited_but_not_that_of_nodes() {
     sim::run(1, |env| async move {
-        let (mut cluster, outside) = (Cluster::with(&env, 3, SHORT_BURST).await, env.new_machine());
+        let mut cluster = Cluster::with(&env, 3, SHORT_BURST).await;
+        let outside = env.new_machine();
         cluster.create_topic().await;
         set_default_quota(&cluster, "ip", "connection_creation_rate", 2.0).await;
         let attempt =
@@ -257,7 +267,8 @@ fn the_connection_rate_of_an_address_is_limited_but_not_that_of_nodes() {
 #[test]
 fn a_copier_needs_its_permissions_and_is_throttled() {
     sim::run(1, |env| async move {
-        let (cluster, outside) = (Cluster::with(&env, 1, SECURED).await, env.new_machine());
+        let cluster = Cluster::with(&env, 1, SECURED).await;
+        let outside = env.new_machine();
         let mut admin = login(&outside, &cluster.machines[0], "admin").await;
         let mut alice = login(&outside, &cluster.machines[0], "alice").await;
         let alter = |topic: &str, change: &Change| AlterMirrorRequest {
@@ -279,8 +290,8 @@ fn a_copier_needs_its_permissions_and_is_throttled() {
         let batches = batch(&[&"v".repeat(20_000)]);
         let partitions = vec![MirrorAppend { topic_id, generation: 1, batches, ..Default::default() }];
         let append = AppendToMirrorsRequest { timeout_ms: 10_000, partitions };
-        let (denied, topics) =
-            (ErrorCode::TopicAuthorizationFailed.code(), || [TOPIC, "new"].map(String::from).into_iter());
+        let denied = ErrorCode::TopicAuthorizationFailed.code();
+        let topics = || [TOPIC, "new"].map(String::from).into_iter();
         assert_eq!(alice.call(&DescribeMirrorsRequest::default(), 0).await.mirrors.len(), 0);
 
         allow_alice(&mut admin, WRITE, topics()).await;

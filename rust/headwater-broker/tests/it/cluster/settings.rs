@@ -21,7 +21,9 @@ async fn connect(from: &SimEnv, broker: &BrokerHandle, count: usize) -> Vec<Clie
 fn the_connections_of_each_address_are_limited() {
     sim::run(1, |env| async move {
         let cluster = Cluster::with(&env, 1, &[("max.connections.per.ip", "2")]).await;
-        let (broker, one, other) = (cluster.broker(0), env.new_machine(), env.new_machine());
+        let broker = cluster.broker(0);
+        let one = env.new_machine();
+        let other = env.new_machine();
         let mut open = connect(&one, broker, 3).await;
         assert_eq!(open.len(), 2);
         let mut silent = Client::simulated(&one, broker.local_address().unwrap()).await;
@@ -83,7 +85,8 @@ async fn hands_over(env: SimEnv, settings: &'static [(&'static str, &'static str
     let cluster = Cluster::with(&env, 3, settings).await;
     cluster.create_topic().await;
     let index = cluster.wait_for_leader(0).await;
-    let (broker, stopping) = (cluster.broker(index), cluster.broker(index).clone());
+    let broker = cluster.broker(index);
+    let stopping = cluster.broker(index).clone();
     let stopped = cluster.machines[index].env.spawn("stops a broker", async move { stopping.stop().await });
     stopped.await.unwrap().unwrap();
     broker.metadata().topics.partition(TOPIC, 0).unwrap().leader != broker.node_id()
@@ -101,7 +104,8 @@ fn frequent_heartbeats_do_not_unfence_a_broker_that_stops() {
         sim::run(seed, |env| async move {
             let cluster = Cluster::with(&env, 3, &[("broker.heartbeat.interval.ms", "1")]).await;
             let index = seed as usize % 3;
-            let (broker, stopping) = (cluster.broker(index), cluster.broker(index).clone());
+            let broker = cluster.broker(index);
+            let stopping = cluster.broker(index).clone();
             let other = cluster.broker((index + 1) % 3);
             let stopped =
                 cluster.machines[index].env.spawn("stops a broker", async move { stopping.stop().await });

@@ -65,7 +65,8 @@ fn clients_move_to_a_new_leader(fault: fn(&SimEnv, &Cluster, usize)) {
             let cluster = Cluster::found(&env).await;
             cluster.create_topic().await;
             let client = env.new_machine();
-            let (producer, consumer) = (cluster.producer(&client), consumer(&cluster, &client));
+            let producer = cluster.producer(&client);
+            let consumer = consumer(&cluster, &client);
             send(&producer, 0).await;
             while poll(&consumer).await.0 == 0 {}
 
@@ -205,7 +206,8 @@ fn a_pause_of_all_nodes_or_of_a_majority_changes_nothing() {
         for first in [0, 1] {
             sim::run(seed, |env| async move {
                 let (cluster, producer) = loaded(&env, &[]).await;
-                let (leader, before) = (quorum_leader(&env, &cluster).await, changes(cluster.broker(0)));
+                let leader = quorum_leader(&env, &cluster).await;
+                let before = changes(cluster.broker(0));
                 let paused = || (first..3).map(|node| &cluster.machines[(leader + node) % 3].env);
                 paused().for_each(SimEnv::pause);
                 seconds(pause).await;

@@ -45,7 +45,8 @@ impl Slow {
 fn a_follower_receives_a_limited_amount_during_a_flush_and_does_not_count_for_it() {
     sim::run(1, |env| async move {
         let mut slow = Slow::start(&env).await;
-        let (leader, follower) = (slow.log(slow.leader), slow.log(slow.followers[0]));
+        let leader = slow.log(slow.leader);
+        let follower = slow.log(slow.followers[0]);
         let machine = slow.cluster.machines[slow.followers[0]].env.clone();
         let committed = leader.high_watermark();
         machine.set_disk_hangs(true);
@@ -81,9 +82,11 @@ fn a_flush_is_reported_while_the_next_fetch_waits() {
 fn a_failed_sync_of_a_follower_commits_nothing() {
     sim::run(1, |env| async move {
         let mut slow = Slow::start(&env).await;
-        let (leader, follower) = (slow.log(slow.leader), slow.log(slow.followers[0]));
+        let leader = slow.log(slow.leader);
+        let follower = slow.log(slow.followers[0]);
         let committed = leader.high_watermark();
-        let (failing, node_id) = (slow.followers[0], slow.cluster.broker(slow.followers[0]).node_id());
+        let failing = slow.followers[0];
+        let node_id = slow.cluster.broker(slow.followers[0]).node_id();
         // Only this sync fails, and later ones would succeed.
         slow.cluster.machines[failing]
             .env

@@ -23,7 +23,8 @@ pub(super) fn begin_start(cluster: &Cluster, index: usize) -> Starting {
 
 /// Connects as soon as the port of a node is open.
 async fn connect_early(env: &SimEnv, cluster: &Cluster, index: usize) -> Client {
-    let (machine, ip) = (env.new_machine(), cluster.machines[index].env.ip());
+    let machine = env.new_machine();
+    let ip = cluster.machines[index].env.ip();
     while !matches!(machine.connect(&ip.to_string(), PORT).await, Ok(Connection::Memory(_))) {}
     Client::simulated(&machine, SocketAddr::new(ip, PORT)).await
 }

@@ -25,7 +25,8 @@ pub(super) async fn loaded(env: &SimEnv, settings: &'static [(&str, &str)]) -> (
 
 /// Writes a record to each partition, and returns how long that has taken.
 pub(super) async fn write_all(env: &SimEnv, producer: &Producer) -> Duration {
-    let (started, topic) = (env.now(), producer.topic(TOPIC).unwrap());
+    let started = env.now();
+    let topic = producer.topic(TOPIC).unwrap();
     let writes = (0..3).map(async |partition| {
         let record = ProduceRecord { value: Some(b"a"), partition: Some(partition), ..Default::default() };
         producer.send(&topic, &record).await.unwrap().wait().await.unwrap();
@@ -57,7 +58,8 @@ fn a_node_with_a_slow_disk_leaves_its_partitions_and_returns() {
     for slow in 0..3 {
         sim::run(slow as u64, |env| async move {
             let (cluster, producer) = loaded(&env, &[]).await;
-            let (started, other) = (env.now(), cluster.broker((slow + 1) % 3));
+            let started = env.now();
+            let other = cluster.broker((slow + 1) % 3);
             cluster.machines[slow].env.set_disk_delay(SLOW);
             while write_all(&env, &producer).await > SLOW / 10 {
                 assert!(env.now() - started < Duration::from_secs(10), "writes are still slow");
@@ -325,7 +327,8 @@ fn a_slow_leader_of_the_quorum_hands_over_and_gets_no_new_partitions() {
         cluster.machines[slow].env.set_disk_delay(Duration::from_millis(400));
         write_for(&env, &producer, 30).await;
         assert_ne!(quorum_leader(&env, &cluster).await, slow);
-        let (mut request, mut client) = (topic_request("new", 6, &[]), cluster.client((slow + 1) % 3).await);
+        let mut request = topic_request("new", 6, &[]);
+        let mut client = cluster.client((slow + 1) % 3).await;
         request.topics[0].replication_factor = 2;
         assert_eq!(client.call(&request, 7).await.topics[0].error_code, 0);
         let metadata = client.call(&all_topics(), 12).await;

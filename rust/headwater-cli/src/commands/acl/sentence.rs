@@ -83,7 +83,8 @@ impl Sentence {
     fn filters(&self, of_names: PatternType, is_prefix: bool, host: Option<&str>) -> Vec<AclFilter> {
         let mut filters = Vec::new();
         for resource in each_or_any(&self.resources) {
-            let (kind, name) = (resource.map(|(kind, _)| *kind), resource.and_then(|(_, name)| name.clone()));
+            let kind = resource.map(|(kind, _)| *kind);
+            let name = resource.and_then(|(_, name)| name.clone());
             let is_prefix = is_prefix && kind != Some(ResourceType::Cluster);
             filters.extend(each_or_any(&self.operations).map(|operation| AclFilter {
                 principal: self.principal.clone(),

@@ -107,7 +107,8 @@ async fn compare(
 ) -> Result<(), Failure> {
     let topics = all_topics(admin).await?;
     let sorted = |ids: &[i32]| ids.iter().copied().collect::<BTreeSet<i32>>();
-    let (mut unmoved, mut remaining) = (0_usize, None);
+    let mut unmoved = 0_usize;
+    let mut remaining = None;
     for topic in &topics {
         for partition in &topic.partitions {
             let name = TopicPartition::new(topic.name.as_str(), partition.partition);

@@ -169,7 +169,9 @@ impl Rebalance {
     fn leave_out_immovable(&self, cluster: &ClusterDescription, topics: &mut [TopicDescription]) {
         let known: BTreeSet<i32> =
             cluster.nodes.iter().map(|node| node.id).chain(self.drain.clone()).collect();
-        let (mut leaderless, mut missing, mut incomplete) = (0_usize, BTreeSet::new(), 0_usize);
+        let mut leaderless = 0_usize;
+        let mut missing = BTreeSet::new();
+        let mut incomplete = 0_usize;
         for topic in topics {
             topic.partitions.retain(|partition| {
                 let unknown: Vec<i32> =

@@ -53,8 +53,10 @@ impl Recover {
         let (config, _) =
             BrokerConfig::from_properties(Some(self.data.clone()), settings).map_err(Failure::usage)?;
         let recovery = Recovery::open(session.env.clone(), &config).await.map_err(failure)?;
-        let (own, others) = (recovery.standing(), recovery.ask_others().await.map_err(failure)?);
-        let (node_id, voters) = (own.node_id, own.voters());
+        let own = recovery.standing();
+        let others = recovery.ask_others().await.map_err(failure)?;
+        let node_id = own.node_id;
+        let voters = own.voters();
         let mut table = Table::new(&["NODE", "STATE", "VOTER", "TERM", "INDEX"]);
         for id in recovery.metadata().brokers.iter().map(|broker| broker.node_id) {
             let (state, standing) = match others.iter().find(|other| other.node_id == id) {

@@ -71,7 +71,8 @@ pub(super) async fn throttle(
 ) -> Result<(), Failure> {
     let mut changes = BTreeMap::new();
     for topic in topics {
-        let (mut sources, mut destinations) = (Vec::new(), Vec::new());
+        let mut sources = Vec::new();
+        let mut destinations = Vec::new();
         for partition in &topic.partitions {
             let name = TopicPartition::new(topic.name.as_str(), partition.partition);
             let Some(target) = targets.get(&name) else { continue };
@@ -103,7 +104,8 @@ pub(super) async fn unthrottle(admin: &Admin) -> Result<bool, Failure> {
         moving.keys().map(|name| ConfigResource::Topic(name.topic.to_string())).collect();
     let topics = admin.list_topics(true).await?;
     let topics: Vec<_> = topics.into_iter().map(|topic| ConfigResource::Topic(topic.name)).collect();
-    let (mut changes, mut is_needed) = (BTreeMap::<_, Vec<_>>::new(), false);
+    let mut changes = BTreeMap::<_, Vec<_>>::new();
+    let mut is_needed = false;
     for (topic, entries) in admin.describe_configs(&topics).await? {
         // The topic may have been deleted in the meantime.
         let entries = entries.unwrap_or_default();

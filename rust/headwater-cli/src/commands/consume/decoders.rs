@@ -39,13 +39,15 @@ impl Decoders {
         &mut self,
         located: &LocatedRecord<'_>,
     ) -> Result<[Option<Vec<u8>>; 2], Failure> {
-        let (LocatedRecord { topic, partition, record }, mut texts) = (located, [None, None]);
+        let LocatedRecord { topic, partition, record } = located;
+        let mut texts = [None, None];
         for (text, decoder) in texts.iter_mut().zip(&mut self.parts) {
             let Some((part, decoder)) = decoder else { continue };
             match decoder.decode(topic, record).await.map_err(Failure::new)?.transpose() {
                 Ok(decoded) => *text = decoded,
                 Err(reason) => {
-                    let (part, offset) = (part.name(), record.offset);
+                    let part = part.name();
+                    let offset = record.offset;
                     let problem =
                         reason.context(&format!("{topic}-{partition}: the {part} at offset {offset} is bad"));
                     if self.bad_rows == BadRows::Fail {

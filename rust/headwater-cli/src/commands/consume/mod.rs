@@ -207,7 +207,8 @@ impl Consume {
             ),
             ..ScanPlan::default()
         };
-        let (topic, times) = (self.topic.clone(), plan.times());
+        let topic = self.topic.clone();
+        let times = plan.times();
         let sources = ClusterSources::new(consumer.clone(), Handle::current());
         let extent = session.env.blocking(move || find_extent(&sources, &topic, &plan)).await?;
         extent.warnings().iter().for_each(|warning| print_to_stderr(&format!("warning: {warning}")));
@@ -272,7 +273,8 @@ fn find_extent(cluster: &ClusterSources, topic: &str, plan: &ScanPlan) -> Result
         }
         ScanError::NotReached(error) => Failure::new(error.to_string()).hint(error.place.remedy()),
         ScanError::UnknownPartitions { partitions, .. } => {
-            let (count, missing) = (source.topic().partitions.len(), partitions[0]);
+            let count = source.topic().partitions.len();
+            let missing = partitions[0];
             Failure::usage(format!("`{topic}` has {count} partitions, there is no partition {missing}"))
         }
         error => Failure::usage(error),

@@ -22,7 +22,8 @@ impl Consume {
         let settings = [("group.id", group), ("auto.offset.reset", self.group_start("--share-group")?)];
         let config = self.client.share_consumer_config(&settings)?;
         let mut decoders = self.decoders(session, &config.client)?;
-        let (servers, topics) = (self.client.servers()?, [self.topic.as_str()]);
+        let servers = self.client.servers()?;
+        let topics = [self.topic.as_str()];
         // A separate client, so that a misspelled topic does not leave a group behind.
         let client = Client::new(session.env.clone(), servers.clone(), config.client.clone())?;
         let check_topic = async {
@@ -55,7 +56,8 @@ impl Consume {
         output: &mut Output,
     ) -> Result<(), Failure> {
         let to_terminal = std::io::stdout().is_terminal();
-        let (mut left, mut was_drained) = (self.count.unwrap_or(u64::MAX), false);
+        let mut left = self.count.unwrap_or(u64::MAX);
+        let mut was_drained = false;
         while left > 0 {
             let poll = async { Ok(consumer.poll(left.min(RECORDS_MAX) as usize, IDLE_MAX / 2).await?) };
             let records = session.unless_interrupted(poll).await?;
@@ -69,7 +71,8 @@ impl Consume {
             }
             was_drained = consumer.is_drained();
             for (index, record) in records.iter().enumerate() {
-                let (topic, partition) = (&record.source.topic, record.source.partition);
+                let topic = &record.source.topic;
+                let partition = record.source.partition;
                 let mut located = LocatedRecord { topic, partition, record: record.view()? };
                 let [key, value] = match decoders.decode(&located).await {
                     Ok(texts) => texts,

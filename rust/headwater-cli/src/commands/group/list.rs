@@ -44,8 +44,10 @@ struct Row {
 impl List {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let admin = self.client.admin(session).await?;
-        let (groups, admin) = (admin.list_groups().await?, admin.within(LAG_TIMEOUT));
-        let (mut lags, mut errors) = (Vec::new(), Vec::new());
+        let groups = admin.list_groups().await?;
+        let admin = admin.within(LAG_TIMEOUT);
+        let mut lags = Vec::new();
+        let mut errors = Vec::new();
         for some in groups.chunks(GROUPS_AT_ONCE) {
             for outcome in
                 join_all(some.iter().map(|group| admin.group_positions(group.group_id.clone()))).await

@@ -53,7 +53,8 @@ pub(crate) struct Reset {
 
 impl Reset {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let (admin, id) = (self.client.admin(session).await?, &self.group);
+        let admin = self.client.admin(session).await?;
+        let id = &self.group;
         let group = admin.group_positions(id.clone()).await?;
         let moves = self.plan(&admin, &group).await?;
         session
@@ -68,7 +69,8 @@ impl Reset {
             print_to_stderr("warning: a share group also repeats the accepted records after its new offsets");
         }
         if group.description.is_some_and(|group| !group.members.is_empty()) {
-            let (problem, hint) = (format!("group `{id}` has members"), "stop its consumers before a reset");
+            let problem = format!("group `{id}` has members");
+            let hint = "stop its consumers before a reset";
             if !self.dry_run {
                 return Err(Failure::new(format!("{problem}, nothing was changed")).hint(hint));
             }

@@ -86,7 +86,8 @@ impl Secure {
             Action::Init { hosts } => (self.init(&session.env, with_more(Vec::new(), hosts)?)?, 0),
             Action::Add { hosts } => {
                 let (secrets, known) = self.open(&session.env)?;
-                let (first_new, nodes) = (known.len(), with_more(known, hosts)?);
+                let first_new = known.len();
+                let nodes = with_more(known, hosts)?;
                 write_nodes(&secrets, &nodes, first_new, None).map_err(not_written)?;
                 (nodes, first_new)
             }
@@ -164,7 +165,8 @@ impl Secure {
     /// Returns the next steps, in a form that can be pasted into a shell.
     fn instructions(&self, nodes: &[(usize, &Node)]) -> String {
         let step = |(index, node): &(usize, &Node)| {
-            let (host, folder) = (&node.host, self.dir.join(folder(*index)));
+            let host = &node.host;
+            let folder = self.dir.join(folder(*index));
             match self.action {
                 Action::Renew => format!("# Copy {} to {host}\n", quoted(&folder.join(Secrets::NODE_FILE))),
                 Action::Revoke => format!("# Copy {} to {host}\n", quoted(&folder.join(Secrets::CA_FILE))),

@@ -80,11 +80,15 @@ impl Node {
     /// Returns the node's `server.properties`. `initial_users` is `None` for a node that joins a running cluster.
     pub(super) fn properties(&self, id: usize, all: &[Node], initial_users: Option<&str>) -> String {
         let bound = |port| if is_loopback(&self.host) { self.at(port) } else { format!(":{port}") };
-        let (listen, node_listen) = (bound(self.port), bound(self.node_port));
-        let (address, node_address) = (self.address(), self.node_address());
+        let listen = bound(self.port);
+        let node_listen = bound(self.node_port);
+        let address = self.address();
+        let node_address = self.node_address();
         let nodes = all.iter().map(Node::node_address).collect::<Vec<_>>().join(",");
-        let (admin, node, key_file, ca_file) =
-            (Secrets::ADMIN, Authority::NODE_NAME, Secrets::NODE_FILE, Secrets::CA_FILE);
+        let admin = Secrets::ADMIN;
+        let node = Authority::NODE_NAME;
+        let key_file = Secrets::NODE_FILE;
+        let ca_file = Secrets::CA_FILE;
         let initial_users = initial_users.map_or_else(String::new, |users| {
             format!("\n# Created if the cluster has no users. This checks the password, but does not reveal it.\nheadwater.initial.users={users}\n")
         });

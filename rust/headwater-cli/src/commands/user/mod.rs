@@ -139,7 +139,8 @@ impl SetPassword {
     ) -> Result<(), Failure> {
         let given = self.source.read(&session.env).await?;
         let is_random = given.is_none();
-        let (user, password) = (self.user.as_str(), given.unwrap_or_else(|| random_password(&session.env)));
+        let user = self.user.as_str();
+        let password = given.unwrap_or_else(|| random_password(&session.env));
         let changes = self.changes(before, &password);
         let mechanisms: Vec<_> =
             changes.iter().filter(|(_, new)| new.is_some()).map(|(one, _)| *one).collect();

@@ -74,7 +74,8 @@ pub(super) async fn read(client: &Client, survey: &Survey<'_>, deadline: Instant
         (_, Ok((_, true))) => Some("describe-configs topic '*'"),
         _ => None,
     };
-    (details.min_isr, details.moves) = (min_isr.unwrap_or_default().0, moves.unwrap_or_default());
+    details.min_isr = min_isr.unwrap_or_default().0;
+    details.moves = moves.unwrap_or_default();
     details
 }
 

@@ -63,7 +63,8 @@ pub(super) fn judge(survey: &Survey<'_>, details: Details) -> ClusterHealth {
 
 /// Describes a quorum without a leader.
 pub(super) fn missing_quorum(survey: &Survey<'_>) -> String {
-    let (voters, silent) = (survey.voters(), survey.silent_voters());
+    let voters = survey.voters();
+    let silent = survey.silent_voters();
     let cause = match voters.len() {
         0 => "no controller answers".to_owned(),
         _ if silent.is_empty() => format!("its voters ({}) run, but cannot elect one", listed(voters)),
@@ -290,7 +291,8 @@ impl ClusterHealth {
     fn node_reasons(&self, working: &Working) -> Vec<String> {
         let mut reasons = Vec::new();
         for node in &self.nodes {
-            let (name, state) = (node.name(), node.state);
+            let name = node.name();
+            let state = node.state;
             reasons.extend(node.problems.iter().map(|problem| format!("{name}: {problem}")));
             match (state, &node.detail) {
                 (NodeState::Active, _) => {}

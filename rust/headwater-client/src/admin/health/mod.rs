@@ -238,8 +238,8 @@ impl ClusterHealth {
     pub fn headline(&self) -> String {
         let why = match self.reasons.split_at_checked(HEADLINE_REASONS_MAX) {
             _ if self.reasons.is_empty() => {
-                let (nodes, partitions) =
-                    (counted(self.nodes.len(), "node"), counted(self.partitions, "partition"));
+                let nodes = counted(self.nodes.len(), "node");
+                let partitions = counted(self.partitions, "partition");
                 let moves = match self.moves.len() {
                     0 => "all replicas are in sync".to_owned(),
                     count => format!("{count} moving"),

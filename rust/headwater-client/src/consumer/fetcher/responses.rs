@@ -204,7 +204,8 @@ impl Fetcher {
         }
         let Some(end) = end_of(&bytes) else {
             let reason = "the response contains no complete batch".to_owned();
-            let (topic, number) = (Arc::clone(&name.topic), name.partition);
+            let topic = Arc::clone(&name.topic);
+            let number = name.partition;
             partition.not_before = Some(pause);
             state.fail(ClientError::CorruptBatch {
                 topic,
@@ -246,7 +247,8 @@ impl Fetcher {
         let is_lost = offset > end.offset;
         if is_lost && self.shared.config.offset_reset() == AutoOffsetReset::None {
             partition.not_before = Some(pause);
-            let (topic, partition) = (Arc::clone(&name.topic), name.partition);
+            let topic = Arc::clone(&name.topic);
+            let partition = name.partition;
             return state.fail(ClientError::OffsetOutOfRange { topic, partition, offset });
         }
         if is_lost {
@@ -275,7 +277,8 @@ impl Fetcher {
                     Some(position) => partition.go_to(position),
                     None => {
                         partition.not_before = Some(pause);
-                        let (topic, number) = (Arc::clone(&name.topic), name.partition);
+                        let topic = Arc::clone(&name.topic);
+                        let number = name.partition;
                         state.fail(ClientError::OffsetOutOfRange {
                             topic,
                             partition: number,
@@ -296,7 +299,8 @@ impl Fetcher {
                 // Let the polls consume the records before the damage first.
                 if partition.answers.is_empty() {
                     let reason = "the broker cannot read it and has no intact copy".to_owned();
-                    let (topic, partition) = (Arc::clone(&name.topic), name.partition);
+                    let topic = Arc::clone(&name.topic);
+                    let partition = name.partition;
                     state.fail_once(ClientError::CorruptBatch {
                         topic,
                         partition,

@@ -71,7 +71,8 @@ pub(super) fn member(
     match (strategy, message.user_data) {
         (AssignmentStrategy::Sticky, Some(data)) => {
             if let Ok((owned, generation)) = read_sticky_user_data(data) {
-                (member.owned, member.generation) = (owned, generation);
+                member.owned = owned;
+                member.generation = generation;
             }
         }
         (AssignmentStrategy::CooperativeSticky, Some(data)) if member.generation < 0 => {

@@ -192,7 +192,8 @@ impl Sender {
     }
 
     pub(super) fn timed_out(&self, batch: &Sealed, cause: Option<&ClientError>) -> ClientError {
-        let (topic, partition) = (&batch.completion.topic, batch.completion.partition);
+        let topic = &batch.completion.topic;
+        let partition = batch.completion.partition;
         let cause = cause.map(|error| format!(" (last: {error})")).unwrap_or_default();
         ClientError::TimedOut {
             operation: format!("delivering to {topic}-{partition}{cause}"),

@@ -228,8 +228,8 @@ impl Coordinators {
                     code => code,
                 };
                 self.check(code.code(), || {
-                    let (topic, partition) =
-                        (commit.name_of(&topic.name, topic.topic_id), partition.partition_index);
+                    let topic = commit.name_of(&topic.name, topic.topic_id);
+                    let partition = partition.partition_index;
                     format!("commit of {topic}-{partition} in group {} in a transaction", group.group_id)
                 })?;
             }

@@ -119,7 +119,8 @@ fn uniform(topics: &[Subscribed], members: &[Subscriber<'_>]) -> Vec<Partitions>
 fn balance(topics: &[Subscribed], held: &mut [Vec<Slot>], loads: &mut Loads, steps: &mut usize) -> bool {
     let lowest = loads.counts.iter().copied().min().unwrap_or(0);
     let mut fullest: BinaryHeap<(usize, usize)> = loads.counts.iter().copied().zip(0..).collect();
-    let (mut offered, mut has_moved) = (Vec::new(), false);
+    let mut offered = Vec::new();
+    let mut has_moved = false;
     while *steps < BALANCE_STEPS_MAX
         && let Some((load, member)) = fullest.pop()
         && load > lowest + 1
@@ -172,7 +173,8 @@ impl Loads {
     }
 
     fn change(&mut self, member: usize, by: isize) {
-        let (class, count) = (self.class_of[member], &mut self.counts[member]);
+        let class = self.class_of[member];
+        let count = &mut self.counts[member];
         self.ranked[class].remove(&(*count, member));
         *count = count.saturating_add_signed(by);
         self.ranked[class].insert((*count, member));

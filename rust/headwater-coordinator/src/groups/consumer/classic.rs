@@ -25,7 +25,8 @@ impl ConsumerGroups {
         token: ReplyToken,
         request: &JoinRequest,
     ) -> Result<Decision<GroupShard>, GroupError> {
-        let (group_id, config) = (&request.group_id, context.config);
+        let group_id = &request.group_id;
+        let config = context.config;
         let group = self.get(group_id).ok_or(GroupError::UnknownMemberId)?;
         let classic = ClassicProfile {
             session_timeout_ms: request.session_timeout_ms,
@@ -40,7 +41,8 @@ impl ConsumerGroups {
         }
         let (subscribed, owned) =
             read_subscription(&config.catalog, classic).ok_or(GroupError::InconsistentGroupProtocol)?;
-        let (is_new, instance_id) = (request.member_id.is_empty(), request.group_instance_id.as_ref());
+        let is_new = request.member_id.is_empty();
+        let instance_id = request.group_instance_id.as_ref();
         let member_id = if is_new { Step::fresh_member_id(request) } else { request.member_id.clone() };
         if is_new && instance_id.is_none() && request.requires_known_member_id {
             return Ok(Decision::reply(
@@ -157,7 +159,8 @@ impl ConsumerGroups {
         let Some(group) = self.get(&request.group_id) else {
             return Decision::reply(token, GroupReply::Leave(Err(GroupError::UnknownMemberId)));
         };
-        let (mut leaving, mut results) = (BTreeSet::new(), Vec::new());
+        let mut leaving = BTreeSet::new();
+        let mut results = Vec::new();
         for LeavingMember { member_id, group_instance_id } in request.members {
             let found = match group.static_member(group_instance_id.as_ref()) {
                 Some((id, _)) if member_id.is_empty() => Ok(id.clone()),

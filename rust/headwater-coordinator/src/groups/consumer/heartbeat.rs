@@ -23,8 +23,10 @@ impl ConsumerGroups {
         classic: Option<&Group>,
     ) -> Result<Decision<GroupShard>, GroupError> {
         check(context.config, &request)?;
-        let (group_id, member_id) = (&request.group_id, &request.member_id);
-        let (mut created, mut records) = (ConsumerGroup::default(), Vec::new());
+        let group_id = &request.group_id;
+        let member_id = &request.member_id;
+        let mut created = ConsumerGroup::default();
+        let mut records = Vec::new();
         let group = match (self.get(group_id), classic) {
             (Some(group), _) => group,
             (None, _) if request.member_epoch == JOIN_EPOCH => {
@@ -101,7 +103,8 @@ impl ConsumerGroups {
         let next = group.reconcile(member, waiter.epoch, waiter.owned.as_deref());
         let current = next.as_ref().unwrap_or(&member.current);
         let reply = if waiter.classic_protocol.is_some() {
-            let (epoch, timeout_ms) = (current.epoch, member.profile.rebalance_timeout_ms);
+            let epoch = current.epoch;
+            let timeout_ms = member.profile.rebalance_timeout_ms;
             self.joined(context.after(timeout_ms), group_id, &waiter, epoch)
         } else {
             let mut interval_ms =

@@ -33,7 +33,8 @@ pub(super) fn upgrade(config: &GroupConfig, classic: &Group) -> Result<Vec<Chang
     if classic.size() > 0 && !classic.uses_consumer_protocol() {
         return Err(GroupError::CannotUpgrade("its members are not consumers"));
     }
-    let (mut taken, mut members) = (Partitions::new(), Vec::new());
+    let mut taken = Partitions::new();
+    let mut members = Vec::new();
     // Members that still wait for their first response own nothing, and join again.
     for member in classic.members().filter(|member| !member.is_new) {
         let own = ClassicProfile {
@@ -52,7 +53,8 @@ pub(super) fn upgrade(config: &GroupConfig, classic: &Group) -> Result<Vec<Chang
         assigned.retain(|partition| taken.insert(*partition));
         members.push((&member.id, profile, assigned, owned));
     }
-    let (epoch, mut changes) = (classic.generation.max(FIRST_EPOCH), Vec::new());
+    let epoch = classic.generation.max(FIRST_EPOCH);
+    let mut changes = Vec::new();
     for (member_id, profile, mut partitions, owned) in members {
         // During a cooperative rebalance, a member can still use partitions that are in no assignment.
         partitions.extend(owned.into_iter().filter(|partition| taken.insert(*partition)));
@@ -85,7 +87,8 @@ pub(super) fn downgrade(context: Context<'_>, group_id: &Name, group: &ConsumerG
     let profiles = group.members.values().filter_map(|member| member.profile.classic.as_ref());
     let protocol = common_protocols(first.profile.classic.as_ref()?, profiles).into_iter().next()?;
     let members = group.members.iter().map(|(member_id, member)| {
-        let (profile, classic) = (&member.profile, member.profile.classic.as_ref()?);
+        let profile = &member.profile;
+        let classic = member.profile.classic.as_ref()?;
         Some(MemberMetadata {
             member_id: text(member_id),
             group_instance_id: profile.instance_id.as_ref().map(text),

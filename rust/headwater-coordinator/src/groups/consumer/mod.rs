@@ -248,7 +248,8 @@ impl ConsumerGroups {
             Timer::Review(group_id) => return Some(self.review(context, &group_id, pay)),
             Timer::Member(group_id, member_id, deadline) => (group_id, member_id, deadline),
         };
-        let (group, member) = (&*group_id, &*member_id);
+        let group = &*group_id;
+        let member = &*member_id;
         match deadline {
             Deadline::Session => tracing::info!(group, member, "removing member: session expired"),
             _ => tracing::info!(group, member, "removing member: rebalance timeout expired"),

@@ -22,7 +22,8 @@ impl ConsumerGroup {
     /// Checks the member and the epoch of a commit. An older epoch is valid for partitions that the member has owned
     /// since then (KIP-1251), because a commit can cross the response that raises the epoch.
     pub(in crate::groups) fn check_commit(&self, request: &CommitRequest) -> Result<(), GroupError> {
-        let (epoch, is_transactional) = (request.generation_id, request.transaction.is_some());
+        let epoch = request.generation_id;
+        let is_transactional = request.transaction.is_some();
         let names_no_member = request.member_id.is_empty() && request.group_instance_id.is_none();
         if epoch < 0 && (self.is_empty() || (is_transactional && names_no_member)) {
             return Ok(());
@@ -146,7 +147,8 @@ impl ConsumerGroups {
     /// Returns what a heartbeat may add. A member that only repeats itself or leaves adds nothing. One that converts a
     /// `classic` group also adds the partitions of its members.
     pub(in crate::groups) fn growth(&self, request: &ConsumerHeartbeat, classic: Option<&Group>) -> usize {
-        let (no_group, no_member) = (ConsumerGroup::default(), Member::default());
+        let no_group = ConsumerGroup::default();
+        let no_member = Member::default();
         let group = self.get(&request.group_id).unwrap_or(&no_group);
         let known = group
             .static_member(request.instance_id.as_ref())

@@ -105,7 +105,8 @@ impl ConsumerGroup {
         let mut by_name: BTreeMap<&Name, Vec<usize>> = BTreeMap::new();
         let mut subscribers = Vec::with_capacity(members.len());
         for &(_, member) in &members {
-            let (subscription, next) = (&member.profile.subscription, classes.len());
+            let subscription = &member.profile.subscription;
+            let next = classes.len();
             let class = *classes.entry(Arc::as_ptr(subscription)).or_insert(next);
             if class == next {
                 let matches = subscription.pattern_key.as_ref().and_then(|key| self.patterns.get(key));

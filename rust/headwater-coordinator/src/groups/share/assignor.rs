@@ -60,7 +60,8 @@ impl ShareAssignor {
         }
         let mut assigned = Vec::new();
         for (others, topics) in pools {
-            let (members, rank) = (others.len() + 1, others.partition_point(|id| *id < member_id));
+            let members = others.len() + 1;
+            let rank = others.partition_point(|id| *id < member_id);
             let sharers = self.sharers(members, topics.iter().map(|topic| topic.partitions as usize).sum());
             let mut next_rank = 0;
             for topic in topics {

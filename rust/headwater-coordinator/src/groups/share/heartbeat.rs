@@ -37,8 +37,10 @@ impl ShareHeartbeat {
         let text = |name: &Name| Str::from(&**name);
         let mut metadata = known.and_then(|known| known.metadata.clone()).unwrap_or_default();
         if self.member_epoch == 0 {
-            (metadata.client_id, metadata.client_host) = (text(&self.client_id), text(&self.client_host));
-            (metadata.user, metadata.rack_id) = (text(&self.user), None);
+            metadata.client_id = text(&self.client_id);
+            metadata.client_host = text(&self.client_host);
+            metadata.user = text(&self.user);
+            metadata.rack_id = None;
         }
         metadata.rack_id = self.rack_id.as_ref().map(text).or(metadata.rack_id);
         if let Some(topics) = &self.topics {
@@ -52,7 +54,8 @@ impl GroupShard {
     pub(super) fn share_heartbeat(&mut self, group_id: &Name, request: &ShareHeartbeat) -> Outcome {
         request.check(group_id)?;
         self.adopt(&request.catalog);
-        let (new, config) = (ShareGroup::default(), &self.config);
+        let new = ShareGroup::default();
+        let config = &self.config;
         let group = self.share.groups.get(group_id).or((request.member_epoch == 0).then_some(&new));
         let group = group.ok_or(GroupError::GroupIdNotFound)?;
         let known = group.members.get(&request.member_id);
@@ -129,7 +132,8 @@ impl ShareGroup {
         request: LeaveRequest,
         config: &GroupConfig,
     ) -> Decision<GroupShard> {
-        let (mut written, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut written = Vec::new();
+        let mut seen = BTreeSet::new();
         let remove = |member: LeavingMember| {
             let removal = match seen.insert(member.member_id.clone()) {
                 true => self.remove(&request.group_id, &member.member_id, config),
@@ -173,7 +177,9 @@ impl ShareGroup {
 
     /// Brings the group and one member up to date.
     fn update(&self, group_id: &str, request: &ShareHeartbeat, config: &GroupConfig) -> Outcome {
-        let (id, catalog, mut written) = (&request.member_id, &config.catalog, Vec::new());
+        let id = &request.member_id;
+        let catalog = &config.catalog;
+        let mut written = Vec::new();
         let known = self.members.get(id);
         let metadata = request.metadata(known);
         let topics = &metadata.subscribed_topic_names[..];

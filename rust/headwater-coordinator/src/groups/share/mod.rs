@@ -229,8 +229,8 @@ impl GroupShard {
     fn describe_share_group(&self, group_id: &str) -> Outcome {
         let group = self.share.groups.get(group_id).ok_or(GroupError::GroupIdNotFound)?;
         let members = group.members.iter().map(|(id, member)| {
-            let (metadata, current) =
-                (member.metadata.clone().unwrap_or_default(), member.current.clone().unwrap_or_default());
+            let metadata = member.metadata.clone().unwrap_or_default();
+            let current = member.current.clone().unwrap_or_default();
             let assigned = current.assigned_partitions.into_iter().filter_map(|topic| {
                 let topic_name = Str::from(&*self.config.catalog.topic_by_id(topic.topic_id)?.name);
                 Some(describe::TopicPartitions {

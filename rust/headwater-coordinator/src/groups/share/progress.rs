@@ -19,7 +19,8 @@ impl GroupShard {
         StateRequest { partition, claim, change }: StateRequest,
     ) -> Outcome {
         let unchanged = |reply| Ok((Vec::new(), ShareReply::State(reply)));
-        let (group, claim) = (self.share.groups.get(group_id), Some(claim));
+        let group = self.share.groups.get(group_id);
+        let claim = Some(claim);
         let mut changed = Vec::new();
         let (new, reply) = match (change, group.and_then(|group| group.partitions.get(&partition))) {
             (StateChange::Claim { leader_epoch, mut starts }, stored) => {
@@ -83,7 +84,8 @@ impl GroupShard {
     }
 
     pub(super) fn alter_share_offsets(&self, group_id: &str, topics: &[StartOffsets]) -> Outcome {
-        let (new, mut written) = (ShareGroup::default(), Vec::new());
+        let new = ShareGroup::default();
+        let mut written = Vec::new();
         let group = self.share.groups.get(group_id).unwrap_or(&new);
         group.check_empty()?;
         if group_id.is_empty() {

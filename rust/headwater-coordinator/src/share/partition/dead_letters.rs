@@ -88,7 +88,8 @@ impl SharePartition {
                     outcome.records += 1;
                 }
             }
-            (last, outcome.remaining) = (letter.offset, outcome.remaining - 1);
+            last = letter.offset;
+            outcome.remaining = outcome.remaining - 1;
         }
         self.given_up.dead_letters = self.given_up.dead_letters.saturating_sub(outcome.records as u64);
         self.redriven.retain(|known| known.0 != source);

@@ -602,7 +602,8 @@ impl SharePartition {
                     self.runs.insert(rest.end, rest);
                 }
             }
-            (run.start, run.end) = (run.start.max(offsets.start), run.end.min(offsets.end));
+            run.start = run.start.max(offsets.start);
+            run.end = run.end.min(offsets.end);
             self.unfinished -= run.count();
             self.backing_off -= run.count_backing_off();
         }
@@ -618,7 +619,8 @@ impl SharePartition {
                 == (run.failures, run.has_crashed, run.state)
         {
             self.runs.remove(&before.end);
-            (run.start, run.full_count) = (before.start, run.full_count.max(before.full_count));
+            run.start = before.start;
+            run.full_count = run.full_count.max(before.full_count);
         }
         self.runs.insert(run.end, run);
     }

@@ -215,7 +215,8 @@ fn deleting_a_topic_deletes_its_offsets() {
 
 #[test]
 fn a_late_notification_keeps_the_offsets_of_a_new_topic_with_the_same_name() {
-    let (old, new) = (Uuid::from_bytes([1; 16]), Uuid::from_bytes([2; 16]));
+    let old = Uuid::from_bytes([1; 16]);
+    let new = Uuid::from_bytes([2; 16]);
     let of_topic = |topic_id, offset| {
         let mut request = commit_request("", -1, offset);
         request.topics[0].topic_id = topic_id;

@@ -60,7 +60,8 @@ fn a_chunked_snapshot_restores_the_same_state() {
     assert_eq!(whole.len(), 3 * 7 + 2);
     for bytes_max in [1, 100, 300] {
         let mut copy = GroupShard::new(GroupConfig::default());
-        let (mut cursor, mut offset) = (None, 0);
+        let mut cursor = None;
+        let mut offset = 0;
         loop {
             let chunk = driver.shard.snapshot(cursor, bytes_max);
             for record in chunk.records {

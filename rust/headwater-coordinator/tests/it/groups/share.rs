@@ -145,7 +145,8 @@ fn assignors_give_each_partition_to_the_same_number_of_members() {
                 .collect::<Vec<_>>()
         };
         round();
-        let (assigned, mut counts) = (round(), BTreeMap::new());
+        let assigned = round();
+        let mut counts = BTreeMap::new();
         assigned.iter().flatten().for_each(|partition| *counts.entry(*partition).or_insert(0) += 1);
         assert_eq!(counts.into_values().collect::<Vec<i32>>(), vec![sharers; 2 * partitions as usize]);
         let sizes = || assigned.iter().map(Vec::len);
@@ -259,7 +260,8 @@ proptest! {
     #[test]
     fn every_partition_is_assigned_after_failed_and_torn_writes(steps in prop::collection::vec((0..9u8, 0..3usize, 0..3usize), 0..40)) {
         const SUBSCRIPTIONS: [&[&str]; 3] = [&["t"], &["u"], &["t", "u"]];
-        let (driver, mut count) = (&mut start(ShareAssignor::Simple, &[("t", 1), ("u", 2)]), 1);
+        let driver = &mut start(ShareAssignor::Simple, &[("t", 1), ("u", 2)]);
+        let mut count = 1;
         for (action, member, choice) in steps {
             match action {
                 0..3 => _ = beat(driver, &member.to_string(), 0, SUBSCRIPTIONS[choice]),

@@ -50,7 +50,8 @@ fn a_source_that_was_rolled_back_and_has_grown_is_noticed() {
         sites.source.write("t", 0, 3..6).await;
         sites.back_up().await.unwrap();
         let compare = async |sites: &Sites| {
-            let (bucket, source) = (Arc::new(sites.bucket.clone()), Some(sites.source.admin.clone()));
+            let bucket = Arc::new(sites.bucket.clone());
+            let source = Some(sites.source.admin.clone());
             lines(&check_backup(bucket, false, source, &Job::new(&sites.env, false)).await.unwrap().problems)
         };
         assert_eq!(compare(&sites).await, "");
@@ -93,13 +94,16 @@ fn an_offline_topic_does_not_hold_back_the_others() {
 #[test]
 fn a_shorter_retention_frees_a_full_disk() {
     sim::run(1, async |env| {
-        let (sites, machine) = (Sites::start(env.clone(), 1, &[]).await, env.new_machine());
+        let sites = Sites::start(env.clone(), 1, &[]).await;
+        let machine = env.new_machine();
         let back_up = async |retention| {
-            let (bucket, job) = (bucket_at(&machine, "/backup", &[]).unwrap(), Job::new(&machine, false));
+            let bucket = bucket_at(&machine, "/backup", &[]).unwrap();
+            let job = Job::new(&machine, false);
             let options = BackupOptions { retention, ..BackupOptions::default() };
             backup(&sites.source.admin, None, bucket, &options, &job).await
         };
-        let (producer, value) = (sites.source.producer(&[]), "x".repeat(400_000));
+        let producer = sites.source.producer(&[]);
+        let value = "x".repeat(400_000);
         for _ in 0..3 {
             send(&producer, "t", 0, "", Some(&value)).await;
             back_up(None).await.unwrap();
@@ -112,7 +116,8 @@ fn a_shorter_retention_frees_a_full_disk() {
         assert_says(&back_up(Some(3600 * SECOND)).await.unwrap_err(), "shorter retention");
         let stored = back_up(Some(300 * SECOND)).await.unwrap();
         assert_eq!((stored.topics[0].partitions[0].start, stored.topics[0].records), (3, 1));
-        let (bucket, job) = (bucket_at(&machine, "/backup", &[]).unwrap(), Job::new(&machine, false));
+        let bucket = bucket_at(&machine, "/backup", &[]).unwrap();
+        let job = Job::new(&machine, false);
         assert_eq!(check_backup(bucket, true, None, &job).await.unwrap().problems, []);
     });
 }

@@ -18,7 +18,8 @@ fn follow(
     source: &Cluster,
     bucket: Arc<dyn Bucket>,
 ) -> (Job, TaskHandle<Result<BackupDescription>>) {
-    let (job, admin) = (Job::new(machine, true), source.admin_on(machine));
+    let job = Job::new(machine, true);
+    let admin = source.admin_on(machine);
     let options = BackupOptions { interval: SECOND / 2, rate: Some(2000), ..BackupOptions::default() };
     (job.clone(), machine.spawn("backup", async move { backup(&admin, None, bucket, &options, &job).await }))
 }
@@ -41,9 +42,11 @@ async fn disturb(env: &SimEnv, cluster: &mut Cluster) {
 fn crashes_of_copiers_nodes_and_stores_leave_an_exact_copy() {
     for seed in sim::seeds(2) {
         sim::run(seed, |env| async move {
-            let (nodes, is_store) = (1 + 2 * env.random_below(2) as usize, seed % 2 == 0);
-            let (mut source, mut machine, store) =
-                (Cluster::start(&env, nodes).await, env.new_machine(), SimulatedBucket::new(seed));
+            let nodes = 1 + 2 * env.random_below(2) as usize;
+            let is_store = seed % 2 == 0;
+            let mut source = Cluster::start(&env, nodes).await;
+            let mut machine = env.new_machine();
+            let store = SimulatedBucket::new(seed);
             let bucket = |machine: &SimEnv| -> Arc<dyn Bucket> {
                 if is_store { Arc::new(store.clone()) } else { bucket_at(machine, "/backup", &[]).unwrap() }
             };
@@ -84,8 +87,9 @@ fn crashes_of_copiers_nodes_and_stores_leave_an_exact_copy() {
             store.set_faults(UNRELIABLE);
             let mut target = Cluster::start(&env, 4 - nodes).await;
             for attempt in 0.. {
-                let (job, admin, bucket) =
-                    (Job::new(&machine, false), target.admin_on(&machine), bucket(&machine));
+                let job = Job::new(&machine, false);
+                let admin = target.admin_on(&machine);
+                let bucket = bucket(&machine);
                 let options = Options { rate: Some(1000), ..Options::default() };
                 let task = machine.spawn("restore", async move {
                     restore(bucket, At::Latest, &admin, &options, &job).await
@@ -137,8 +141,8 @@ fn a_store_without_conditions_and_the_backup_of_another_cluster_are_rejected() {
 #[test]
 fn a_full_disk_and_an_interruption_are_continued() {
     sim::run(0, |env| async move {
-        let (Sites { env, source, .. }, machine) =
-            (Sites::start(env.clone(), 1, &[]).await, env.new_machine());
+        let Sites { env, source, .. } = Sites::start(env.clone(), 1, &[]).await;
+        let machine = env.new_machine();
         source.write("t", 0, 0..60).await;
         let run = async |job: &Job, rate| {
             backup(
@@ -168,7 +172,8 @@ fn a_full_disk_and_an_interruption_are_continued() {
 #[test]
 fn a_stalled_broker_holds_back_only_its_own_partitions() {
     sim::run(0, |env| async move {
-        let (source, bucket) = (Cluster::start(&env, 3).await, Arc::new(SimulatedBucket::new(0)));
+        let source = Cluster::start(&env, 3).await;
+        let bucket = Arc::new(SimulatedBucket::new(0));
         let topic = NewTopic {
             name: "t".into(),
             partitions: Some(3),
@@ -215,7 +220,8 @@ fn a_restore_continues_an_interrupted_promotion() {
 #[test]
 fn a_group_stays_in_the_backup_while_its_coordinator_is_down() {
     sim::run(0, |env| async move {
-        let (mut source, bucket) = (Cluster::start(&env, 3).await, Arc::new(SimulatedBucket::new(0)));
+        let mut source = Cluster::start(&env, 3).await;
+        let bucket = Arc::new(SimulatedBucket::new(0));
         for (name, partitions) in [("t", Some(3)), ("__consumer_offsets", Some(1))] {
             let topic = NewTopic {
                 name: name.into(),
@@ -232,10 +238,8 @@ fn a_group_stays_in_the_backup_while_its_coordinator_is_down() {
         source
             .crash(source.machines.iter().position(|machine| machine.ip().to_string() == host).unwrap())
             .await;
-        let (stored, fenced_ms) = (
-            async || describe_backup(bucket.clone(), At::Latest, &job).await.unwrap(),
-            env.wall_ms() + 90_000,
-        );
+        let stored = async || describe_backup(bucket.clone(), At::Latest, &job).await.unwrap();
+        let fenced_ms = env.wall_ms() + 90_000;
         sleep(90 * SECOND).await;
         until("a round has begun after the crash", async || stored().await.time_ms > fenced_ms).await;
         assert_eq!(stored().await.groups, ["g"]);

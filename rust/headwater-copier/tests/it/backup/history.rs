@@ -7,7 +7,8 @@ use super::*;
 #[test]
 fn a_restore_ends_at_any_time_with_groups_behind_the_records() {
     sim::run(0, |env| async move {
-        let (mut sites, mut times) = (Sites::start(env, 1, &[]).await, Vec::new());
+        let mut sites = Sites::start(env, 1, &[]).await;
+        let mut times = Vec::new();
         sites.beyond = Some(Beyond::Keep);
         for offset in 0..4 {
             sites.source.write("t", 0, offset..offset + 1).await;
@@ -214,8 +215,8 @@ fn a_key_that_is_overwritten_and_compacted_during_a_round_is_not_lost() {
         for key in ["a", "b", "c", "d", "hot"] {
             send(&producer, "t", 0, key, Some(&"old".repeat(1000))).await;
         }
-        let (options, job) =
-            (BackupOptions { rate: Some(500), ..BackupOptions::default() }, Job::new(&sites.env, false));
+        let options = BackupOptions { rate: Some(500), ..BackupOptions::default() };
+        let job = Job::new(&sites.env, false);
         let (stored, ()) = tokio::join!(
             backup(&sites.source.admin, None, Arc::new(sites.bucket.clone()), &options, &job),
             async {

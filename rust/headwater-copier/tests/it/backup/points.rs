@@ -113,7 +113,8 @@ fn an_interrupted_round_adds_no_point() {
             }
             sites.source.write("t", 0, 0..30).await;
             sites.source.commit("g", "t", 0, 30).await;
-            let (job, bucket) = (Job::new(&sites.env, false), Arc::new(sites.bucket.clone()));
+            let job = Job::new(&sites.env, false);
+            let bucket = Arc::new(sites.bucket.clone());
             sites.options.rate = Some(100);
             let (outcome, ()) =
                 tokio::join!(backup(&sites.source.admin, None, bucket, &sites.options, &job), async {
@@ -121,7 +122,8 @@ fn an_interrupted_round_adds_no_point() {
                     job.stop();
                 });
             assert!(matches!(outcome, Err(Error::Interrupted)));
-            let (stored, point) = (job.progress().records, sites.restore().await.unwrap().recovery_point);
+            let stored = job.progress().records;
+            let point = sites.restore().await.unwrap().recovery_point;
             assert_eq!(point.map(|point| point.records_beyond), has_point.then_some(stored));
             assert_eq!(sites.target.offsets("t", 0).await.len() as u64, if has_point { 0 } else { stored });
             assert_eq!(sites.warnings.contains("no recovery point"), !has_point);
@@ -138,7 +140,8 @@ fn an_interrupted_restore_of_a_deleted_topic_continues_although_its_copy_was_bac
         sites.source.commit("g", "t", 0, 20).await;
         let id = sites.back_up().await.unwrap().topics.remove(0).topic_id;
         sites.source.delete("t").await;
-        let (job, bucket) = (Job::new(&sites.env, false), Arc::new(sites.bucket.clone()));
+        let job = Job::new(&sites.env, false);
+        let bucket = Arc::new(sites.bucket.clone());
         let named = Options { topics: Selection::of(&["t"]), ..Options::default() };
         let slow = Options { rate: Some(100), ..named.clone() };
         let (outcome, ()) =

@@ -43,7 +43,8 @@ fn resident_bytes() -> Option<u64> {
 #[cfg(target_os = "macos")]
 fn resident_bytes() -> Option<u64> {
     let mut task = std::mem::MaybeUninit::<libc::proc_taskinfo>::uninit();
-    let (pid, size) = (std::process::id().cast_signed(), i32::try_from(size_of_val(&task)).ok()?);
+    let pid = std::process::id().cast_signed();
+    let size = i32::try_from(size_of_val(&task)).ok()?;
     // SAFETY: `task` has room for `size` bytes.
     let written =
         unsafe { libc::proc_pidinfo(pid, libc::PROC_PIDTASKINFO, 0, task.as_mut_ptr().cast(), size) };
@@ -61,7 +62,8 @@ pub(crate) fn boot_id() -> io::Result<Vec<u8>> {
 #[cfg(target_os = "macos")]
 pub(crate) fn boot_id() -> io::Result<Vec<u8>> {
     let mut text = [0_u8; 64];
-    let (name, mut length) = (c"kern.bootsessionuuid".as_ptr(), text.len());
+    let name = c"kern.bootsessionuuid".as_ptr();
+    let mut length = text.len();
     // SAFETY: `text` has room for `length` bytes, and the null pointer means that no value is set.
     if unsafe { libc::sysctlbyname(name, text.as_mut_ptr().cast(), &raw mut length, std::ptr::null_mut(), 0) }
         != 0

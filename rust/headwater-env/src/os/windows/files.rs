@@ -129,7 +129,8 @@ pub(crate) fn exchange(_one: &Path, _other: &Path) -> io::Result<()> {
 
 pub(crate) fn space(path: &Path) -> io::Result<DiskSpace> {
     // The name of a network folder must end with a backslash.
-    let (folder, mut space) = (wide(path.join("")), DiskSpace { total: 0, usable: 0 });
+    let folder = wide(path.join(""));
+    let mut space = DiskSpace { total: 0, usable: 0 };
     // SAFETY: the name ends with a zero, and the last result is optional.
     check(unsafe {
         GetDiskFreeSpaceExW(folder.as_ptr(), &raw mut space.usable, &raw mut space.total, ptr::null_mut())

@@ -38,9 +38,11 @@ pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
 }
 
 pub(crate) fn create_private_file(path: &Path) -> io::Result<File> {
-    let (name, shared) = (wide(&*native(path)?), FILE_SHARE_READ | FILE_SHARE_DELETE);
+    let name = wide(&*native(path)?);
+    let shared = FILE_SHARE_READ | FILE_SHARE_DELETE;
     with_attributes("", |attributes| {
-        let (flags, template) = (FILE_FLAG_OPEN_REPARSE_POINT, ptr::null_mut());
+        let flags = FILE_FLAG_OPEN_REPARSE_POINT;
+        let template = ptr::null_mut();
         // SAFETY: the name ends with a zero, and the attributes are valid.
         match unsafe {
             CreateFileW(name.as_ptr(), GENERIC_WRITE, shared, attributes, CREATE_NEW, flags, template)
@@ -53,9 +55,13 @@ pub(crate) fn create_private_file(path: &Path) -> io::Result<File> {
 }
 
 pub(crate) fn is_private(path: &Path) -> io::Result<bool> {
-    let (name, part, user) = (wide(&*native(path)?), DACL_SECURITY_INFORMATION, current_user()?);
+    let name = wide(&*native(path)?);
+    let part = DACL_SECURITY_INFORMATION;
+    let user = current_user()?;
     let mut buffer = [0_u64; 512];
-    let (size, descriptor, mut needed) = (size_of_val(&buffer) as u32, buffer.as_mut_ptr().cast(), 0);
+    let size = size_of_val(&buffer) as u32;
+    let descriptor = buffer.as_mut_ptr().cast();
+    let mut needed = 0;
     // SAFETY: the name ends with a zero, and `descriptor` has room for `size` bytes.
     check(unsafe { GetFileSecurityW(name.as_ptr(), part, descriptor, size, &raw mut needed) })?;
     // SAFETY: `descriptor` was just filled, and the call returns a text as `returned_text` needs it.
@@ -103,8 +109,10 @@ fn with_attributes<T>(
 
 /// Returns the id of this process's user, such as `S-1-5-21-…`.
 fn current_user() -> io::Result<String> {
-    let (mut buffer, mut needed) = ([0_u64; 32], 0);
-    let (size, user) = (size_of_val(&buffer) as u32, buffer.as_mut_ptr().cast::<TOKEN_USER>());
+    let mut buffer = [0_u64; 32];
+    let mut needed = 0;
+    let size = size_of_val(&buffer) as u32;
+    let user = buffer.as_mut_ptr().cast::<TOKEN_USER>();
     // SAFETY: `user` has room for `size` bytes.
     check(unsafe { GetTokenInformation(PROCESS_TOKEN, TokenUser, user.cast(), size, &raw mut needed) })?;
     // SAFETY: `user` was just filled, and the call returns a text as `returned_text` needs it.

@@ -25,8 +25,10 @@ pub(crate) fn prepare_listener(socket: &Socket, address: SocketAddr) -> io::Resu
 /// Windows repeats a refused attempt for two seconds. On this machine, no packet is lost, so one attempt is enough.
 pub(crate) fn prepare_connection(socket: &impl AsSocket, address: SocketAddr) {
     if address.ip().is_loopback() {
-        let (socket, mut returned) = (socket.as_socket().as_raw_socket() as SOCKET, 0);
-        let (input, size) = (NO_RETRANSMISSIONS.as_ptr().cast(), NO_RETRANSMISSIONS.len() as u32);
+        let socket = socket.as_socket().as_raw_socket() as SOCKET;
+        let mut returned = 0;
+        let input = NO_RETRANSMISSIONS.as_ptr().cast();
+        let size = NO_RETRANSMISSIONS.len() as u32;
         // An error only costs those seconds.
         // SAFETY: the socket is open, `input` has `size` bytes, and the command has no output.
         unsafe {

@@ -19,7 +19,8 @@ impl ProcessUsage {
     /// Returns the current values, or `None` if the system does not provide them. Blocking.
     pub fn read() -> Option<ProcessUsage> {
         let [mut started, mut ended, mut kernel, mut user] = [FILETIME::default(); 4];
-        let (mut memory, mut handles) = (PROCESS_MEMORY_COUNTERS::default(), 0);
+        let mut memory = PROCESS_MEMORY_COUNTERS::default();
+        let mut handles = 0;
         // SAFETY: the calls only write to these variables.
         unsafe {
             let this = GetCurrentProcess();
@@ -48,7 +49,8 @@ pub(crate) fn boot_id() -> io::Result<Vec<u8>> {
     const BOOT_TIME: usize = 0;
     const BOOT_TIME_BIAS: usize = 4;
     let mut times = [0_i64; 6];
-    let (size, buffer) = (size_of_val(&times) as u32, times.as_mut_ptr().cast());
+    let size = size_of_val(&times) as u32;
+    let buffer = times.as_mut_ptr().cast();
     // SAFETY: `buffer` has room for `size` bytes, and the last result is optional.
     match unsafe { NtQuerySystemInformation(SystemTimeOfDayInformation, buffer, size, ptr::null_mut()) } {
         0 => Ok(times[BOOT_TIME].wrapping_sub(times[BOOT_TIME_BIAS]).to_string().into_bytes()),

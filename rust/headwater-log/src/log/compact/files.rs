@@ -53,7 +53,8 @@ pub(super) struct SegmentWriter<'a> {
 impl<'a> SegmentWriter<'a> {
     pub(super) fn new(log: &'a Log, old: &'a [Arc<Segment>]) -> Self {
         let opened_ms = old.iter().map(|segment| segment.indexes().opened_ms).max().unwrap_or_default();
-        let (interval, indexes) = (log.config().index_interval_bytes, Indexes::empty(opened_ms));
+        let interval = log.config().index_interval_bytes;
+        let indexes = Indexes::empty(opened_ms);
         SegmentWriter { log, old, interval, indexes, file: None, size: 0, pending: Vec::new() }
     }
 
@@ -66,7 +67,8 @@ impl<'a> SegmentWriter<'a> {
         let files = CleanedFiles::new(self.log, first.base_offset())?;
         let file = files.create(FileKind::Log)?;
         self.file = Some((files, file));
-        let (old, mut buffer) = (first.log_file(&self.log.0.context)?, Vec::new());
+        let old = first.log_file(&self.log.0.context)?;
+        let mut buffer = Vec::new();
         for start in (0..self.size).step_by(WRITE_SIZE) {
             buffer.resize((self.size - start).min(WRITE_SIZE as u64) as usize, 0);
             let read = old.read_exact_at(&mut buffer, start);
@@ -157,7 +159,8 @@ impl<'a> CleanedFiles<'a> {
 
     /// Commits the replacement. After a temporary error, nothing has changed; others take the directory offline.
     pub(super) fn commit(mut self, replacement: Replacement) -> Result<(), StorageError> {
-        let (context, path) = (&self.log.0.context, self.path(FileKind::Log));
+        let context = &self.log.0.context;
+        let path = self.path(FileKind::Log);
         let renamed = context.env.disk().rename(&path, &replacement.path(self.log.folder()));
         self.may_be_committed = !renamed.as_ref().is_err_and(is_temporary);
         renamed.map_err(|error| context.write_failed(&path, "rename", error))
@@ -192,7 +195,9 @@ impl<'a> CleanedFiles<'a> {
     }
 
     fn failed(&self, kind: FileKind, error: io::Error) -> StorageError {
-        let (path, is_temporary, error) = (self.path(kind), is_temporary(&error), Arc::new(error));
+        let path = self.path(kind);
+        let is_temporary = is_temporary(&error);
+        let error = Arc::new(error);
         if is_temporary {
             StorageError::Temporary { path, error }
         } else {

@@ -77,7 +77,8 @@ impl<'a> SegmentFilter<'a> {
         let mut writer = SegmentWriter::new(log, std::slice::from_ref(segment));
         let mut removed_aborts = Vec::new();
         for_each_batch(log, segment, segment.base_offset(), |found, view, buffer| {
-            let (header, is_last) = (view.header(), found.end() == segment.size());
+            let header = view.header();
+            let is_last = found.end() == segment.size();
             match self.filter_batch(view, buffer, is_last)? {
                 Filtered::Whole => writer.add(view.bytes())?,
                 Filtered::Part(batch) => {

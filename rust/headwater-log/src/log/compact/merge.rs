@@ -61,7 +61,8 @@ impl Log {
         if groups.is_empty() {
             return Ok(false);
         }
-        let (snapshots, generation) = (self.snapshots()?, eligible.generation);
+        let snapshots = self.snapshots()?;
+        let generation = eligible.generation;
         let groups: Vec<_> = groups.into_iter().map(|group| segments[group].to_vec()).collect();
         // A replaced segment keeps its file descriptor and disk space until it is dropped.
         drop(eligible);
@@ -78,13 +79,14 @@ impl Log {
     }
 
     fn write_merged<'a>(&'a self, group: &'a [Arc<Segment>]) -> Result<Option<NewSegment<'a>>, StorageError> {
-        let (mut needed, cleaned) = (NeededHeaders::new(self, group)?, self.cleaned());
+        let mut needed = NeededHeaders::new(self, group)?;
+        let cleaned = self.cleaned();
         let mut writer = SegmentWriter::new(self, group);
         writer.begin()?;
         for (index, segment) in group.iter().enumerate() {
             for_each_batch(self, segment, segment.base_offset(), |found, view, _| {
-                let (header, is_last) =
-                    (view.header(), index + 1 == group.len() && found.end() == segment.size());
+                let header = view.header();
+                let is_last = index + 1 == group.len() && found.end() == segment.size();
                 // From `cleaned` on, all replicas must have the same batches.
                 if needed.includes(header, is_last)
                     || header.record_count != 0
@@ -101,7 +103,8 @@ impl Log {
 
 /// Returns the ranges of `candidates` to merge, in order. Each has at least two segments.
 fn groups(candidates: &[Candidate], config: &LogConfig) -> Vec<Range<usize>> {
-    let (mut groups, mut start) = (Vec::new(), 0);
+    let mut groups = Vec::new();
+    let mut start = 0;
     while start < candidates.len() {
         let length = group_length(&candidates[start..], config);
         if length > 1 {
@@ -118,9 +121,12 @@ fn group_length(candidates: &[Candidate], config: &LogConfig) -> usize {
     let period =
         |one: &Candidate| expires.then(|| one.newest_ms / (config.retention_ms / RETENTION_PERIODS).max(1));
     let first = &candidates[0];
-    let (mut length, mut size, mut largest) = (1, 0, 0);
+    let mut length = 1;
+    let mut size = 0;
+    let mut largest = 0;
     for (index, next) in candidates.iter().enumerate().take(GROUP_SEGMENTS_MAX) {
-        (size, largest) = (size + next.size, largest.max(next.size));
+        size = size + next.size;
+        largest = largest.max(next.size);
         let fits =
             size <= size_max(config) && next.offsets.end - 1 - first.offsets.start <= RELATIVE_OFFSET_MAX;
         if !fits || next.is_clean != first.is_clean || period(next) != period(first) {
@@ -187,7 +193,8 @@ mod tests {
         let patterns: [fn(u64) -> u64; 3] =
             [|_| 200_000, |roll| 400_000 - 50 * roll, |roll| roll * 7919 % 400 * 1000];
         for size_of in patterns {
-            let (mut sizes, mut copied) = (Vec::new(), 0);
+            let mut sizes = Vec::new();
+            let mut copied = 0;
             for roll in 0..4000 {
                 sizes.push(size_of(roll));
                 while let Some(group) = groups(&sized(&sizes), &config()).pop() {

@@ -187,7 +187,8 @@ impl Log {
         let segments = eligible.into_segments();
         let newest = OffsetMap::read(self, &segments, &scope, keys_max)?;
         let mut filter = SegmentFilter::new(self, &segments, &scope, &newest, now)?;
-        let (mut compacted, mut persisted) = (Compacted::default(), 0);
+        let mut compacted = Compacted::default();
+        let mut persisted = 0;
         let is_known = |segment: &Arc<Segment>| segment.base_offset() < newest.mapped_to();
         for segment in segments.into_iter().take_while(is_known) {
             let Some(filtered) = filter.filter_segment(self, &segment)? else { continue };
@@ -218,7 +219,8 @@ impl Log {
         // The last segment of the range must keep its name.
         let promised = self.0.range.lock().map(|range| range.last);
         let state = self.0.state();
-        let (all, published) = (self.0.segments.load_full(), self.0.published());
+        let all = self.0.segments.load_full();
+        let published = self.0.published();
         // After a crash, the next flush also writes files below the recovery point.
         let unsynced = state.unsynced.first().map(|segment| segment.base_offset());
         let unwritten = state.unsynced_snapshots.first().map(|(offset, _)| *offset);
@@ -301,9 +303,11 @@ fn for_each_batch(
     let Some(start) = segment.locate(context, from, segment.size())? else { return Ok(()) };
     let file = segment.log_file(context)?;
     let mut walk = Walk::new(&*file, start.position, segment.size());
-    let (mut bytes, mut buffer) = (Vec::new(), DecompressBuffer::new());
+    let mut bytes = Vec::new();
+    let mut buffer = DecompressBuffer::new();
     let next_base = log.0.bases().into_iter().find(|base| *base > segment.base_offset());
-    let (mut offsets, epochs) = (segment.base_offset()..next_base.unwrap_or(i64::MAX), log.0.epochs());
+    let mut offsets = segment.base_offset()..next_base.unwrap_or(i64::MAX);
+    let epochs = log.0.epochs();
     while let Some(found) = walk.next().map_err(|error| segment.walk_failed(error))? {
         log.check_not_closing()?;
         check_batch(&*file, &found, segment.size(), offsets.clone(), Some(&epochs), &mut bytes)

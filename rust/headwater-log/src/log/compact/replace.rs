@@ -40,7 +40,8 @@ impl Log {
         snapshots: &BTreeSet<i64>,
         generation: u64,
     ) -> Result<bool, StorageError> {
-        let (context, folder) = (&self.0.context, &self.0.folder);
+        let context = &self.0.context;
+        let folder = &self.0.folder;
         let NewSegment { old, files, size, indexes } = new;
         let _flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
@@ -85,7 +86,8 @@ impl Log {
         &self,
         sync_folder: &dyn Fn() -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let (context, folder) = (&self.0.context, &self.0.folder);
+        let context = &self.0.context;
+        let folder = &self.0.folder;
         let mut committed = self.0.committed.lock();
         let Some(Committed { replacement, offsets, new }) = &*committed else { return Ok(()) };
         let sync_folder = || sync_folder().map_err(io::Error::other);

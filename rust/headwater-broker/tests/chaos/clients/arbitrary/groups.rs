@@ -43,9 +43,10 @@ impl Member {
 
 impl Sender {
     pub(super) async fn use_group(&mut self) -> Option<()> {
-        let (group_id, member_id) = (self.name(NAME), self.name(&self.member.id));
-        let (generation_id, group_instance_id) =
-            (self.int(self.member.generation), self.member.instance_id.clone());
+        let group_id = self.name(NAME);
+        let member_id = self.name(&self.member.id);
+        let generation_id = self.int(self.member.generation);
+        let group_instance_id = self.member.instance_id.clone();
         match self.client.env.random_below(20) {
             0..=5 => self.join().await,
             6 | 7 => {
@@ -145,8 +146,8 @@ impl Sender {
             topic_partitions: Some(if joins { Vec::new() } else { self.list(owned) }),
         };
         let response = self.call(GROUP, request).await?;
-        (self.member.id, self.member.generation) =
-            (response.member_id.unwrap_or_default(), response.member_epoch);
+        self.member.id = response.member_id.unwrap_or_default();
+        self.member.generation = response.member_epoch;
         Some(())
     }
 

@@ -41,13 +41,15 @@ pub(super) struct Producer {
 
 impl Sender {
     pub(super) async fn use_partition(&mut self) -> Option<()> {
-        let (partition, offset) = (self.partition(), self.long(self.producer.offset));
+        let partition = self.partition();
+        let offset = self.long(self.producer.offset);
         match self.client.env.random_below(10) {
             0..=3 => self.produce(false).await,
             4..=6 => self.fetch(offset).await,
             7 => {
                 let mut request = list_offsets(&partition, self.long(self.pick(&[-6, -3, -2, -1, 1000])));
-                (request.isolation_level, request.timeout_ms) = (self.mostly(0, &[1, -1, 2]), self.millis());
+                request.isolation_level = self.mostly(0, &[1, -1, 2]);
+                request.timeout_ms = self.millis();
                 request.topics[0].partitions[0].current_leader_epoch = self.int(-1);
                 self.call(self.leader(), request).await.map(drop)
             }
@@ -82,7 +84,8 @@ impl Sender {
         }
         let timestamp = self.long(self.client.env.wall_ms());
         for _ in 0..2 {
-            let (key, value) = (self.mostly(Some(&b"k"[..]), &[None]), self.mostly(Some(&b"v"[..]), &[None]));
+            let key = self.mostly(Some(&b"k"[..]), &[None]);
+            let value = self.mostly(Some(&b"v"[..]), &[None]);
             batch.append(timestamp, key, value, &[]).unwrap();
         }
         let mut request = produce(&self.partition(), batch.finish().unwrap(), self.mostly(-1, &[1, 1, 2]));
@@ -93,25 +96,29 @@ impl Sender {
         let response = self.call(self.leader(), request).await?;
         let mut written = response.responses.iter().flat_map(|topic| &topic.partition_responses);
         if let Some(written) = written.find(|written| written.error_code == 0) {
-            (self.producer.offset, self.producer.sequence) =
-                (written.base_offset, self.producer.sequence + 2);
+            self.producer.offset = written.base_offset;
+            self.producer.sequence = self.producer.sequence + 2;
         }
         Some(())
     }
 
     async fn fetch(&mut self, offset: i64) -> Option<()> {
         let mut request = fetch(&self.partition(), offset);
-        (request.max_wait_ms, request.min_bytes, request.max_bytes) =
-            (self.millis(), self.int(1), self.int(5000));
+        request.max_wait_ms = self.millis();
+        request.min_bytes = self.int(1);
+        request.max_bytes = self.int(5000);
         request.isolation_level = self.mostly(0, &[1, 1, -1]);
         if self.one_in(2) {
             let (id, epoch) = self.producer.session;
-            (request.session_id, request.session_epoch) = (id, self.int(epoch));
+            request.session_id = id;
+            request.session_epoch = self.int(epoch);
         }
         request.topics[0].topic_id = self.topic_id;
         let partition = &mut request.topics[0].partitions[0];
-        (partition.current_leader_epoch, partition.last_fetched_epoch) = (self.int(-1), self.int(-1));
-        (partition.partition_max_bytes, partition.log_start_offset) = (self.int(5000), self.long(-1));
+        partition.current_leader_epoch = self.int(-1);
+        partition.last_fetched_epoch = self.int(-1);
+        partition.partition_max_bytes = self.int(5000);
+        partition.log_start_offset = self.long(-1);
         request.topics = self.list(request.topics[0].clone());
         let epoch = request.session_epoch;
         // A fetch may wait for as long as it asks. Giving up closes the connection.
@@ -128,7 +135,8 @@ impl Sender {
 
     /// Mixes the requests of both versions of transactions.
     pub(super) async fn use_transaction(&mut self) -> Option<()> {
-        let (transactional_id, (producer_id, producer_epoch)) = (self.name(NAME), self.identity());
+        let transactional_id = self.name(NAME);
+        let (producer_id, producer_epoch) = self.identity();
         match self.client.env.random_below(12) {
             _ if self.producer.identity.is_none() => self.init_producer((-1, -1)).await,
             0 => self.init_producer((producer_id, producer_epoch)).await,
@@ -161,8 +169,8 @@ impl Sender {
                 }
                 self.client.reach(Milestone::ArbitraryTransactionEnded);
                 if ended.producer_id >= 0 {
-                    (self.producer.identity, self.producer.sequence) =
-                        (Some((ended.producer_id, ended.producer_epoch)), 0);
+                    self.producer.identity = Some((ended.producer_id, ended.producer_epoch));
+                    self.producer.sequence = 0;
                 }
                 Some(())
             }
@@ -192,10 +200,12 @@ impl Sender {
     }
 
     async fn commit_in_transaction(&mut self) -> Option<()> {
-        let (transactional_id, group_id, (producer_id, producer_epoch)) =
-            (self.name(NAME), self.name(NAME), self.identity());
+        let transactional_id = self.name(NAME);
+        let group_id = self.name(NAME);
+        let (producer_id, producer_epoch) = self.identity();
         if self.one_in(2) {
-            let (transactional_id, group_id) = (transactional_id.clone(), group_id.clone());
+            let transactional_id = transactional_id.clone();
+            let group_id = group_id.clone();
             self.call(
                 COORDINATOR,
                 AddOffsetsToTxnRequest { transactional_id, producer_id, producer_epoch, group_id },

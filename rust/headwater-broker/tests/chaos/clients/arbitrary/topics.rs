@@ -65,7 +65,9 @@ impl Sender {
     }
 
     pub(super) async fn administer(&mut self) -> Option<()> {
-        let (name, timeout_ms, validate_only) = (self.name(TOPIC), self.millis(), self.one_in(8));
+        let name = self.name(TOPIC);
+        let timeout_ms = self.millis();
+        let validate_only = self.one_in(8);
         match self.client.env.random_below(20) {
             0 => {
                 self.topic_id = Uuid::ZERO;

@@ -73,7 +73,8 @@ fn a_copy_has_no_gap_or_duplicate_after_power_failures() {
         sim::run(seed, |env| async move {
             let mut target = Target::new(&env, 3, &[]).await;
             let offsets = move || (0..30).map(move |index: i64| first + index * 3);
-            let (admin, request) = (target.admin.clone(), target.request(0, &[]));
+            let admin = target.admin.clone();
+            let request = target.request(0, &[]);
             let copying = async {
                 let mut expected_end = 0;
                 while let Some(offset) = offsets().find(|offset| *offset >= expected_end) {

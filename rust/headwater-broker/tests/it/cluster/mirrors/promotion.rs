@@ -74,7 +74,8 @@ fn a_barrier_survives_compaction_and_reaches_a_third_cluster() {
             ("segment.ms", "5000"),
             ("min.cleanable.dirty.ratio", "0"),
         ];
-        let (b, c) = (Target::new(&env, 1, &configs).await, Target::new(&env, 3, &[]).await);
+        let b = Target::new(&env, 1, &configs).await;
+        let c = Target::new(&env, 3, &[]).await;
         b.append(0, &[at(0, record(&env, (0, 0), "of a"))]).await;
         b.promote().await;
         for (sequence, value) in (0..).zip(["of b", "replaced", "replaced", "x", "y"]) {
@@ -132,7 +133,8 @@ async fn begin(env: &SimEnv, client: &mut Client, id: &str) -> Identity {
 #[test]
 fn a_source_finishes_its_transactions_and_then_mirrors_its_target() {
     sim::run(1, |env| async move {
-        let (mut a, b) = (Target::without_topic(&env, 1).await, Target::new(&env, 1, &[]).await);
+        let mut a = Target::without_topic(&env, 1).await;
+        let b = Target::new(&env, 1, &[]).await;
         let mut client = Client::memory(a.cluster.broker(0)).await;
         create_topic(&mut client, TOPIC, PARTITIONS, &[]).await;
         let reversed = Start { reverses: true, ..start() };
@@ -144,7 +146,8 @@ fn a_source_finishes_its_transactions_and_then_mirrors_its_target() {
         a.admin.make_writable(TOPIC).await.unwrap();
 
         let mut open = begin(&env, &mut client, "open").await;
-        let (early, late) = (begin(&env, &mut client, "early").await, begin(&env, &mut client, "late").await);
+        let early = begin(&env, &mut client, "early").await;
+        let late = begin(&env, &mut client, "late").await;
         client.call(&open.produce(TOPIC, 0, "of a"), PRODUCE).await;
         assert_eq!(
             code(a.admin.within(Duration::from_secs(5)).make_read_only(TOPIC).await),

@@ -62,7 +62,9 @@ impl Session {
     }
 
     fn mark_changed(&mut self) {
-        (self.is_reconciling, self.is_reported, self.has_news) = (true, false, true);
+        self.is_reconciling = true;
+        self.is_reported = false;
+        self.has_news = true;
     }
 }
 
@@ -233,10 +235,8 @@ impl Member {
     fn handle_heartbeat_error(&mut self, error: ClientError) -> Option<Change> {
         let has_joined = self.generation != JOIN_EPOCH;
         if let ClientError::Unsupported { node, .. } = error {
-            let (feature, hint) = (
-                "group.protocol=consumer".into(),
-                Some("upgrade the cluster, or use group.protocol=classic"),
-            );
+            let feature = "group.protocol=consumer".into();
+            let hint = Some("upgrade the cluster, or use group.protocol=classic");
             return Some(self.fatal(ClientError::Unsupported { node, feature, hint }));
         }
         match error.code() {
@@ -255,7 +255,8 @@ impl Member {
     pub(super) async fn send_last_heartbeat(&self, member_id: &str) -> Result<(), ClientError> {
         let is_static = self.shared.config.group_instance_id.is_some();
         let epoch = if is_static { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH };
-        let (client, to) = (&self.shared.client, Destination::Group(self.group.clone()));
+        let client = &self.shared.client;
+        let to = Destination::Group(self.group.clone());
         let attempt = || async {
             let request = self.heartbeat_request(member_id, epoch);
             let reply = client.call(&to, Lane::Group, i16::MAX, LEAVE_TIMEOUT, |_| request).await?;

@@ -4,7 +4,9 @@ use super::*;
 
 #[test]
 fn a_partition_moves_only_after_its_owner_has_released_it() {
-    let (d, mut a, mut b) = (&mut driver(), member("a"), member("b"));
+    let d = &mut driver();
+    let mut a = member("a");
+    let mut b = member("b");
     assert_eq!((beat(d, &mut a), a.member_epoch, owned(&a).len()), (5_000, 2, 6));
     assert_eq!((beat(d, &mut b), b.member_epoch, owned(&b).len()), (200, 3, 0));
     for _ in 0..2 {
@@ -54,7 +56,8 @@ fn silent_members_and_those_that_keep_partitions_are_removed() {
 #[test]
 fn a_member_can_repeat_a_heartbeat_or_rejoin_in_every_state() {
     for steps in 1..8 {
-        let (d, mut members) = (&mut driver(), [member("a"), member("b")]);
+        let d = &mut driver();
+        let mut members = [member("a"), member("b")];
         for step in 0..steps {
             let one = &mut members[step % 2];
             let replies = [send(d, one).unwrap(), send(d, one).unwrap(), send(d, one).unwrap()];
@@ -114,7 +117,9 @@ fn the_target_follows_the_subscribed_topics() {
 
 #[test]
 fn group_configs_set_the_times() {
-    let (d, mut a, mut b) = (&mut driver(), member("a"), member("b"));
+    let d = &mut driver();
+    let mut a = member("a");
+    let mut b = member("b");
     let configs = [
         ("consumer.heartbeat.interval.ms", "700"),
         ("consumer.session.timeout.ms", "3000"),

@@ -36,11 +36,13 @@ impl Classic {
             Some((token, None)) => self.waiting = Some(token),
             Some((_, Some(Ok(GroupReply::Join(reply))))) => self.joined(d, reply),
             Some((_, Some(Ok(GroupReply::Sync(reply))))) if reply.error.is_none() => {
-                (self.owned, self.is_synced) = (assigned(reply.assignment), true);
+                self.owned = assigned(reply.assignment);
+                self.is_synced = true;
             }
             None if self.is_synced && d.heartbeat(&self.join.member_id, self.generation).is_ok() => {}
             _ => {
-                (self.owned, self.is_synced) = (Vec::new(), false);
+                self.owned = Vec::new();
+                self.is_synced = false;
                 self.join.fresh_id += 1;
                 self.waiting = Some(d.join(self.join.clone()));
             }
@@ -61,7 +63,8 @@ impl Classic {
                         assignment((first..6).step_by(reply.members.len()).collect(), None),
                     ));
                 }
-                (self.join.member_id, self.generation) = (reply.member_id, reply.generation_id);
+                self.join.member_id = reply.member_id;
+                self.generation = reply.generation_id;
                 self.waiting = Some(d.send(GroupRequest::Sync(sync)));
             }
         }
@@ -72,7 +75,9 @@ impl Classic {
             member_id: std::mem::take(&mut self.join.member_id),
             group_instance_id: None,
         }];
-        (self.owned, self.is_synced, self.waiting) = (Vec::new(), false, None);
+        self.owned = Vec::new();
+        self.is_synced = false;
+        self.waiting = None;
         d.send(GroupRequest::Leave(LeaveRequest { group_id: "g".into(), members }));
         d.advance(0);
     }
@@ -117,7 +122,8 @@ fn join_with(d: &mut Driver, member: &Classic, partitions: Vec<i32>) -> JoinRepl
 #[test]
 fn a_running_group_is_upgraded_and_downgraded() {
     let d = &mut driver();
-    let (mut old, mut new) = (classic_group(d, [1, 2].map(Classic::new)), [member("a")]);
+    let mut old = classic_group(d, [1, 2].map(Classic::new));
+    let mut new = [member("a")];
     run(d, &mut old, &mut new);
     assert_eq!((described(d).state, old[0].owned.len(), owned(&new[0]).len()), (GroupState::Stable, 2, 2));
     let commit = |generation| commit_request(&old[0].join.member_id, generation, 42);

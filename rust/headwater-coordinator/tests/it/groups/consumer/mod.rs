@@ -68,7 +68,8 @@ fn send(driver: &mut Driver, member: &Member) -> Result<ConsumerHeartbeatReply, 
 /// Sends a heartbeat, and lets the member follow the response. Returns the heartbeat interval.
 fn beat(driver: &mut Driver, member: &mut Member) -> i32 {
     let reply = send(driver, member).unwrap();
-    (member.member_epoch, member.owned) = (reply.member_epoch, reply.assignment);
+    member.member_epoch = reply.member_epoch;
+    member.owned = reply.assignment;
     reply.interval_ms
 }
 

@@ -61,9 +61,11 @@ struct World {
 
 impl World {
     fn act(&mut self, who: usize, action: Action, fault: Fault) {
-        let (d, count) = (&mut self.driver, self.new.len());
+        let d = &mut self.driver;
+        let count = self.new.len();
         let (member, assigned) = &mut self.new[who % count];
-        let (written, mut token) = (d.log.len(), None);
+        let written = d.log.len();
+        let mut token = None;
         d.reject = matches!(fault, Fault::FailedAppend).then_some(Rejection::Storage);
         d.hold = matches!(fault, Fault::Crash(_));
         match action {
@@ -73,7 +75,9 @@ impl World {
                 member.member_epoch = if member.instance_id.is_some() { -2 } else { -1 };
                 d.send(request(member));
                 member.member_id = format!("{}+", member.member_id).into();
-                (member.member_epoch, member.owned, *assigned) = (0, Some(Vec::new()), Vec::new());
+                member.member_epoch = 0;
+                member.owned = Some(Vec::new());
+                *assigned = Vec::new();
             }
             Action::Resubscribe => {
                 member.topics = Some(vec![["t", "u"][written % 2].into()]);
@@ -86,7 +90,8 @@ impl World {
             Action::Compact => restart_compacted(d, who < 3),
         }
         d.advance(0);
-        (d.reject, d.hold) = (None, false);
+        d.reject = None;
+        d.hold = false;
         if let Fault::Crash(kept) = fault {
             d.log.truncate(written + kept);
             d.restart();
@@ -94,12 +99,15 @@ impl World {
         match token.map(|token| d.outcome(token).expect("an answer")) {
             _ if matches!(fault, Fault::LostReply) => {}
             Some(Ok(GroupReply::ConsumerHeartbeat(reply))) => {
-                (member.member_epoch, *assigned) = (reply.member_epoch, reply.assignment.unwrap());
+                member.member_epoch = reply.member_epoch;
+                *assigned = reply.assignment.unwrap();
                 let used: Partitions = owned(member).iter().chain(&*assigned).copied().collect();
                 member.owned = Some(used.into_iter().collect());
             }
             Some(Ok(GroupReply::Failed(error))) if !matches!(error, GroupError::Rejected(_)) => {
-                (member.member_epoch, member.owned, *assigned) = (0, Some(Vec::new()), Vec::new());
+                member.member_epoch = 0;
+                member.owned = Some(Vec::new());
+                *assigned = Vec::new();
             }
             _ => {}
         }

@@ -26,7 +26,8 @@ fn a_revocation_continues_at_the_next_coordinator() {
 fn a_log_loads_although_compaction_has_removed_a_release() {
     let d = &mut driver();
     let [a] = stable(d, [member("a")]);
-    let (start, key) = (d.log.len(), d.log.last().unwrap().key.clone());
+    let start = d.log.len();
+    let key = d.log.last().unwrap().key.clone();
     let [a, b] = stable(d, [a, member("b")]);
     let end = d.log.len();
     stable(d, [Member { assignor: Some("uniform".into()), ..a }, b]);
@@ -45,7 +46,8 @@ fn a_migrated_group_loads_with_its_offsets_first_and_without_the_classic_tombsto
     d.commit_offset(commit_request("", -1, 42)).unwrap();
     classic_group(d, [Classic::new(1)]);
     send(d, &member("a")).unwrap();
-    let (before, records) = (described(d), d.shard.live_records());
+    let before = described(d);
+    let records = d.shard.live_records();
     d.log.retain(|record| record.value.is_some());
     d.restart();
     assert_eq!((described(d), d.shard.live_records()), (before.clone(), records));
