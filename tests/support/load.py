@@ -82,8 +82,8 @@ class Load:
         assert len(self.acknowledged) + self.without_offset == self.sent
 
 
-def kafka_python(load: Load) -> None:
-    producer = KafkaProducer(bootstrap_servers=load.bootstrap)
+def kafka_python(load: Load, **config: object) -> None:
+    producer = KafkaProducer(bootstrap_servers=load.bootstrap, **config)
     while not load.is_over:
         for number, partition, value in load.burst():
             sent = producer.send(load.topic, value, partition=partition)
@@ -144,14 +144,14 @@ def aiokafka_idempotent(load: Load) -> None:
     aiokafka(load, enable_idempotence=True)
 
 
-def headwater_producer(load: Load) -> None:
+def headwater_producer(load: Load, **config: object) -> None:
     def delivered(number: int, error: HeadwaterError | None, metadata: RecordMetadata) -> None:
         if error is None:
             load.acknowledge(number, metadata.offset)
         else:
             load.failures.append(error)
 
-    with headwater.Producer(load.bootstrap) as producer:
+    with headwater.Producer(load.bootstrap, **config) as producer:
         while not load.is_over:
             for number, partition, value in load.burst():
                 producer.produce(load.topic, value, partition=partition, on_delivery=partial(delivered, number))

@@ -35,6 +35,12 @@ release-check: .venv/release-tools.stamp licenses
 	@$(STEP) "twine" twine check --strict dist/headwater*
 	@$(STEP) "wheel in an empty environment" tools/scripts/try-wheel dist/headwater-*.whl
 
+.PHONY: test-upgrade
+# Upgrade a cluster under load from an earlier release to this source tree: OLD_WHEEL=path/to/headwater-….whl.
+test-upgrade: .venv/tools.stamp .venv/dev.stamp
+	@test -f "$(OLD_WHEEL)" || { echo 'error: set `OLD_WHEEL` to the wheel of an earlier release' >&2; exit 1; }
+	@HEADWATER_TEST_OLD_WHEEL="$(OLD_WHEEL)" $(PYTEST) tests/upgrade
+
 .PHONY: freeze-formats
 # Save a sample of this version's stored formats in tests/stored_formats/data, with the wheel of `make release-check`.
 RELEASE_WHEEL = $(filter-out %-win_amd64.whl,$(wildcard dist/headwater-*.whl))

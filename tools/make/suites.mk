@@ -49,7 +49,7 @@ PYTEST := env PYTHONHASHSEED=0 $(PY) -m pytest $(REPORT)
 # Most tests wait more than they compute, so more files run at a time than a small machine has cores.
 WORKERS ?= 7
 MOST_TESTS := tests --ignore tests/containers --ignore tests/network --ignore tests/spark --dist loadfile \
---ignore tests/platforms/test_aarch64.py --ignore tests/platforms/test_install.py
+--ignore tests/platforms/test_aarch64.py --ignore tests/platforms/test_install.py --ignore tests/upgrade
 # Rust has no markers, so this names the long tests: simulations of faults, and exhaustive comparisons.
 FAULTY_CLUSTERS := broken_links|damage|full_disks|isolated_brokers|queues|restored_backups|silent_brokers|unfit_nodes|voters|year
 LONG_RUST_TESTS := test(/^cluster::($(FAULTY_CLUSTERS))::/) | test(/^(invariants|backup::faults|threads)::/) \
