@@ -20,9 +20,10 @@ import headwater
 import pyarrow as pa
 import pytest
 from support.apache_kafka import Kafka
-from support.cluster import Cluster, until
+from support.cluster import Cluster
 from support.server import HEADWATER, QUICK_GROUPS, Server, headwater_json
 from support.server import headwater as command
+from support.waiting import until
 
 PARTITIONS = 3
 COMPACTED = {"cleanup.policy": "compact", "segment.ms": 100, "min.cleanable.dirty.ratio": 0}

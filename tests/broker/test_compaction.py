@@ -11,10 +11,10 @@ import headwater
 import pyarrow as pa
 import pytest
 from support.clients import aio, confluent, kafka_python, kcat
-from support.cluster import until
 from support.dump_log import ERROR_PATTERN, dump, files
 from support.server import Server
 from support.server import headwater as command
+from support.waiting import until
 
 TOPIC = "state"
 KEYS = 500

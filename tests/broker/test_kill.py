@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections import defaultdict
 from pathlib import Path
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Producer, TopicPartition
 from kafka.admin import KafkaAdminClient, NewTopic
 from support.server import Server
+from support.waiting import until
 
 PARTITIONS = 3
 KILLS = 3
@@ -21,11 +21,13 @@ def read_all(bootstrap: str, topic: str) -> dict[int, list[tuple[int, bytes]]]:
     consumer.assign([TopicPartition(topic, p, OFFSET_BEGINNING) for p in range(PARTITIONS)])
     ends = {p: consumer.get_watermark_offsets(TopicPartition(topic, p), timeout=20)[1] for p in range(PARTITIONS)}
     read: dict[int, list[tuple[int, bytes]]] = defaultdict(list)
-    deadline = time.monotonic() + 60
-    while any(len(read[p]) < end for p, end in ends.items()) and time.monotonic() < deadline:
+
+    def consume() -> None:
         for message in consumer.consume(10_000, timeout=1):
             assert message.error() is None, message.error()
             read[message.partition()].append((message.offset(), message.value()))
+
+    until(lambda: all(len(read[p]) >= end for p, end in ends.items()), "records are missing", between=consume)
     consumer.close()
     return read
 
@@ -73,12 +75,9 @@ def test_acknowledged_records_survive_kills(tmp_path: Path) -> None:
     thread = threading.Thread(target=produce)
     thread.start()
     try:
-        for kill in range(KILLS):
+        for _ in range(KILLS):
             goal = sum(map(len, acknowledged.values())) + ACKNOWLEDGED_BETWEEN_KILLS
-            deadline = time.monotonic() + 60
-            while sum(map(len, acknowledged.values())) < goal:
-                assert time.monotonic() < deadline, f"nothing is acknowledged after kill {kill}: {server.log_text()}"
-                time.sleep(0.01)
+            until(lambda goal=goal: sum(map(len, acknowledged.values())) >= goal, server.log_text)
             server.kill()
             server.start()
     finally:

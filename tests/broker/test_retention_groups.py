@@ -12,9 +12,9 @@ from urllib.request import urlopen
 import headwater as hw
 import pytest
 from support.browser import launch, open_console
-from support.cluster import SECONDS_MAX, until
 from support.rest import Rest
 from support.server import Server, headwater, headwater_json
+from support.waiting import SECONDS_MAX, until
 
 DAY_MS = 86_400_000
 SETTING = "retention.groups"

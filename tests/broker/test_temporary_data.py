@@ -8,13 +8,13 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Callable
 from pathlib import Path
 
 import headwater
 import pyarrow
 import pytest
+from support.waiting import until
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -155,8 +155,5 @@ open(broker.data + "/child", "w").write(str(child))
         assert left.is_dir()
     finally:
         os.kill(child, signal.SIGKILL)
-    deadline = time.monotonic() + 90
-    while left.exists():
-        assert time.monotonic() < deadline, "the directory remains after the child has exited"
-        start_another_broker()
+    until(lambda: not left.exists(), "the directory remains after the child has exited", between=start_another_broker)
     assert list(temp.iterdir()) == []

@@ -12,8 +12,8 @@ import confluent_kafka
 import headwater
 import pytest
 from support import server as servers
-from support.cluster import until
 from support.members import Member
+from support.waiting import until
 from support.wire import Connection
 
 pytestmark = pytest.mark.strict_warnings

@@ -29,10 +29,10 @@ from support.abuse import (
     until_rejected,
     with_state,
 )
-from support.cluster import until
 from support.members import Member
 from support.secured_server import produce_request
 from support.server import QUICK_GROUPS, Server, open_files_limit
+from support.waiting import until
 from support.wire import Connection, Message, batch, errors, values
 
 LITTLE_STATE = with_state(2 * MIB)

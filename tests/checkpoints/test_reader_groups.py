@@ -16,9 +16,9 @@ from headwater.errors import CorruptRecordError, MisuseError
 from headwater.lake._formats.directory import ParquetDirectory
 from headwater.types import Acl
 from support.apache_kafka import Kafka
-from support.cluster import until
 from support.server import QUICK_GROUPS
 from support.server import headwater as command
+from support.waiting import until
 
 # Reads the topic `t` of a cluster into a folder.
 Reader = Callable[..., object]

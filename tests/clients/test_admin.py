@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
 
 import headwater
 import pytest
+from support.waiting import until
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -141,11 +141,7 @@ def test_remove_group_members(target: Target, topic: str) -> None:
     with headwater.Consumer(
         target, [topic], group=group, group_instance_id="static", auto_offset_reset="earliest"
     ) as consumer:
-        consumer.poll(timeout=0.1)
-        deadline = time.monotonic() + 90
-        while not consumer.assignment():
-            assert time.monotonic() < deadline
-            consumer.poll(timeout=0.1)
+        until(consumer.assignment, between=lambda: consumer.poll(timeout=0.1))
         with pytest.raises(
             headwater.errors.BrokerError, match=r"1 of 2 failed, the first error: .*static member other"
         ) as error:

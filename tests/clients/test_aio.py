@@ -29,6 +29,7 @@ from headwater._process.platforms import IS_WINDOWS
 from headwater.aio import _loop
 from headwater.testing import fresh_topic, wait_for_records
 from support.server import Server
+from support.waiting import until_async
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -90,11 +91,6 @@ async def cancel_after(call, steps=1, seconds=0):
 
 async def cancel_at_random(call, rng):
     return await cancel_after(call, rng.randrange(6), rng.choice([0, 0, 0.001]))
-
-
-async def until(condition):
-    while not condition():
-        await asyncio.sleep(0.005)
 
 
 @pytest.mark.parametrize("name", aio.__all__)
@@ -283,7 +279,7 @@ async def test_cancelled_polls_lose_nothing_and_commit_only_received_records(bro
 async def test_a_cancellation_that_arrives_with_the_records(broker, topic):
     async with aio.Consumer(broker, topic, group=topic, **GROUP) as consumer:
         polling = asyncio.create_task(consumer.poll())
-        await until(consumer.positions)
+        await until_async(consumer.positions)
         fill(broker, topic, 1)
         while not consumer.high_watermark((topic, 0)):
             threading.Event().wait(0.005)
@@ -364,7 +360,7 @@ async def test_a_callback_that_polls_fails_the_poll_instead_of_hanging(broker, t
 async def test_close_ends_the_polls_of_other_tasks(broker, topic):
     async with aio.Consumer(broker, topic, group=topic) as consumer:
         polls = asyncio.gather(consumer.poll(), anext(consumer), consumer.poll_arrow(), return_exceptions=True)
-        await until(consumer.assignment)
+        await until_async(consumer.assignment)
         assert len(await consumer.poll(timeout=0.01)) == len(await consumer.poll_arrow(timeout=0)) == 0
     assert [type(error) for error in await polls] == [headwater.errors.ClosedError] * 3
 
@@ -383,7 +379,7 @@ async def test_a_second_cancellation_during_a_callback_leaves_the_group(broker, 
     consumer.subscribe(topic, on_assign=on_assign)
     await asyncio.wait([task := asyncio.create_task(work())])
     assert "closed" in repr(consumer)
-    await until(lambda: not headwater.Admin(broker).describe_group(topic).members)
+    await until_async(lambda: not headwater.Admin(broker).describe_group(topic).members)
 
 
 @on_both_loops
@@ -495,7 +491,7 @@ async def test_dropped_clients_close_in_the_background(broker, topic):
     del producer
     assert (await anext(consumer)).value == b"1"
     del consumer
-    await until(lambda: not headwater.Admin(broker).describe_group(topic).members)
+    await until_async(lambda: not headwater.Admin(broker).describe_group(topic).members)
     assert committed(broker, topic) == 0
 
 
@@ -509,7 +505,7 @@ def test_a_dropped_producer_warns_of_lost_records_without_blocking(tmp_path):
         with pytest.warns(RuntimeWarning, match="not delivered") as caught:  # noqa: PT031
             del producer
             assert not caught
-            await until(lambda: len(caught))
+            await until_async(lambda: len(caught))
         server.resume()
 
     with Server(tmp_path) as server:

@@ -10,7 +10,7 @@ from typing import Any
 
 import headwater
 import pytest
-from support.cluster import until
+from support.waiting import until
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -111,17 +111,17 @@ def test_the_high_watermark_is_that_of_the_last_fetch(target: Target, topic: str
 
 def test_a_member_knows_its_generation(target: Target, topic: str) -> None:
     settings = {"group": f"generation-{topic}", "heartbeat_interval_ms": 100}
-    deadline = time.monotonic() + 60
+
+    def poll_both() -> None:
+        first.poll(timeout=0.1)
+        second.poll(timeout=0.1)
+
     with headwater.Consumer(target, topic, **settings) as first:
-        while (alone := first.membership) is None:
-            assert time.monotonic() < deadline
-            first.poll(timeout=0.1)
+        until(lambda: first.membership, between=lambda: first.poll(timeout=0.1))
+        alone = first.membership
         assert alone.member_id == first.member_id
         with headwater.Consumer(target, topic, **settings) as second:
-            while not (first.assignment() and second.assignment()):
-                assert time.monotonic() < deadline
-                first.poll(timeout=0.1)
-                second.poll(timeout=0.1)
+            until(lambda: first.assignment() and second.assignment(), between=poll_both)
             one = first.membership
             other = second.membership
             assert one is not None

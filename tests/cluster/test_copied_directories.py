@@ -9,8 +9,9 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from support.cluster import Cluster, all_at_once, until
+from support.cluster import Cluster, all_at_once
 from support.server import Server, free_port, headwater
+from support.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -19,7 +19,7 @@ import psutil
 import pytest
 from headwater._cluster import supervisor
 from headwater._process import platforms
-from support.cluster import until
+from support.waiting import until
 
 pytestmark = pytest.mark.strict_warnings
 

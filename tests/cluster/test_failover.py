@@ -20,7 +20,7 @@ from pathlib import Path
 
 import headwater
 import pytest
-from support.cluster import Cluster, until
+from support.cluster import Cluster
 from support.load import (
     PARTITIONS,
     Position,
@@ -35,6 +35,7 @@ from support.load import (
 )
 from support.programs import consumer_command, franz_go, java, kcat, running, sarama
 from support.server import Server
+from support.waiting import until
 
 pytestmark = pytest.mark.external
 

@@ -14,10 +14,11 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
-from support.cluster import SECONDS_MAX, Cluster, Machine, until
+from support.cluster import Cluster, Machine
 from support.java import java
 from support.load import PARTITIONS, Loads, headwater_producer, under_load
 from support.server import HEADWATER, Server, free_port, headwater
+from support.waiting import SECONDS_MAX, until
 
 SESSION_TIMEOUT = "broker.session.timeout.ms=3000"
 # A library that sets the wall clock of a process 10 minutes ahead.

@@ -11,10 +11,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from support.cluster import SECONDS_MAX, Cluster, until
+from support.cluster import Cluster
 from support.load import PARTITIONS, under_load
 from support.server import HEADWATER, Server, free_port, headwater
 from support.status import DEGRADED, HEALTHY, UNAVAILABLE, until_status
+from support.waiting import SECONDS_MAX, until
 
 FEW_PARTITIONS = ("offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3")
 API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 7, -1)

@@ -19,10 +19,10 @@ import pytest
 from headwater import streams
 from headwater.connect import PostgresSource, SqlSink
 from headwater.errors import DataLossError, DataLossWarning
-from support.cluster import until
 from support.debezium import flattened
 from support.pipelines import Pipeline, SqliteFile
 from support.stream_jobs import read_current
+from support.waiting import until
 
 PLACEHOLDER = "__debezium_unavailable_value"
 UUID_PLACEHOLDER = "b68a35a7-17ad-35b3-af2a-ae46edb4545a"

@@ -10,10 +10,10 @@ import pytest
 from headwater import lake
 from headwater.connect import PostgresSource, SqlSink
 from support import TESTS
-from support.cluster import until
 from support.lakes import FORMATS, Lake
 from support.sales_job import sales_job
 from support.server import QUICK_GROUPS
+from support.waiting import until
 
 # Large enough for PostgreSQL to leave it out of updates.
 LARGE_TEXT = "(select string_agg(md5(random()::text || g || part), '') from generate_series(1, 200) part)"

@@ -16,10 +16,10 @@ import pytest
 from headwater._cluster.secure import Secrets
 from headwater.connect import Context, FileSource, LakeSink, LogSource, MqttSource, PipelineError, _files
 from paho.mqtt import publish
-from support.cluster import until
 from support.pipelines import interrupted
 from support.server import open_files_limit
 from support.services import Mosquitto, program
+from support.waiting import until
 
 
 def append(path, text):

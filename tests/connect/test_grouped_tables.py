@@ -9,10 +9,10 @@ import polars as pl
 import pytest
 from headwater.connect import PostgresSource, SqlSink
 from support import TESTS
-from support.cluster import until
 from support.pipelines import Pipeline
 from support.revenue_job import revenue_job
 from support.server import QUICK_GROUPS
+from support.waiting import until
 
 # For each output: its columns, and the same in SQL.
 OUTPUTS = {

@@ -14,10 +14,10 @@ import pytest
 from headwater import connect
 from paho.mqtt import publish
 from support.apache_kafka import Kafka
-from support.cluster import until
 from support.pipelines import Pipeline, SqliteFile
 from support.server import QUICK_GROUPS, Server
 from support.services import Mosquitto, Postgres
+from support.waiting import until
 
 PIPELINES = """
 cdc = {type="postgres-source", url="${PG}", tables=["accounts", "events"], partitions=2}

@@ -13,9 +13,9 @@ from headwater.connect import Context, PipelineError, PostgresSource, SqlSink
 from headwater.connect._postgres import replication as _replication
 from headwater.connect._postgres import source as _postgres
 from support import debezium
-from support.cluster import until
 from support.pipelines import Pipeline, interrupted
 from support.services import Postgres
+from support.waiting import until
 
 PARTITIONED = """create table t (id int primary key, n int not null) partition by range (id);
     create table low partition of t for values from (0) to (10); insert into t values (1, 1);

@@ -14,10 +14,10 @@ from headwater.connect._postgres import source as _postgres
 from headwater.connect._postgres.source import _slot
 from headwater.connect._runner.topics import position_topic, put
 from support import debezium
-from support.cluster import until
 from support.pipelines import Pipeline, interrupted
 from support.server import QUICK_GROUPS
 from support.services import Postgres
+from support.waiting import until
 
 # What `interval.handling.mode=string` changes in the recording, which has Debezium's defaults.
 INTERVALS = {

@@ -13,8 +13,8 @@ from headwater.connect import Batch, Message, PipelineError
 from headwater.connect._runner import status as _status
 from headwater.connect._runner import worker as _worker
 from support import server
-from support.cluster import until
 from support.pipelines import SqliteFile
+from support.waiting import until
 
 
 @dataclass(kw_only=True)

@@ -9,8 +9,8 @@ import pytest
 from headwater.connect import Context, PipelineError, Row, SqlSink, SqlSource
 from headwater.connect._sql import source as _sql_source
 from support import debezium
-from support.cluster import until
 from support.pipelines import interrupted
+from support.waiting import until
 
 
 def test_rows_with_equal_values_are_read_once(pipeline, sql, monkeypatch):

@@ -13,9 +13,9 @@ import pyarrow as pa
 import pytest
 from headwater import connect, streams
 from headwater.connect import PipelineError, PostgresSource, SqlSink, SqlSource
-from support.cluster import until
 from support.pipelines import Pipeline, SqliteFile
 from support.server import QUICK_GROUPS
+from support.waiting import until
 
 BATCH = "headwater.connect._runner.merge.BATCH_RECORDS_MAX"
 

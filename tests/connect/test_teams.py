@@ -9,10 +9,10 @@ import pytest
 from headwater import connect
 from headwater.connect import FileSource, LogSource, PipelineError, SqlSink, SqlSource
 from headwater.connect._runner.topics import position_topic, status_topic
-from support.cluster import until
 from support.pipelines import SqliteFile
 from support.server import QUICK_GROUPS
 from support.services import Postgres
+from support.waiting import until
 
 
 def orders(path, topic, count):

@@ -10,7 +10,7 @@ import pytest
 from headwater import connect
 from headwater.connect import FileSource, MqttSource, PostgresSource, SqlSource
 from headwater.connect._runner.topics import position_topic
-from support.cluster import until
+from support.waiting import until
 
 
 @pytest.fixture

@@ -8,7 +8,6 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
@@ -18,6 +17,7 @@ from playwright.sync_api import expect
 from support.browser import launch, open_console
 from support.rest import console as console_process
 from support.server import QUICK_GROUPS, free_port
+from support.waiting import until
 
 PASSWORD = "pä:ss€"
 # Tries to read, write and delete, and returns the answers that the page could read.
@@ -72,9 +72,8 @@ def jupyter(tmp_path):
     command = [sys.executable, "-m", "jupyter_server", *options.split()]
     with subprocess.Popen(command, cwd=tmp_path, env=environment) as process:
         try:
-            while not is_listening(port):
-                assert process.poll() is None
-                time.sleep(0.1)
+            until(lambda: is_listening(port) or process.poll() is not None, "Jupyter does not listen")
+            assert process.poll() is None
             yield port
         finally:
             process.kill()

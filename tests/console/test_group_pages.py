@@ -6,9 +6,9 @@ import headwater
 import pytest
 from playwright.sync_api import expect
 from support.browser import launch, open_console
-from support.cluster import until
 from support.members import Member
 from support.server import QUICK_GROUPS, Server
+from support.waiting import until
 from support.wire import Connection
 
 

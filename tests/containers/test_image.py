@@ -18,7 +18,7 @@ from support.containers import (
     issue_certificate,
     run,
     succeeds,
-    wait_until,
+    until_slowly,
 )
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
@@ -65,7 +65,7 @@ def up(network: Network, image: str, **services: Any) -> None:
         assert not run(*PODMAN, "ps", "--quiet", "--filter=status=exited")
         return all(succeeds(*PODMAN, "healthcheck", "run", name) for name in services)
 
-    wait_until(is_healthy)
+    until_slowly(is_healthy)
 
 
 def shell(script: str, container: str = "kafka") -> str:
@@ -158,12 +158,12 @@ def test_three_voters_with_a_jaas_file_and_a_setup_that_starts_first(
     setup = f"kafka-topics.sh {options} --create --replication-factor 3"
     create(network, image, setup={"command": setup, "volumes": volumes}, k1=node(1))
     errors = [*PODMAN, "logs", "k1"]
-    wait_until(lambda: "missing=" in subprocess.run(errors, capture_output=True, text=True, check=True).stderr)
+    until_slowly(lambda: "missing=" in subprocess.run(errors, capture_output=True, text=True, check=True).stderr)
     assert not is_ready("k1")
 
     create(network, image, k2=node(2), k3=node(3))
     assert run(*PODMAN, "wait", "setup") == "0\n"
-    wait_until(lambda: all(map(is_ready, ["k1", "k2", "k3"])))
+    until_slowly(lambda: all(map(is_ready, ["k1", "k2", "k3"])))
     shell(f"echo hello | kafka-console-producer.sh {options}", "k2")
     assert shell(f"kafka-console-consumer.sh {options} --from-beginning --max-messages 1", "k3") == "hello\n"
     assert network.remove("k3") == 0

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.containers import PODMAN, ROOT, Network, run, wait_until
+from support.containers import PODMAN, ROOT, Network, run, until_slowly
 from support.server import HEADWATER
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
@@ -40,7 +40,7 @@ def engine(network: Network, image: str, tmp_path: Path) -> Iterator[dict[str, s
     socket = tmp_path / "socket"
     with subprocess.Popen([*podman, "system", "service", "--time=0", f"unix://{socket}"]) as service:
         try:
-            wait_until(socket.exists)
+            until_slowly(socket.exists)
             yield os.environ | {
                 "DOCKER_HOST": f"unix://{socket}",
                 # Both need images from a registry.

@@ -15,9 +15,9 @@ import headwater
 import pytest
 from headwater import Admin, Broker, copies
 from headwater.types import Acl
-from support.cluster import until
 from support.server import HEADWATER
 from support.server import headwater as command
+from support.waiting import until
 
 pytestmark = pytest.mark.strict_warnings
 

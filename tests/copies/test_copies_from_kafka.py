@@ -19,12 +19,13 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, To
 from headwater import Admin, Broker, copies
 from headwater.types import Acl, OffsetAndMetadata
 from support.apache_kafka import Kafka
-from support.cluster import Cluster, until
+from support.cluster import Cluster
 from support.programs import consumer_command, running
 from support.secured_kafka import PASSWORD, kafka_with_acls
 from support.server import HEADWATER, QUICK_GROUPS
 from support.server import headwater as command
 from support.snippets import ROOT, run_page
+from support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 

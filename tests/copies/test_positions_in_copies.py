@@ -11,9 +11,9 @@ import pyarrow as pa
 import pytest
 from headwater import Admin, Broker, connect, copies, lake, streams
 from headwater.errors import OffsetError
-from support.cluster import until
 from support.pipelines import Pipeline, SqliteFile
 from support.server import QUICK_GROUPS
+from support.waiting import until
 
 pytestmark = pytest.mark.strict_warnings
 

@@ -16,9 +16,9 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from headwater import Admin, Broker, copies
 from support.apache_kafka import Kafka
-from support.cluster import until
 from support.server import QUICK_GROUPS
 from support.server import headwater as command
+from support.waiting import until
 
 INPUTS = 20_000
 

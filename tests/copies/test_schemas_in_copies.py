@@ -12,8 +12,8 @@ import pyarrow as pa
 import pytest
 from headwater import Admin, Broker, copies
 from headwater.types import Acl
-from support.cluster import until
 from support.server import headwater as command
+from support.waiting import until
 
 pytestmark = pytest.mark.strict_warnings
 

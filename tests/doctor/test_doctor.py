@@ -14,11 +14,12 @@ from typing import Any
 import headwater as hw
 import pytest
 from support.apache_kafka import Kafka
-from support.cluster import SECONDS_MAX, Cluster, until
+from support.cluster import Cluster
 from support.members import Member
 from support.secured_kafka import PASSWORD
 from support.secured_server import SERVERS, SecuredServer, produce_request, secured_server
 from support.server import Server, free_port, headwater, headwater_json
+from support.waiting import SECONDS_MAX, until
 from support.wire import Connection, batch
 
 CHECKS = [

@@ -15,8 +15,9 @@ from pathlib import Path
 
 import headwater as hw
 import pytest
-from support.cluster import Cluster, until
+from support.cluster import Cluster
 from support.server import Server, headwater
+from support.waiting import until
 
 ACCEPT_LOSS = "headwater.accept.data.loss=true"
 QUICK_FENCING = ("broker.session.timeout.ms=3000", "broker.heartbeat.interval.ms=500")

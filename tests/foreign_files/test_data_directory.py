@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import time
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
@@ -16,6 +14,7 @@ from headwater.testing import wait_for_records
 from support import server
 from support.foreign_files import LITTER, WORK, ForeignFiles, content_of
 from support.server import Server
+from support.waiting import until
 from support.wire import Connection
 
 LIKE_OURS = (
@@ -53,13 +52,6 @@ TOPICS = {
 }
 
 
-def eventually(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
-
-
 def send(cluster: headwater.Broker | str, topic: str, count: int = 1, size: int = 1) -> None:
     with headwater.Producer(cluster) as producer:
         for _ in range(count):
@@ -72,7 +64,7 @@ def use(cluster: str, data: Path, number: int) -> None:
         send(cluster, "orders")
         for topic in ("trimmed", "compacted"):
             send(cluster, topic, 400, 10_000)
-            eventually(lambda topic=topic: stored_bytes(data / f"{topic}-0") < 3 << 20)  # type: ignore[misc]
+            until(lambda topic=topic: stored_bytes(data / f"{topic}-0") < 3 << 20)  # type: ignore[misc]
         for index in range(40):
             admin.alter_topic_config("orders", {"retention.bytes": 10**9 + 100 * number + index})
         send(cluster, "doomed")
@@ -281,7 +273,7 @@ def test_a_running_broker_leaves_a_new_directory_at_its_path_alone(tmp_path: Pat
             producer.produce("orders", "lost")
         with suppress(headwater.HeadwaterError):
             headwater.Admin(old.bootstrap, config=quick).delete_topics("orders")
-        eventually(lambda: "was deleted, moved or replaced" in old.log_text())
+        until(lambda: "was deleted, moved or replaced" in old.log_text())
     foreign.check()
 
 

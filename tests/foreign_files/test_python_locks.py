@@ -11,7 +11,7 @@ from pathlib import Path
 import headwater
 import pytest
 from headwater.lake._stores.local import locked_directory
-from support.cluster import until
+from support.waiting import until
 
 pytestmark = pytest.mark.unix("fork")
 

@@ -12,10 +12,11 @@ import confluent_kafka
 import headwater
 import pytest
 from support.abuse import commit, new_topic
-from support.cluster import Cluster, until
+from support.cluster import Cluster
 from support.members import Member
 from support.programs import consumer_command, running
 from support.server import QUICK_GROUPS, shared_server
+from support.waiting import until
 from support.wire import Connection, Message, errors, values
 
 PARTITIONS = 6

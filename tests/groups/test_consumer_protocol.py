@@ -12,6 +12,7 @@ import headwater
 import headwater.aio
 import pytest
 from support.server import QUICK_GROUPS
+from support.waiting import until
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -52,12 +53,12 @@ def join(broker: headwater.Broker, topic: str) -> Iterator[Join]:
 
 
 def poll_until(condition: Callable[[], object], *members: Member) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline, [(member.partitions, len(member.values)) for member in members]
+    def poll() -> None:
         time.sleep(0.005)
         for member in members:
             member.values += [int(record.value) for record in member.consumer.poll(timeout=0.02)]
+
+    until(condition, lambda: [(member.partitions, len(member.values)) for member in members], between=poll)
 
 
 def produce(broker: headwater.Broker, topic: str, values: range) -> None:

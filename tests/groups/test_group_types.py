@@ -12,7 +12,6 @@ import headwater.aio
 import pytest
 from support.abuse import join
 from support.apache_kafka import Kafka
-from support.cluster import until
 from support.java import java_process
 from support.members import Member
 from support.programs import PROGRAMS
@@ -20,6 +19,7 @@ from support.rest import Rest, console
 from support.secured_server import SERVERS
 from support.server import headwater as command
 from support.server import headwater_json, shared_server
+from support.waiting import until
 from support.wire import Connection
 
 SETTINGS = {

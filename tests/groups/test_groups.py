@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from contextlib import nullcontext
 
 import headwater
 import pytest
-from support.cluster import until
+from support.waiting import until
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -24,12 +23,14 @@ def drain(consumer: headwater.Consumer, seconds: float = 0.1) -> list[int]:
     return [int(record.value) for record in consumer.poll(max_records=10_000, timeout=seconds)]
 
 
-def share(first: headwater.Consumer, second: headwater.Consumer, deadline: float) -> list[int]:
+def share(first: headwater.Consumer, second: headwater.Consumer) -> list[int]:
     """Polls both consumers until each has partitions; returns the values they read."""
     seen: list[int] = []
-    while not (first.assignment() and second.assignment()):
-        assert time.monotonic() < deadline, "the partitions were never shared"
-        seen += drain(first) + drain(second)
+    until(
+        lambda: first.assignment() and second.assignment(),
+        "the partitions were never shared",
+        between=lambda: seen.extend(drain(first) + drain(second)),
+    )
     return seen
 
 
@@ -53,20 +54,16 @@ def test_two_members_share_and_one_takes_over(target: Target, topic: str, strate
         "partition_assignment_strategy": strategy,
         "heartbeat_interval_ms": 100,
     }
-    seen: list[int] = []
     first = headwater.Consumer(target, topic, **settings)
     second = headwater.Consumer(target, topic, **settings)
-    deadline = time.monotonic() + 60
-    seen += share(first, second, deadline)
+    seen = share(first, second)
     assert len(first.assignment()) + len(second.assignment()) == 3
-    while len(seen) < 1_000 and time.monotonic() < deadline:
-        seen += drain(first) + drain(second)
+    until(lambda: len(seen) >= 1_000, "records are missing", between=lambda: seen.extend(drain(first) + drain(second)))
     assert sorted(seen) == list(range(1_000)), "a rebalance duplicated or skipped records"
     second.close()
     produce(target, topic, 300)
     after: list[int] = []
-    while len(after) < 300 and time.monotonic() < deadline:
-        after += drain(first)
+    until(lambda: len(after) >= 300, "records are missing", between=lambda: after.extend(drain(first)))
     assert len(first.assignment()) == 3
     assert sorted(after) == list(range(300)), (
         "records committed by the closed member were redelivered, or records are missing"
@@ -81,16 +78,15 @@ def test_a_member_removed_while_it_processes_records_can_close(target: Target, t
     # The other records of this poll stay in the iteration buffer.
     next(iter(consumer))
     with headwater.Admin(target) as admin:
-        [before] = [member.member_id for member in admin.describe_group(topic).members]
+
+        def members() -> list[str]:
+            return [member.member_id for member in admin.describe_group(topic).members]
+
+        [before] = members()
         admin.remove_group_members(topic, [before])
-        deadline = time.monotonic() + 90
-        while [member.member_id for member in admin.describe_group(topic).members] in ([], [before]):
-            assert time.monotonic() < deadline, "the consumer never rejoined"
-            time.sleep(0.05)
+        until(lambda: members() not in ([], [before]), "the consumer never rejoined")
         consumer.close()
-        while admin.describe_group(topic).members:
-            assert time.monotonic() < deadline, "the consumer has not left the group"
-            time.sleep(0.05)
+        until(lambda: not members(), "the consumer has not left the group")
 
 
 @pytest.mark.long
@@ -115,7 +111,11 @@ def test_a_rebalance_does_not_undo_leaving_the_group(
             else:
                 first.unsubscribe()
 
-    deadline = time.monotonic() + 90
+    def poll() -> None:
+        if not kept:
+            first.poll(timeout=0.05)
+        second.poll(timeout=0.05)
+
     with (
         headwater.Consumer(target, group=topic, enable_auto_commit=False, **settings) as first,
         headwater.Consumer(target, group=topic, enable_auto_commit=False, **settings) as second,
@@ -123,11 +123,7 @@ def test_a_rebalance_does_not_undo_leaving_the_group(
         first.subscribe(topic, on_revoke=leave)
         assert first.poll(timeout=30)
         second.subscribe(topic)
-        while len(second.assignment()) < 3:
-            assert time.monotonic() < deadline, "the second member never received all partitions"
-            if not kept:
-                first.poll(timeout=0.05)
-            second.poll(timeout=0.05)
+        until(lambda: len(second.assignment()) == 3, "the second member never received all partitions", between=poll)
         assert first.assignment() == kept[0]
         if keeps_one:
             first.seek_to_beginning()
@@ -162,10 +158,9 @@ def test_commits_store_metadata(target: Target, topic: str) -> None:
 def test_unsubscribe_does_not_wait_for_a_rebalance(target: Target, topic: str) -> None:
     # The timeout of the call is longer than that of the test.
     settings = {"group": f"leaves-{topic}", "heartbeat_interval_ms": 100, "default_api_timeout_ms": 600_000}
-    deadline = time.monotonic() + 60
     with headwater.Consumer(target, topic, **settings) as first:
         with headwater.Consumer(target, topic, **settings) as second:
-            share(first, second, deadline)
+            share(first, second)
         first.unsubscribe()
         assert first.member_id is None
         assert first.assignment() == []
@@ -175,14 +170,15 @@ def test_the_subscription_can_change_during_a_rebalance(target: Target, topic: s
     other = f"{topic}-other"
     headwater.Admin(target).create_topic(other, partitions=2)
     settings = {"group": f"changes-{topic}", "heartbeat_interval_ms": 100}
-    deadline = time.monotonic() + 60
     with headwater.Consumer(target, topic, **settings) as first:
         with headwater.Consumer(target, topic, **settings) as second:
-            share(first, second, deadline)
+            share(first, second)
         first.subscribe(other)
-        while {partition.topic for partition in first.assignment()} != {other}:
-            assert time.monotonic() < deadline, "the new subscription was ignored"
-            drain(first)
+        until(
+            lambda: {partition.topic for partition in first.assignment()} == {other},
+            "the new subscription was ignored",
+            between=lambda: drain(first),
+        )
         assert len(first.assignment()) == 2
 
 
@@ -194,9 +190,7 @@ def test_listeners_are_called_in_poll_and_close(target: Target, topic: str) -> N
         on_assign=lambda partitions: events.append(("assign", len(partitions))),
         on_revoke=lambda partitions: events.append(("revoke", len(partitions))),
     )
-    deadline = time.monotonic() + 90
-    while not events and time.monotonic() < deadline:
-        consumer.poll(timeout=0.1)
+    until(lambda: events, between=lambda: consumer.poll(timeout=0.1))
     assert events == [("assign", 3)]
     consumer.close()
     consumer.close()
@@ -249,9 +243,7 @@ def test_a_pattern_finds_topics(target: Target, topic: str) -> None:
     consumer = headwater.Consumer(target, group=f"pattern-{topic}", auto_offset_reset="earliest")
     consumer.subscribe(pattern=topic[:-1] + "[" + topic[-1] + "]")
     seen: list[int] = []
-    deadline = time.monotonic() + 90
-    while len(seen) < 10 and time.monotonic() < deadline:
-        seen += drain(consumer)
+    until(lambda: len(seen) >= 10, between=lambda: seen.extend(drain(consumer)))
     assert sorted(seen) == list(range(10))
     assert consumer.subscription() == [topic]
     consumer.close()
@@ -261,9 +253,7 @@ def test_groups_are_described_and_deleted(target: Target, topic: str) -> None:
     admin = headwater.Admin(target)
     group = f"described-{topic}"
     consumer = headwater.Consumer(target, topic, group=group)
-    deadline = time.monotonic() + 90
-    while not consumer.assignment() and time.monotonic() < deadline:
-        consumer.poll(timeout=0.1)
+    until(consumer.assignment, between=lambda: consumer.poll(timeout=0.1))
     described = admin.describe_group(group)
     assert described.state == "Stable"
     assert [len(member.assignment) for member in described.members] == [3]

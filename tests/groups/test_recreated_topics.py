@@ -9,8 +9,8 @@ from uuid import uuid4
 import pytest
 from headwater import Admin, Consumer, Producer
 from headwater.errors import OffsetError, TransactionError
-from support.cluster import until
 from support.server import shared_server
+from support.waiting import until
 
 pytestmark = pytest.mark.strict_warnings
 

@@ -9,9 +9,9 @@ import pytest
 from headwater import Admin, Consumer
 from headwater.errors import BrokerError
 from support.apache_kafka import Kafka
-from support.cluster import until
 from support.load import PARTITIONS, headwater_producer, under_load
 from support.status import DEGRADED, HEALTHY, UNAVAILABLE, until_status
+from support.waiting import until
 
 NODES = 3
 

@@ -8,7 +8,6 @@ import re
 import signal
 import subprocess
 import sys
-import time
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -17,6 +16,7 @@ import pytest
 from headwater import lake
 from headwater.lake._stores.local import locked_directory
 from support.lakes import Lake
+from support.waiting import until
 
 # Every command of this file runs as if no optional package were installed.
 WITHOUT_EXTRAS = """
@@ -77,15 +77,18 @@ def test_two_commands_follow_one_table(directory: Lake) -> None:
     directory.send(4)
     run(directory, "--value-format", "json")
     follow = command(directory, "--follow", "--commit-interval", "0.05")
+
+    def is_exported() -> bool:
+        assert [follower.poll() for follower in followers] == [None, None]
+        return lake.describe_table(directory.to).records >= directory.sent
+
     with ExitStack() as stack:
         followers = [stack.enter_context(subprocess.Popen(follow)) for _ in range(2)]
         for follower in followers:
             stack.callback(follower.kill)
         for value in ({"amount": 1}, {"amount": 0.5}):
             directory.send([value] * 2)
-            while lake.describe_table(directory.to).records < directory.sent:
-                assert [follower.poll() for follower in followers] == [None, None]
-                time.sleep(0.05)
+            until(is_exported)
     assert directory.export().records == 0
     directory.check_complete()
 

@@ -11,9 +11,9 @@ from headwater import lake
 from headwater.errors import OffsetError
 from pyiceberg.catalog.sql import SqlCatalog
 from support.apache_kafka import Kafka
-from support.cluster import until
 from support.lakes import FORMATS, Lake
 from support.server import Server
+from support.waiting import until
 
 
 @pytest.mark.long

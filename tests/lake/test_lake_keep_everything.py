@@ -13,8 +13,8 @@ import headwater
 import polars as pl
 import pytest
 from headwater import lake
-from support.cluster import until
 from support.server import QUICK_GROUPS
+from support.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.unix("signals"), pytest.mark.timeout(600)]
 

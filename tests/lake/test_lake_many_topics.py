@@ -22,8 +22,8 @@ from headwater.lake._commits.transfer import Transfer
 from headwater.lake._formats.locations import table_of_topic
 from headwater.lake._workers.many_topics import IDLE_TABLES_MAX, ROUNDS_MAX
 from pyiceberg.catalog.sql import SqlCatalog
-from support.cluster import until
 from support.server import QUICK_GROUPS, open_files_limit
+from support.waiting import until
 
 
 @pytest.fixture

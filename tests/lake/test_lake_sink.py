@@ -11,10 +11,10 @@ from pathlib import Path
 import headwater
 import pytest
 from headwater import connect, lake
-from support.cluster import until
 from support.lakes import FORMATS, Lake
 from support.pipelines import Pipeline
 from support.server import QUICK_GROUPS, Server
+from support.waiting import until
 
 RUN = "import sys; from headwater import connect; connect.Runner(connect.load(sys.argv[2]), sys.argv[1]).run()"
 

@@ -21,6 +21,7 @@ import pyarrow.parquet as pq
 import pytest
 from headwater._headwater import sync_path
 from headwater.lake._stores.store import storage_errors
+from support.waiting import until
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -147,9 +148,11 @@ def test_a_killed_export_leaves_no_incomplete_target(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "headwater", "export", "large", "--data", str(data), "--to", str(to)]
     command += ["--value-format", "bytes"]
     process = subprocess.Popen(command, stderr=subprocess.DEVNULL)
-    deadline = time.monotonic() + 90
-    while not any(p != data for p in tmp_path.iterdir()) and time.monotonic() < deadline and process.poll() is None:
-        time.sleep(0.005)
+    # Short pauses, so that the kill comes before the export has finished.
+    until(
+        lambda: any(p != data for p in tmp_path.iterdir()) or process.poll() is not None,
+        between=lambda: time.sleep(0.005),
+    )
     process.kill()
     process.wait()
     assert ds.dataset(to).count_rows() in (0, 100_000)

@@ -27,9 +27,9 @@ from headwater.errors import HeadwaterError, MisuseError, StorageError
 from headwater.lake._formats.detection import store_at
 from pyiceberg.catalog.sql import SqlCatalog
 from support import server
-from support.cluster import until
 from support.lakes import FORMATS, Lake
 from support.stores import Answer, Azurite, Call, GoogleStorage, HttpServer, certificates, isolate, rejection
+from support.waiting import until
 
 pytestmark = pytest.mark.unix("a shell script as `credential_process`")
 

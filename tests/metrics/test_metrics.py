@@ -17,9 +17,10 @@ from urllib.request import Request, urlopen
 
 import headwater
 import pytest
-from support.cluster import SECONDS_MAX, Cluster, until
+from support.cluster import Cluster
 from support.secured_server import fetch_request, produce_request
 from support.server import QUICK_GROUPS, Server, free_port, headwater_json
+from support.waiting import SECONDS_MAX, until
 from support.wire import Connection, batch, errors
 
 ROOT = Path(__file__).parents[2]

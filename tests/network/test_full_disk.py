@@ -13,10 +13,11 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import NewTopic
 from headwater import HeadwaterError, Producer
-from support.cluster import Cluster, until
+from support.cluster import Cluster
 from support.load import PARTITIONS, under_load
 from support.machines import run
 from support.server import Server, headwater
+from support.waiting import until
 
 DISK_BYTES = 64 << 20
 RESERVE_BYTES = DISK_BYTES // 8

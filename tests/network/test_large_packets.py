@@ -6,9 +6,10 @@ from pathlib import Path
 
 import headwater
 import pytest
-from support.cluster import SECONDS_MAX, Cluster
+from support.cluster import Cluster
 from support.machines import create_machines, jumbo_frames, large_packets_dropped
 from support.status import DEGRADED, HEALTHY, until_status
+from support.waiting import SECONDS_MAX
 
 PARTITIONS = 3
 

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from headwater import Admin, Broker, HeadwaterError
 from headwater.errors import ConfigError, ConnectionFailedError
-from support.cluster import until
 from support.machines import run
 from support.server import Server, free_port, headwater
+from support.waiting import until
 
 LOOPBACK = ("::1", "127.0.0.1")
 PUBLIC = "198.51.100.7"

@@ -26,9 +26,9 @@ from headwater._live.picture import draw
 from playwright.sync_api import Locator, Page, expect
 from support import REPOSITORY
 from support.browser import TIMEOUT_MS, answers, launch, save_tall_screenshot, says_live
-from support.cluster import until
 from support.server import free_port
 from support.snippets import snippets
+from support.waiting import until
 
 pytestmark = pytest.mark.external
 

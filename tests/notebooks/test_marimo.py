@@ -17,8 +17,8 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 from support.browser import TIMEOUT_MS, answers, launch, save_tall_screenshot, says_live
-from support.cluster import until
 from support.server import free_port
+from support.waiting import until
 from websockets.sync.client import connect
 
 PICTURES = os.environ.get("HEADWATER_TEST_PICTURES")

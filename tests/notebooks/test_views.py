@@ -21,9 +21,9 @@ from headwater._live.keys import Colors, labels
 from headwater._live.monitor import TopicMonitor
 from headwater.errors import MisuseError
 from support.apache_kafka import Kafka
-from support.cluster import until
 from support.distance import SMALL_BATCHES, distant_broker
 from support.notebook import Notebook, Output, open_notebook
+from support.waiting import until
 
 pytestmark = pytest.mark.strict_warnings
 

@@ -7,7 +7,7 @@ import mmap
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from headwater._process import platforms
 from headwater.testing import wait_for_records
 from support import TESTS
 from support.server import HEADWATER, Server
+from support.waiting import until
 
 QUICK = ("log.retention.check.interval.ms=200", "log.cleaner.backoff.ms=200")
 SMALL = {"segment.bytes": 1 << 20}
@@ -36,13 +37,6 @@ def held(folder: Path, *, maps: bool = False) -> Iterator[None]:
                 if maps:
                     files.enter_context(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))
         yield
-
-
-def eventually(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
 
 
 def send(address: str, topic: str, count: int, key: str | None = None) -> None:
@@ -83,7 +77,7 @@ def test_a_topic_is_deleted_and_created_again(server: Server) -> None:
             admin.delete_topics("orders")
             admin.create_topic("other", partitions=1)
             send(server.bootstrap, "other", 2)
-        eventually(lambda: not list(server.data.glob("orders*")))
+        until(lambda: not list(server.data.glob("orders*")))
         admin.create_topic("orders", partitions=1)
     send(server.bootstrap, "orders", 1)
     assert [record.offset for record in wait_for_records("orders", server.bootstrap, 1)] == [0]
@@ -102,7 +96,7 @@ def test_retention_and_compaction_catch_up(server: Server, policy: dict[str, obj
             admin.alter_topic_config("events", policy)
             time.sleep(1)
             send(server.bootstrap, "events", 200, key="k")
-        eventually(lambda: size(server.data / "events-0") < 3 << 20)
+        until(lambda: size(server.data / "events-0") < 3 << 20)
     with headwater.Consumer(server.bootstrap) as consumer:
         consumer.assign([("events", 0)])
         consumer.seek(("events", 0), 699)

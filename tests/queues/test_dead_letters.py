@@ -8,10 +8,10 @@ from urllib.request import urlopen
 
 import headwater as hw
 import pytest
-from support.cluster import until
 from support.members import Member
 from support.server import QUICK_GROUPS, Server
 from support.server import headwater as command
+from support.waiting import until
 from support.wire import Connection
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")

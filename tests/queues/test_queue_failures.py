@@ -11,9 +11,9 @@ from contextlib import ExitStack
 import headwater as hw
 import pytest
 from support.apache_kafka import Kafka
-from support.cluster import until
 from support.programs import PROGRAMS, running
 from support.server import QUICK_GROUPS, free_port
+from support.waiting import until
 
 
 def test_a_worker_keeps_its_lock_through_a_restart(tmp_path):

@@ -20,12 +20,12 @@ import headwater.aio
 import pytest
 from headwater._process.platforms import IS_WINDOWS
 from support.apache_kafka import Kafka
-from support.cluster import until
 from support.java import java, java_command
 from support.programs import GO_CLIENTS, PROGRAMS, running
 from support.secured_server import SERVERS
 from support.server import HEADWATER, QUICK_GROUPS, Server, shared_server
 from support.server import headwater as command
+from support.waiting import until
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning", "ignore:share group .* has no back-off")
 

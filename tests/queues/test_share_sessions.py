@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 from support.abuse import MIB, REJECTED, new_topic, normal_user, shared_node, until_rejected, with_state
-from support.cluster import Cluster, until
+from support.cluster import Cluster
 from support.members import ACCEPT, member_id
 from support.secured_server import fetch_request, produce_request
+from support.waiting import until
 from support.wire import Connection, Message, batch, errors, values
 
 RELEASE = 2

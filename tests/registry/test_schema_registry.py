@@ -16,10 +16,11 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegistryClient
 from playwright.sync_api import expect
 from support.browser import launch, open_console
-from support.cluster import Cluster, until
+from support.cluster import Cluster
 from support.rest import Rest, console
 from support.server import free_port
 from support.server import headwater as command
+from support.waiting import until
 
 COMPACTED = {"cleanup.policy": "compact"}
 

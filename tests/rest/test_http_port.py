@@ -13,10 +13,11 @@ import headwater
 import psutil
 import pytest
 import requests
-from support.cluster import Cluster, until
+from support.cluster import Cluster
 from support.rest import Rest, console
 from support.server import HEADWATER, Server, free_port, open_files_limit
 from support.server import headwater as command
+from support.waiting import until
 
 
 def listening_ports(pid: int | None = None) -> set[int]:

@@ -11,10 +11,10 @@ from urllib.parse import urlsplit
 import headwater
 import pytest
 import yaml
-from support.cluster import until
 from support.rest import Rest, console
 from support.server import QUICK_GROUPS, Server, free_port
 from support.server import headwater as command
+from support.waiting import until
 
 PASSWORD = "pä ss:word"
 

@@ -8,10 +8,10 @@ import shutil
 import headwater
 import pytest
 import yaml
-from support.cluster import until
 from support.rest import Rest, console
 from support.server import QUICK_GROUPS, headwater_json
 from support.server import headwater as command
+from support.waiting import until
 
 
 @pytest.fixture(scope="module")

@@ -13,9 +13,9 @@ import headwater
 import pyarrow as pa
 import pytest
 from google.protobuf.type_pb2 import Field
-from support.cluster import until
 from support.rest import Rest
 from support.server import QUICK_GROUPS
+from support.waiting import until
 
 
 @pytest.fixture(scope="module")

@@ -18,9 +18,9 @@ import pyarrow.parquet as pq
 import pytest
 import requests
 from support.apache_kafka import Kafka
-from support.cluster import until
 from support.rest import Rest, console
 from support.server import QUICK_GROUPS, Server
+from support.waiting import until
 
 V2_JSON = {"Content-Type": "application/vnd.kafka.json.v2+json"}
 V2_BINARY = {"Content-Type": "application/vnd.kafka.binary.v2+json"}

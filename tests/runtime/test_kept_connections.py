@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
@@ -14,6 +13,7 @@ import headwater
 import pyarrow as pa
 import pytest
 from headwater import connect, lake, streams
+from support.waiting import until
 
 # Each reader yields a function that returns whether it has got this number of records.
 HasRead = Callable[[int], bool]
@@ -78,8 +78,7 @@ def test_a_reader_keeps_its_connections(
             for count in range(2, 2 + ROUNDS):
                 relay.reset()
                 producer.send(topic, json.dumps({"n": count})).result(60)
-                while not has_read(count):
-                    time.sleep(0.02)
+                until(lambda count=count: has_read(count))
                 opened.append(relay.connections)
     # Some clients, such as the one for the status of a pipeline, connect at a later moment.
     assert opened.count(0) >= 2, opened

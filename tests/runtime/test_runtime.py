@@ -13,7 +13,7 @@ from headwater._runtime.runnable import Runnable
 from headwater._runtime.waits import wait_while
 from headwater._runtime.worker import Worker
 from headwater.errors import BrokerError, ClosedError, TimedOutError
-from support.cluster import until
+from support.waiting import until
 
 pytestmark = pytest.mark.strict_warnings
 

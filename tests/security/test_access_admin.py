@@ -9,7 +9,7 @@ import stat
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict, astuple, dataclass
 from pathlib import Path
 from typing import Any
@@ -34,12 +34,12 @@ from kafka.admin import (
 from support import server as servers
 from support.secured_kafka import PASSWORD, kafka_with_acls
 from support.secured_server import SERVERS
+from support.waiting import until
 
 Fresh = Callable[[str], str]
 BOTH = {"SCRAM-SHA-256": 4096, "SCRAM-SHA-512": 4096}
 # Longer than the test may run, so a call that retries a denial until its timeout fails the test.
 PATIENT = {"default_api_timeout_ms": 3_600_000}
-WAIT_SECONDS_MAX = 60
 
 
 @dataclass
@@ -125,17 +125,15 @@ def topic(server: Secured, admin: headwater.Admin, fresh: Fresh) -> str:
     return name
 
 
-def until(holds: Callable[[], object]) -> None:
-    """Waits for a change, which brokers apply after the controller has confirmed it."""
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while True:
-        try:
-            if holds():
-                return
-        except headwater.errors.AuthorizationError:
-            pass
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
+def until_allowed(holds: Callable[[], object]) -> None:
+    """Also waits while the call is denied, because brokers apply an ACL after the controller has confirmed it."""
+
+    def is_allowed_and_holds() -> object:
+        with suppress(headwater.errors.AuthorizationError):
+            return holds()
+        return False
+
+    until(is_allowed_and_holds)
 
 
 def allow(admin: headwater.Admin, *acls: Acl) -> None:
@@ -390,7 +388,7 @@ def test_a_denied_producer_recovers(server: Secured, admin: headwater.Admin, use
     with headwater.Producer(server.address, **patient) as producer:
         assert_denied("TOPIC", lambda: producer.send(topic, "x").result())
         allow(admin, Acl(user, "write", "topic", topic))
-        until(lambda: producer.send(topic, "x").result())
+        until_allowed(lambda: producer.send(topic, "x").result())
         admin.delete_acls(AclFilter(user))
         until(lambda: not admin.describe_acls(AclFilter(user)))
         producer.produce(topic, "x")
@@ -407,7 +405,7 @@ def test_a_denied_consumer_recovers(server: Secured, admin: headwater.Admin, use
         allow(admin, Acl(user, "describe", "topic", topic))
         assert_denied("TOPIC", consumer.poll, lambda: headwater.scan(topic, server.address, config=patient).count())
         allow(admin, Acl(user, "read", "topic", topic))
-        until(lambda: consumer.poll(timeout=1))
+        until_allowed(lambda: consumer.poll(timeout=1))
     group = f"{user}-other"
     with headwater.Consumer(server.address, group=group, auto_offset_reset="earliest", **patient) as consumer:
         consumer.assign([(topic, 0)])
@@ -415,7 +413,7 @@ def test_a_denied_consumer_recovers(server: Secured, admin: headwater.Admin, use
         consumer.subscribe([topic])
         assert_denied("GROUP", consumer.poll, consumer.poll)
         allow(admin, Acl(user, "read", "group", group))
-        until(lambda: consumer.poll(timeout=1))
+        until_allowed(lambda: consumer.poll(timeout=1))
 
 
 # The simulation checks the same rules quickly, in `limit_tests.rs` of the client.

@@ -14,12 +14,12 @@ from pathlib import Path
 import headwater
 import pytest
 from support import abuse
-from support.cluster import until
 from support.members import Member
 from support.rest import Rest, console
 from support.secured_server import Acl, fetch_request
 from support.server import Server, free_port
 from support.server import headwater as command
+from support.waiting import until
 from support.wire import Connection, errors, values
 
 PASSWORD = "first-secret"

@@ -15,7 +15,6 @@ from pathlib import Path
 
 import pytest
 from support.authorization_cases import CASES, Case, Resources
-from support.cluster import until
 from support.secured_server import (
     ANY_ACL,
     SERVERS,
@@ -29,6 +28,7 @@ from support.secured_server import (
     scram_credential,
     secured_server,
 )
+from support.waiting import until
 from support.wire import APIS, NO_ID, Connection, Message, batch, errors, values
 
 RECORDING = Path(__file__).with_name("authorization.txt")

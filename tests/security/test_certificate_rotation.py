@@ -14,10 +14,11 @@ import psutil
 import pytest
 from cryptography import x509
 from support.certificates import ADDRESS, AUTHORITY, CLIENT_ONLY, issue, join
-from support.cluster import all_at_once, until
+from support.cluster import all_at_once
 from support.rest import Rest, console
 from support.server import Server, free_port
 from support.server import headwater as command
+from support.waiting import until
 
 ELSEWHERE = x509.SubjectAlternativeName([x509.DNSName("elsewhere.example")])
 SERVER_ONLY = x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.SERVER_AUTH])

@@ -13,8 +13,8 @@ import headwater
 import pyarrow as pa
 import pytest
 from support.clouds import Clouds
-from support.cluster import until
 from support.tokens import SECRET, Web
+from support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

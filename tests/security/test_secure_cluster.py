@@ -16,9 +16,10 @@ import headwater
 import pytest
 from support import server as servers
 from support.certificates import AUTHORITY, issue
-from support.cluster import all_at_once, until
+from support.cluster import all_at_once
 from support.rest import Rest
 from support.server import Server, free_port
+from support.waiting import until
 from support.wire import Connection
 
 

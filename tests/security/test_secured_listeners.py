@@ -18,7 +18,6 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.padding import PKCS1v15
 from cryptography.hazmat.primitives.hashes import SHA256
 from support.certificates import jks_trust_store, make_certificates, pkcs12_key_store, read_key
-from support.cluster import until
 from support.programs import COMMANDS
 from support.rest import Rest
 from support.secured_clients import Trip, round_trips, tls_context
@@ -36,6 +35,7 @@ from support.secured_server import (
     secured_server,
 )
 from support.server import Server, free_port, open_files_limit
+from support.waiting import until
 from support.wire import Connection, Message, batch, errors, values
 
 LISTENERS = {

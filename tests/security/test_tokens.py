@@ -22,9 +22,9 @@ from headwater.copies import Backup, Mirror
 from headwater.errors import AuthenticationError, AuthorizationError, ConfigError, HeadwaterError, MissingLibraryError
 from headwater.lake import Exporter
 from support.certificates import make_certificates
-from support.cluster import until
 from support.server import headwater as command
 from support.tokens import OAUTH, SECRET, Issuer, TokenBroker, Web, token_broker
+from support.waiting import until
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning", "ignore:still waiting")
 

@@ -12,7 +12,7 @@ import headwater
 import pytest
 from support import TESTS
 from support.clouds import Clouds
-from support.cluster import until
+from support.waiting import until
 
 
 @pytest.mark.slow

@@ -12,9 +12,9 @@ import headwater
 import pytest
 from support import TESTS
 from support.apache_kafka import Kafka
-from support.cluster import until
 from support.server import server_with_quick_aborts
 from support.stream_jobs import check_flights_job, create, flights_and_weather, flights_job, send
+from support.waiting import until
 
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
 OUTPUTS = ("totals", "hourly", "late", "joined")

@@ -13,9 +13,9 @@ from headwater import Admin, Broker, HeadwaterError, Producer, scan, streams
 from headwater.errors import MisuseError
 from headwater.streams._runner.changelog import Restoration
 from headwater.streams._runner.topics import make_plan
-from support.cluster import until
 from support.stream_jobs import EVENTS, create, events, read, send
 from support.totals_job import add, changelog, totals
+from support.waiting import until
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*open transaction")
 

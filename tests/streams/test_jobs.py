@@ -14,10 +14,10 @@ import polars as pl
 import pytest
 from headwater import Admin, Broker, Producer, streams
 from headwater.errors import MisuseError
-from support.cluster import until
 from support.server import QUICK_GROUPS
 from support.stream_jobs import EVENTS, check_flights_job, create, events, flights_and_weather, flights_job, read, send
 from support.totals_job import add, changelog, stuck_instance, totals
+from support.waiting import until
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*open transaction", "error:.*value_schema.* has the field")
 

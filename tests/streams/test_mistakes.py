@@ -11,8 +11,8 @@ import pytest
 from headwater import Broker, Producer, streams
 from headwater.errors import MisuseError
 from headwater.streams._runner import changelog
-from support.cluster import until
 from support.stream_jobs import EVENTS, create, events, read, read_current, send
+from support.waiting import until
 
 
 @pytest.mark.parametrize("ending", ["catch_up", "stop", "none"])

@@ -12,9 +12,9 @@ import duckdb
 import headwater
 import polars as pl
 import pytest
-from support.cluster import until
 from support.server import QUICK_GROUPS, server_with_quick_aborts
 from support.stream_jobs import assert_same_rows, create, read, read_current, send
+from support.waiting import until
 
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
 EXAMPLE = Path(__file__).parents[2] / "examples" / "nexmark.py"

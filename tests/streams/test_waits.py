@@ -8,10 +8,10 @@ import threading
 import pytest
 from headwater import Admin, Broker, Producer, streams
 from headwater.errors import TimedOutError
-from support.cluster import until
 from support.server import QUICK_GROUPS
 from support.stream_jobs import EVENTS, create, events, read, send
 from support.totals_job import add, stuck_instance, totals
+from support.waiting import until
 
 
 @pytest.fixture(autouse=True)

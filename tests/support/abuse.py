@@ -24,10 +24,10 @@ import zstandard
 from kafka.record.default_records import DefaultRecordBatchBuilder
 from kafka.record.util import calc_crc32c, encode_varint
 
-from support.cluster import until
 from support.secured_kafka import PASSWORD
 from support.secured_server import Acl, SecuredServer, fetch_request, plain_jaas_config, produce_request
 from support.server import QUICK_GROUPS, Server, free_port
+from support.waiting import until
 from support.wire import Connection, Message, batch, errors
 
 MIB = 1 << 20

@@ -22,9 +22,9 @@ import pyarrow.dataset as ds
 import pytest
 from headwater import connect, copies, streams
 
-from support.cluster import until
 from support.pipelines import Pipeline, SqliteFile
 from support.server import QUICK_GROUPS
+from support.waiting import until
 
 KINDS = ("deleted", "truncated", "recreated", "not-copied")
 JSON = {"value_format": "json", "value_schema": "n long"}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -12,16 +11,7 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, ClusterMetadata, NewTopic
 
 from support.server import Server, free_port, headwater
-
-SECONDS_MAX = 90
-
-
-def until(holds: Callable[[], object], what: str | Callable[[], object] = "") -> None:
-    """Waits for a condition. `what` explains a timeout, and is called at that moment if it is a function."""
-    deadline = time.monotonic() + SECONDS_MAX
-    while not holds():
-        assert time.monotonic() < deadline, f"timed out: {what() if callable(what) else what}"
-        time.sleep(0.05)
+from support.waiting import SECONDS_MAX, until
 
 
 def all_at_once(calls: Iterable[Callable[[], object]]) -> None:

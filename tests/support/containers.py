@@ -9,9 +9,10 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import Any
+
+from support.waiting import until
 
 ROOT = Path(__file__).parents[2]
 CACHE = ROOT / ".cache/containers"
@@ -33,11 +34,8 @@ def succeeds(*command: object) -> bool:
     return subprocess.run(list(map(str, command)), capture_output=True, check=False).returncode == 0
 
 
-def wait_until(condition: Callable[[], Any], explain: Callable[[], object] = str) -> None:
-    deadline = time.monotonic() + 400
-    while not condition():
-        assert time.monotonic() < deadline, explain()
-        time.sleep(1)
+# Containers take minutes to start on a busy machine, and most checks start a program.
+until_slowly = partial(until, between=lambda: time.sleep(1), seconds_max=400)
 
 
 def build(name: str, *options: object, stdin: str = "") -> str:

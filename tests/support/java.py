@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from support import REPOSITORY
+from support.waiting import until
 
 KAFKA_HOME = REPOSITORY / ".cache" / "apache-kafka"
 SECONDS_MAX = 120
@@ -49,11 +50,15 @@ class Java:
         self.process.wait()
 
     def until(self, holds: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + SECONDS_MAX
-        while not holds():
-            assert self.process.poll() is None, f"the process has exited: {self.log.read_text()[-4000:]}"
-            assert time.monotonic() < deadline, f"timed out: {self.log.read_text()[-4000:]}"
-            time.sleep(0.2)
+        """Waits for a condition, and fails at once if the process exits."""
+        until(holds, self._end_of_log, between=self._sleep_if_running, seconds_max=SECONDS_MAX)
+
+    def _sleep_if_running(self) -> None:
+        assert self.process.poll() is None, f"the process has exited: {self._end_of_log()}"
+        time.sleep(0.2)
+
+    def _end_of_log(self) -> str:
+        return self.log.read_text()[-4000:]
 
 
 @contextmanager

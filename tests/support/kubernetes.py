@@ -18,7 +18,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from support.containers import PODMAN, ROOT, Network, run, succeeds, wait_until
+from support.containers import PODMAN, ROOT, Network, run, succeeds, until_slowly
 from support.server import free_port
 
 PROGRAMS = ROOT / ".cache/kubernetes/bin"
@@ -81,7 +81,7 @@ class Kubernetes:
         self.kubectl("config", "set-context", "test", "--cluster=c", "--user=u")
         self.kubectl("config", "use-context", "test")
         log = self.folder / "kube-apiserver.log"
-        wait_until(lambda: succeeds(PROGRAMS / "kubectl", self.config, "get", "--raw=/readyz"), log.read_text)
+        until_slowly(lambda: succeeds(PROGRAMS / "kubectl", self.config, "get", "--raw=/readyz"), log.read_text)
         alone = [self.config, "--leader-elect=false", "--secure-port=0"]
         self._spawn("kube-controller-manager", *alone, f"--controllers={CONTROLLERS}")
         self._spawn("kube-scheduler", *alone)
@@ -118,7 +118,7 @@ class Kubernetes:
             self._publish([one for one in objects if "selector" in one["spec"]])
             return condition()
 
-        wait_until(step, lambda: self.kubectl("get", "pods,events"))
+        until_slowly(step, lambda: self.kubectl("get", "pods,events"))
 
     def _sync(self, name: str, pod: Any) -> None:
         if "deletionTimestamp" in pod["metadata"]:

@@ -17,7 +17,7 @@ from headwater import HeadwaterError
 from headwater.types import RecordMetadata
 from kafka import KafkaProducer
 
-from support.cluster import SECONDS_MAX, until
+from support.waiting import SECONDS_MAX, until
 
 PARTITIONS = 3
 BURST = 10
@@ -211,9 +211,8 @@ def read_all(bootstrap: str, topic: str, loads: Loads) -> dict[Position, bytes]:
     consumer = Consumer({"bootstrap.servers": bootstrap, **config})
     consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in range(PARTITIONS)])
     read: dict[Position, bytes] = {}
-    deadline = time.monotonic() + SECONDS_MAX
-    while unfinished:
-        assert time.monotonic() < deadline, f"read {len(read)} records, but not these acknowledged ones: {unfinished}"
+
+    def consume() -> None:
         for message in consumer.consume(10_000, timeout=0.2):
             partition, offset = position = (message.partition(), message.offset())
             if error := message.error():
@@ -223,6 +222,12 @@ def read_all(bootstrap: str, topic: str, loads: Loads) -> dict[Position, bytes]:
             else:
                 assert position not in read, f"offset {position} is read twice"
                 read[position] = message.value()
+
+    until(
+        lambda: not unfinished,
+        lambda: f"read {len(read)} records, but not these acknowledged ones: {unfinished}",
+        between=consume,
+    )
     consumer.close()
     return read
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import uuid
 
-from support.cluster import until
+from support.waiting import until
 from support.wire import Connection, Message, errors, values
 
 ACCEPT = 1

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from html import unescape
@@ -14,6 +13,8 @@ from typing import Any
 from ipykernel.kernelspec import get_kernel_dict
 from jupyter_client.kernelspec import KernelSpec, KernelSpecManager
 from jupyter_client.manager import KernelManager
+
+from support.waiting import until
 
 # Only ends a test that hangs.
 SECONDS_MAX = 120
@@ -58,11 +59,13 @@ class Notebook:
         return outputs[-1].text if outputs else ""
 
     def until(self, condition: Callable[[], object], show: Callable[[], object] = str) -> None:
-        deadline = time.monotonic() + SECONDS_MAX
-        while not condition():
-            assert time.monotonic() < deadline, show()
+        """Receives the messages of the kernel until a condition holds."""
+
+        def receive() -> None:
             with suppress(Empty):
                 self._receive(self._client.get_iopub_msg(0.05))
+
+        until(condition, show, between=receive, seconds_max=SECONDS_MAX)
 
     def shows(self, output: Output, pattern: str) -> None:
         """Waits until the text of an output has the pattern."""

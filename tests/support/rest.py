@@ -14,8 +14,8 @@ from urllib.parse import urlsplit
 
 import requests
 
-from support.cluster import until
 from support.server import HEADWATER
+from support.waiting import until
 
 _numbers = itertools.count()
 

@@ -16,11 +16,11 @@ import kafka.net.sasl.oauth
 from confluent_kafka import KafkaError, Producer
 
 from support.clients import aio, confluent, kafka_python, kcat
-from support.cluster import SECONDS_MAX, until
 from support.event import Event
 from support.java import java
 from support.programs import COMMANDS, PROGRAMS, running
 from support.secured_kafka import MODULES
+from support.waiting import SECONDS_MAX, until
 
 USER = "alice"
 VALUES = [b"first", b"second"]

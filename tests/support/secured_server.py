@@ -11,9 +11,9 @@ from typing import Any, NamedTuple
 import pytest
 
 from support.apache_kafka import single_node
-from support.cluster import until
 from support.secured_kafka import MODULES, PASSWORD
 from support.server import Server, free_port
+from support.waiting import until
 from support.wire import Connection, Message, batch, values
 
 SERVERS = ["headwater", pytest.param("kafka", marks=pytest.mark.slow)]

@@ -15,8 +15,8 @@ from typing import Any
 import psutil
 import psycopg2
 
-from support.cluster import until
 from support.server import free_port
+from support.waiting import until
 
 UNPRIVILEGED_USER = 65534
 

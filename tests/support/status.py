@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from support.cluster import until
 from support.server import headwater
+from support.waiting import until
 
 HEALTHY = 0
 DEGRADED = 3

@@ -29,8 +29,8 @@ from headwater._headwater import FolderLock, prepare_secrets
 from headwater.lake._stores import local as local_store
 
 from support import REPOSITORY
-from support.cluster import until
 from support.services import Service, program
+from support.waiting import until
 
 AZURITE = REPOSITORY / ".cache/azurite/node_modules/azurite/dist/src/blob/main.js"
 RCLONE = REPOSITORY / ".cache/rclone/bin/rclone"

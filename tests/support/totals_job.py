@@ -11,8 +11,8 @@ import headwater
 import polars as pl
 from headwater import Broker, streams
 
-from support.cluster import until
 from support.stream_jobs import EVENTS, events, send
+from support.waiting import until
 
 
 def totals(broker: Broker, topic: str = "one", **options: Any) -> tuple[streams.Job, streams.Stream]:

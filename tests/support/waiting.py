@@ -13,14 +13,19 @@ Explanation = str | Callable[[], object]
 
 
 def until(
-    holds: Callable[[], object], what: Explanation = "", *, seconds_max: float = SECONDS_MAX, pause: float = 0.05
+    holds: Callable[[], object],
+    what: Explanation = "",
+    *,
+    between: Callable[[], object] = lambda: time.sleep(0.05),
+    seconds_max: float = SECONDS_MAX,
 ) -> None:
-    """Calls `holds` until it returns a true value, and sleeps for `pause` seconds between the calls.
+    """Calls `holds` until it returns a true value.
 
-    `what` explains a timeout, and is called at that moment if it is a function.
+    `what` explains a timeout, and is called at that moment if it is a function. `between` runs after each check that
+    fails. By default it sleeps, but it can also do the work that the condition needs, such as polling a consumer.
     """
     for _ in _failed_checks(holds, what, seconds_max):
-        time.sleep(pause)
+        between()
 
 
 async def until_async(holds: Callable[[], object], what: Explanation = "") -> None:

@@ -17,7 +17,7 @@ from typing import Any
 from kafka.record.default_records import DefaultRecordBatchBuilder
 
 from support import REPOSITORY
-from support.cluster import SECONDS_MAX, until
+from support.waiting import SECONDS_MAX, until
 
 Message = dict[str, Any]
 

@@ -23,7 +23,7 @@ from headwater._sources.pushdown import Where
 from headwater._sources.source import TopicSource
 from headwater.errors import CorruptRecordError, DataLossWarning, MisuseError
 from headwater.lake._commits.feed import Feed
-from support.cluster import until
+from support.waiting import until
 
 pytestmark = pytest.mark.strict_warnings
 

@@ -20,8 +20,8 @@ from headwater._sources.pushdown import Where
 from headwater._sources.source import Source
 from headwater.errors import CorruptRecordError, MisuseError
 from support.checkpoints import COMPACTED
-from support.cluster import until
 from support.distance import SMALL_BATCHES
+from support.waiting import until
 
 pytestmark = pytest.mark.filterwarnings("ignore:no type holds all values", "ignore:values that do not fit")
 

@@ -13,7 +13,8 @@ import headwater
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
-from support.cluster import SECONDS_MAX, Cluster, until
+from support.cluster import Cluster
+from support.waiting import SECONDS_MAX, until
 
 PARTITIONS = 3
 NAME = "copier"

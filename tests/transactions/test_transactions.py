@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import os
 import secrets
-import time
 from collections.abc import Callable
 from dataclasses import astuple, replace
 
 import headwater
 import pyarrow as pa
 import pytest
+from support.waiting import until
 
 pytestmark = pytest.mark.strict_warnings
 
@@ -53,13 +53,6 @@ def committed(target: Target, topic: str) -> Callable[[], list[str]]:
     return read
 
 
-def eventually(holds: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 90
-    while not holds():
-        assert time.monotonic() < deadline, "timed out"
-        time.sleep(0.05)
-
-
 def test_a_block_is_committed_as_a_whole(target: Target, topic: str, committed: Callable[[], list[str]]) -> None:
     def fail_in_a_transaction(producer: headwater.Producer) -> None:
         with producer.transaction():
@@ -77,7 +70,7 @@ def test_a_block_is_committed_as_a_whole(target: Target, topic: str, committed: 
             fail_in_a_transaction(producer)
         with producer.transaction():
             pass
-    eventually(lambda: committed() == [f"{number}.{partition}" for number in range(6) for partition in range(3)])
+    until(lambda: committed() == [f"{number}.{partition}" for number in range(6) for partition in range(3)])
     with headwater.Consumer(target, topic) as everything:
         values: set[bytes] = set()
         while b"sent" not in values:
@@ -105,7 +98,7 @@ def test_all_produce_calls_are_transactional(target: Target, topic: str, committ
         producer.commit_transaction()
         assert delivered.result(0).topic == topic
     expected = ["produce", "many 0", "many 1", "send", *table["value"].to_pylist()]
-    eventually(lambda: committed() == sorted(expected))
+    until(lambda: committed() == sorted(expected))
 
 
 def test_exactly_once_processing(target: Target, topic: str, committed: Callable[[], list[str]]) -> None:
@@ -134,7 +127,7 @@ def test_exactly_once_processing(target: Target, topic: str, committed: Callable
     with pytest.raises(RuntimeError, match="out of order"):
         work(crashes=True)
     work(crashes=False)
-    eventually(lambda: committed() == [f"{number:02}" for number in range(40)])
+    until(lambda: committed() == [f"{number:02}" for number in range(40)])
     assert sum(offset.offset for offset in admin.list_group_offsets(topic).values() if offset) == 40
 
 
@@ -179,7 +172,7 @@ def test_a_newer_producer_takes_over(target: Target, topic: str, committed: Call
         old.close()
         with new.transaction():
             new.produce(topic, "newer")
-    eventually(lambda: committed() == ["new", "newer"])
+    until(lambda: committed() == ["new", "newer"])
 
 
 def test_a_failed_record_aborts_its_transaction(target: Target, topic: str, committed: Callable[[], list[str]]) -> None:
@@ -202,7 +195,7 @@ def test_a_failed_record_aborts_its_transaction(target: Target, topic: str, comm
                 producer.produce(topic, f"{number}.0", partition=0)
                 producer.produce(topic, f"{number}.1", partition=1)
     assert errors == [None] * 3
-    eventually(lambda: committed() == ["0.0", "0.1", "1.0", "1.1", "2.0", "2.1"])
+    until(lambda: committed() == ["0.0", "0.1", "1.0", "1.1", "2.0", "2.1"])
 
 
 def test_calls_in_the_wrong_order(target: Target, topic: str) -> None:

@@ -33,8 +33,9 @@ sys.path.insert(0, str(Path(__file__).parents[2] / "tests"))
 import headwater
 from compare_apache_kafka import cpu_seconds, data_folder, resident_mb
 from results import Results
-from support.cluster import SECONDS_MAX, Cluster, Machine, until
+from support.cluster import Cluster, Machine
 from support.machines import INTERFACE, NETWORK, create_machines, rate_limited, run
+from support.waiting import SECONDS_MAX, until
 
 LINK_BITS_PER_SECOND = 10_000_000
 REPLICAS = 3

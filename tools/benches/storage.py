@@ -31,8 +31,8 @@ sys.path.insert(0, str(Path(__file__).parents[2] / "tests"))
 import headwater
 from compare_apache_kafka import data_folder, resident_mb
 from results import Results
-from support.cluster import SECONDS_MAX
 from support.server import Server
+from support.waiting import SECONDS_MAX
 from support.wire import Connection, errors
 
 TOPIC = "stored"

@@ -35,8 +35,9 @@ import headwater
 from compare_apache_kafka import REPOSITORY, data_folder
 from nodes import enter_namespaces
 from results import Results
-from support.cluster import Cluster, Machine, until
+from support.cluster import Cluster, Machine
 from support.machines import create_machines, delayed
+from support.waiting import until
 
 LOCAL = "local"
 MEMORY = "/dev/shm"

@@ -17,9 +17,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from support import REPOSITORY
-from support.cluster import SECONDS_MAX, until
 from support.java import java_command
 from support.load import PAUSE_SECONDS, Load
+from support.waiting import SECONDS_MAX, until
 
 PROGRAMS = Path(__file__).parent
 # Built by `make go-clients`.
