@@ -50,10 +50,8 @@ PYTEST := env PYTHONHASHSEED=0 $(PY) -m pytest $(REPORT)
 WORKERS ?= 7
 MOST_TESTS := tests --ignore tests/containers --ignore tests/network --ignore tests/spark --dist loadfile \
 --ignore tests/platforms/test_aarch64.py --ignore tests/platforms/test_install.py --ignore tests/upgrade
-# Rust has no markers, so this names the long tests: simulations of faults, and exhaustive comparisons.
-FAULTY_CLUSTERS := broken_links|damage|full_disks|isolated_brokers|queues|restored_backups|silent_brokers|unfit_nodes|voters|year
-LONG_RUST_TESTS := test(/^cluster::($(FAULTY_CLUSTERS))::/) | test(/^(invariants|backup::faults|threads)::/) \
-| test(/any_faults|the_same_seed|at_every_step|every_operation|a_million|agrees?_with/)
+# Rust has no markers, so a test is long if it is in a module named `long`, at any depth.
+LONG_RUST_TESTS := test(/(^|::)long::/)
 SPARK_TESTS := tests/spark --timeout 300 --dist loadfile --numprocesses 2
 
 .PHONY: $(addprefix run-,$(OWN_SUITES) $(QUICK_SUITES) $(LONG_SUITES) $(EXTERNAL_SUITES) $(SLOW_SUITES) $(PLATFORM_SUITES))

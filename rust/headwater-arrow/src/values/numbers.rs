@@ -308,35 +308,6 @@ mod tests {
         ]
     }
 
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(20_000))]
-        #[test]
-        fn a_decimal_agrees_with_the_general_rules(text in numbers(), other in numbers()) {
-            if let Some((wide, end)) = WideDecimal::parse(text.as_bytes(), 0) {
-                prop_assert_eq!(end, text.len());
-                let own = Numbers::of(text.as_bytes()).unwrap();
-                for (precision, scale) in [(20, 0), (38, 19), (3, 3)] {
-                    let expected = parse_decimal::<Decimal128Type>(&text, precision, scale).ok();
-                    prop_assert!(wide.scaled(precision, scale).is_none_or(|found| Some(found) == expected));
-                }
-                let known = Numbers::of(other.as_bytes()).filter(|known| known.need_decimals());
-                prop_assert!(known.is_none_or(|known| !known.cover_wide(wide) || known.and(own) == known));
-            }
-            let Some((number, end)) = Decimal::parse(text.as_bytes(), 0) else { return Ok(()) };
-            prop_assert_eq!(end, text.len());
-            let own = Numbers::of(text.as_bytes()).unwrap();
-            prop_assert!(number.long().is_none_or(|long| Ok(long) == text.parse()));
-            if let Some((double, survives)) = number.double() {
-                prop_assert_eq!(double.to_bits(), text.parse::<f64>().unwrap().to_bits());
-                prop_assert!(own.doubles || !survives);
-            }
-            if let Some(known) = Numbers::of(other.as_bytes()) {
-                prop_assert!(!known.cover(number) || known.and(own) == known);
-                prop_assert!(!known.of_same_type().cover(number) || known.and(own).data_type() == known.data_type());
-            }
-        }
-    }
-
     #[test]
     fn doubles_with_17_digits_need_no_printing() {
         for text in
@@ -344,6 +315,40 @@ mod tests {
         {
             let number = Decimal::parse(text.as_bytes(), 0).unwrap().0;
             assert!(Numbers::of(text.as_bytes()).unwrap().cover(number), "{text}");
+        }
+    }
+
+    mod long {
+        use super::*;
+
+        proptest! {
+            #![proptest_config(ProptestConfig::with_cases(20_000))]
+            #[test]
+            fn a_decimal_agrees_with_the_general_rules(text in numbers(), other in numbers()) {
+                if let Some((wide, end)) = WideDecimal::parse(text.as_bytes(), 0) {
+                    prop_assert_eq!(end, text.len());
+                    let own = Numbers::of(text.as_bytes()).unwrap();
+                    for (precision, scale) in [(20, 0), (38, 19), (3, 3)] {
+                        let expected = parse_decimal::<Decimal128Type>(&text, precision, scale).ok();
+                        prop_assert!(wide.scaled(precision, scale).is_none_or(|found| Some(found) == expected));
+                    }
+                    let known = Numbers::of(other.as_bytes()).filter(|known| known.need_decimals());
+                    prop_assert!(known.is_none_or(|known| !known.cover_wide(wide) || known.and(own) == known));
+                }
+                let Some((number, end)) = Decimal::parse(text.as_bytes(), 0) else { return Ok(()) };
+                prop_assert_eq!(end, text.len());
+                let own = Numbers::of(text.as_bytes()).unwrap();
+                prop_assert!(number.long().is_none_or(|long| Ok(long) == text.parse()));
+                if let Some((double, survives)) = number.double() {
+                    prop_assert_eq!(double.to_bits(), text.parse::<f64>().unwrap().to_bits());
+                    prop_assert!(own.doubles || !survives);
+                }
+                if let Some(known) = Numbers::of(other.as_bytes()) {
+                    prop_assert!(!known.cover(number) || known.and(own) == known);
+                    let keeps_type = known.and(own).data_type() == known.data_type();
+                    prop_assert!(!known.of_same_type().cover(number) || keeps_type);
+                }
+            }
         }
     }
 }

@@ -162,7 +162,7 @@ pub(crate) fn append_digits(mut number: u64, text: &[u8], mut at: usize) -> (u64
 }
 
 #[cfg(test)]
-mod tests {
+mod long {
     use proptest::collection::vec;
     use proptest::prelude::*;
 

@@ -284,30 +284,6 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn rows_agree_with_serde_json(
-        cases in vec(case(), 0..60),
-        rows in 1usize..70,
-        layout in prop::sample::select(vec![BytesLayout::Binary, BytesLayout::View]),
-    ) {
-        let values: Vec<_> = cases.iter().map(|(value, ..)| value.clone()).collect();
-        let batches = read(&values, None, BadRows::Column, rows, layout).unwrap();
-        check_column_mode(&cases, &batches);
-
-        // In `Fail` mode the error contains the first invalid row.
-        match cases.iter().position(|(.., bad)| *bad) {
-            None => {
-                read(&values, None, BadRows::Fail, rows, layout).unwrap();
-            }
-            Some(bad) => match read(&values, None, BadRows::Fail, rows, layout).unwrap_err() {
-                ScanError::Decode(DecodeError::BadValue { topic, partition, offset, .. }) => {
-                    prop_assert_eq!((&*topic, partition, offset), ("t", 0, 100 + bad as i64));
-                }
-                other => panic!("{other}"),
-            },
-        }
-    }
-
-    #[test]
     fn random_text_results_in_one_row_each(noise in vec("[\\{\\}\\[\\]\",:0-9eE.+ \\-a-f\\\\untrls]{0,12}", 0..40)) {
         let values: Vec<_> = noise.iter().map(|text| Some(text.clone().into_bytes())).collect();
         let batches = read(&values, None, BadRows::Column, 1000, BytesLayout::Binary).unwrap();
@@ -678,4 +654,36 @@ fn microseconds_are_used_if_requested() {
     let batch = scan.next_batch().unwrap().unwrap();
     let found = batch.column(0).as_primitive::<TimestampMicrosecondType>().values().to_vec();
     assert_eq!(found, times.map(|time| time.saturating_mul(1000)));
+}
+
+mod long {
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(200))]
+
+        #[test]
+        fn rows_agree_with_serde_json(
+            cases in vec(case(), 0..60),
+            rows in 1usize..70,
+            layout in prop::sample::select(vec![BytesLayout::Binary, BytesLayout::View]),
+        ) {
+            let values: Vec<_> = cases.iter().map(|(value, ..)| value.clone()).collect();
+            let batches = read(&values, None, BadRows::Column, rows, layout).unwrap();
+            check_column_mode(&cases, &batches);
+
+            // In `Fail` mode the error contains the first invalid row.
+            match cases.iter().position(|(.., bad)| *bad) {
+                None => {
+                    read(&values, None, BadRows::Fail, rows, layout).unwrap();
+                }
+                Some(bad) => match read(&values, None, BadRows::Fail, rows, layout).unwrap_err() {
+                    ScanError::Decode(DecodeError::BadValue { topic, partition, offset, .. }) => {
+                        prop_assert_eq!((&*topic, partition, offset), ("t", 0, 100 + bad as i64));
+                    }
+                    other => panic!("{other}"),
+                },
+            }
+        }
+    }
 }

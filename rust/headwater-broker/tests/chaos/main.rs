@@ -45,17 +45,6 @@ const STEP: Duration = Duration::from_millis(25);
 const RECOVERY_MAX: Duration = Duration::from_secs(180);
 
 #[test]
-fn the_same_seed_produces_the_same_history() {
-    let seeds = sim::seeds(SEEDS_DEFAULT);
-    runner::for_each(seeds.step_by(100), |seed| {
-        let first = sim::run(seed, run);
-        let second = sim::run(seed, run);
-        first.iter().zip(&second).for_each(|(one, other)| assert_eq!(one, other));
-        assert_eq!(first.len(), second.len());
-    });
-}
-
-#[test]
 fn the_invariants_hold_under_random_faults() {
     let coverage = Coverage::default();
     runner::for_each(sim::seeds(SEEDS_DEFAULT), |seed| {
@@ -161,4 +150,19 @@ fn one_in(env: &SimEnv, count: u64) -> bool {
 
 fn millis_below(env: &SimEnv, bound: u64) -> Duration {
     Duration::from_millis(env.random_below(bound))
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn the_same_seed_produces_the_same_history() {
+        let seeds = sim::seeds(SEEDS_DEFAULT);
+        runner::for_each(seeds.step_by(100), |seed| {
+            let first = sim::run(seed, run);
+            let second = sim::run(seed, run);
+            first.iter().zip(&second).for_each(|(one, other)| assert_eq!(one, other));
+            assert_eq!(first.len(), second.len());
+        });
+    }
 }

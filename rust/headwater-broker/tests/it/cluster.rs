@@ -1,36 +1,29 @@
 //! Three brokers on simulated machines.
 
 mod administration;
-mod broken_links;
 mod clients;
 mod copied_directories;
-mod damage;
 mod deleted_topics;
 mod failing_disks;
 mod folder_names;
-mod full_disks;
 mod health;
 mod held_files;
-mod isolated_brokers;
 mod lagging_replicas;
 mod librdkafka;
+mod long;
 mod mirrors;
 mod nearby_replicas;
 mod other_clusters;
 mod outdated_leaders;
-mod queues;
+mod quorum;
 mod recovery;
 mod replaced_disks;
-mod restored_backups;
 mod retention_groups;
 mod security;
 mod settings;
-mod silent_brokers;
 mod slow_flushes;
 mod starting;
-mod unfit_nodes;
-mod voters;
-mod year;
+mod traffic;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -62,6 +55,8 @@ use crate::support::*;
 const PORT: u16 = 9092;
 pub(crate) const TOPIC: &str = "t";
 const PARTITIONS: i32 = 2;
+/// The kind of message with which a node greets another one.
+const HELLO: i8 = 2;
 
 pub(crate) struct Machine {
     pub(crate) env: SimEnv,
@@ -147,6 +142,14 @@ impl Cluster {
         for other in (0..self.machines.len()).filter(|other| *other != index) {
             env.network().cut_both(self.machines[index].env.ip(), self.machines[other].env.ip());
         }
+    }
+
+    /// Stops a broker cleanly.
+    async fn shut_down(&mut self, index: usize) {
+        let broker = self.broker(index).clone();
+        let stopped = self.machines[index].env.spawn("stops a broker", async move { broker.stop().await });
+        stopped.await.unwrap().unwrap();
+        self.kill(index).await;
     }
 
     async fn kill(&mut self, index: usize) {

@@ -527,10 +527,14 @@ async fn chaos(env: SimEnv, faults: usize) -> History {
     history
 }
 
-#[test]
-fn acknowledged_changes_survive_any_faults() {
-    for seed in sim::seeds(3) {
-        let history = sim::run(seed, |env| chaos(env, 8));
-        assert!(!history.created.is_empty());
+mod long {
+    use super::*;
+
+    #[test]
+    fn acknowledged_changes_survive_any_faults() {
+        for seed in sim::seeds(3) {
+            let history = sim::run(seed, |env| chaos(env, 8));
+            assert!(!history.created.is_empty());
+        }
     }
 }

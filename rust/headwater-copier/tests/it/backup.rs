@@ -1,8 +1,8 @@
 //! Backups and restores: what they contain, and what they report.
 
 mod causes;
-mod faults;
 mod history;
+mod long;
 mod points;
 
 use std::sync::Arc;

@@ -135,82 +135,6 @@ async fn disturb(env: &SimEnv, cluster: &mut Cluster) {
 }
 
 #[test]
-fn no_point_splits_a_transaction_under_any_faults() {
-    for seed in sim::seeds(1) {
-        sim::run(seed, async |env| {
-            let mut source = Cluster::start(&env, 3).await;
-            source.create("t", WORKERS, &[]).await;
-            let machine = start_pipeline(&env, &source).await;
-            let admin = source.admin.clone();
-            let mut points = Vec::new();
-            let taking = async {
-                loop {
-                    points.extend(
-                        admin.take_recovery_point(&["t", "results"], &["g"]).await.map(|found| found.0),
-                    );
-                    sleep(Duration::from_millis(env.random_below(50))).await;
-                }
-            };
-            let faults = async {
-                for _ in 0..2 {
-                    sleep(Duration::from_secs(3)).await;
-                    disturb(&env, &mut source).await;
-                }
-                sleep(Duration::from_secs(3)).await;
-            };
-            tokio::select! { biased; () = faults => {}, () = taking => {} }
-            machine.kill().await;
-
-            assert!(points.len() > 10, "{}", points.len());
-            for index in 0..OUTPUTS {
-                let commits = source.commit_markers("results", index).await;
-                for point in &points {
-                    let offsets = point["t"].1.groups.iter().flat_map(|group| &group.offsets);
-                    let end = point["results"].1.partition(index as usize).end;
-                    let committed = commits.iter().filter(|offset| **offset < end).count();
-                    assert_eq!(committed as i64, offsets.map(|one| one.1).sum::<i64>(), "{point:?}");
-                }
-            }
-        });
-    }
-}
-
-#[test]
-fn a_forced_promotion_keeps_a_pipeline_exact_under_any_faults() {
-    for seed in sim::seeds(1) {
-        sim::run(seed, async |env| {
-            let mut sites = Sites::start(env.clone(), if seed % 2 == 0 { 3 } else { 1 }, &[]).await;
-            let pipeline = start_pipeline(&env, &sites.source).await;
-            let mut machine = env.new_machine();
-            let _mirror = sites.mirror(&machine, everything());
-            for worker in 0..WORKERS {
-                until("the group is copied", async || {
-                    sites.target.committed("g", "t", worker).await.is_some()
-                })
-                .await;
-            }
-            machine = crash(&machine).await;
-            let _throttled = sites
-                .mirror(&machine, Options { rate: Some(2000 + env.random_below(10_000)), ..everything() });
-            disturb(&env, if env.random_below(2) == 0 { &mut sites.source } else { &mut sites.target }).await;
-            sleep(Duration::from_millis(env.random_below(6000))).await;
-            // The copier may also survive, and go on storing points during the promotion.
-            if env.random_below(2) == 0 {
-                machine.kill().await;
-                pipeline.kill().await;
-            }
-            let interruption = Duration::from_millis(env.random_below(100));
-            drop(tokio::time::timeout(interruption, force(&sites, Some(Beyond::Discard))).await);
-            disturb(&env, &mut sites.target).await;
-            force(&sites, Some(Beyond::Discard)).await.unwrap();
-            assert_eq!(repeats(&sites.target).await, 0);
-            disturb(&env, &mut sites.target).await;
-            assert_eq!(repeats(&sites.target).await, 0);
-        });
-    }
-}
-
-#[test]
 fn records_beyond_the_point_need_a_decision() {
     for beyond in [Beyond::Keep, Beyond::Discard] {
         sim::run(1, async |env| {
@@ -396,4 +320,87 @@ fn a_restart_that_names_no_groups_keeps_copying_them() {
             assert_eq!(sites.target.committed("g", "t", 0).await, Some(offset));
         }
     });
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn no_point_splits_a_transaction_under_any_faults() {
+        for seed in sim::seeds(1) {
+            sim::run(seed, async |env| {
+                let mut source = Cluster::start(&env, 3).await;
+                source.create("t", WORKERS, &[]).await;
+                let machine = start_pipeline(&env, &source).await;
+                let admin = source.admin.clone();
+                let mut points = Vec::new();
+                let taking = async {
+                    loop {
+                        points.extend(
+                            admin.take_recovery_point(&["t", "results"], &["g"]).await.map(|found| found.0),
+                        );
+                        sleep(Duration::from_millis(env.random_below(50))).await;
+                    }
+                };
+                let faults = async {
+                    for _ in 0..2 {
+                        sleep(Duration::from_secs(3)).await;
+                        disturb(&env, &mut source).await;
+                    }
+                    sleep(Duration::from_secs(3)).await;
+                };
+                tokio::select! { biased; () = faults => {}, () = taking => {} }
+                machine.kill().await;
+
+                assert!(points.len() > 10, "{}", points.len());
+                for index in 0..OUTPUTS {
+                    let commits = source.commit_markers("results", index).await;
+                    for point in &points {
+                        let offsets = point["t"].1.groups.iter().flat_map(|group| &group.offsets);
+                        let end = point["results"].1.partition(index as usize).end;
+                        let committed = commits.iter().filter(|offset| **offset < end).count();
+                        assert_eq!(committed as i64, offsets.map(|one| one.1).sum::<i64>(), "{point:?}");
+                    }
+                }
+            });
+        }
+    }
+
+    #[test]
+    fn a_forced_promotion_keeps_a_pipeline_exact_under_any_faults() {
+        for seed in sim::seeds(1) {
+            sim::run(seed, async |env| {
+                let mut sites = Sites::start(env.clone(), if seed % 2 == 0 { 3 } else { 1 }, &[]).await;
+                let pipeline = start_pipeline(&env, &sites.source).await;
+                let mut machine = env.new_machine();
+                let _mirror = sites.mirror(&machine, everything());
+                for worker in 0..WORKERS {
+                    until("the group is copied", async || {
+                        sites.target.committed("g", "t", worker).await.is_some()
+                    })
+                    .await;
+                }
+                machine = crash(&machine).await;
+                let _throttled = sites.mirror(
+                    &machine,
+                    Options { rate: Some(2000 + env.random_below(10_000)), ..everything() },
+                );
+                disturb(&env, if env.random_below(2) == 0 { &mut sites.source } else { &mut sites.target })
+                    .await;
+                sleep(Duration::from_millis(env.random_below(6000))).await;
+                // The copier may also survive, and go on storing points during the promotion.
+                if env.random_below(2) == 0 {
+                    machine.kill().await;
+                    pipeline.kill().await;
+                }
+                let interruption = Duration::from_millis(env.random_below(100));
+                drop(tokio::time::timeout(interruption, force(&sites, Some(Beyond::Discard))).await);
+                disturb(&env, &mut sites.target).await;
+                force(&sites, Some(Beyond::Discard)).await.unwrap();
+                assert_eq!(repeats(&sites.target).await, 0);
+                disturb(&env, &mut sites.target).await;
+                assert_eq!(repeats(&sites.target).await, 0);
+            });
+        }
+    }
 }

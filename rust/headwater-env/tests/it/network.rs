@@ -291,12 +291,16 @@ fn history(seed: u64) -> History {
     })
 }
 
-#[test]
-fn the_same_seed_gives_the_same_history() {
-    for seed in 0..12 {
-        let first = history(seed);
-        assert!(first.len() > 100, "{} events", first.len());
-        assert_eq!(first, history(seed), "seed {seed}");
-        assert_ne!(first, history(seed + 1));
+mod long {
+    use super::*;
+
+    #[test]
+    fn the_same_seed_gives_the_same_history() {
+        for seed in 0..12 {
+            let first = history(seed);
+            assert!(first.len() > 100, "{} events", first.len());
+            assert_eq!(first, history(seed), "seed {seed}");
+            assert_ne!(first, history(seed + 1));
+        }
     }
 }

@@ -318,30 +318,34 @@ async fn interrupt(mut env: SimEnv, fault: impl FnOnce(&SimEnv), first: u64) -> 
     outcome.inspect(|compacted| assert!(compacted.merged >= 3, "{compacted:?}")).is_ok()
 }
 
-#[test]
-fn the_power_can_fail_at_every_step() {
-    for seed in sim::seeds(4) {
-        let completes = |step: u64| {
-            sim::run(seed * 1_000 + step, |env| {
-                interrupt(env, move |env| env.disk().crash_at_op(step), seed % 4)
-            })
-        };
-        assert!((1..).take_while(|step| !completes(*step)).count() > 100);
-    }
-}
+mod long {
+    use super::*;
 
-#[test]
-fn every_operation_can_fail() {
-    use Operation::{Create, RemoveFile, Rename, Sync, SyncDir, Write};
-    for operation in [Create, Write, Sync, SyncDir, Rename, RemoveFile] {
-        for kind in [ErrorKind::StorageFull, ErrorKind::Other] {
-            let completes = |nth: u64| {
-                // With the rules of Windows, a file is renamed first, and a failure to remove it then is harmless.
-                sim::run(if operation == RemoveFile { 2 * nth } else { nth }, |env| {
-                    interrupt(env, move |env| env.disk().fail_nth(operation, nth, kind), nth % 4)
+    #[test]
+    fn the_power_can_fail_at_every_step() {
+        for seed in sim::seeds(4) {
+            let completes = |step: u64| {
+                sim::run(seed * 1_000 + step, |env| {
+                    interrupt(env, move |env| env.disk().crash_at_op(step), seed % 4)
                 })
             };
-            assert!((1..).take_while(|nth| !completes(*nth)).count() > 5, "{operation:?}");
+            assert!((1..).take_while(|step| !completes(*step)).count() > 100);
+        }
+    }
+
+    #[test]
+    fn every_operation_can_fail() {
+        use Operation::{Create, RemoveFile, Rename, Sync, SyncDir, Write};
+        for operation in [Create, Write, Sync, SyncDir, Rename, RemoveFile] {
+            for kind in [ErrorKind::StorageFull, ErrorKind::Other] {
+                let completes = |nth: u64| {
+                    // With the rules of Windows, a file is renamed first, and a failure to remove it then is harmless.
+                    sim::run(if operation == RemoveFile { 2 * nth } else { nth }, |env| {
+                        interrupt(env, move |env| env.disk().fail_nth(operation, nth, kind), nth % 4)
+                    })
+                };
+                assert!((1..).take_while(|nth| !completes(*nth)).count() > 5, "{operation:?}");
+            }
         }
     }
 }

@@ -119,16 +119,6 @@ fn a_huge_count_does_not_allocate() {
 }
 
 #[test]
-fn a_million_empty_strings_exceed_the_memory_limit() {
-    let mut bytes = Vec::new();
-    unsigned_varint(1_000_001, &mut bytes);
-    bytes.resize(bytes.len() + 1_000_010, 1);
-    let (result, held) = peak(|| messages::DescribeGroupsRequest::from_bytes(Bytes::from(bytes), 5));
-    assert_eq!(result, Err(headwater_protocol::DecodeError::Memory));
-    assert!(held < 2_000_000, "{held} bytes");
-}
-
-#[test]
 fn the_limit_can_be_lowered() {
     let request = messages::DescribeGroupsRequest { groups: vec!["g".into(); 100], ..Default::default() };
     let bytes = request.to_bytes(5).unwrap();
@@ -148,4 +138,18 @@ fn long_lists_are_decoded() {
     };
     let bytes = request.to_bytes(5).unwrap();
     assert_eq!(messages::DescribeGroupsRequest::from_bytes(bytes, 5), Ok(request));
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn a_million_empty_strings_exceed_the_memory_limit() {
+        let mut bytes = Vec::new();
+        unsigned_varint(1_000_001, &mut bytes);
+        bytes.resize(bytes.len() + 1_000_010, 1);
+        let (result, held) = peak(|| messages::DescribeGroupsRequest::from_bytes(Bytes::from(bytes), 5));
+        assert_eq!(result, Err(headwater_protocol::DecodeError::Memory));
+        assert!(held < 2_000_000, "{held} bytes");
+    }
 }

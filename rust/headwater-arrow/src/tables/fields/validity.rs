@@ -71,27 +71,27 @@ impl Validity {
 }
 
 #[cfg(test)]
-mod tests {
+mod long {
     use proptest::collection::vec;
     use proptest::prelude::*;
 
     use super::*;
 
     proptest! {
-            #[test]
-            fn agrees_with_a_list_of_flags(steps in vec((0..3, 0usize..30), 0..12)) {
-    let mut validity = Validity::default();
-    let mut flags = Vec::new();
-                for (step, count) in steps {
-                    match step {
-                        0 => (0..count).for_each(|_| validity.append_non_null()),
-                        1 => validity.append_n_nulls(count),
-                        _ => validity.truncate(count),
-                    }
-                    if step < 2 { flags.extend(vec![step == 0; count]) } else { flags.truncate(count) }
+        #[test]
+        fn agrees_with_a_list_of_flags(steps in vec((0..3, 0usize..30), 0..12)) {
+            let mut validity = Validity::default();
+            let mut flags = Vec::new();
+            for (step, count) in steps {
+                match step {
+                    0 => (0..count).for_each(|_| validity.append_non_null()),
+                    1 => validity.append_n_nulls(count),
+                    _ => validity.truncate(count),
                 }
-                prop_assert!(flags.iter().enumerate().all(|(index, flag)| validity.is_valid(index) == *flag));
-                prop_assert_eq!(validity.finish(), flags.contains(&false).then(|| NullBuffer::from(flags)));
+                if step < 2 { flags.extend(vec![step == 0; count]) } else { flags.truncate(count) }
             }
+            prop_assert!(flags.iter().enumerate().all(|(index, flag)| validity.is_valid(index) == *flag));
+            prop_assert_eq!(validity.finish(), flags.contains(&false).then(|| NullBuffer::from(flags)));
         }
+    }
 }

@@ -20,27 +20,6 @@ async fn commit_all(runtime: &Runtime, keys: i32, rounds: i64) {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "the test measures real time")]
-fn a_million_commits_leave_a_short_log_that_loads_quickly() {
-    sim::run(21, |env| async move {
-        let log = MemoryLog::default();
-        let runtime = loaded(env.clone().into(), log.clone()).await;
-        commit_all(&runtime, 2_000, 500).await;
-        run_ready_tasks().await;
-        let records = log.end() - log.start();
-        assert!(log.end() >= 1_000_000 && records < 110_000, "{records} records of {}", log.end());
-
-        let before = Instant::now();
-        let next = loaded(env.into(), log.survivor()).await;
-        let took = before.elapsed();
-        for partition in [0, 1_234, 1_999] {
-            assert_eq!(committed(&next, "g", partition).await, Ok(499));
-        }
-        assert!(took.as_secs() < 10, "loading took {took:?}");
-    });
-}
-
-#[test]
 fn a_new_leader_finds_all_offsets_during_a_rewrite() {
     sim::run(22, |env| async move {
         let log = MemoryLog::default();
@@ -99,4 +78,29 @@ fn a_failed_rewrite_is_retried_later() {
         assert!(log.start() > given_up_at);
         assert_eq!(committed(&runtime, "g", 5_000).await, Ok(2));
     });
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "the test measures real time")]
+    fn a_million_commits_leave_a_short_log_that_loads_quickly() {
+        sim::run(21, |env| async move {
+            let log = MemoryLog::default();
+            let runtime = loaded(env.clone().into(), log.clone()).await;
+            commit_all(&runtime, 2_000, 500).await;
+            run_ready_tasks().await;
+            let records = log.end() - log.start();
+            assert!(log.end() >= 1_000_000 && records < 110_000, "{records} records of {}", log.end());
+
+            let before = Instant::now();
+            let next = loaded(env.into(), log.survivor()).await;
+            let took = before.elapsed();
+            for partition in [0, 1_234, 1_999] {
+                assert_eq!(committed(&next, "g", partition).await, Ok(499));
+            }
+            assert!(took.as_secs() < 10, "loading took {took:?}");
+        });
+    }
 }

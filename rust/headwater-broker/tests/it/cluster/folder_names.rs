@@ -1,7 +1,8 @@
 //! Partitions whose folders would have a name that is taken: by another topic where case is ignored, or by the user.
 
 use super::health::admin;
-use super::unfit_nodes::{loaded, quorum_leader, seconds, write_all};
+use super::quorum::quorum_leader;
+use super::traffic::{loaded, seconds, write_all};
 use super::*;
 
 #[test]

@@ -6,7 +6,6 @@ use headwater_protocol::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
 
-use super::isolated_brokers::HELLO;
 use super::*;
 use crate::backup::Backup;
 

@@ -3,7 +3,7 @@
 use headwater_client::{Consumer, ConsumerConfig};
 use headwater_protocol::messages::fetch::{FetchRequest, PartitionData};
 
-use super::silent_brokers::{poll, send};
+use super::traffic::{poll, send};
 use super::*;
 
 /// Starts three brokers, each in the rack that is named after its index, and writes one record. Returns the leader and

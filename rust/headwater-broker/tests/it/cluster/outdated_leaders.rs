@@ -12,7 +12,7 @@ use headwater_protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 
-use super::silent_brokers::send;
+use super::traffic::send;
 use super::*;
 
 const LATEST: i64 = -1;

@@ -4,7 +4,7 @@ use headwater_broker::{Recovery, RecoveryError};
 use headwater_client::Admin;
 use headwater_controller::MetadataImage;
 
-use super::voters::{admin, create, grow, wait_for_voters};
+use super::quorum::{admin, create, grow, wait_for_voters};
 use super::*;
 
 const CHANGE_MAX: Duration = Duration::from_secs(60);

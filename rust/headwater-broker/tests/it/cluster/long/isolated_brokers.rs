@@ -5,13 +5,11 @@ use std::net::SocketAddr;
 use headwater_protocol::messages::api_versions::ApiVersionsRequest;
 use headwater_protocol::messages::peer::PeerRequest;
 
-use super::silent_brokers::{new_consumer, poll, send};
+use super::traffic::{new_consumer, poll, send};
 use super::*;
 
 /// Longer than the longest pause between two disconnections.
 const DISCONNECTED_WITHIN: Duration = Duration::from_secs(35);
-/// The kind of message with which a node greets another one.
-pub(super) const HELLO: i8 = 2;
 
 /// Isolates the leader of a partition, waits for a long time, and returns its machine.
 async fn isolate_leader(env: &SimEnv, cluster: &Cluster) -> usize {

@@ -26,14 +26,6 @@ enum While {
 }
 
 impl Cluster {
-    /// Stops a broker cleanly.
-    pub(super) async fn shut_down(&mut self, index: usize) {
-        let broker = self.broker(index).clone();
-        let stopped = self.machines[index].env.spawn("stops a broker", async move { broker.stop().await });
-        stopped.await.unwrap().unwrap();
-        self.kill(index).await;
-    }
-
     fn begin_start(&self, index: usize) -> Starting {
         let env = &self.machines[index].env;
         env.spawn(

@@ -1,6 +1,8 @@
 //! Nodes that run, but have a slow disk, a slow link or a wrong clock, or are still catching up.
 
 use super::health::{admin, health};
+use super::quorum::quorum_leader;
+use super::traffic::{changes, loaded, seconds, write_all, write_for};
 use super::*;
 use crate::coordinators::{commit, committed};
 
@@ -8,45 +10,6 @@ const MONTH_MS: i64 = 30 * 24 * 60 * 60 * 1000;
 const SLOW: Duration = Duration::from_secs(2);
 const FREQUENT_EXPIRY: &[(&str, &str)] =
     &[("log.retention.check.interval.ms", "100"), ("offsets.retention.check.interval.ms", "500")];
-
-pub(super) async fn seconds(count: u64) {
-    sleep(Duration::from_secs(count)).await;
-}
-
-/// Returns a cluster in which each node leads one partition with one record.
-pub(super) async fn loaded(env: &SimEnv, settings: &'static [(&str, &str)]) -> (Cluster, Arc<Producer>) {
-    let cluster = Cluster::with(env, 3, settings).await;
-    cluster.create_topic_with(3).await;
-    let producer = Arc::new(cluster.producer(&env.new_machine()));
-    write_all(env, &producer).await;
-    seconds(5).await;
-    (cluster, producer)
-}
-
-/// Writes a record to each partition, and returns how long that has taken.
-pub(super) async fn write_all(env: &SimEnv, producer: &Producer) -> Duration {
-    let started = env.now();
-    let topic = producer.topic(TOPIC).unwrap();
-    let writes = (0..3).map(async |partition| {
-        let record = ProduceRecord { value: Some(b"a"), partition: Some(partition), ..Default::default() };
-        producer.send(&topic, &record).await.unwrap().wait().await.unwrap();
-    });
-    join_all(writes).await;
-    env.now() - started
-}
-
-pub(super) async fn write_for(env: &SimEnv, producer: &Producer, seconds: u64) {
-    let end = env.now() + Duration::from_secs(seconds);
-    while env.now() < end {
-        write_all(env, producer).await;
-        sleep(Duration::from_millis(200)).await;
-    }
-}
-
-/// Returns a number that grows with each change of a leader or an ISR.
-pub(super) fn changes(broker: &BrokerHandle) -> i32 {
-    broker.metadata().topics.by_name(TOPIC).unwrap().partitions.iter().map(|one| one.partition_epoch).sum()
-}
 
 fn reports(broker: &BrokerHandle, condition: &str) -> bool {
     broker.scrape().contains(&format!("headwater_node_condition{{condition=\"{condition}\"}} 1"))
@@ -312,11 +275,6 @@ fn records_from_a_clock_that_was_ahead_do_not_stop_retention() {
         seconds(30).await;
         assert_eq!(log_starts(cluster.broker(0)), 2);
     });
-}
-
-pub(super) async fn quorum_leader(env: &SimEnv, cluster: &Cluster) -> usize {
-    let leader = health(env, &cluster.addresses).await.controller.unwrap();
-    (0..3).find(|index| cluster.broker(*index).node_id() == leader).unwrap()
 }
 
 #[test]

@@ -1,43 +1,21 @@
 //! Our producer and consumer while a broker does not respond but keeps its connections open.
 
-use headwater_client::{Consumer, ConsumerConfig, PollLimits, RebalanceKind};
+use headwater_client::{Consumer, RebalanceKind};
 use headwater_protocol::Str;
 use headwater_protocol::messages::find_coordinator::FindCoordinatorRequest;
 
-use super::unfit_nodes::{changes, loaded, quorum_leader, seconds, write_all};
+use super::quorum::quorum_leader;
+use super::traffic::{GROUP, changes, loaded, new_consumer, poll, seconds, send, write_all};
 use super::*;
 
 /// Enough for an election in the metadata quorum and the end of the broker's session, but less than
 /// `request.timeout.ms`.
 const TAKEOVER_MAX: Duration = Duration::from_secs(25);
-const GROUP: &str = "g";
-
-/// Returns a consumer with a group id, but without a subscription or an assignment.
-pub(super) fn new_consumer(addresses: &str, env: &SimEnv) -> Consumer {
-    let settings = [("group.id", GROUP), ("auto.offset.reset", "earliest")];
-    let config = ConsumerConfig::from_pairs(settings).unwrap();
-    let bootstrap = Bootstrap::parse(addresses).unwrap();
-    Consumer::new(env.clone().into(), bootstrap, config).unwrap()
-}
 
 fn consumer(cluster: &Cluster, env: &SimEnv) -> Consumer {
     let consumer = new_consumer(&cluster.addresses, env);
     consumer.subscribe(&[TOPIC]).unwrap();
     consumer
-}
-
-/// Polls once. Returns the number of records and the kinds of the events.
-pub(super) async fn poll(consumer: &Consumer) -> (usize, Vec<RebalanceKind>) {
-    let limits = PollLimits { records: 500, bytes: usize::MAX };
-    let polled = consumer.poll(limits, Duration::from_millis(100)).await.unwrap();
-    let mut count = 0;
-    for fetched in &polled.partitions {
-        let mut cursor = fetched.records();
-        while cursor.next_record().unwrap().is_some() {
-            count += 1;
-        }
-    }
-    (count, polled.events.iter().map(|event| event.kind).collect())
 }
 
 /// Waits until the group has a coordinator and returns its machine.
@@ -50,12 +28,6 @@ async fn coordinator(cluster: &Cluster) -> usize {
         }
         sleep(Duration::from_millis(100)).await;
     }
-}
-
-pub(super) async fn send(producer: &Producer, partition: i32) {
-    let record = ProduceRecord { value: Some(b"v"), partition: Some(partition), ..ProduceRecord::default() };
-    let topic = producer.topic(TOPIC).unwrap();
-    producer.send(&topic, &record).await.unwrap().wait().await.unwrap();
 }
 
 /// Checks that clients soon use a new leader after `fault` has silenced the machine of the current one.

@@ -3,7 +3,8 @@
 use tokio::time::timeout_at;
 
 use super::health::health;
-use super::unfit_nodes::{changes, loaded, quorum_leader, seconds, write_all, write_for};
+use super::quorum::quorum_leader;
+use super::traffic::{changes, loaded, seconds, write_all, write_for};
 use super::*;
 
 /// Blocks connections between the nodes, counted from the leader of the quorum, and checks that writes return.
