@@ -20,10 +20,9 @@ def main(bootstrap: str, client_file: str, source: str, name: str) -> None:
     input_reader = threading.Thread(target=sys.stdin.read, daemon=True)
     input_reader.start()
     commits = 0
+    settings = {"auto_offset_reset": "earliest", "enable_auto_commit": False, "config_file": client_file}
     with (
-        headwater.Consumer(
-            bootstrap, source, group=name, enable_auto_commit=False, config_file=client_file
-        ) as consumer,
+        headwater.Consumer(bootstrap, source, group=name, **settings) as consumer,
         headwater.Producer(bootstrap, transactional_id=name, config_file=client_file) as producer,
     ):
         producer.init_transactions()

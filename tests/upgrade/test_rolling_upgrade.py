@@ -78,9 +78,13 @@ class Login:
         return headwater.Admin(self.bootstrap, config_file=self.client_file)
 
     def read(self, topic: str) -> list[Row]:
-        """Returns the committed records of a topic that nobody writes to, by partition and offset."""
+        """Returns the committed records of a topic, by partition and offset."""
         rows: list[Row] = []
-        settings = {"isolation_level": "read_committed", "config_file": self.client_file}
+        settings = {
+            "auto_offset_reset": "earliest",
+            "isolation_level": "read_committed",
+            "config_file": self.client_file,
+        }
         with headwater.Consumer(self.bootstrap, **settings) as consumer, self.admin() as admin:
             ends = admin.list_offsets([(topic, partition) for partition in range(PARTITIONS)])
             consumer.assign(list(ends))
@@ -229,7 +233,12 @@ class Traffic:
         return producers
 
     def _consume(self, protocol: str, is_over: threading.Event) -> None:
-        settings = {"group_protocol": protocol, "enable_auto_commit": False, "config_file": self.login.client_file}
+        settings = {
+            "group_protocol": protocol,
+            "auto_offset_reset": "earliest",
+            "enable_auto_commit": False,
+            "config_file": self.login.client_file,
+        }
         with headwater.Consumer(self.login.bootstrap, NUMBERS, group=f"shop-{protocol}", **settings) as consumer:
             while not is_over.is_set():
                 if records := consumer.poll(timeout=0.2, max_records=5000):
