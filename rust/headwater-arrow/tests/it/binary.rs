@@ -10,10 +10,10 @@ use headwater_schema::Format::{Avro, Protobuf};
 use serde_json::{Value, json};
 
 use crate::allocation::within;
+use crate::counted::Counted;
 use crate::engines::{Engine, Outcome, options, topic};
 use crate::routes::{check_passes, check_routes, given};
 use crate::subject::{decoding, envelope, framed, record};
-use crate::threads::Counted;
 
 const AVRO: &str = r#"{"type":"record","name":"R","fields":[
     {"name":"id","type":"long"},

@@ -11,6 +11,7 @@ mod allocation;
 mod amplification;
 mod bad_values;
 mod binary;
+mod counted;
 mod crafted;
 mod decode;
 mod engines;

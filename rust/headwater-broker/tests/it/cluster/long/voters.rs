@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use headwater_client::admin::{ConfigChange, ConfigResource, NewTopic};
+use headwater_client::admin::{ConfigChange, ConfigResource};
 use headwater_client::{Admin, ClientError};
 
-use super::quorum::{admin, create, grow, voters, wait_for_voters};
+use super::quorum::{create, grow, voters, wait_for_voters};
 use super::*;
 
 const FIVE_VOTERS: &[(&str, &str)] = &[("headwater.quorum.voters", "5")];
