@@ -35,7 +35,7 @@ use futures_util::future::join_all;
 use headwater_broker::{Broker, BrokerConfig, BrokerFailure, BrokerHandle, Listener};
 use headwater_client::{Bootstrap, ProduceRecord, Producer, ProducerConfig};
 use headwater_env::net::MemoryNetwork;
-use headwater_env::sim::{self, Fault, Operation, SimEnv};
+use headwater_env::sim::{self, Fault, Operation, SimEnv, until, until_within};
 use headwater_env::sync::Mutex;
 use headwater_log::{Isolation, ReadOnlyDir};
 use headwater_protocol::messages::alter_partition_reassignments::{
@@ -288,12 +288,8 @@ type Acknowledged = Arc<Mutex<BTreeMap<(i32, i64), String>>>;
 /// Waits until 20 more records are acknowledged.
 async fn more_acknowledged(acknowledged: &Acknowledged) {
     let target = acknowledged.lock().len() + 20;
-    let reached = async {
-        while acknowledged.lock().len() < target {
-            sleep(Duration::from_millis(100)).await;
-        }
-    };
-    assert!(timeout(Duration::from_secs(300), reached).await.is_ok(), "no more records were acknowledged");
+    let is_reached = async || acknowledged.lock().len() >= target;
+    until_within(Duration::from_secs(300), "more records are acknowledged", is_reached).await;
 }
 
 /// Writes numbered values and stores those that were acknowledged.
@@ -543,9 +539,7 @@ fn the_id_of_a_fenced_broker_is_not_given_away_while_it_runs() {
         let fault = Fault::new(Operation::Sync, ErrorKind::Other).on("/t-").lasting();
         cluster.machines[broken].env.disk().fail(fault);
         produce_soon(&cluster.producer(&env.new_machine()), 0).await;
-        while !is_fenced(&cluster, broken).await {
-            sleep(Duration::from_millis(100)).await;
-        }
+        until("the broker is fenced", async || is_fenced(&cluster, broken).await).await;
         let mut newcomer = Machine::new(&env);
         newcomer.node_id = Some(cluster.broker(broken).node_id());
         let mut cluster = cluster;
@@ -596,16 +590,11 @@ async fn produce_soon(producer: &Producer, partition: i32) -> i64 {
 
 /// Waits until all replicas of all partitions are in sync.
 async fn wait_for_full_isrs(cluster: &Cluster) {
-    let waiting = async {
-        loop {
-            let metadata = Client::memory(cluster.broker(1)).await.call(&all_topics(), 12).await;
-            if metadata.topics[0].partitions.iter().all(|partition| partition.isr_nodes.len() == 3) {
-                return;
-            }
-            sleep(Duration::from_millis(100)).await;
-        }
+    let are_in_sync = async || {
+        let metadata = Client::memory(cluster.broker(1)).await.call(&all_topics(), 12).await;
+        metadata.topics[0].partitions.iter().all(|partition| partition.isr_nodes.len() == 3)
     };
-    timeout(Duration::from_secs(20), waiting).await.expect("all replicas join the ISR");
+    until_within(Duration::from_secs(20), "all replicas join the ISR", are_in_sync).await;
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use headwater_coordinator::partition_for;
-use headwater_env::sim::{self, SimEnv};
+use headwater_env::sim::{self, SimEnv, until_within};
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use headwater_protocol::messages::delete_topics::DeleteTopicsRequest;
@@ -108,12 +108,8 @@ async fn producer(client: &mut Client, env: &SimEnv, transactional_id: &str) -> 
 }
 
 async fn end(client: &mut Client, producer: &Identity) {
-    let ending = async {
-        while client.call(&producer.end(true), 4).await.error_code != 0 {
-            sleep(PAUSE).await;
-        }
-    };
-    timeout(TAKEOVER_MAX, ending).await.expect("the transaction ends");
+    let try_to_end = async || client.call(&producer.end(true), 4).await.error_code == 0;
+    until_within(TAKEOVER_MAX, "the transaction ends", try_to_end).await;
 }
 
 fn commit_in_transaction(producer: &Identity, group: &str, offset: i64) -> TxnOffsetCommitRequest {

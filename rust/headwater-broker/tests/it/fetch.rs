@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use headwater_env::Env;
+use headwater_env::sim::until;
 use headwater_protocol::messages::fetch::{FetchPartition, FetchRequest, ForgottenTopic};
 use headwater_protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -144,12 +145,7 @@ async fn a_minimum_above_the_maximum_does_not_delay_a_fetch() {
 /// Waits until the broker has started to handle its first fetch. In a runtime with one thread, that fetch is waiting.
 async fn wait_for_the_fetch(server: &Server) {
     let counted = format!("headwater_requests_total{{api=\"Fetch\",version=\"{FETCH}\"}} 1");
-    let waiting = async {
-        while !server.broker.metrics().encode().contains(&counted) {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, waiting).await.expect("the fetch did not arrive");
+    until("the fetch arrives", async || server.broker.metrics().encode().contains(&counted)).await;
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use headwater_client::{Bootstrap, Consumer, ConsumerConfig, PollLimits};
 use headwater_env::Env;
+use headwater_env::sim::until;
 use headwater_protocol::Str;
 use headwater_protocol::messages::api_versions::ApiVersionsRequest;
 use headwater_record::TopicPartition;
@@ -72,12 +73,7 @@ async fn consumers_on_the_same_machine_read_segment_files_directly() {
 
 /// Waits until the broker has counted `bytes` as sent. The consumer may receive the last ones earlier.
 async fn wait_until_sent(server: &Server, bytes: u64) {
-    let counted = async {
-        while server.broker.metrics().sendfile_bytes() < bytes {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, counted).await.expect("the bytes were not sent with sendfile");
+    until("sendfile has sent the bytes", async || server.broker.metrics().sendfile_bytes() >= bytes).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

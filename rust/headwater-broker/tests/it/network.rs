@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use headwater_broker::{Broker, BrokerConfig, Listener, StartError};
 use headwater_env::net::MemoryNetwork;
+use headwater_env::sim::until;
 use headwater_env::{Env, sim};
 use headwater_protocol::Str;
 use headwater_protocol::messages::api_versions::ApiVersionsRequest;
@@ -100,12 +101,7 @@ async fn disconnecting_ends_pending_requests() {
         client.send(&request, FETCH).await;
         drop(client);
     }
-    let gone = async {
-        while server.broker.metrics().connections() > 1 {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, gone).await.expect("the connections did not end");
+    until("the connections end", async || server.broker.metrics().connections() <= 1).await;
 }
 
 #[tokio::test]

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use headwater_client::admin::{ConfigChange, ConfigResource, NewTopic, OffsetSpec};
 use headwater_client::{ErrorCode, IsolationLevel, OffsetAndMetadata};
+use headwater_env::sim::until;
 use headwater_record::TopicPartition;
 
 use crate::consume::fill;
-use crate::support::{eventually, server, unique};
+use crate::support::{server, unique};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topics_are_created_described_grown_and_deleted() {
@@ -34,7 +35,7 @@ async fn topics_are_created_described_grown_and_deleted() {
         let described = admin.describe_topics(&[&name]).await.unwrap();
         described[&name].as_ref().is_ok_and(|topic| topic.partitions.len() == 3)
     };
-    eventually(grown).await;
+    until("the topic has grown", grown).await;
     let described = admin.describe_topics(&["no-such-topic"]).await.unwrap();
     assert_eq!(
         described["no-such-topic"].as_ref().unwrap_err().code(),
@@ -61,7 +62,7 @@ async fn settings_are_described_and_altered() {
             .as_ref()
             .is_ok_and(|entries| entries.iter().any(|e| e.value.as_deref() == Some("1234567")))
     };
-    eventually(altered).await;
+    until("the setting has changed", altered).await;
     let described = admin.describe_configs(std::slice::from_ref(&resource)).await.unwrap();
     let entries = described[&resource].as_ref().unwrap();
     let entry = |name: &str| entries.iter().find(|entry| entry.name == name).unwrap();

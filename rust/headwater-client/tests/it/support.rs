@@ -57,14 +57,3 @@ pub(crate) fn unique(stem: &str) -> String {
     let count = TOPICS.fetch_add(1, Ordering::Relaxed);
     format!("{stem}-{:016x}-{count}", *RUN)
 }
-
-/// Waits until `holds` returns true, at most a minute.
-pub(crate) async fn eventually(holds: impl AsyncFn() -> bool) {
-    for _ in 0..600 {
-        if holds().await {
-            return;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-    }
-    panic!("the condition was not met in time");
-}

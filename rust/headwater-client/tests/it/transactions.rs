@@ -8,10 +8,11 @@ use headwater_client::{
     ClientError, Consumer, ErrorCode, GroupMetadata, OffsetAndMetadata, PollLimits, ProduceRecord, Producer,
     RebalanceKind,
 };
+use headwater_env::sim::until;
 use headwater_record::TopicPartition;
 
 use crate::consume::read;
-use crate::support::{Server, eventually, server, unique};
+use crate::support::{Server, server, unique};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const ALL: PollLimits = PollLimits { records: 500, bytes: usize::MAX };
@@ -278,7 +279,8 @@ async fn a_member_that_was_removed_without_noticing_cannot_commit() {
     let myself = [MemberName::Id(before.member_id.clone())];
     server.admin().remove_group_members(&group, &myself, "for a test").await.unwrap();
     // The consumer rejoins in the background, but the application still works on records of its former membership.
-    eventually(async || member.group_membership().is_some_and(|(id, _)| id != before.member_id)).await;
+    let has_rejoined = async || member.group_membership().is_some_and(|(id, _)| id != before.member_id);
+    until("the member has rejoined", has_rejoined).await;
     assert_eq!((member.group_metadata().unwrap(), member.positions()), (before.clone(), positions.clone()));
     assert_eq!(member.commit().await.unwrap_err().code(), Some(ErrorCode::UnknownMemberId));
     let producer = transactional(&server, &topic);

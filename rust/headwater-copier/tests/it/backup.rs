@@ -14,10 +14,10 @@ use headwater_copier::{
     BackupCheck, BackupDescription, BackupOptions, Beyond, Error, Job, Options, RestoreReport, Result,
     Selection, backup, check_backup, restore,
 };
-use headwater_env::sim::{self, SimEnv};
+use headwater_env::sim::{self, SimEnv, until};
 use tokio::time::sleep;
 
-use crate::support::{COMPACTED, Cluster, assert_same, lines, only, send, until};
+use crate::support::{COMPACTED, Cluster, assert_same, lines, only, send};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -8,11 +8,11 @@ use headwater_copier::{
     Error, Job, Options, PromotionPlan, Report, Result, Selection, copy, promote, status,
 };
 use headwater_env::TaskHandle;
-use headwater_env::sim::{self, SimEnv};
+use headwater_env::sim::{self, SimEnv, until};
 use headwater_record::TopicPartition;
 use tokio::time::sleep;
 
-use crate::support::{COMPACTED, Cluster, assert_same, crash, lines, only, send, until};
+use crate::support::{COMPACTED, Cluster, assert_same, crash, lines, only, send};
 
 pub(crate) fn everything() -> Options {
     let all = Selection::of(&["*"]);

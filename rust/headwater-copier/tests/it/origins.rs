@@ -8,10 +8,10 @@ use headwater_client::Origin;
 use headwater_copier::{
     BackupOptions, Job, Options, PromotionPlan, Selection, backup, copy, promote, restore,
 };
-use headwater_env::sim::{self, SimEnv};
+use headwater_env::sim::{self, SimEnv, until};
 use tokio::time::sleep;
 
-use crate::support::{Cluster, only, until};
+use crate::support::{Cluster, only};
 
 /// Starts three clusters. The first has the topic `t` with three records.
 async fn start(env: &SimEnv) -> [Cluster; 3] {

@@ -11,12 +11,12 @@ use headwater_client::IsolationLevel::ReadCommitted;
 use headwater_client::mirror::MirrorStatus;
 use headwater_client::{ClientError, GroupMetadata, ProduceRecord, Producer};
 use headwater_copier::{Beyond, Error, Job, Options, Result, Selection, promote, status};
-use headwater_env::sim::{self, SimEnv};
+use headwater_env::sim::{self, SimEnv, until};
 use headwater_record::TopicPartition;
 use tokio::time::sleep;
 
 use crate::mirror::{Sites, assert_fails, everything};
-use crate::support::{COMPACTED, Cluster, crash, lines, only, producer, send, until};
+use crate::support::{COMPACTED, Cluster, crash, lines, only, producer, send};
 
 /// One worker reads each partition of `t`. It writes each result to all partitions of `results`.
 const WORKERS: i32 = 2;

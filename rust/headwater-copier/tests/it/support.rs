@@ -298,17 +298,6 @@ pub(crate) async fn crash(machine: &SimEnv) -> SimEnv {
     if machine.random_below(2) == 0 { machine.kill().await } else { machine.power_cut().await }
 }
 
-/// Waits for at most ten minutes of simulated time.
-pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    for _ in 0..6000 {
-        if holds().await {
-            return;
-        }
-        sleep(Duration::from_millis(100)).await;
-    }
-    panic!("timed out waiting until {what}");
-}
-
 /// Returns the result of an admin call for one item.
 #[track_caller]
 pub(crate) fn only<K: Ord, T, E: std::fmt::Debug>(results: Result<BTreeMap<K, Result<T, E>>, E>) -> T {

@@ -18,6 +18,7 @@ mod process;
 mod relay;
 mod schedule;
 mod strict;
+mod waiting;
 mod world;
 
 use std::io;
@@ -42,6 +43,7 @@ use schedule::{Interleaved, Schedule, yield_times};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
+pub use waiting::{until, until_within};
 
 use crate::disk::Disk;
 use crate::env::{Env, EnvKind, Outcome, Work};

@@ -184,12 +184,8 @@ fn new_replicas_are_listed_until_they_are_in_sync() {
 
 /// Waits until no reassignment is in progress.
 async fn reassigned(cluster: &Cluster) {
-    let finished = async {
-        while !reassignments(cluster, None).await.is_empty() {
-            sleep(Duration::from_millis(100)).await;
-        }
-    };
-    timeout(CHANGE_MAX, finished).await.expect("the new replicas join the ISR");
+    let is_finished = async || reassignments(cluster, None).await.is_empty();
+    until_within(CHANGE_MAX, "the new replicas join the ISR", is_finished).await;
 }
 
 /// Returns whether the disk of a machine has the log of partition 0.
@@ -285,7 +281,7 @@ fn a_removed_broker_stops_and_cannot_return() {
 
 /// Waits until this many brokers are active.
 async fn wait_for_brokers(broker: &BrokerHandle, count: usize) {
-    while Client::memory(broker).await.call(&all_topics(), 12).await.brokers.len() < count {
-        sleep(Duration::from_millis(100)).await;
-    }
+    let are_active =
+        async || Client::memory(broker).await.call(&all_topics(), 12).await.brokers.len() >= count;
+    until("the brokers are active", are_active).await;
 }

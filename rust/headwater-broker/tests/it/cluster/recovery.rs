@@ -35,13 +35,9 @@ async fn recover(cluster: &Cluster, index: usize) -> Result<(), RecoveryError> {
 
 /// Waits until these machines are in sync, and checks that a new record follows the first `count` ones.
 async fn check_records(env: &SimEnv, cluster: &Cluster, indexes: &[usize], count: i64) {
-    let in_sync = async {
-        let isr = || cluster.broker(indexes[0]).metadata().topics.partition(TOPIC, 0).unwrap().isr.clone();
-        while !indexes.iter().all(|index| isr().contains(&cluster.broker(*index).node_id())) {
-            sleep(Duration::from_millis(100)).await;
-        }
-    };
-    timeout(CHANGE_MAX, in_sync).await.expect("the replicas join the ISR");
+    let isr = || cluster.broker(indexes[0]).metadata().topics.partition(TOPIC, 0).unwrap().isr.clone();
+    let are_in_sync = async || indexes.iter().all(|index| isr().contains(&cluster.broker(*index).node_id()));
+    until_within(CHANGE_MAX, "the replicas join the ISR", are_in_sync).await;
     assert_eq!(produce_soon(&cluster.producer(&env.new_machine()), 0).await, count);
 }
 

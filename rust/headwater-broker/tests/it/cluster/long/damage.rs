@@ -97,9 +97,9 @@ async fn filled(
     let cluster = Cluster::with(env, count, settings).await;
     let mut request = topic_request(TOPIC, PARTITIONS, configs);
     request.topics[0].replication_factor = count as i16;
-    while Client::memory(cluster.broker(0)).await.call(&request, 7).await.topics[0].error_code != 0 {
-        sleep(Duration::from_millis(100)).await;
-    }
+    let create =
+        async || Client::memory(cluster.broker(0)).await.call(&request, 7).await.topics[0].error_code == 0;
+    until("the topic is created", create).await;
     let producer = cluster.producer(&env.new_machine());
     let topic = producer.topic(TOPIC).unwrap();
     let is_compacted = !configs.is_empty();

@@ -86,12 +86,8 @@ impl Cluster {
             let mut partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
             partitions.all(|partition| partition.isr.len() == partition.replicas.len())
         };
-        let waiting = async {
-            while !self.running().all(is_in_sync) {
-                sleep(Duration::from_millis(100)).await;
-            }
-        };
-        timeout(Duration::from_secs(20), waiting).await.expect("all replicas join the ISR");
+        let are_in_sync = async || self.running().all(is_in_sync);
+        until_within(Duration::from_secs(20), "all replicas join the ISR", are_in_sync).await;
     }
 
     /// Returns the end of a machine's replica of partition 0.
