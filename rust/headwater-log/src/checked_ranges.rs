@@ -38,31 +38,30 @@ impl CheckedRanges {
         if from >= to {
             return;
         }
-        self.checked.retain(|&Range { start, end }| {
-            let touches = start <= to && end >= from;
-            if touches {
-                from = from.min(start);
-                to = to.max(end);
-            }
-            !touches
-        });
-        let at = self.checked.partition_point(|range| range.start < from);
-        self.checked.insert(at, from..to);
-        if self.checked.len() > RANGES_MAX
-            && let Some(smallest) = (0..self.checked.len())
-                .min_by_key(|&index| self.checked[index].end - self.checked[index].start)
-        {
-            self.checked.remove(smallest);
+        // The new range absorbs all ranges that it overlaps or touches.
+        let at = self.checked.partition_point(|range| range.end < from);
+        let after = self.checked.partition_point(|range| range.start <= to);
+        for touched in self.checked.drain(at..after) {
+            from = from.min(touched.start);
+            to = to.max(touched.end);
         }
+        self.checked.insert(at, from..to);
+        if self.checked.len() > RANGES_MAX {
+            let length_at = |index: &usize| self.checked[*index].end - self.checked[*index].start;
+            if let Some(smallest) = (0..self.checked.len()).min_by_key(length_at) {
+                self.checked.remove(smallest);
+            }
+        }
+        debug_assert!(self.checked.is_sorted_by(|one, next| one.end < next.start), "{self:?}");
     }
 
     /// Notes that the file was truncated to `size`. Bytes after it will be written by this process.
     pub(crate) fn truncate(&mut self, size: u64) {
         self.own_from = self.own_from.min(size);
-        self.checked.retain_mut(|range| {
-            range.end = range.end.min(size);
-            !range.is_empty()
-        });
+        self.checked.retain(|range| range.start < size);
+        if let Some(last) = self.checked.last_mut() {
+            last.end = last.end.min(size);
+        }
     }
 }
 

@@ -87,6 +87,11 @@ impl EpochCache {
     /// Returns the text of the file. Unlike in Kafka, a last entry has a checksum: with wrong epochs, replicas would not
     /// find where their logs diverge.
     pub(crate) fn encode(&self) -> String {
+        debug_assert!(
+            self.entries
+                .is_sorted_by(|one, next| one.epoch < next.epoch && one.start_offset < next.start_offset),
+            "epochs and offsets must increase: {self:?}"
+        );
         let mut lines = self.lines();
         lines.push(checksum_line(&lines));
         checkpoint::encode(lines.into_iter())

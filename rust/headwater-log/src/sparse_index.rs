@@ -113,6 +113,7 @@ impl<T: IndexEntry> SparseIndex<T> {
     /// Removes outdated entries from the file and writes the new ones. After a failure, the next call does the rest.
     pub(crate) fn write_pending(&mut self, file: &DiskFile) -> io::Result<()> {
         let Some(memory) = &self.memory else { return Ok(()) };
+        debug_assert!(self.written <= self.count && self.count == memory.len());
         if self.is_outdated {
             file.set_len((self.written * T::SIZE) as u64)?;
         }

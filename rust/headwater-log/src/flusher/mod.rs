@@ -71,12 +71,15 @@ impl FlushState {
         was_idle
     }
 
+    /// Notes the start of a flush. A log starts again if a round passes it on to sync its files, or after a full disk.
     fn flush_started(&mut self) {
+        debug_assert_ne!(*self, FlushState::Idle, "a log is flushed without being queued");
         *self = FlushState::Flushing;
     }
 
     /// Notes the end of a flush. Returns whether the log must be queued again.
     fn flush_ended(&mut self) -> bool {
+        debug_assert!(matches!(self, FlushState::Flushing | FlushState::FlushingAndDirty), "{self:?}");
         let is_dirty = *self == FlushState::FlushingAndDirty;
         *self = if is_dirty { FlushState::Queued } else { FlushState::Idle };
         is_dirty
@@ -162,7 +165,7 @@ impl Flusher {
 
     /// Queues the log for a flush.
     pub(crate) fn mark(&self, log: &Log) {
-        let was_idle = log.0.flush_state.lock().mark_dirty();
+        let was_idle = log.0.queue_state().mark_dirty();
         if was_idle {
             self.push_dirty(log.clone());
         }
@@ -280,7 +283,7 @@ impl Flusher {
         match job {
             Job::Rounds => self.write_rounds(env, started - queued_at),
             Job::SyncOne(log) => {
-                log.0.flush_state.lock().flush_started();
+                log.0.queue_state().flush_started();
                 let outcome = log.flush_as_configured();
                 self.counters.latencies.record(env.now() - started);
                 if log.config().flush {
@@ -307,7 +310,7 @@ impl Flusher {
 
     /// Notes the end of a flush, and queues the log again if it has newer records.
     fn flush_ended(&self, log: Log) {
-        let is_dirty = log.0.flush_state.lock().flush_ended();
+        let is_dirty = log.0.queue_state().flush_ended();
         if is_dirty {
             self.push_dirty(log);
         }
@@ -324,7 +327,7 @@ impl Flusher {
                 log.0.context.check_in_place().ok();
             }
             Counters::add(&self.counters.rounds, 1);
-            logs.iter().for_each(|log| log.0.flush_state.lock().flush_started());
+            logs.iter().for_each(|log| log.0.queue_state().flush_started());
             if logs.iter().any(|log| log.config().flush) {
                 self.pacer.note_flush(env.now());
             }

@@ -243,10 +243,12 @@ impl Journal {
             is_torn: false,
             logs,
         });
+        debug_assert!(files.len() <= FILES_MAX, "the journal has too many files");
         Ok(())
     }
 
     fn append(&self, current: &mut JournalFile, bytes: &mut AlignedBuffer) -> Result<(), StorageError> {
+        debug_assert!(current.length.is_multiple_of(current.block_bytes as u64), "a write was not padded");
         entry::pad(bytes, current.number, current.block_bytes);
         let number = current.number;
         let path = || file_path(&self.directory, number);

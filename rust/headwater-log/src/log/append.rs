@@ -287,13 +287,16 @@ impl Log {
         state.active.set_size(active_size);
         self.0.context.counters.appended_bytes.fetch_add(size, Ordering::Relaxed);
         let mut published = self.0.published_mut();
+        debug_assert!(log_end > published.log_end, "an append ends at {log_end} in {published:?}");
         published.log_end = log_end;
         published.active_size = active_size;
         published.first_unstable = state.producers.first_unstable();
+        drop(published);
+        self.0.validate(state);
     }
 
     fn after_append(&self, batch_count: u64) {
-        self.0.unflushed_batches.fetch_add(batch_count, Ordering::Relaxed);
+        self.0.flush.unflushed_batches.fetch_add(batch_count, Ordering::Relaxed);
         // Read the configuration again: if flushing was enabled during the append, nothing else would flush the record.
         self.request_flush(&self.config(), batch_count);
         self.0.notify(Moved::LogEnd);
@@ -319,9 +322,9 @@ impl Log {
         state.snapshot_offset = base_offset;
         state.snapshot_position = 0;
         state.active = Arc::clone(&segment);
-        let mut segments = Vec::clone(&self.0.segments.load());
+        let mut segments = Vec::clone(&self.0.view.segments.load());
         segments.push(segment);
-        self.0.segments.store(Arc::new(segments));
+        self.0.view.segments.store(Arc::new(segments));
         let mut published = self.0.published_mut();
         published.active_base = base_offset;
         published.active_size = 0;

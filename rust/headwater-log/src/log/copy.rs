@@ -161,7 +161,7 @@ impl Log {
         let first = self.leader_epochs().into_iter().find(|start| start.epoch >= first_epoch);
         let end = first.map_or(self.log_end(), |start| start.start_offset);
         let mut found = None;
-        replay(&self.0.context, &self.0.segments.load(), end, self.log_end(), |_, header, _| {
+        replay(&self.0.context, &self.0.view.segments.load(), end, self.log_end(), |_, header, _| {
             if is_barrier(header) && header.base_offset >= end.max(barrier_min) {
                 found.get_or_insert(header.base_offset);
             }
@@ -180,7 +180,7 @@ impl Log {
             }
         };
         self.flush()?;
-        let segments = self.0.segments.load_full();
+        let segments = self.0.view.segments.load_full();
         let mut aborted = Vec::new();
         let newest = segments.iter().skip(Inner::floor(&segments, end).unwrap_or(0));
         for block in newest.flat_map(|segment| segment.aborted_blocks(&self.0.context)) {

@@ -28,7 +28,7 @@ pub(crate) fn mark_incomplete(disk: &Disk, folder: &Path) -> std::io::Result<()>
 impl Log {
     /// Returns the damage that was found since the log was opened, one entry per file. Deleted segments do not count.
     pub fn damage(&self) -> Vec<Damage> {
-        let mut damage = self.0.damage.lock();
+        let mut damage = self.0.integrity.damage.lock();
         damage.retain(|file, _| self.0.segment_of(file).is_some());
         damage.values().cloned().collect()
     }
@@ -45,7 +45,7 @@ impl Log {
     /// Finds the holes in the damaged segments. They no longer change afterwards, because a damaged log is not compacted.
     pub(crate) fn inspect(&self) -> Result<Vec<SegmentRebuild>, StorageError> {
         // A segment that is merged meanwhile would look as if it were lost.
-        let _compaction_guard = self.0.compacting.lock();
+        let _compaction_guard = self.0.compaction.lock.lock();
         let damage = self.damage();
         self.seal_damaged(&damage)?;
         LogFiles::of_open(self).inspect(&damage)
@@ -78,7 +78,7 @@ impl Inner {
         if !is_current || self.generation() != generation || self.check_open().is_err() {
             return;
         }
-        let mut known = self.damage.lock();
+        let mut known = self.integrity.damage.lock();
         if !known.contains_key(&damage.file) {
             known.insert(damage.file.clone(), damage);
             drop(known);
@@ -90,7 +90,7 @@ impl Inner {
 
     fn segment_of(&self, file: &Path) -> Option<Arc<Segment>> {
         let base = base_of(file)?;
-        let segments = self.segments.load();
+        let segments = self.view.segments.load();
         Inner::floor(&segments, base)
             .map(|index| Arc::clone(&segments[index]))
             .filter(|one| one.base_offset() == base)
@@ -106,14 +106,15 @@ impl Inner {
     }
 
     pub(crate) fn bases(&self) -> Vec<i64> {
-        self.segments.load().iter().map(|segment| segment.base_offset()).collect()
+        self.view.segments.load().iter().map(|segment| segment.base_offset()).collect()
     }
 
     /// Records that the segment at `last` and everything below it is durable. The caller holds the flush lock.
     pub(super) fn extend_range(&self, last: i64) -> Result<(), StorageError> {
-        let mut range = self.range.lock();
+        self.debug_assert_flush_locked();
+        let mut range = self.integrity.range.lock();
         let first = range.map_or_else(
-            || self.segments.load().first().map(|one| one.base_offset()),
+            || self.view.segments.load().first().map(|one| one.base_offset()),
             |known| Some(known.first),
         );
         let next = SegmentRange { first: first.unwrap_or(last), last };
@@ -128,7 +129,8 @@ impl Inner {
 
     /// Durably allows the removal of segments outside `first..=last`. The caller holds the flush lock.
     pub(super) fn shrink_range(&self, first: i64, last: i64) -> Result<(), StorageError> {
-        let mut range = self.range.lock();
+        self.debug_assert_flush_locked();
+        let mut range = self.integrity.range.lock();
         if let Some(known) = *range {
             let first = known.first.max(first);
             let next = SegmentRange { first: first.min(last), last: known.last.max(first).min(last) };
@@ -142,7 +144,8 @@ impl Inner {
 
     /// Removes the range, because all segments are about to be replaced. The caller syncs the folder.
     pub(super) fn remove_range(&self) -> Result<(), StorageError> {
-        let mut range = self.range.lock();
+        self.debug_assert_flush_locked();
+        let mut range = self.integrity.range.lock();
         range.iter().try_for_each(|known| remove_if_there(&self.context, &known.path(&self.folder)))?;
         *range = None;
         Ok(())

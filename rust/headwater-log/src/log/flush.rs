@@ -62,11 +62,14 @@ impl Tail {
     /// Notes that the journal has these bytes. The caller holds the flush lock, and notifies the waiters after it has
     /// released it.
     pub(crate) fn finish(&self) {
+        self.log.0.debug_assert_flush_locked();
+        debug_assert_eq!(self.segment.durable(), self.range.start, "a tail must follow the durable bytes");
         self.segment.set_durable(self.range.end);
         let mut published = self.log.0.published_mut();
         published.flushed = published.flushed.max(self.end);
+        published.validate();
         drop(published);
-        self.log.0.lacks_space.store(false, Ordering::Release);
+        self.log.0.flush.lacks_space.store(false, Ordering::Release);
     }
 }
 
@@ -100,7 +103,7 @@ impl Log {
     pub fn unflushed_bytes(&self) -> u64 {
         let flushed = self.flushed();
         let mut bytes = 0;
-        for segment in self.0.segments.load().iter().rev() {
+        for segment in self.0.view.segments.load().iter().rev() {
             bytes += segment.size().saturating_sub(segment.durable());
             if segment.base_offset() <= flushed {
                 break;
@@ -130,7 +133,7 @@ impl Log {
     fn flush_within(&self, delay: Duration) {
         let now = self.0.context.env.now();
         let Some(due) = now.checked_add(delay) else { return };
-        let mut scheduled = self.0.flush_scheduled.lock();
+        let mut scheduled = self.0.flush.scheduled_at.lock();
         if !scheduled.is_some_and(|at| now < at && at <= due)
             && let Some(directory) = self.0.context.directory.upgrade()
         {
@@ -141,11 +144,12 @@ impl Log {
 
     /// Returns the flush lock if it is free. The log cannot be truncated while the guard exists.
     pub(crate) fn try_lock_flushing(&self) -> Option<MutexGuard<'_, ()>> {
-        self.0.flushing.try_lock()
+        self.0.flush.lock.try_lock()
     }
 
     /// Returns how to flush the log, if the journal takes up to `tail_bytes_max`. The caller holds the flush lock.
     pub(crate) fn flush_plan(&self, tail_bytes_max: u64) -> Result<FlushPlan, StorageError> {
+        self.0.debug_assert_flush_locked();
         self.0.check_open()?;
         let state = self.0.state();
         let segment = Arc::clone(&state.active);
@@ -155,7 +159,7 @@ impl Log {
             || !state.unsynced.is_empty()
             || !state.unsynced_snapshots.is_empty()
             || self.is_waiting_for_space()
-            || self.0.is_start_outdated.load(Ordering::Acquire);
+            || self.0.flush.is_start_outdated.load(Ordering::Acquire);
         if others_changed || range.end - range.start > tail_bytes_max || !self.config().flush {
             return Ok(FlushPlan::Files);
         }
@@ -183,7 +187,7 @@ impl Log {
         self.0.check_open()?;
         let outcome = self.flush_work(self.config().flushes_active_segment());
         let is_full = matches!(outcome, Err(StorageError::Temporary { .. }));
-        self.0.lacks_space.store(is_full, Ordering::Release);
+        self.0.flush.lacks_space.store(is_full, Ordering::Release);
         if is_full {
             self.0.notify(Moved::Flushed);
         }
@@ -226,6 +230,7 @@ impl Log {
     }
 
     pub(super) fn sync_segments_locked(&self) -> Result<(), StorageError> {
+        self.0.debug_assert_flush_locked();
         let unsynced = {
             let state = self.0.state();
             [state.unsynced.as_slice(), &[Arc::clone(&state.active)]].concat()
@@ -243,7 +248,10 @@ impl Log {
             || (self.config().flushes_active_segment() && published.flushed < published.log_end)
     }
 
+    /// Syncs the sealed segments, and the active one with `include_active`. Returns the flushed offset. The caller holds
+    /// the flush lock.
     pub(super) fn flush_work(&self, include_active: bool) -> Result<i64, StorageError> {
+        self.0.debug_assert_flush_locked();
         let context = &self.0.context;
         self.persist_start()?;
         let work = self.take_work(include_active);
@@ -272,7 +280,7 @@ impl Log {
                 .map_err(|error| context.write_failed(&path, "write", error))?;
         }
         self.0.extend_range(work.active_base)?;
-        if !work.sealed.is_empty() && !self.0.damage.lock().is_empty() {
+        if !work.sealed.is_empty() && !self.0.integrity.damage.lock().is_empty() {
             // Without the new range, recovery would take the damage for the end of the log, and drop later segments.
             context.try_sync_dir(&self.0.folder)?;
         }
@@ -284,6 +292,7 @@ impl Log {
 
     /// Writes a segment that may still get appends again if it was removed or replaced. The caller holds the flush lock.
     fn restore_active(&self, active: &Segment) -> Result<(), StorageError> {
+        self.0.debug_assert_flush_locked();
         if active.removed_file().is_none() {
             return Ok(());
         }
@@ -313,7 +322,7 @@ impl Log {
     /// Counts the appended batches as flushed, and returns their number. Called under the state lock, so that these are
     /// the batches below the end.
     fn count_flushed_batches(&self) -> u64 {
-        let batches = self.0.unflushed_batches.swap(0, Ordering::Relaxed);
+        let batches = self.0.flush.unflushed_batches.swap(0, Ordering::Relaxed);
         Counters::add(&self.0.context.counters.batches, batches);
         batches
     }
@@ -337,6 +346,7 @@ impl Log {
         published.synced = published.synced.max(work.target);
         let flushed = published.flushed;
         drop(published);
+        self.0.validate(&state);
         drop(state);
         work.sealed.iter().for_each(|segment| segment.unpin());
         if moved {
@@ -405,6 +415,7 @@ impl Log {
     /// Recovery trusts all index entries below a snapshot. Both are therefore taken under the same lock, and the index
     /// is synced before the snapshot is written.
     fn snapshot_locked(&self) -> Result<(), StorageError> {
+        self.0.debug_assert_flush_locked();
         let context = &self.0.context;
         let (active, offset, position, producers) = {
             let state = self.0.state();
@@ -439,7 +450,7 @@ impl Log {
 
     /// Removes an outdated snapshot that was taken in the middle of a segment.
     fn remove_snapshot_between_segments(&self, offset: i64) {
-        let at_boundary = self.0.segments.load().iter().any(|segment| segment.base_offset() == offset);
+        let at_boundary = self.0.view.segments.load().iter().any(|segment| segment.base_offset() == offset);
         if !at_boundary {
             let path = snapshot_path(&self.0.folder, offset);
             if let Err(error) = self.0.context.env.disk().remove_file(&path) {
@@ -496,6 +507,6 @@ impl Log {
     }
 
     fn release(&self) {
-        self.0.segments.load().iter().for_each(|segment| segment.release(&self.0.context));
+        self.0.view.segments.load().iter().for_each(|segment| segment.release(&self.0.context));
     }
 }

@@ -41,7 +41,7 @@ fn a_transaction_is_aborted_in_a_new_segment_during_a_read() {
     let folder = tempfile::tempdir().unwrap();
     let log = opened(folder.path());
     append(&log, &batch(4000, true), Origin::Client);
-    let segments = log.0.segments.load();
+    let segments = log.0.view.segments.load();
     let marker = EndTransactionMarker { commit: false, coordinator_epoch: 0 };
     append(&log, &marker.to_batch(0, PRODUCER, 0).expect("a marker"), Origin::Coordinator);
     assert_eq!(log.segment_count(), 2);
@@ -61,7 +61,7 @@ fn segments_are_compacted_and_merged_during_a_read() {
     append(&log, &marker.to_batch(0, PRODUCER, 0).expect("a marker"), Origin::Coordinator);
     append(&log, &batch(4000, false), Origin::Client);
     log.flush().expect("flushed");
-    let segments = log.0.segments.load_full();
+    let segments = log.0.view.segments.load_full();
     let slice = log.read(0, 1, true, Isolation::LastStable).expect("readable");
     assert_eq!(log.compact(0, 100).expect("compacted").merged, 1);
     assert_eq!(log.0.aborted(&segments, 0, 0, &slice).expect("readable").len(), 1);
@@ -91,7 +91,7 @@ fn a_segment_is_deleted_while_a_reader_opens_it() {
     append(&log, &batch(4000, false), Origin::Client);
     log.flush().expect("flushed");
     let context = &log.0.context;
-    let segment = Arc::clone(&log.0.segments.load()[0]);
+    let segment = Arc::clone(&log.0.view.segments.load()[0]);
     segment.log_file(context).expect("the file exists");
     assert_eq!(context.descriptors.len(), 1);
     segment.release(context);

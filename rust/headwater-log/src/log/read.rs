@@ -1,7 +1,8 @@
 //! Reading: finds the range of bytes for an offset.
 //!
-//! A read does not take the locks of the append path. It copies the published offsets and the list of segments, looks
-//! up the offset in the index, and returns a file, a position and a length. One read never crosses a segment boundary.
+//! A read copies the published offsets and the list of segments, looks up the offset in the index, and returns a file,
+//! a position and a length. It only takes the state lock if it checks batches, to copy the leader epochs. One read never
+//! crosses a segment boundary.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -113,7 +114,7 @@ impl Log {
 impl Inner {
     /// Returns the position of the last but one indexed batch before the end of `slice`. The last one may be cut off.
     fn indexed_near_end(&self, slice: &Slice) -> Result<Option<u64>, StorageError> {
-        let segments = self.segments.load();
+        let segments = self.view.segments.load();
         let segment = Self::floor(&segments, slice.segment_base).map(|index| &segments[index]);
         let Some((segment, file)) = segment.zip(slice.file.as_ref()) else { return Ok(None) };
         // Compaction may have replaced the segment since the slice was read.
@@ -132,7 +133,7 @@ impl Inner {
     pub(super) fn with_offsets(&self, mut segments: SegmentList) -> (SegmentList, Published) {
         loop {
             let published = self.published();
-            let latest = self.segments.load();
+            let latest = self.view.segments.load();
             if Arc::ptr_eq(&segments, &latest) {
                 return (segments, published);
             }
@@ -147,7 +148,7 @@ impl Inner {
         at_least_one: bool,
         isolation: Isolation,
     ) -> Result<Slice, ReadError> {
-        let (segments, published) = self.with_offsets(self.segments.load());
+        let (segments, published) = self.with_offsets(self.view.segments.load());
         let progress = published.progress();
         if offset < progress.log_start || offset > progress.log_end {
             let log_start = progress.log_start;
@@ -285,11 +286,11 @@ impl Inner {
         let is_same = |known: &&BoundPosition| {
             known.offset == bound && known.segment == segment.id() && known.generation == generation
         };
-        if let Some(known) = self.bounds.lock().iter().flatten().find(is_same) {
+        if let Some(known) = self.view.bounds.lock().iter().flatten().find(is_same) {
             return Ok(known.position);
         }
         let position = segment.locate(&self.context, bound, size)?.map_or(size, |found| found.position);
-        let mut bounds = self.bounds.lock();
+        let mut bounds = self.view.bounds.lock();
         bounds.swap(0, 1);
         bounds[0] = Some(BoundPosition { offset: bound, segment: segment.id(), generation, position });
         Ok(position)

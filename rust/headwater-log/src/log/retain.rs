@@ -107,7 +107,7 @@ impl Log {
         if target <= published.log_start {
             return Ok(None);
         }
-        published.log_start = target;
+        published.raise_log_start(target);
         Ok(Some(target))
     }
 
@@ -136,7 +136,7 @@ impl Log {
     /// Returns the segments that retention would delete, oldest first.
     pub(crate) fn expiring(&self, now: TimeRange, limits: Limits) -> Vec<Expiring> {
         let count = self.expired_segments(now, limits).count;
-        let segments = self.0.segments.load();
+        let segments = self.0.view.segments.load();
         let mut expiring = Vec::new();
         let mut newest_ms = i64::MIN;
         for (index, segment) in segments.iter().enumerate().take(count) {
@@ -222,10 +222,9 @@ impl Log {
                 }
                 self.roll(state, log_end)?;
             }
-            let segments = self.0.segments.load_full();
+            let segments = self.0.view.segments.load_full();
             let log_start = segments.get(count).map_or(0, |segment| segment.base_offset());
-            let mut published = self.0.published_mut();
-            published.log_start = published.log_start.max(log_start);
+            self.0.published_mut().raise_log_start(log_start);
             (segments[..count].to_vec(), log_start)
         };
         // The snapshot of the first remaining segment has the producer state of the deleted ones, so it must be
@@ -239,9 +238,9 @@ impl Log {
     /// Returns the oldest segment if it can be deleted although the new log start is not durable. This requires that
     /// the next segment's snapshot, which has its producer state, is already written, and that there is a range.
     fn removable_unrecorded(&self) -> Option<Arc<Segment>> {
-        let segments = self.0.segments.load_full();
+        let segments = self.0.view.segments.load_full();
         let [oldest, next, ..] = &segments[..] else { return None };
-        (*self.0.range.lock())?;
+        (*self.0.integrity.range.lock())?;
         let state = self.0.state();
         let is_written = !state.unsynced.iter().any(|segment| Arc::ptr_eq(segment, oldest))
             && !state.unsynced_snapshots.iter().any(|(offset, _)| *offset == next.base_offset());
@@ -257,13 +256,11 @@ impl Log {
             let stays = |segment: &Arc<Segment>| !going_ids.contains(&segment.id());
             state.unsynced.retain(stays);
             state.pending_deletion.extend_from_slice(going);
-            let mut kept = Vec::clone(&self.0.segments.load());
+            let mut kept = Vec::clone(&self.0.view.segments.load());
             kept.retain(stays);
-            let mut published = self.0.published_mut();
-            published.log_start =
-                published.log_start.max(kept.first().map_or(0, |first| first.base_offset()));
-            drop(published);
-            self.0.segments.store(Arc::new(kept));
+            let first_base = kept.first().map_or(0, |first| first.base_offset());
+            self.0.published_mut().raise_log_start(first_base);
+            self.0.view.segments.store(Arc::new(kept));
         }
         self.delete_pending_segments()
     }
@@ -275,7 +272,7 @@ impl Log {
         if pending_deletion.is_empty() {
             return Ok(());
         }
-        let first = self.0.segments.load().first().map_or(0, |first| first.base_offset());
+        let first = self.0.view.segments.load().first().map_or(0, |first| first.base_offset());
         self.0.shrink_range(first, i64::MAX)?;
         let held = HeldSegments::open(context, &pending_deletion);
         for segment in &pending_deletion {
@@ -297,7 +294,7 @@ impl Log {
     /// Returns the segments that can be deleted.
     pub(super) fn expired_segments(&self, now: TimeRange, limits: Limits) -> ExpiredSegments {
         let config = self.0.config.load();
-        let segments = self.0.segments.load();
+        let segments = self.0.view.segments.load();
         let published = self.0.published();
         let mut excess = match config.retention_bytes {
             keep @ 0.. if config.cleanup_policy.delete => self.size().saturating_sub(keep as u64),

@@ -32,7 +32,7 @@ impl Log {
     /// Begins to check the first segment with records at or above `offset`. Returns `None` if there is none.
     pub(crate) fn scrub(&self, offset: i64) -> Option<Scrub> {
         let state = self.0.state();
-        let segments = self.0.segments.load();
+        let segments = self.0.view.segments.load();
         let published = self.0.published();
         let offset = offset.max(published.log_start);
         let index = Inner::floor(&segments, offset).filter(|_| offset < published.log_end)?;
@@ -72,7 +72,7 @@ impl Scrub {
         if let Err(error) = &outcome {
             // Wait for a running compaction or truncation, which changes the files before the list of segments.
             let _flush_guard = self.log.0.lock_flushing();
-            if self.is_current() && self.log.0.committed.lock().is_none() {
+            if self.is_current() && self.log.0.compaction.committed.lock().is_none() {
                 self.log.0.note_damage(error, self.generation);
             }
         }
@@ -80,7 +80,7 @@ impl Scrub {
     }
 
     fn is_current(&self) -> bool {
-        let segments = self.log.0.segments.load();
+        let segments = self.log.0.view.segments.load();
         !self.segment.is_released() && segments.iter().any(|segment| Arc::ptr_eq(segment, &self.segment))
     }
 

@@ -40,7 +40,7 @@ impl Log {
     }
 
     fn newest_record(&self) -> Result<Option<TimestampOffset>, StorageError> {
-        let segments = self.0.segments.load();
+        let segments = self.0.view.segments.load();
         // `max_by_key` returns the last maximum, which is the oldest segment in reverse order.
         let newest = segments.iter().rev().max_by_key(|segment| segment.indexes().max_timestamp);
         let Some(segment) = newest.filter(|segment| segment.indexes().max_timestamp >= 0) else {
@@ -63,7 +63,7 @@ impl Inner {
     }
 
     fn offset_for_timestamp(&self, timestamp: i64) -> Result<Option<TimestampOffset>, StorageError> {
-        let segments = self.segments.load();
+        let segments = self.view.segments.load();
         let log_start = self.published().log_start;
         for segment in segments.iter() {
             if segment.indexes().max_timestamp < timestamp {

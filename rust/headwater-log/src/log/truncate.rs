@@ -45,7 +45,7 @@ impl Log {
     /// # Errors
     /// [`StorageError`]. Nothing has changed if the disk is full; a failure in the middle takes the directory offline.
     pub fn truncate_to(&self, offset: i64) -> Result<i64, StorageError> {
-        let first_base = self.0.segments.load().first().map_or(0, |segment| segment.base_offset());
+        let first_base = self.0.view.segments.load().first().map_or(0, |segment| segment.base_offset());
         if offset < first_base {
             self.restart_at(offset)?;
             return Ok(offset);
@@ -66,7 +66,7 @@ impl Log {
             state.epochs_dirty |= state.epochs.truncate_from_end(offset);
             return Ok(log_end);
         }
-        let segments = self.0.segments.load_full();
+        let segments = self.0.view.segments.load_full();
         let index = Inner::floor(&segments, offset).unwrap_or(0);
         let (kept, removed) = segments.split_at(index + 1);
         let active = Arc::clone(&segments[index]);
@@ -91,7 +91,7 @@ impl Log {
         self.record_truncation(state, end)?;
 
         // Update the list of segments first, so that new readers no longer see the removed ones.
-        self.0.segments.store(Arc::new(kept.to_vec()));
+        self.0.view.segments.store(Arc::new(kept.to_vec()));
         self.publish_truncation(&active, position, end);
         self.reset_state(state, &active, restored, end);
         self.cut_files(state, removed, end)
@@ -133,7 +133,7 @@ impl Log {
         let sync_folder = self.0.context.open_folder(&self.0.folder)?;
         let segment = Segment::create_temporary(&self.0.context, &self.0.folder, offset)?;
         let _claims = (
-            self.claim(&self.0.segments.load(), &snapshots)?,
+            self.claim(&self.0.view.segments.load(), &snapshots)?,
             self.0.context.claim(segment.temporary_paths())?,
         );
         // Remove the file of leader epochs instead of rewriting it, which would need disk space. After a crash,
@@ -148,7 +148,7 @@ impl Log {
         // be removed durably one by one, newest first.
         let ordered = offset < before.log_end;
         if ordered {
-            let first_base = self.0.segments.load().first().map_or(0, |segment| segment.base_offset());
+            let first_base = self.0.view.segments.load().first().map_or(0, |segment| segment.base_offset());
             // Lower the log start, too: if a crash leaves no segments, the log begins there. Below a higher recovery
             // point, it would look as if the oldest segment was lost.
             self.lower_recovery_point(offset.min(first_base), || {
@@ -165,7 +165,7 @@ impl Log {
             .map_err(|error| self.fail_halfway(error))?;
         segment.unpin_if_scarce();
         let segment = Arc::new(segment);
-        self.0.segments.store(Arc::new(vec![Arc::clone(&segment)]));
+        self.0.view.segments.store(Arc::new(vec![Arc::clone(&segment)]));
         self.publish_truncation(&segment, 0, offset);
         self.publish_restart(offset);
         {
@@ -180,7 +180,7 @@ impl Log {
         state.epochs_dirty = true;
         let restored = Restored { producers: Producers::default(), snapshot_offset: -1 };
         self.reset_state(state, &segment, restored, offset);
-        self.0.is_start_outdated.store(true, Ordering::Release);
+        self.0.flush.is_start_outdated.store(true, Ordering::Release);
         drop(guard);
         drop(flush_guard);
         self.0.notify(Moved::LogEnd);
@@ -190,9 +190,9 @@ impl Log {
     /// Persists the log start of a restarted log, if that has not succeeded yet. Nothing may be flushed before: a log
     /// that ends below its log start looks like an interrupted restart, and recovery would remove its records.
     pub(super) fn persist_start(&self) -> Result<(), StorageError> {
-        if self.0.is_start_outdated.load(Ordering::Acquire) {
+        if self.0.flush.is_start_outdated.load(Ordering::Acquire) {
             self.0.context.persist_offsets()?;
-            self.0.is_start_outdated.store(false, Ordering::Release);
+            self.0.flush.is_start_outdated.store(false, Ordering::Release);
         }
         Ok(())
     }
@@ -274,8 +274,8 @@ impl Log {
     ) -> Result<(), StorageError> {
         // `cleaned` is never above the recovery point. If it is lowered, so is the recovery point, and both are
         // persisted below.
-        self.0.cleaned.fetch_min(offset, Ordering::Relaxed);
-        self.0.forgotten.fetch_min(offset, Ordering::Relaxed);
+        self.0.compaction.cleaned.fetch_min(offset, Ordering::Relaxed);
+        self.0.compaction.forgotten.fetch_min(offset, Ordering::Relaxed);
         // Lowered in memory first, because a concurrent checkpoint would write the old value again.
         let (flushed, synced) = {
             let mut published = self.0.published_mut();
@@ -309,7 +309,7 @@ impl Log {
     }
 
     fn publish_truncation(&self, active: &Segment, position: u64, end: i64) {
-        self.0.reloaded_to.store(end, Ordering::Relaxed);
+        self.0.compaction.reloaded_to.store(end, Ordering::Relaxed);
         active.set_size(position);
         active.set_durable(active.durable().min(position));
         active.checked_ranges().truncate(position);
@@ -334,6 +334,8 @@ impl Log {
         let mut published = self.0.published_mut();
         state.producers.on_high_watermark(published.high_watermark);
         published.first_unstable = state.producers.first_unstable();
+        drop(published);
+        self.0.validate(state);
     }
 
     /// Takes the directory offline, because its files are between two states.
@@ -379,7 +381,7 @@ impl Log {
     ) -> Result<(), StorageError> {
         let context = &self.0.context;
         let folder = &self.0.folder;
-        for segment in self.0.segments.load().iter().rev() {
+        for segment in self.0.view.segments.load().iter().rev() {
             segment.release(context);
             remove_segment_files(context, folder, segment.base_offset())?;
             if ordered {

@@ -102,7 +102,7 @@ impl Log {
     /// # Errors
     /// [`StorageError`]. A log with known [damage](Log::damage) is not compacted.
     pub fn compact(&self, now: impl Into<TimeRange>, keys_max: usize) -> Result<Compacted, StorageError> {
-        let _compaction_guard = self.0.compacting.lock();
+        let _compaction_guard = self.0.compaction.lock.lock();
         self.check_not_closing()?;
         if !self.config().cleanup_policy.compact || !self.damage().is_empty() {
             return Ok(Compacted::default());
@@ -121,13 +121,13 @@ impl Log {
     /// tombstones and markers from there on. A replica that missed one would keep the deleted key, or see the
     /// transaction as open, forever.
     pub fn set_replicated_offset(&self, offset: i64) {
-        self.0.replicated.store(offset, Ordering::Relaxed);
+        self.0.compaction.replicated.store(offset, Ordering::Relaxed);
     }
 
     /// Makes compaction ignore the records from `offset` on, so that they replace no earlier ones. A log has no limit
     /// when it is opened.
     pub fn set_compaction_limit(&self, offset: i64) {
-        self.0.compaction_limit.store(offset, Ordering::Relaxed);
+        self.0.compaction.limit.store(offset, Ordering::Relaxed);
     }
 
     /// Returns the disk space that compaction may need for the copy of one segment.
@@ -135,23 +135,23 @@ impl Log {
         if !self.config().cleanup_policy.compact {
             return 0;
         }
-        self.0.segments.load().iter().map(|segment| segment.size()).max().unwrap_or(0)
+        self.0.view.segments.load().iter().map(|segment| segment.size()).max().unwrap_or(0)
     }
 
     /// Returns the last value of [`Log::set_replicated_offset`].
     pub fn replicated_offset(&self) -> i64 {
-        self.0.replicated.load(Ordering::Relaxed)
+        self.0.compaction.replicated.load(Ordering::Relaxed)
     }
 
     /// Returns the offset below which tombstones or markers may be missing; 0 if none are. A copy of the log that ends
     /// below it cannot be continued from this one.
     pub fn forgotten(&self) -> i64 {
-        self.0.forgotten.load(Ordering::Relaxed)
+        self.0.compaction.forgotten.load(Ordering::Relaxed)
     }
 
     /// Raises [`Log::forgotten`], at most to the log end, for records that were copied from a log with this value.
     pub fn inherit_forgotten(&self, offset: i64) {
-        self.0.forgotten.fetch_max(offset.min(self.log_end()), Ordering::Relaxed);
+        self.0.compaction.forgotten.fetch_max(offset.min(self.log_end()), Ordering::Relaxed);
     }
 
     /// Returns an error if compaction should stop: the log is closed or deleted, or its directory is closing.
@@ -208,7 +208,7 @@ impl Log {
         }
         let _flush_guard = self.0.lock_flushing();
         if self.0.published().generation == scope.generation {
-            self.0.cleaned.fetch_max(newest.mapped_to(), Ordering::Relaxed);
+            self.0.compaction.cleaned.fetch_max(newest.mapped_to(), Ordering::Relaxed);
             self.0.context.persist_offsets()?;
         }
         Ok(compacted)
@@ -217,16 +217,17 @@ impl Log {
     fn eligible(&self, now: TimeRange) -> Eligible {
         let lag_ms = self.config().min_compaction_lag_ms;
         // The last segment of the range must keep its name.
-        let promised = self.0.range.lock().map(|range| range.last);
+        let promised = self.0.integrity.range.lock().map(|range| range.last);
         let state = self.0.state();
-        let all = self.0.segments.load_full();
+        let all = self.0.view.segments.load_full();
         let published = self.0.published();
         // After a crash, the next flush also writes files below the recovery point.
         let unsynced = state.unsynced.first().map(|segment| segment.base_offset());
         let unwritten = state.unsynced_snapshots.first().map(|(offset, _)| *offset);
-        let is_stable_known = published.high_watermark >= self.0.reloaded_to.load(Ordering::Relaxed);
+        let is_stable_known =
+            published.high_watermark >= self.0.compaction.reloaded_to.load(Ordering::Relaxed);
         drop(state);
-        let limit = self.0.compaction_limit.load(Ordering::Relaxed);
+        let limit = self.0.compaction.limit.load(Ordering::Relaxed);
         let decided = published.progress().last_stable.min(published.synced).min(limit);
         let end = [promised, unsynced, unwritten].into_iter().flatten().fold(decided, i64::min);
         let age_ms =

@@ -46,7 +46,7 @@ impl Log {
         let _flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
         // Retention deletes the oldest segments first, so all of `old` exist if the first one does.
-        let segments = self.0.segments.load_full();
+        let segments = self.0.view.segments.load_full();
         let first = segments.iter().position(|segment| Arc::ptr_eq(segment, &old[0]));
         let Some(first) = first.filter(|_| self.0.generation() == generation) else { return Ok(false) };
         let replacement =
@@ -66,7 +66,7 @@ impl Log {
             .inspect_err(|_| old.iter().for_each(|segment| segment.unpin()))?;
         let held = HeldSegments::open(context, old);
         let new = Arc::new(Segment::new(context, folder, replacement.base, size, 0, None, indexes));
-        *self.0.committed.lock() = Some(Committed { replacement, offsets, new });
+        *self.0.compaction.committed.lock() = Some(Committed { replacement, offsets, new });
         self.install_committed(&sync_folder)?;
         held.free();
         Ok(true)
@@ -74,7 +74,8 @@ impl Log {
 
     /// Finishes a replacement that a held file has interrupted, if there is one. The caller holds the flush lock.
     pub(in crate::log) fn finish_replacement(&self) -> Result<(), StorageError> {
-        if self.0.committed.lock().is_none() {
+        self.0.debug_assert_flush_locked();
+        if self.0.compaction.committed.lock().is_none() {
             return Ok(());
         }
         self.0.check_open()?;
@@ -88,7 +89,7 @@ impl Log {
     ) -> Result<(), StorageError> {
         let context = &self.0.context;
         let folder = &self.0.folder;
-        let mut committed = self.0.committed.lock();
+        let mut committed = self.0.compaction.committed.lock();
         let Some(Committed { replacement, offsets, new }) = &*committed else { return Ok(()) };
         let sync_folder = || sync_folder().map_err(io::Error::other);
         match replacement.finish(context.env.disk(), folder, offsets, &sync_folder) {
@@ -100,11 +101,11 @@ impl Log {
         new.unpin();
         // Appends add segments to the end of the list, so hold their lock.
         let _state = self.0.state();
-        let mut segments = Vec::clone(&self.0.segments.load());
+        let mut segments = Vec::clone(&self.0.view.segments.load());
         let index_of = |offset| segments.partition_point(|segment| segment.base_offset() < offset);
         let replaced = index_of(replacement.base)..index_of(replacement.end);
         let old = Vec::from_iter(segments.splice(replaced, [Arc::clone(new)]));
-        self.0.segments.store(Arc::new(segments));
+        self.0.view.segments.store(Arc::new(segments));
         old.iter().for_each(|segment| context.descriptors.forget(segment.id()));
         *committed = None;
         Ok(())
