@@ -61,8 +61,13 @@ impl Buffered {
     pub(crate) fn open(disk: &Disk, path: &Path) -> io::Result<(Buffered, u64)> {
         let file = disk.open(path, OpenMode::Read)?;
         let length = file.len()?;
-        let direct = (length >= WINDOW_BYTES as u64).then(|| disk.open(path, OpenMode::Read).ok()).flatten();
-        let direct = direct.filter(|direct| direct.enable_direct_io() > 1).map(|direct| (direct, length));
+        let mut direct = None;
+        if length >= WINDOW_BYTES as u64
+            && let Ok(second) = disk.open(path, OpenMode::Read)
+            && second.enable_direct_io() > 1
+        {
+            direct = Some((second, length));
+        }
         Ok((Buffered { direct, ..Buffered::new(Arc::new(file), length) }, length))
     }
 
@@ -72,11 +77,14 @@ impl Buffered {
         }
         window.start = start;
         window.length = 0;
-        let direct = self.direct.as_ref().filter(|(_, length)| start + self.window_bytes as u64 <= *length);
-        window.length = match direct.map(|(direct, _)| direct.read_at(&mut window.bytes, start)) {
-            Some(Ok(length)) => length,
-            _ => self.file.read_at(&mut window.bytes, start)?,
-        };
+        if let Some((direct, file_length)) = &self.direct
+            && start + self.window_bytes as u64 <= *file_length
+            && let Ok(length) = direct.read_at(&mut window.bytes, start)
+        {
+            window.length = length;
+        } else {
+            window.length = self.file.read_at(&mut window.bytes, start)?;
+        }
         Ok(())
     }
 }

@@ -102,19 +102,25 @@ pub(crate) fn decode_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>
 }
 
 fn decode_entries(text: &str) -> Result<BTreeMap<TopicPartition, i64>, CheckpointError> {
-    decode(text)?
-        .into_iter()
-        .map(|(line, entry)| {
-            let mut words = entry.split(' ');
-            let parsed = (|| {
-                let topic = words.next().filter(|topic| !topic.is_empty())?;
-                let partition = words.next()?.parse().ok()?;
-                let offset = words.next()?.parse().ok()?;
-                words.next().is_none().then_some((TopicPartition::new(topic, partition), offset))
-            })();
-            parsed.ok_or(CheckpointError { line, reason: "expected topic, partition and offset" })
-        })
-        .collect()
+    let mut offsets = BTreeMap::new();
+    for (line, entry) in decode(text)? {
+        let Some((partition, offset)) = decode_entry(entry) else {
+            return Err(CheckpointError { line, reason: "expected topic, partition and offset" });
+        };
+        offsets.insert(partition, offset);
+    }
+    Ok(offsets)
+}
+
+fn decode_entry(entry: &str) -> Option<(TopicPartition, i64)> {
+    let mut words = entry.split(' ');
+    let topic = words.next()?;
+    let partition = words.next()?.parse().ok()?;
+    let offset = words.next()?.parse().ok()?;
+    if topic.is_empty() || words.next().is_some() {
+        return None;
+    }
+    Some((TopicPartition::new(topic, partition), offset))
 }
 
 /// Reads a text file; `None` if it does not exist. Invalid UTF-8 is replaced, so that parsers report it.

@@ -54,12 +54,17 @@ impl Context {
 
     /// Writes the directory's recovery points and log start offsets durably. Does nothing for a standalone log.
     pub(crate) fn persist_offsets(&self) -> Result<(), StorageError> {
-        self.directory.upgrade().map_or(Ok(()), |directory| directory.write_checkpoints())
+        match self.directory.upgrade() {
+            Some(directory) => directory.write_checkpoints(),
+            None => Ok(()),
+        }
     }
 
     /// Makes room on a full disk for the files that a deletion writes.
     pub(crate) fn make_room(&self) {
-        self.reserve.iter().for_each(|reserve| reserve.make_room());
+        if let Some(reserve) = &self.reserve {
+            reserve.make_room();
+        }
     }
 
     /// Takes the data directory offline after a failed fsync. The operating system may treat the lost data as written
@@ -123,7 +128,9 @@ impl Context {
     ) -> StorageError {
         if is_full(&error) {
             let error = StorageError::Temporary { path: path.to_owned(), error: Arc::new(error) };
-            self.reserve.iter().for_each(|reserve| reserve.make_room_for_retry());
+            if let Some(reserve) = &self.reserve {
+                reserve.make_room_for_retry();
+            }
             *self.health.last_lack_of_space.lock() = Some((self.env.now(), error.clone()));
             error
         } else if is_held(&error) {

@@ -29,10 +29,17 @@ pub fn read_end_offset(disk: &Disk, folder: &Path) -> io::Result<i64> {
     let size = file.len()?;
     let mut buffer = Vec::new();
     // After a crash or during a truncation, the last entries of the index can point beyond the batches.
-    let end = indexed.map(|entry| u64::from(entry.position)).chain([0]).find_map(|position| {
+    for position in indexed.map(|entry| u64::from(entry.position)).chain([0]) {
         let mut walk = Walk::new(&file, position, size).starting_at(base);
-        let batches = std::iter::from_fn(|| walk.next().ok()?);
-        batches.take_while(|found| verify_crc(&file, found, &mut buffer).is_ok()).last()
-    });
-    Ok(end.map_or(base, |last| last.header.next_offset()))
+        let mut end = None;
+        while let Ok(Some(found)) = walk.next()
+            && verify_crc(&file, &found, &mut buffer).is_ok()
+        {
+            end = Some(found.header.next_offset());
+        }
+        if let Some(end) = end {
+            return Ok(end);
+        }
+    }
+    Ok(base)
 }

@@ -74,15 +74,20 @@ pub(crate) fn finish_interrupted(disk: &Disk, folder: &Path) -> io::Result<()> {
     let names = || entries.iter().map(|entry| entry.name.as_str());
     for replacement in names().filter_map(Replacement::parse) {
         let offsets = names().filter_map(parse_name).map(|(offset, _)| offset).collect();
-        // Another reader of a stopped broker's directory may have finished first.
-        ignore_missing(replacement.finish(disk, folder, &offsets, &|| disk.sync_dir(folder))).map_err(
-            |error| io::Error::new(error.kind(), format!("cannot finish an interrupted compaction: {error}")),
-        )?;
+        let finished = replacement.finish(disk, folder, &offsets, &|| disk.sync_dir(folder));
+        // Files may be missing, because another reader of a stopped broker's directory may have finished first.
+        if let Err(error) = ignore_missing(finished) {
+            let message = format!("cannot finish an interrupted compaction: {error}");
+            return Err(io::Error::new(error.kind(), message));
+        }
     }
     Ok(())
 }
 
 /// Treats a missing file as success.
 pub(crate) fn ignore_missing(outcome: io::Result<()>) -> io::Result<()> {
-    outcome.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+    match outcome {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        outcome => outcome,
+    }
 }

@@ -236,9 +236,9 @@ impl Reserve {
         let now = self.env.now();
         {
             let mut usage = self.usage.lock();
-            if usage.measured_at.is_some_and(|at| now < at + MEASUREMENT_AGE_MAX)
-                && usage.claimed_bytes + bytes < usage.room(writer).min(usage.usable()) / ROOM_DIVISOR
-            {
+            let is_recent = usage.measured_at.is_some_and(|at| now < at + MEASUREMENT_AGE_MAX);
+            let unmeasured_max = usage.room(writer).min(usage.usable()) / ROOM_DIVISOR;
+            if is_recent && usage.claimed_bytes + bytes < unmeasured_max {
                 self.count(&mut usage, bytes);
                 return Ok(());
             }
@@ -277,7 +277,8 @@ impl Reserve {
     fn release(&self, wanted: u64, kept: u64) {
         let _resizing = self.resizing.lock();
         let usage = self.measure();
-        let length = usage.spare_bytes.saturating_sub(wanted.saturating_sub(usage.usable())).max(kept);
+        let missing = wanted.saturating_sub(usage.usable());
+        let length = usage.spare_bytes.saturating_sub(missing).max(kept);
         if length >= usage.spare_bytes {
             return;
         }
@@ -305,10 +306,11 @@ impl Reserve {
             if step == 0 || usage.usable() < usage.base() / 2 {
                 break;
             }
-            // Zeros would take no space on a file system that compresses.
+            // Write random bytes, because zeros would take no space on a file system that compresses.
             let mut bytes = vec![0; step as usize];
             self.env.fill_random(&mut bytes);
-            written.insert(disk.open(&path, OpenMode::Create)?).write_all_at(&bytes, usage.spare_bytes)?;
+            let file = written.insert(disk.open(&path, OpenMode::Create)?);
+            file.write_all_at(&bytes, usage.spare_bytes)?;
             let mut usage = self.usage.lock();
             usage.spare_bytes += step;
             usage.claimed_bytes += step;

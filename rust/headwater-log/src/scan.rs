@@ -145,11 +145,15 @@ pub(crate) fn check_batch<F: Source>(
     let base = found.header.base_offset;
     let end = found.header.next_offset();
     let bad = |reason| Err(WalkError::Bad { position: found.position, reason });
-    // Compaction leaves gaps, too. A base offset that is too high shows in an overlap with the next batch.
-    let next =
-        (base > offsets.start).then(|| Walk::new(file, found.end(), size).next().ok().flatten()).flatten();
-    if base < offsets.start || end > next.map_or(offsets.end, |next| next.header.base_offset.min(offsets.end))
+    // A gap before the batch proves nothing, because compaction leaves gaps. But if the base offset is too high, the
+    // batch overlaps the next one.
+    let mut end_max = offsets.end;
+    if base > offsets.start
+        && let Ok(Some(next)) = Walk::new(file, found.end(), size).next()
     {
+        end_max = end_max.min(next.header.base_offset);
+    }
+    if base < offsets.start || end > end_max {
         return bad(format!("the offsets {base}..{end} overlap those of another batch"));
     }
     let epoch = found.header.partition_leader_epoch;

@@ -212,7 +212,9 @@ impl Segment {
         folder: &Arc<Path>,
         base_offset: i64,
     ) -> Result<Segment, StorageError> {
-        Segment::create_as(context, folder, base_offset, "").inspect(Segment::unpin_if_scarce)
+        let segment = Segment::create_as(context, folder, base_offset, "")?;
+        segment.unpin_if_scarce();
+        Ok(segment)
     }
 
     /// Like `create`, but the files have temporary names until [`Segment::move_into_place`], which needs neither space
@@ -471,17 +473,11 @@ impl Segment {
         let indexes = self.indexes();
         // As in Kafka, age is measured by batch timestamps if there are any, so that a replayed log rolls at the same
         // places.
+        let newest_ms = append.now_ms.max(append.max_timestamp);
+        let accepted_ms_max = newest_ms.saturating_add(config.timestamp_after_ms_max);
         let age_ms = match indexes.first_timestamp {
-            // A clock was ahead when the segment began, so it would never get old.
-            Some(first)
-                if first
-                    > append
-                        .now_ms
-                        .max(append.max_timestamp)
-                        .saturating_add(config.timestamp_after_ms_max) =>
-            {
-                i64::MAX
-            }
+            // A clock was ahead when the segment began. Roll now, because the segment would never get old.
+            Some(first) if first > accepted_ms_max => i64::MAX,
             Some(first) if first >= 0 => append.max_timestamp.saturating_sub(first),
             _ => append.now_ms.saturating_sub(indexes.opened_ms),
         };
@@ -558,7 +554,9 @@ impl Segment {
         while found.is_none_or(|found| found.header.last_offset() < offset) {
             let next = walk.next().map_err(|error| self.walk_failed(error))?;
             let Some(next) = next else { return Ok(None) };
-            if let Some(skipped) = found.filter(|_| next.header.base_offset > offset) {
+            if next.header.base_offset > offset
+                && let Some(skipped) = found
+            {
                 // The offset lies in a gap. Check the CRC of the batch before it, so that a damaged header is not
                 // mistaken for compaction.
                 verify_crc(file, &skipped, &mut Vec::new()).map_err(|error| self.walk_failed(error))?;

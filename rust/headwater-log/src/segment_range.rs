@@ -42,8 +42,10 @@ impl SegmentRange {
     /// Returns the range that the checkpoints imply for a folder with the segments `bases` whose own file is missing.
     pub(crate) fn implied(bases: &[i64], hints: OpenHints) -> Option<SegmentRange> {
         let last = *bases.iter().filter(|base| **base <= hints.recovery_point).max()?;
-        (hints.is_start_exact && hints.log_start < last)
-            .then_some(SegmentRange { first: hints.log_start, last })
+        if !hints.is_start_exact || hints.log_start >= last {
+            return None;
+        }
+        Some(SegmentRange { first: hints.log_start, last })
     }
 
     pub(crate) fn path(self, folder: &Path) -> PathBuf {
@@ -65,7 +67,9 @@ impl SegmentRange {
     pub(crate) fn missing_ends(self, bases: &[i64], log_start: i64) -> impl Iterator<Item = i64> {
         let lacks_first = self.first < self.last && bases.first().is_none_or(|first| *first > log_start);
         let lacks_last = !bases.contains(&self.last);
-        lacks_first.then_some(self.first).into_iter().chain(lacks_last.then_some(self.last))
+        let first = lacks_first.then_some(self.first);
+        let last = lacks_last.then_some(self.last);
+        [first, last].into_iter().flatten()
     }
 
     /// Returns whether records are missing between a segment that ends at `end_offset` and the next one.

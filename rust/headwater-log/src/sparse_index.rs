@@ -120,7 +120,9 @@ impl<T: IndexEntry> SparseIndex<T> {
         let pending = memory.get(self.written..).unwrap_or_default();
         if !pending.is_empty() {
             let mut bytes = Vec::with_capacity(pending.len() * T::SIZE);
-            pending.iter().for_each(|entry| entry.encode(&mut bytes));
+            for entry in pending {
+                entry.encode(&mut bytes);
+            }
             // A failed write may leave some of the entries in the file.
             self.is_outdated = true;
             file.write_all_at(&bytes, (self.written * T::SIZE) as u64)?;

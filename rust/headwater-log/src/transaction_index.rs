@@ -26,7 +26,9 @@ pub(crate) type Checksum = [u8; 4];
 pub(crate) fn checksums(entries: &[AbortedEntry]) -> Vec<Checksum> {
     let checksum = |block: &[AbortedEntry]| {
         let mut bytes = Vec::with_capacity(block.len() * AbortedEntry::SIZE);
-        block.iter().for_each(|entry| entry.encode(&mut bytes));
+        for entry in block {
+            entry.encode(&mut bytes);
+        }
         crc32c(&bytes).to_be_bytes()
     };
     entries.chunks(BLOCK_ENTRIES).map(checksum).collect()

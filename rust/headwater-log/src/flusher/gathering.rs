@@ -22,7 +22,7 @@ use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use tokio::time::Instant;
 
-/// With faster syncs, the writers take longer to return than a round of their own does.
+/// Rounds do not wait if syncs are faster than this, because the wait would take longer than the sync that it saves.
 const SYNC_TIME_MIN: Duration = Duration::from_millis(1);
 /// The longest wait, however slow the disk is.
 const WAIT_MAX: Duration = Duration::from_millis(100);
@@ -30,7 +30,7 @@ const WAIT_MAX: Duration = Duration::from_millis(100);
 const STEPS: u32 = 16;
 /// Writers that have been idle for this many syncs are no longer expected.
 const IDLE_SYNCS: u32 = 4;
-/// A round does without one in this many of the expected batches, once no more are arriving.
+/// Once no more batches arrive, a round begins if at most one in this many of the expected batches is missing.
 const STRAGGLER_RATIO: u64 = 8;
 /// The number of rounds that begin at once after repeated failures.
 const SUSPENDED_ROUNDS: u32 = 32;
@@ -103,15 +103,20 @@ impl Gathering {
         let (mode, expected) = {
             let state = self.state.lock();
             let is_recent = state.flushed_at.is_some_and(|at| now() < at + sync_time * IDLE_SYNCS);
-            (state.mode, if is_recent && sync_time >= SYNC_TIME_MIN { state.expected } else { 0 })
+            let is_worth_waiting = is_recent && sync_time >= SYNC_TIME_MIN;
+            let expected = if is_worth_waiting { state.expected } else { 0 };
+            (state.mode, expected)
         };
         let next_mode = match mode {
             Mode::Suspended { rounds: ..=1 } => Mode::OnTrial,
             Mode::Suspended { rounds } => Mode::Suspended { rounds: rounds - 1 },
-            // No wait is needed. That is no success, or a writer that sends many and few batches in turn, as in a
-            // transaction, would wait in vain at every other round.
+            // No wait is needed. This must not count as a success: a writer that sends many and few batches in turn, as
+            // in a transaction, would keep the mode active, and every other round would wait in vain.
             _ if expected == 0 || self.missing.load(Ordering::Relaxed) == 0 => mode,
-            _ => mode.after_wait(self.wait_for(expected, sync_time.min(WAIT_MAX), now, pause)),
+            _ => {
+                let has_succeeded = self.wait_for(expected, sync_time.min(WAIT_MAX), now, pause);
+                mode.after_wait(has_succeeded)
+            }
         };
         let mut state = self.state.lock();
         *state = State { mode: next_mode, expected: 0, flushed_at: None };
@@ -134,7 +139,8 @@ impl Gathering {
                 break;
             }
             pause(limit / STEPS);
-            let before = std::mem::replace(&mut missing, self.missing.load(Ordering::Relaxed));
+            let before = missing;
+            missing = self.missing.load(Ordering::Relaxed);
             if missing == before && missing <= stragglers_max {
                 break;
             }

@@ -184,7 +184,9 @@ impl Flusher {
             if *first.key() > env.now() {
                 return Some(*first.key());
             }
-            first.remove().iter().filter_map(Weak::upgrade).for_each(|log| self.mark(&Log(log)));
+            for log in first.remove().iter().filter_map(Weak::upgrade) {
+                self.mark(&Log(log));
+            }
         }
         None
     }
@@ -276,8 +278,8 @@ impl Flusher {
         jobs
     }
 
-    /// Runs a job. The time since `queued_at` counts towards its first flush: writers also wait for that, and it is
-    /// where a simulated disk takes its time.
+    /// Runs a job. The time since `queued_at` counts towards the duration of its first flush, because writers wait for
+    /// that time too. A simulated disk adds all of its delay there.
     fn work(&self, env: &Env, job: Job, queued_at: Instant) -> Ended {
         let started = env.now();
         match job {
@@ -293,11 +295,16 @@ impl Flusher {
             }
             Job::WriteBack(logs) => {
                 // A closed log needs nothing; an offline directory was reported when it failed.
-                logs.into_values().for_each(|log| _ = log.write_back());
+                for log in logs.into_values() {
+                    log.write_back().ok();
+                }
                 self.queue().is_writing_back = false;
             }
             Job::SyncJournaled(logs) => {
-                for log in logs.into_iter().take_while(|_| !self.is_stopping()) {
+                for log in logs {
+                    if self.is_stopping() {
+                        break;
+                    }
                     if let Err(error @ StorageError::Temporary { .. }) = log.sync_files() {
                         // The periodic checkpoint repeats this. Until then, flushes may bypass the journal.
                         tracing::warn!(%error, "failed to sync journaled records");
@@ -316,22 +323,26 @@ impl Flusher {
         }
     }
 
-    /// Flushes dirty logs until there are none. The first round has already been `delayed` by this time.
-    fn write_rounds(&self, env: &Env, mut delayed: Duration) {
+    /// Flushes dirty logs until there are none. `queue_time` is how long this job has waited for a thread.
+    fn write_rounds(&self, env: &Env, mut queue_time: Duration) {
         while self.continues_writing() {
             let sync_time = self.times.lock().sync_time();
             self.gathering.wait(env, sync_time);
             let logs = std::mem::take(&mut self.queue().dirty);
-            // A flush to deleted files would succeed. If the directory goes offline here, the round flushes nothing.
+            // Check that the directory still exists, because a flush to deleted files would succeed. If it does not, it
+            // goes offline, and the round flushes nothing.
             if let Some(log) = logs.first() {
                 log.0.context.check_in_place().ok();
             }
             Counters::add(&self.counters.rounds, 1);
-            logs.iter().for_each(|log| log.0.queue_state().flush_started());
+            for log in &logs {
+                log.0.queue_state().flush_started();
+            }
             if logs.iter().any(|log| log.config().flush) {
                 self.pacer.note_flush(env.now());
             }
-            self.write_round(env, &logs, std::mem::take(&mut delayed));
+            self.write_round(env, &logs, queue_time);
+            queue_time = Duration::ZERO;
         }
     }
 
@@ -343,25 +354,17 @@ impl Flusher {
     }
 
     /// Writes the new bytes of these logs to the journal. Logs that need more than that are queued to sync their files.
-    fn write_round(&self, env: &Env, logs: &[Log], delayed: Duration) {
+    fn write_round(&self, env: &Env, logs: &[Log], queue_time: Duration) {
         let Round { tails, guards, bytes, mut files, mut ended } = self.plan_round(logs);
-        let started = env.now();
-        let mut to_sync = Vec::new();
-        let is_durable = tails.is_empty()
-            || match self.journal.write(&tails) {
-                Ok(JournalWrite::Durable { to_sync: full }) => {
-                    let duration = env.now() - started;
-                    self.counters.latencies.record(duration);
-                    self.times.lock().add_journal_write(bytes, delayed + duration);
-                    self.gathering.note_flushed(tails.iter().map(|tail| tail.batches).sum(), env.now());
-                    to_sync = full;
-                    true
-                }
-                // Syncing the files reports the error if it persists.
-                Ok(JournalWrite::Busy) | Err(_) => false,
-            };
+        let (is_durable, to_sync) = match self.write_to_journal(env, &tails, bytes, queue_time) {
+            Ok(JournalWrite::Durable { to_sync }) => (true, to_sync),
+            // The logs sync their files instead, which reports the error if it persists.
+            Ok(JournalWrite::Busy) | Err(_) => (false, Vec::new()),
+        };
         if is_durable {
-            tails.iter().for_each(Tail::finish);
+            for tail in &tails {
+                tail.finish();
+            }
         }
         drop(guards);
         for tail in tails {
@@ -382,12 +385,38 @@ impl Flusher {
             queue.journaled.extend(to_sync);
             self.wake.notify_one();
         }
-        ended.into_iter().for_each(|log| self.flush_ended(log));
+        for log in ended {
+            self.flush_ended(log);
+        }
+    }
+
+    /// Writes `tails`, which have this many `bytes`, to the journal, and records how long that has taken.
+    fn write_to_journal(
+        &self,
+        env: &Env,
+        tails: &[Tail],
+        bytes: u64,
+        queue_time: Duration,
+    ) -> Result<JournalWrite, StorageError> {
+        if tails.is_empty() {
+            return Ok(JournalWrite::Durable { to_sync: Vec::new() });
+        }
+        let started = env.now();
+        let outcome = self.journal.write(tails)?;
+        if let JournalWrite::Durable { .. } = outcome {
+            let duration = env.now() - started;
+            self.counters.latencies.record(duration);
+            self.times.lock().add_journal_write(bytes, queue_time + duration);
+            let batches = tails.iter().map(|tail| tail.batches).sum();
+            self.gathering.note_flushed(batches, env.now());
+        }
+        Ok(outcome)
     }
 
     /// Decides how each log is flushed.
     fn plan_round<'a>(&self, logs: &'a [Log]) -> Round<'a> {
-        // The journal saves each of several logs a sync. The slower that is, the more bytes are worth writing twice.
+        // Bytes in the journal are written twice, but the logs of a round then share one sync. So with several logs, a
+        // slower sync justifies longer tails.
         let tail_bytes_max = match logs {
             [_] => JOURNALED_BYTES_MAX,
             _ => self.times.lock().bytes_per_sync().clamp(JOURNALED_BYTES_MAX, ROUND_BYTES_MAX),

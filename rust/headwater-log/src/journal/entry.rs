@@ -117,20 +117,29 @@ pub(super) fn entries(file: &[u8], number: u64) -> (Vec<Entry<'_>>, Option<usize
         at = end;
     }
     let Some((position, count)) = invalid else { return (entries, None) };
+    // Each write ends with padding. So padding before the very last entry shows that a later write has followed.
     let is_followed_by_write = entries[count..].iter().rev().skip(1).any(|entry| *entry == Entry::Padding);
-    if !is_followed_by_write {
-        entries.truncate(count);
+    if is_followed_by_write {
+        return (entries, Some(position));
     }
-    (entries, is_followed_by_write.then_some(position))
+    entries.truncate(count);
+    (entries, None)
 }
 
 /// Returns the first valid entry at or after `from`, with its start and its end.
 fn next_valid(file: &[u8], from: usize, number: u64) -> Option<(usize, Entry<'_>, usize)> {
     let wanted = number.to_be_bytes();
     let numbers = (from..).zip(file.get(from + LENGTH_END..)?.windows(wanted.len()));
-    numbers
-        .filter(|(_, found)| found[7] == wanted[7] && **found == wanted)
-        .find_map(|(start, _)| decode(file, start, number).map(|(entry, end)| (start, entry, end)))
+    for (start, found) in numbers {
+        // Compare the last byte first, which rules out most positions cheaply.
+        if found[7] == wanted[7]
+            && *found == wanted
+            && let Some((entry, end)) = decode(file, start, number)
+        {
+            return Some((start, entry, end));
+        }
+    }
+    None
 }
 
 fn decode(file: &[u8], start: usize, number: u64) -> Option<(Entry<'_>, usize)> {

@@ -167,7 +167,8 @@ impl Journal {
             entry::finish(buffer, start);
             // Noted before the write, because a failed write can leave complete entries.
             let new = || JournaledLog { log: Arc::downgrade(&log.0), end: *end, oldest_base: base_offset };
-            current.logs.entry(partition).or_insert_with(new).end = *end;
+            let journaled = current.logs.entry(partition).or_insert_with(new);
+            journaled.end = *end;
         }
         let written = self.append(current, buffer);
         buffer.clear();
@@ -177,10 +178,8 @@ impl Journal {
     /// Returns whether the disk has room for a whole journal. Its files never shrink, and each commit adds a block, so
     /// on a nearly full disk they would take the space of the records and then the reserve.
     fn may_grow(&self) -> bool {
-        self.context
-            .reserve
-            .as_ref()
-            .is_none_or(|reserve| reserve.space().left_bytes / FILES_MAX as u64 >= self.file_bytes)
+        let Some(reserve) = &self.context.reserve else { return true };
+        reserve.space().left_bytes / FILES_MAX as u64 >= self.file_bytes
     }
 
     /// Durably makes the entries of segments below `below` obsolete. Call this before such a segment is truncated,
@@ -306,6 +305,7 @@ fn file_path(directory: &Path, number: u64) -> PathBuf {
 fn numbers(disk: &Disk, directory: &Path) -> io::Result<Vec<u64>> {
     let number = |name: &str| {
         let number: u64 = name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.parse().ok()?;
+        // Another spelling of the number, such as `007`, is not a file of the journal.
         file_path(directory, number).ends_with(name).then_some(number)
     };
     let entries = disk.read_dir(directory)?;

@@ -76,11 +76,12 @@ impl Restore {
         for (journal, number) in earlier.chain(current) {
             let bytes = crashsafe::read_file(disk, &journal, FILE_SIZE_MAX)?;
             let (entries, damaged_at) = entries(&bytes, number);
-            damage = damage.or(damaged_at.map(|position| Damage {
-                file: journal.clone(),
-                position: position as u64,
-                reason: "invalid entry, the newest records of any partition may be missing".to_owned(),
-            }));
+            if damage.is_none()
+                && let Some(position) = damaged_at
+            {
+                let reason = "invalid entry, the newest records of any partition may be missing".to_owned();
+                damage = Some(Damage { file: journal.clone(), position: position as u64, reason });
+            }
             for entry in entries {
                 match entry {
                     Entry::Write { folder, base_offset, position, data } => {
@@ -101,13 +102,17 @@ impl Restore {
                 }
             }
         }
-        let patches = found.into_iter().filter_map(|((folder, base_offset), pieces)| {
+        let mut patches = Vec::new();
+        for ((folder, base_offset), pieces) in found {
             // Accept only partition names, to prevent path traversal.
-            let partition = TopicPartition::from_folder_name(&folder).filter(|_| !folder.contains('/'))?;
-            let path = file_names::file_path(&directory.join(folder), base_offset, FileKind::Log);
-            Some(SegmentPatch { partition, base_offset, path, pieces })
-        });
-        Ok(Restore { patches: patches.collect(), damage, unrestored })
+            if !folder.contains('/')
+                && let Some(partition) = TopicPartition::from_folder_name(&folder)
+            {
+                let path = file_names::file_path(&directory.join(folder), base_offset, FileKind::Log);
+                patches.push(SegmentPatch { partition, base_offset, path, pieces });
+            }
+        }
+        Ok(Restore { patches, damage, unrestored })
     }
 }
 
@@ -141,9 +146,13 @@ impl Journal {
             crashsafe::write_file(disk, &path, bytes)
                 .map_err(|error| self.context.write_failed(&path, "write", error))?;
         }
-        let mut restored = restore.unrestored.iter().filter(|partition| !kept.contains_key(*partition));
-        restored.try_for_each(|partition| self.discard_unrestored(partition))?;
-        self.remove().map(|()| errors)
+        for partition in &restore.unrestored {
+            if !kept.contains_key(partition) {
+                self.discard_unrestored(partition)?;
+            }
+        }
+        self.remove()?;
+        Ok(errors)
     }
 
     /// Durably removes the entries of a log that could not be restored, if there are any.
@@ -227,6 +236,8 @@ impl SegmentPatch {
 /// Returns its first damaged entry.
 pub(crate) fn restore_for_reading(disk: &Disk, directory: &Path) -> io::Result<Option<Damage>> {
     let restore = Restore::read(disk, directory)?;
-    restore.patches.iter().try_for_each(|patch| patch.apply_missing(disk))?;
+    for patch in &restore.patches {
+        patch.apply_missing(disk)?;
+    }
     Ok(restore.damage)
 }

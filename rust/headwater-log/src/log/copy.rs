@@ -64,7 +64,7 @@ impl CheckedCopy {
             let header = checked
                 .map_err(|error| format!("the next batch from offset {end} on is invalid: {error}"))?;
             patch::set_leader_epoch(&mut copy.bytes[position..], leader_epoch);
-            position = position + header.size();
+            position += header.size();
             end = header.next_offset();
         }
         Ok(copy)
@@ -105,7 +105,9 @@ impl CheckedCopy {
         if marker_of(&view)?.is_some() {
             self.open.remove(&producer_id);
         } else if !header.is_control() {
-            self.open.extend(header.is_transactional().then_some(producer_id));
+            if header.is_transactional() {
+                self.open.insert(producer_id);
+            }
             self.records += u64::from(record_count.unsigned_abs());
         }
         if let Some(size_max) = size_max {
@@ -142,7 +144,7 @@ impl Log {
         if self.log_end() < offsets.end {
             self.append_at(offsets.start, &copy.bytes, copy.leader_epoch)?;
         }
-        // No producer of a copy will ever retry here, and a long history has many of them.
+        // Forget the copied producers: they never retry in this log, and a long history has many of them.
         self.0.state().producers.remove_idle();
         Ok(())
     }
@@ -171,11 +173,8 @@ impl Log {
             None => {
                 self.abort_transactions(i64::MAX, leader_epoch)?;
                 let offset = self.log_end().max(barrier_min);
-                self.append_at(
-                    offset,
-                    &self.abort_marker((BARRIER_PRODUCER_ID, 0, 0), offset, leader_epoch)?,
-                    leader_epoch,
-                )?;
+                let marker = self.abort_marker((BARRIER_PRODUCER_ID, 0, 0), offset, leader_epoch)?;
+                self.append_at(offset, &marker, leader_epoch)?;
                 offset
             }
         };
@@ -203,7 +202,8 @@ impl Log {
     fn append_at(&self, offset: i64, batches: &[u8], leader_epoch: i32) -> Result<(), AppendError> {
         let end = self.log_end();
         let begins_epoch = self.0.state().epochs.epoch_at(end - 1) != Some(leader_epoch);
-        // Followers take the start of an epoch from its first batch. After a gap, they would disagree with the leader.
+        // Followers take the start of an epoch from its first batch, but the leader starts it at the log end. So that
+        // they agree after a gap, begin the epoch with an empty batch.
         if offset > end && begins_epoch {
             self.append_as_follower(&empty_batch(end, leader_epoch))?;
         }

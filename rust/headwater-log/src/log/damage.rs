@@ -91,9 +91,8 @@ impl Inner {
     fn segment_of(&self, file: &Path) -> Option<Arc<Segment>> {
         let base = base_of(file)?;
         let segments = self.view.segments.load();
-        Inner::floor(&segments, base)
-            .map(|index| Arc::clone(&segments[index]))
-            .filter(|one| one.base_offset() == base)
+        let segment = &segments[Inner::floor(&segments, base)?];
+        (segment.base_offset() == base).then(|| Arc::clone(segment))
     }
 
     /// Returns a number that changes with every truncation.
@@ -113,11 +112,11 @@ impl Inner {
     pub(super) fn extend_range(&self, last: i64) -> Result<(), StorageError> {
         self.debug_assert_flush_locked();
         let mut range = self.integrity.range.lock();
-        let first = range.map_or_else(
-            || self.view.segments.load().first().map(|one| one.base_offset()),
-            |known| Some(known.first),
-        );
-        let next = SegmentRange { first: first.unwrap_or(last), last };
+        let first = match *range {
+            Some(known) => known.first,
+            None => self.view.segments.load().first().map_or(last, |oldest| oldest.base_offset()),
+        };
+        let next = SegmentRange { first, last };
         match self.write_range(*range, next) {
             Ok(()) => *range = Some(next),
             // The old range is still true, and the next flush tries again.
@@ -146,7 +145,9 @@ impl Inner {
     pub(super) fn remove_range(&self) -> Result<(), StorageError> {
         self.debug_assert_flush_locked();
         let mut range = self.integrity.range.lock();
-        range.iter().try_for_each(|known| remove_if_there(&self.context, &known.path(&self.folder)))?;
+        if let Some(known) = *range {
+            remove_if_there(&self.context, &known.path(&self.folder))?;
+        }
         *range = None;
         Ok(())
     }
@@ -157,10 +158,12 @@ impl Inner {
         }
         let disk = self.context.env.disk();
         let path = next.path(&self.folder);
-        match known.map(|known| disk.rename(&known.path(&self.folder), &path)) {
-            Some(Err(error)) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-            Some(Ok(())) => Ok(()),
-            _ => disk.open(&path, OpenMode::Create).map(drop),
+        if let Some(known) = known {
+            match disk.rename(&known.path(&self.folder), &path) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+                outcome => return outcome,
+            }
         }
+        disk.open(&path, OpenMode::Create).map(drop)
     }
 }

@@ -134,9 +134,8 @@ impl Log {
         let now = self.0.context.env.now();
         let Some(due) = now.checked_add(delay) else { return };
         let mut scheduled = self.0.flush.scheduled_at.lock();
-        if !scheduled.is_some_and(|at| now < at && at <= due)
-            && let Some(directory) = self.0.context.directory.upgrade()
-        {
+        let is_covered = scheduled.is_some_and(|at| now < at && at <= due);
+        if !is_covered && let Some(directory) = self.0.context.directory.upgrade() {
             *scheduled = Some(due);
             directory.flusher.mark_at(self, due);
         }
@@ -206,8 +205,7 @@ impl Log {
             let path = segment.path(FileKind::Log);
             let file = segment.writable_file(&self.0.context)?;
             for start in (0..segment.size()).step_by(REWRITTEN_BYTES) {
-                let length = usize::try_from(segment.size() - start)
-                    .map_or(REWRITTEN_BYTES, |left| left.min(REWRITTEN_BYTES));
+                let length = (segment.size() - start).min(REWRITTEN_BYTES as u64) as usize;
                 file.read_exact_at(&mut bytes[..length], start).map_err(|error| read_failed(&path, error))?;
                 file.write_all_at(&bytes[..length], start)
                     .map_err(|error| self.0.context.write_failed(&path, "write", error))?;
@@ -235,7 +233,10 @@ impl Log {
             let state = self.0.state();
             [state.unsynced.as_slice(), &[Arc::clone(&state.active)]].concat()
         };
-        unsynced.iter().try_for_each(|segment| segment.sync_log(&self.0.context))
+        for segment in &unsynced {
+            segment.sync_log(&self.0.context)?;
+        }
+        Ok(())
     }
 
     /// Returns whether [`Log::flush_as_configured`] has anything to do.
@@ -284,7 +285,9 @@ impl Log {
             // Without the new range, recovery would take the damage for the end of the log, and drop later segments.
             context.try_sync_dir(&self.0.folder)?;
         }
-        if let Some(directory) = context.directory.upgrade().filter(|_| self.config().flush) {
+        if let Some(directory) = context.directory.upgrade()
+            && self.config().flush
+        {
             directory.flusher.gathering.note_flushed(work.batches, context.env.now());
         }
         Ok(self.finish_work(&work))
@@ -319,8 +322,8 @@ impl Log {
         }
     }
 
-    /// Counts the appended batches as flushed, and returns their number. Called under the state lock, so that these are
-    /// the batches below the end.
+    /// Counts the appended batches as flushed, and returns their number. Call this under the state lock, so that it
+    /// counts no batch beyond the end of this flush.
     fn count_flushed_batches(&self) -> u64 {
         let batches = self.0.flush.unflushed_batches.swap(0, Ordering::Relaxed);
         Counters::add(&self.0.context.counters.batches, batches);
@@ -348,7 +351,9 @@ impl Log {
         drop(published);
         self.0.validate(&state);
         drop(state);
-        work.sealed.iter().for_each(|segment| segment.unpin());
+        for segment in &work.sealed {
+            segment.unpin();
+        }
         if moved {
             self.0.notify(Moved::Flushed);
         }
@@ -359,9 +364,9 @@ impl Log {
     fn write_snapshot(&self, offset: i64, producers: &[u8]) -> Result<(), StorageError> {
         let context = &self.0.context;
         let path = snapshot_path(&self.0.folder, offset);
-        let file = context.env.disk().open(&path, OpenMode::Truncate);
-        let file = file.and_then(|file| file.write_all_at(producers, 0).map(|()| file));
-        let file = file.map_err(|error| context.write_failed(&path, "write", error))?;
+        let write_failed = |error| context.write_failed(&path, "write", error);
+        let file = context.env.disk().open(&path, OpenMode::Truncate).map_err(write_failed)?;
+        file.write_all_at(producers, 0).map_err(write_failed)?;
         file.sync().map_err(|error| context.fsync_failed(&path, error))?;
         Counters::add(&context.counters.fsyncs, 1);
         Ok(())
@@ -388,7 +393,7 @@ impl Log {
             let state = self.0.state();
             (Arc::clone(&state.active), state.active.size().saturating_sub(state.snapshot_position))
         };
-        // An idle log has no flushes that would notice.
+        // Each flush checks that the segment is still at its path. An idle log has no flushes, so check it here.
         self.restore_active(&active)?;
         self.sync_active_index(&active)?;
         if unsnapshotted >= SNAPSHOT_INTERVAL_BYTES { self.snapshot_locked() } else { Ok(()) }
@@ -499,7 +504,8 @@ impl Log {
             tracing::debug!(%error, "failed to trim a preallocated segment");
         }
         {
-            // The journal keeps entries up to the recovery point, and nothing will be synced any more.
+            // The journal keeps its entries until the recovery point has passed them. Nothing will be synced any more, so
+            // move it to the end, or the journal could never reuse their files.
             let mut published = self.0.published_mut();
             published.synced = published.log_end;
         }
@@ -507,6 +513,8 @@ impl Log {
     }
 
     fn release(&self) {
-        self.0.view.segments.load().iter().for_each(|segment| segment.release(&self.0.context));
+        for segment in self.0.view.segments.load().iter() {
+            segment.release(&self.0.context);
+        }
     }
 }

@@ -304,8 +304,10 @@ fn check_no_segment_missing(
     let Some(range) = range else { return Ok(()) };
     let ends = opened.iter().map(|opened| opened.end_offset).zip(bases.iter().skip(1));
     let gaps = ends.filter(|(end, next)| range.is_gap(*end, **next, log_start)).map(|(end, _)| end);
-    let missing = range.missing_ends(bases, log_start).chain(gaps).next();
-    missing.map_or(Ok(()), |base| Err(missing_segment(folder, base).into()))
+    match range.missing_ends(bases, log_start).chain(gaps).next() {
+        Some(base) => Err(missing_segment(folder, base).into()),
+        None => Ok(()),
+    }
 }
 
 fn check_nothing_lost(folder: &Path, hints: OpenHints) -> Result<(), StorageError> {
@@ -375,10 +377,8 @@ fn load_state(
             break;
         }
         let path = snapshot_path(&loaded.folder, *offset);
-        loaded
-            .report
-            .warnings
-            .push(format!("{}: invalid producer snapshot, using an older one", path.display()));
+        let warning = format!("{}: invalid producer snapshot, using an older one", path.display());
+        loaded.report.warnings.push(warning);
         loaded.repairs.leftovers.push(path);
     }
     let now = context.env.time_range();
@@ -437,7 +437,10 @@ pub(super) fn read_snapshot(
         None
     };
     match headwater_env::crashsafe::read_file(context.env.disk(), &path, SNAPSHOT_SIZE_MAX) {
-        Ok(bytes) => Ok(Producers::from_snapshot(&bytes).map_or_else(|error| ignored(&error), Some)),
+        Ok(bytes) => match Producers::from_snapshot(&bytes) {
+            Ok(producers) => Ok(Some(producers)),
+            Err(error) => Ok(ignored(&error)),
+        },
         Err(error) if error.kind() == std::io::ErrorKind::FileTooLarge => Ok(ignored(&error)),
         Err(error) => Err(read_failed(&path, error)),
     }
@@ -494,7 +497,7 @@ pub(super) fn restore_recent_batches(
         let headers = headers_before(context, segments, before)?;
         let Some(oldest) = headers.first() else { break };
         before = oldest.base_offset;
-        batches = batches + headers.len();
+        batches += headers.len();
         for header in headers.iter().rev() {
             if is_barrier(header) {
                 // Earlier batches with the same ids are those of other producers.

@@ -226,9 +226,8 @@ impl Log {
     /// unknown where this epoch ended.
     pub fn begins_after_epoch(&self, epoch: i32) -> bool {
         let first = self.0.state().epochs.entries().first().copied();
-        first.is_some_and(|EpochStart { epoch: first, start_offset: start }| {
-            (0..first).contains(&epoch) && start > 0 && start == self.log_start()
-        })
+        let Some(EpochStart { epoch: first_epoch, start_offset }) = first else { return false };
+        (0..first_epoch).contains(&epoch) && start_offset > 0 && start_offset == self.log_start()
     }
 
     /// Records that leader epoch `epoch` begins at `start_offset`. Durable with the next flush.
@@ -285,9 +284,9 @@ impl Log {
     ///
     /// Lower values are ignored; only truncation lowers the high watermark.
     pub fn set_high_watermark(&self, offset: i64) -> i64 {
-        let unstable = self.0.published().first_unstable.is_some();
-        // The append lock is only needed if there are transactions to complete.
-        let mut state = unstable.then(|| self.0.state());
+        let has_transactions = self.0.published().first_unstable.is_some();
+        // The state lock is only needed if there are transactions to complete.
+        let mut state = if has_transactions { Some(self.0.state()) } else { None };
         let mut published = self.0.published_mut();
         let target = offset.clamp(published.log_start, published.log_end).max(published.high_watermark);
         if target == published.high_watermark {

@@ -48,7 +48,8 @@ impl Preallocation {
         }
         let end = file.len()?;
         for start in (size..end).step_by(ZEROS.len()) {
-            file.write_all_at(&ZEROS[..(end - start).min(ZEROS.len() as u64) as usize], start)?;
+            let length = (end - start).min(ZEROS.len() as u64) as usize;
+            file.write_all_at(&ZEROS[..length], start)?;
         }
         self.end = end;
         if let Some(directory) = context.directory.upgrade() {
@@ -86,14 +87,18 @@ impl Log {
         let now = context.env.now();
         let is_busy = state.is_busy(now);
         state.preallocation.entered_at = Some(now);
+        if !is_busy {
+            return Ok(());
+        }
         // A log without a directory has no task that would trim it.
-        let Some(directory) = context.directory.upgrade().filter(|_| is_busy) else { return Ok(()) };
+        let Some(directory) = context.directory.upgrade() else { return Ok(()) };
         directory.preallocated.notify_one();
         state.preallocation.end = state.preallocation.end.max(block_start + block_bytes);
-        let written =
-            state.active.writable_file(context)?.write_all_at(&ZEROS[..block_bytes as usize], block_start);
-        match written.map_err(|error| context.write_failed(&state.active.path(FileKind::Log), "write", error))
-        {
+        let file = state.active.writable_file(context)?;
+        let written = file.write_all_at(&ZEROS[..block_bytes as usize], block_start);
+        drop(file);
+        let failed = |error| context.write_failed(&state.active.path(FileKind::Log), "write", error);
+        match written.map_err(failed) {
             // There is no room for the zeros. Remove them and continue, because the batch alone may still fit.
             Err(StorageError::Temporary { .. }) => self.trim(state),
             outcome => outcome,

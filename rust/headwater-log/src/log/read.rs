@@ -55,11 +55,11 @@ impl Log {
     ) -> Result<Slice, ReadError> {
         self.0.check_open()?;
         let generation = self.0.generation();
-        self.0.read(offset, max_bytes, at_least_one, isolation).inspect_err(|error| {
-            if let ReadError::Storage(error) = error {
-                self.0.note_damage(error, generation);
-            }
-        })
+        let outcome = self.0.read(offset, max_bytes, at_least_one, isolation);
+        if let Err(ReadError::Storage(error)) = &outcome {
+            self.0.note_damage(error, generation);
+        }
+        outcome
     }
 
     /// Identifies the last record before `end` in the batch that ends there, committed or not.
@@ -96,13 +96,12 @@ impl Log {
         let last_from = |position| {
             let file = slice.file.clone();
             let path = PathBuf::new();
-            Slice { file, path, position, length: end - position, aborted: Vec::new(), ..slice }
-                .batches()
-                .last()
+            let rest = Slice { file, path, position, length: end - position, aborted: Vec::new(), ..slice };
+            rest.batches().last()
         };
         // The index only saves time, so its errors do not matter here.
-        let near_end =
-            self.0.indexed_near_end(&slice).ok().flatten().filter(|at| (start + 1..end).contains(at));
+        let indexed = self.0.indexed_near_end(&slice).unwrap_or(None);
+        let near_end = indexed.filter(|at| (start + 1..end).contains(at));
         let last = near_end.and_then(last_from).or_else(|| last_from(start));
         if let Some(last) = &last {
             slice.length = last.position + last.header.size() as u64 - start;
@@ -125,7 +124,8 @@ impl Inner {
             let next = segment.first_indexed_from(&self.context, position)?;
             segment.position_below(&self.context, next.unwrap_or(i64::MAX))
         };
-        before(before(slice.position + slice.length)?).map(Some)
+        let last = before(slice.position + slice.length)?;
+        before(last).map(Some)
     }
 
     /// Returns the offsets and the list of segments of one moment, given a list that was loaded before. An older list
@@ -186,7 +186,9 @@ impl Inner {
         };
         let length = length_of(&first, limit, max_bytes, at_least_one);
         let mut slice = self.slice(&segments[index], first.position, length, bound, &published)?;
-        if let Some(file) = slice.file.as_ref().filter(|_| self.config.load().verify_reads) {
+        if let Some(file) = &slice.file
+            && self.config.load().verify_reads
+        {
             let end_offset = segments.get(index + 1).map_or(progress.log_end, |next| next.base_offset());
             let bytes = first.position..first.position + length;
             slice.length = self.verify(&segments[index], file, bytes, end_offset)? - first.position;
@@ -205,7 +207,7 @@ impl Inner {
         bound: i64,
         published: &Published,
     ) -> Result<Slice, StorageError> {
-        let file = (length > 0).then(|| segment.log_file(&self.context)).transpose()?;
+        let file = if length > 0 { Some(segment.log_file(&self.context)?) } else { None };
         Ok(Slice {
             file,
             path: segment.path(FileKind::Log),
@@ -232,7 +234,10 @@ impl Inner {
     ) -> Result<u64, StorageError> {
         let mut position = bytes.start;
         let length = bytes.end - bytes.start;
-        if !self.context.directory.upgrade().is_some_and(|directory| directory.may_recheck(length)) {
+        let rechecks =
+            self.context.directory.upgrade().is_some_and(|directory| directory.may_recheck(length));
+        if !rechecks {
+            // Skip the bytes that are trusted.
             while position < bytes.end
                 && let Some(until) = segment.checked_ranges().checked_until(position)
             {

@@ -72,9 +72,9 @@ impl Recovery<'_> {
 
     fn open_log(&self, base: i64) -> Result<(DiskFile, u64), StorageError> {
         let path = file_path(self.folder, base, FileKind::Log);
-        let file = self.context.descriptors.open(&self.context.env, &path, OpenMode::Read);
-        let opened = file.and_then(|file| file.len().map(|length| (file, length)));
-        let (file, length) = opened.map_err(|error| read_failed(&path, error))?;
+        let failed = |error| read_failed(&path, error);
+        let file = self.context.descriptors.open(&self.context.env, &path, OpenMode::Read).map_err(failed)?;
+        let length = file.len().map_err(failed)?;
         if length > u64::from(u32::MAX) {
             let reason = format!("{length} bytes exceed the maximum segment size");
             return Err(Damage { file: path, position: u64::from(u32::MAX), reason }.into());
@@ -316,7 +316,8 @@ impl Recovery<'_> {
         }
     }
 
-    /// Rejects a batch that crosses the log end of a clean shutdown. No later batch can reveal its wrong offsets.
+    /// Rejects a batch that crosses the log end of a clean shutdown. The CRC does not cover the base offset, and the last
+    /// batch has no successor that it would overlap, so only this check can reveal the damage.
     fn check_clean_end(&self, end_offset: i64, found: &Found) -> Result<(), WalkError> {
         let log_end = self.hints.recovery_point;
         let end = found.header.next_offset();
@@ -362,7 +363,9 @@ impl Recovery<'_> {
         }
         let position = offsets.last().map_or(0, |entry| u64::from(entry.position));
         // Without an offset entry the whole segment is read, which finds every timestamp again.
-        if let Some(last) = times.last().filter(|_| !offsets.is_empty()) {
+        if !offsets.is_empty()
+            && let Some(last) = times.last()
+        {
             indexes.max_timestamp = last.timestamp;
             indexes.max_timestamp_offset = base + i64::from(last.relative_offset);
         }
@@ -455,15 +458,15 @@ fn time_fits(log: &DiskFile, base: i64, length: u64, offsets: &[OffsetEntry], en
 /// Returns the longest prefix whose keys increase and are not `None`.
 fn ascending<T, K: Ord>(mut entries: Vec<T>, key: impl Fn(&T) -> Option<K>) -> Vec<T> {
     let mut before = None;
-    let kept = entries
-        .iter()
-        .take_while(|entry| {
-            let key = key(entry);
-            let rises = key.is_some() && key > before;
-            before = key;
-            rises
-        })
-        .count();
+    let mut kept = 0;
+    for entry in &entries {
+        let current = key(entry);
+        if current.is_none() || current <= before {
+            break;
+        }
+        before = current;
+        kept += 1;
+    }
     entries.truncate(kept);
     entries
 }

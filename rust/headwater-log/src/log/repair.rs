@@ -60,7 +60,9 @@ pub(super) fn apply(context: &Context, loaded: &mut LoadedLog) -> Result<(), Sto
             tracing::warn!(folder = %loaded.folder.display(), %error, "cannot mark the log as incomplete");
         }
     }
-    if let Some(range) = loaded.range.take_if(|_| loaded.repairs.create) {
+    if loaded.repairs.create
+        && let Some(range) = loaded.range.take()
+    {
         // All segments are about to be replaced.
         remove_if_there(context, &range.path(&loaded.folder))?;
         context.try_sync_dir(&loaded.folder)?;
@@ -118,11 +120,11 @@ fn has_cut_damage(context: &Context, loaded: &LoadedLog) -> bool {
     let Some(cut) = &loaded.report.cut else { return false };
     let is_zeros = || {
         let mut tail = vec![0; cut.bytes as usize];
-        let file = context.env.disk().open(&cut.at.file, OpenMode::Read);
-        file.and_then(|file| file.read_exact_at(&mut tail, cut.at.position)).is_ok()
-            && tail.iter().all(|byte| *byte == 0)
+        let Ok(file) = context.env.disk().open(&cut.at.file, OpenMode::Read) else { return false };
+        file.read_exact_at(&mut tail, cut.at.position).is_ok() && tail.iter().all(|byte| *byte == 0)
     };
-    context.directory.upgrade().is_some_and(|directory| directory.page_cache_survived.load(Ordering::Relaxed))
+    let Some(directory) = context.directory.upgrade() else { return false };
+    directory.page_cache_survived.load(Ordering::Relaxed)
         && (cut.segments > 0 || cut.bytes > ZEROS_MAX || !is_zeros())
 }
 

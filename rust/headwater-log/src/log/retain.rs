@@ -80,7 +80,8 @@ impl Log {
         let mut outcome = Ok(());
         for (log, offset) in offsets {
             match log.hide_records_before(*offset) {
-                Ok(log_start) => moved.extend(log_start.map(|log_start| (log, log_start))),
+                Ok(Some(log_start)) => moved.push((log, log_start)),
+                Ok(None) => {}
                 Err(error) => outcome = outcome.and(Err(error)),
             }
         }
@@ -235,12 +236,15 @@ impl Log {
         Ok(going)
     }
 
-    /// Returns the oldest segment if it can be deleted although the new log start is not durable. This requires that
-    /// the next segment's snapshot, which has its producer state, is already written, and that there is a range.
+    /// Returns the oldest segment if it can be deleted although the new log start is not durable. The log must have a
+    /// segment range, which then records the log start. And the next segment's snapshot must be written, because it has
+    /// the producer state of the deleted one.
     fn removable_unrecorded(&self) -> Option<Arc<Segment>> {
         let segments = self.0.view.segments.load_full();
         let [oldest, next, ..] = &segments[..] else { return None };
-        (*self.0.integrity.range.lock())?;
+        if self.0.integrity.range.lock().is_none() {
+            return None;
+        }
         let state = self.0.state();
         let is_written = !state.unsynced.iter().any(|segment| Arc::ptr_eq(segment, oldest))
             && !state.unsynced_snapshots.iter().any(|(offset, _)| *offset == next.base_offset());
@@ -249,7 +253,7 @@ impl Log {
 
     /// Removes segments from the log and from the disk.
     fn remove_segments(&self, going: &[Arc<Segment>]) -> Result<(), StorageError> {
-        // Appends wait for the lock below, and a shorter retention can remove thousands of segments at once.
+        // Use a set, because appends wait for the lock below, and a shorter retention can remove thousands of segments.
         let going_ids: BTreeSet<u64> = going.iter().map(|segment| segment.id()).collect();
         {
             let mut state = self.0.state();
@@ -315,7 +319,8 @@ impl Log {
             } else {
                 segment.age_ms(&self.0.context, indexes.newest_ms(), now)
             };
-            // Nobody can read below the log start. This also frees the active segment of a follower.
+            // Groups hold no records below the log start, because they cannot read them. A follower only learns the log
+            // start, so this is also what lets its active segment expire.
             let is_held = config.waits_for_groups && next_base > limits.passed.max(published.log_start);
             let too_old = config.deletes_by_time() && age_ms > config.retention_ms && !is_held;
             let too_large = excess > 0 && excess >= segment.size();

@@ -35,7 +35,10 @@ impl Log {
         let segments = self.0.view.segments.load();
         let published = self.0.published();
         let offset = offset.max(published.log_start);
-        let index = Inner::floor(&segments, offset).filter(|_| offset < published.log_end)?;
+        if offset >= published.log_end {
+            return None;
+        }
+        let index = Inner::floor(&segments, offset)?;
         let segment = Arc::clone(&segments[index]);
         let next = segments.get(index + 1);
         let is_written = next.is_some()
@@ -98,10 +101,9 @@ impl Scrub {
             Some(running) => running,
             None => {
                 let expectations = self.expectations();
-                (
-                    SegmentCheck::open(disk, folder, base, self.size, &mut self.report).map_err(failed)?,
-                    expectations,
-                )
+                let check =
+                    SegmentCheck::open(disk, folder, base, self.size, &mut self.report).map_err(failed)?;
+                (check, expectations)
             }
         };
         if !check.step(bytes_max, &mut expectations, &mut self.report).map_err(failed)? {
@@ -135,9 +137,11 @@ impl Scrub {
         let base = self.segment.base_offset();
         let has_snapshot =
             || inner.context.env.disk().exists(&snapshot_path(&inner.folder, base)).unwrap_or(false);
-        let producers = (self.size.is_none() && has_snapshot())
-            .then(|| read_snapshot(&inner.context, &inner.folder, base).ok().flatten())
-            .flatten();
+        let producers = if self.size.is_none() && has_snapshot() {
+            read_snapshot(&inner.context, &inner.folder, base).unwrap_or(None)
+        } else {
+            None
+        };
         // Read the epochs before the log start, so that they cover every offset from that start on.
         let epochs = inner.epochs();
         Expectations {

@@ -23,10 +23,11 @@ impl Log {
     pub fn offset_for_timestamp(&self, timestamp: i64) -> Result<Option<TimestampOffset>, ReadError> {
         self.0.check_open()?;
         let generation = self.0.generation();
-        Ok(self
-            .0
-            .offset_for_timestamp(timestamp)
-            .inspect_err(|error| self.0.note_damage(error, generation))?)
+        let outcome = self.0.offset_for_timestamp(timestamp);
+        if let Err(error) = &outcome {
+            self.0.note_damage(error, generation);
+        }
+        Ok(outcome?)
     }
 
     /// Returns the first record that has the largest timestamp of the log. Blocking.
@@ -36,7 +37,11 @@ impl Log {
     pub fn max_timestamp_offset(&self) -> Result<Option<TimestampOffset>, ReadError> {
         self.0.check_open()?;
         let generation = self.0.generation();
-        Ok(self.newest_record().inspect_err(|error| self.0.note_damage(error, generation))?)
+        let outcome = self.newest_record();
+        if let Err(error) = &outcome {
+            self.0.note_damage(error, generation);
+        }
+        Ok(outcome?)
     }
 
     fn newest_record(&self) -> Result<Option<TimestampOffset>, StorageError> {
@@ -130,7 +135,8 @@ fn first_record(
         })
     };
     let view = BatchView::new(&bytes).map_err(damaged)?;
-    // Invalid records with a correct checksum were copied like this, and no repair can help. The header stands for them.
+    // If the records are invalid although the checksum is correct, they were already invalid when they were copied here.
+    // That is not damage that a repair could fix, so answer with the values of the header.
     let whole_batch = Some((header.max_timestamp, header.base_offset.max(offset)));
     let size_max = log.config.load().decompressed_size_max;
     let first = view.first_reaching(timestamp, offset, size_max).unwrap_or(whole_batch);

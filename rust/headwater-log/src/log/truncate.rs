@@ -94,13 +94,13 @@ impl Log {
         self.0.view.segments.store(Arc::new(kept.to_vec()));
         self.publish_truncation(&active, position, end);
         self.reset_state(state, &active, restored, end);
-        self.cut_files(state, removed, end)
-            .and_then(|()| self.remove_snapshots(&outdated))
-            .and_then(|()| sync_folder())
-            .map_err(|error| self.fail_halfway(error))?;
+        let halfway = |error| self.fail_halfway(error);
+        self.cut_files(state, removed, end).map_err(halfway)?;
+        self.remove_snapshots(&outdated).map_err(halfway)?;
+        sync_folder().map_err(halfway)?;
         active.unpin_if_scarce();
         match remove_if_there(&self.0.context, &self.0.folder.join(TRUNCATION_FILE)) {
-            // The file only makes the next open sync the log again.
+            // If the file stays, the next open syncs the log once more, which is harmless.
             Err(error) if error.is_held() => {}
             removed => removed?,
         }
@@ -132,10 +132,8 @@ impl Log {
         let snapshots = self.snapshots()?;
         let sync_folder = self.0.context.open_folder(&self.0.folder)?;
         let segment = Segment::create_temporary(&self.0.context, &self.0.folder, offset)?;
-        let _claims = (
-            self.claim(&self.0.view.segments.load(), &snapshots)?,
-            self.0.context.claim(segment.temporary_paths())?,
-        );
+        let _old_claims = self.claim(&self.0.view.segments.load(), &snapshots)?;
+        let _new_claims = self.0.context.claim(segment.temporary_paths())?;
         // Remove the file of leader epochs instead of rewriting it, which would need disk space. After a crash,
         // recovery rebuilds the epochs from the log, including those of deleted records that a lower log start makes
         // visible again.
@@ -154,12 +152,18 @@ impl Log {
             self.lower_recovery_point(offset.min(first_base), || {
                 self.0.published_mut().log_start = before.log_start.min(offset);
                 let persisted = self.0.context.persist_offsets();
-                persisted.inspect_err(|_| self.0.published_mut().log_start = before.log_start)
+                if persisted.is_err() {
+                    self.0.published_mut().log_start = before.log_start;
+                }
+                persisted
             })?;
         } else {
             // Keep the recovery point for now: an incomplete old tail above it must not count as damage.
             self.publish_restart(offset);
-            self.0.context.persist_offsets().inspect_err(|_| *self.0.published_mut() = before)?;
+            if let Err(error) = self.0.context.persist_offsets() {
+                *self.0.published_mut() = before;
+                return Err(error);
+            }
         }
         self.replace_files(&segment, &snapshots, ordered, sync_folder)
             .map_err(|error| self.fail_halfway(error))?;
@@ -265,8 +269,8 @@ impl Log {
         Ok(())
     }
 
-    /// Durably lowers the recovery point, and calls `then`. After an error, both offsets are the same as before.
-    /// Otherwise the log would appear to have unflushed records, although no flush is due.
+    /// Durably lowers the recovery point and the flushed offset, and calls `then`. After an error, it restores both
+    /// offsets, because the log would otherwise appear to have unflushed records although no flush is due.
     fn lower_recovery_point(
         &self,
         offset: i64,
@@ -277,19 +281,19 @@ impl Log {
         self.0.compaction.cleaned.fetch_min(offset, Ordering::Relaxed);
         self.0.compaction.forgotten.fetch_min(offset, Ordering::Relaxed);
         // Lowered in memory first, because a concurrent checkpoint would write the old value again.
-        let (flushed, synced) = {
-            let mut published = self.0.published_mut();
-            let before = (published.flushed, published.synced);
-            published.flushed = before.0.min(offset);
-            published.synced = before.1.min(offset);
-            before
-        };
+        let mut published = self.0.published_mut();
+        let Published { flushed, synced, .. } = *published;
+        published.flushed = flushed.min(offset);
+        published.synced = synced.min(offset);
+        drop(published);
         let persisted = if offset < synced { self.0.context.persist_offsets() } else { Ok(()) };
-        persisted.and_then(|()| then()).inspect_err(|_| {
+        let outcome = persisted.and_then(|()| then());
+        if outcome.is_err() {
             let mut published = self.0.published_mut();
             published.flushed = flushed;
             published.synced = synced;
-        })
+        }
+        outcome
     }
 
     fn write_epochs(&self, epochs: &EpochCache) -> Result<(), StorageError> {
@@ -416,10 +420,10 @@ impl Log {
 
     fn read_index<T: IndexEntry>(&self, segment: &Segment, kind: FileKind) -> Result<Vec<T>, StorageError> {
         let path = segment.path(kind);
-        let file = self.0.context.env.disk().open(&path, OpenMode::Read);
-        file.and_then(|file| read_entries(&file))
-            .map(|(entries, _)| entries)
-            .map_err(|error| read_failed(&path, error))
+        let failed = |error| read_failed(&path, error);
+        let file = self.0.context.env.disk().open(&path, OpenMode::Read).map_err(failed)?;
+        let (entries, _) = read_entries(&file).map_err(failed)?;
+        Ok(entries)
     }
 
     /// Recomputes what the index files do not contain: the largest timestamp and the bytes since the last entry.
@@ -452,8 +456,10 @@ impl Log {
     }
 
     fn remove_snapshots(&self, offsets: &BTreeSet<i64>) -> Result<(), StorageError> {
-        let mut paths = offsets.iter().map(|offset| snapshot_path(&self.0.folder, *offset));
-        paths.try_for_each(|path| remove_if_there(&self.0.context, &path))
+        for offset in offsets {
+            remove_if_there(&self.0.context, &snapshot_path(&self.0.folder, *offset))?;
+        }
+        Ok(())
     }
 
     /// Returns the offsets of all snapshots on disk.

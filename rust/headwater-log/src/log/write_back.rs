@@ -29,7 +29,10 @@ impl Log {
         let context = &self.0.context;
         let active = Arc::clone(&self.0.state().active);
         let pieces = completed_pieces(&active.unwritten());
-        let Some(pacer) = context.pacer().filter(|_| !pieces.is_empty()) else { return Ok(()) };
+        if pieces.is_empty() {
+            return Ok(());
+        }
+        let Some(pacer) = context.pacer() else { return Ok(()) };
         // Use a separate file handle, because Linux reports a failed write once per handle. With the segment's own,
         // this thread could consume the error, and a concurrent flush would acknowledge lost records. The same could
         // happen if the segment has no open handle, and the flush opens one after the error.

@@ -20,27 +20,24 @@ use crate::types::Retired;
 
 /// Starts the tasks.
 pub(super) fn start(shared: &Arc<Shared>) {
+    let env = &shared.env;
+    let weak = || Arc::downgrade(shared);
+    let closing = || shared.closing.subscribe();
     let flusher = Arc::clone(&shared.flusher);
-    let flushing = shared.env.spawn("log-flusher", flusher.run(shared.env.clone()));
-    let housekeeping = shared.env.spawn("log-housekeeping", housekeeping(Housekeeping::of(shared)));
-    let compacting = shared.options.compaction_check_interval.map(|_| {
-        let closing = shared.closing.subscribe();
-        let interval = shared.compaction_interval.subscribe();
-        shared.env.spawn(
-            "log-compaction",
-            compaction(Arc::downgrade(shared), shared.env.clone(), closing, interval),
-        )
-    });
-    let trimming =
-        trimming(Arc::downgrade(shared), shared.closing.subscribe(), Arc::clone(&shared.preallocated));
-    let trimming = shared.env.spawn("log-trimming", trimming);
+    let flushing = env.spawn("log-flusher", flusher.run(env.clone()));
+    let housekeeping = env.spawn("log-housekeeping", housekeeping(Housekeeping::of(shared)));
+    let mut compacting = None;
+    if shared.options.compaction_check_interval.is_some() {
+        let task = compaction(weak(), env.clone(), closing(), shared.compaction_interval.subscribe());
+        compacting = Some(env.spawn("log-compaction", task));
+    }
+    let trimming = env.spawn("log-trimming", trimming(weak(), closing(), Arc::clone(&shared.preallocated)));
+    let mut tasks = vec![flushing, housekeeping, trimming];
+    tasks.extend(compacting);
     let rate = shared.options.scrub_bytes_per_second;
-    let scrubbing = (rate > 0).then(|| {
-        let task =
-            scrubbing::run(Arc::downgrade(shared), shared.env.clone(), shared.closing.subscribe(), rate);
-        shared.env.spawn("log-scrubbing", task)
-    });
-    let tasks = [flushing, housekeeping, trimming].into_iter().chain(compacting).chain(scrubbing);
+    if rate > 0 {
+        tasks.push(env.spawn("log-scrubbing", scrubbing::run(weak(), env.clone(), closing(), rate)));
+    }
     shared.tasks.lock().extend(tasks);
 }
 
@@ -89,7 +86,7 @@ async fn housekeeping(mut task: Housekeeping) {
     loop {
         let woken = tokio::select! {
             biased;
-            // Before the stop, so that the shortest run still makes a check that was overdue at its start.
+            // This comes before the stop, so that even a very short run makes a check that was overdue at its start.
             () = task.retention_due.notified() => WakeReason::Retention,
             _ = task.closing.wait_for(|closing| *closing) => WakeReason::Stop,
             Ok(_) = task.failed.wait_for(|failed| *failed), if !failure_reported => WakeReason::Failed,
@@ -106,15 +103,17 @@ async fn housekeeping(mut task: Housekeeping) {
             WakeReason::Failed => {
                 failure_reported = true;
                 let logs: Vec<_> = shared.logs().values().cloned().collect();
-                logs.iter().for_each(|log| log.notify_failed());
+                for log in &logs {
+                    log.notify_failed();
+                }
             }
             WakeReason::Checkpoint => {
                 env.blocking(move || {
-                    // Topics without `headwater.flush` have no flushes that would notice.
+                    // Flushes notice a deleted or replaced directory, but topics without `headwater.flush` have none.
                     if shared.own_context().check_in_place().is_err() {
                         return;
                     }
-                    // Not at the start, so that short-lived brokers never write the spare file.
+                    // Write the spare file here and not at the start, so that short-lived brokers never write it.
                     if let Err(error) = shared.reserve.refill() {
                         tracing::warn!(%error, "cannot write the spare file, retrying later");
                     }
@@ -170,8 +169,14 @@ async fn trimming(shared: Weak<Shared>, mut closing: watch::Receiver<bool>, prea
         }
         let Some(shared) = shared.upgrade() else { return };
         let logs: Vec<_> = shared.logs().values().cloned().collect();
-        let untrimmed = shared.env.blocking(move || logs.iter().filter(|log| log.trim_if_idle()).count());
-        if untrimmed.await > 0 {
+        let trim_all = move || {
+            let mut has_zeros = false;
+            for log in &logs {
+                has_zeros |= log.trim_if_idle();
+            }
+            has_zeros
+        };
+        if shared.env.blocking(trim_all).await {
             preallocated.notify_one();
         }
     }
@@ -189,9 +194,15 @@ impl Shared {
     pub(super) fn apply_retention(&self, now: TimeRange) -> u64 {
         let logs: Vec<_> = self.logs().values().cloned().collect();
         if self.reserve.measure_space().is_full() {
-            logs.iter().for_each(|log| log_failure("roll", log.roll_to_free_space()));
+            for log in &logs {
+                log_failure("roll", log.roll_to_free_space());
+            }
         }
-        logs.iter().map(|log| log_retention(log, log.apply_retention(now))).sum()
+        let mut freed = 0;
+        for log in &logs {
+            freed += log_retention(log, log.apply_retention(now));
+        }
+        freed
     }
 
     /// Deletes expired records because the disk is almost full. If that is not enough, it also deletes the oldest ones
@@ -212,9 +223,9 @@ impl Shared {
         let logs: Vec<_> = self.logs().values().cloned().collect();
         let mut expiring = Vec::new();
         for (index, log) in logs.iter().enumerate() {
-            expiring.extend(
-                log.expiring(now_ms.into(), Limits::REGULAR).into_iter().map(|segment| (index, segment)),
-            );
+            for segment in log.expiring(now_ms.into(), Limits::REGULAR) {
+                expiring.push((index, segment));
+            }
         }
         expiring.sort_by_key(|(_, segment)| segment.newest_ms);
         let mut ends = BTreeMap::new();
@@ -226,11 +237,12 @@ impl Shared {
             chosen_bytes += segment.bytes;
             ends.insert(index, segment.end);
         }
-        let delete = |(index, end): (usize, i64)| {
+        let mut freed = 0;
+        for (index, end) in ends {
+            let log = &logs[index];
             let limits = Limits { end, ..Limits::REGULAR };
-            log_retention(&logs[index], logs[index].apply_retention_within(now_ms.into(), limits))
-        };
-        let freed = ends.into_iter().map(delete).sum();
+            freed += log_retention(log, log.apply_retention_within(now_ms.into(), limits));
+        }
         if freed > 0 {
             tracing::warn!(
                 bytes = freed,

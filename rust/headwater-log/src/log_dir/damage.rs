@@ -96,7 +96,10 @@ impl LogDir {
         }
         let hints = {
             let checkpoints = self.0.checkpoints();
-            self.0.unopened.lock().get(partition).and_then(Option::as_ref).ok_or(StorageError::Closed)?;
+            let is_damaged = matches!(self.0.unopened.lock().get(partition), Some(Some(_)));
+            if !is_damaged {
+                return Err(StorageError::Closed);
+            }
             checkpoints.carried.get(partition).copied().unwrap_or_default()
         };
         LogFiles::of_closed(self.0.own_context(), &self.0.directory.join(partition.to_string()), hints)
@@ -126,8 +129,8 @@ impl LogDir {
         let shared = &self.0;
         let partition = identity.topic_partition();
         if let Some(log) = self.log(&partition) {
-            // A truncation since the inspection makes the new files useless.
             let closed = log.close().and_then(|()| shared.journal.discard(&partition, i64::MAX));
+            // A truncation since the inspection makes the new files useless.
             rebuilt.retain(|rebuild| closed.is_ok() && rebuild.generation == Some(log.0.generation()));
             if let Err(error) = &closed {
                 tracing::warn!(%partition, %error, "cannot close the log for its repair");
@@ -148,7 +151,10 @@ impl LogDir {
         let hints = shared.checkpoints().carried.get(&partition).copied().unwrap_or_default();
         let folder = shared.directory.join(partition.to_string());
         let opened = Log::open_in(shared.context(), &folder, identity, config, hints);
-        let (log, report) = opened.inspect_err(|error| shared.note_failure(partition.clone(), error))?;
+        if let Err(error) = &opened {
+            shared.note_failure(partition, error);
+        }
+        let (log, report) = opened?;
         shared.add_opened(&log);
         shared.flusher.mark(&log);
         Ok((log, report))

@@ -64,7 +64,7 @@ pub(super) fn candidates(
 /// # Errors
 /// If the directory cannot be listed.
 pub fn find_logs(disk: &Disk, directory: &Path) -> io::Result<Vec<FoundLog>> {
-    // The callers report damage of these files.
+    // Ignore damage of these files, because the callers report it.
     let id = Metadata::read(disk, directory).ok().flatten().map(|metadata| metadata.directory_id);
     let listed = StoredOffsets::read(disk, directory).unwrap_or_default().offsets;
     let mut found = candidates(disk, directory, id, &listed)?;
@@ -73,7 +73,8 @@ pub fn find_logs(disk: &Disk, directory: &Path) -> io::Result<Vec<FoundLog>> {
         one.topic_id.is_some() || Contents::list(disk, &one.folder).is_ok_and(|files| files.has_segments())
     };
     found.retain(|one| one.is_own || one.is_listed || (!has_marks && looks_like_log(one)));
-    // The user may have put back the folder of an earlier topic with the same name.
+    // Leave out an unlisted folder whose topic id differs from that of the listed ones. The user may have put back the
+    // folder of an earlier topic with the same name.
     let listed_ids = found.iter().filter(|one| one.is_listed);
     let listed_ids: BTreeMap<_, _> =
         listed_ids.filter_map(|one| Some((one.topic_partition.topic.clone(), one.topic_id?))).collect();
@@ -96,12 +97,15 @@ impl LogDir {
     }
 
     fn list_taken_names(&self, topics: &[(String, usize)]) -> Vec<(TopicPartition, OpenError)> {
-        let taken = |partition: TopicPartition| match self.0.check_unused(&partition) {
-            Err(error @ OpenError::Foreign { .. }) => Some((partition, error)),
-            _ => None,
-        };
-        let suspects = self.possibly_taken(topics).into_iter();
-        suspects.filter(|partition| self.log(partition).is_none()).filter_map(taken).collect()
+        let mut taken = Vec::new();
+        for partition in self.possibly_taken(topics) {
+            if self.log(&partition).is_none()
+                && let Err(error @ OpenError::Foreign { .. }) = self.0.check_unused(&partition)
+            {
+                taken.push((partition, error));
+            }
+        }
+        taken
     }
 
     /// Returns all partitions of `topics` if they are few, or else those whose names the directory lists.

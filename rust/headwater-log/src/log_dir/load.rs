@@ -65,13 +65,17 @@ impl LogDir {
         let shared = &self.0;
         let (mut unrestored, is_journal_damaged) = self.restore_journal().await?;
         let this = self.clone();
-        let (to_open, stray) = shared.env.blocking(move || this.place_folders(place)).await?;
-        let (failed, to_open): (Vec<_>, Vec<_>) =
-            to_open.into_iter().partition(|(found, ..)| unrestored.contains_key(&found.topic_partition));
-        let failed =
-            failed.into_iter().filter_map(|(found, ..)| unrestored.remove_entry(&found.topic_partition));
-        let failed =
-            failed.map(|(topic_partition, error)| Err(LoadFailure { topic_partition, error: error.into() }));
+        let (placed, stray) = shared.env.blocking(move || this.place_folders(place)).await?;
+        let mut to_open = Vec::new();
+        let mut failed = Vec::new();
+        for (found, identity, config) in placed {
+            match unrestored.remove_entry(&found.topic_partition) {
+                Some((topic_partition, error)) => {
+                    failed.push(Err(LoadFailure { topic_partition, error: error.into() }))
+                }
+                None => to_open.push((found, identity, config)),
+            }
+        }
         let context = shared.context();
         let hints = shared.checkpoints().carried.clone();
         let marker = shared.directory.join(FAILED_FSYNC_FILE);
@@ -108,11 +112,11 @@ impl LogDir {
         let this = self.clone();
         shared.env.blocking(move || this.finish_loading()).await?;
         // The flusher retries flushes that failed in `open_one` because the disk was full.
-        loaded
-            .logs
-            .iter()
-            .filter(|(log, _)| log.is_flush_due())
-            .for_each(|(log, _)| shared.flusher.mark(log));
+        for (log, _) in &loaded.logs {
+            if log.is_flush_due() {
+                shared.flusher.mark(log);
+            }
+        }
         background::start(shared);
         Ok(loaded)
     }
@@ -162,9 +166,10 @@ impl LogDir {
             carried.retain(|partition, _| there.contains(partition));
             // Note the clean shutdown also for logs without a checkpoint, so that recovery does not mistake their
             // damage for an incomplete write.
-            let opened = placed.iter().filter(|(placement, _)| matches!(placement, Placement::Open(..)));
-            for (_, found) in opened.filter(|_| self.0.was_closed) {
-                carried.entry(found.topic_partition.clone()).or_default().clean_shutdown = true;
+            for (placement, found) in &placed {
+                if self.0.was_closed && matches!(placement, Placement::Open(..)) {
+                    carried.entry(found.topic_partition.clone()).or_default().clean_shutdown = true;
+                }
             }
         }
         let mut to_open = Vec::new();
@@ -243,20 +248,20 @@ pub(super) async fn in_parallel<T: Send + 'static, R: Send + 'static>(
     let queue: Arc<Mutex<VecDeque<(usize, T)>>> =
         Arc::new(Mutex::new(items.into_iter().enumerate().collect()));
     let work = Arc::new(work);
-    let started: Vec<_> = (0..workers)
-        .map(|_| {
-            let queue = Arc::clone(&queue);
-            let work = Arc::clone(&work);
-            env.blocking(move || {
-                let mut results = Vec::new();
-                let next = || queue.lock().pop_front();
-                while let Some((index, item)) = next() {
-                    results.push((index, work(item)));
-                }
-                results
-            })
-        })
-        .collect();
+    let mut started = Vec::with_capacity(workers);
+    for _ in 0..workers {
+        let queue = Arc::clone(&queue);
+        let work = Arc::clone(&work);
+        started.push(env.blocking(move || {
+            let mut results = Vec::new();
+            // A closure, so that the lock is released before the work begins.
+            let next = || queue.lock().pop_front();
+            while let Some((index, item)) = next() {
+                results.push((index, work(item)));
+            }
+            results
+        }));
+    }
     let mut results = Vec::new();
     for worker in started {
         results.extend(worker.await);

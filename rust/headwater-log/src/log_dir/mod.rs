@@ -60,6 +60,7 @@ pub fn compaction_keys_in(bytes: usize) -> usize {
     // of slots is a power of two, and an eighth of them stays empty.
     (1_usize << (bytes / 38).max(8).ilog2()) / 8 * 7
 }
+
 /// Longest file name. The names of deleted folders are truncated to this.
 pub(crate) const NAME_LENGTH_MAX: usize = 255;
 
@@ -190,7 +191,7 @@ pub(crate) struct Shared {
     pub(crate) flusher: Arc<Flusher>,
     pub(crate) journal: Arc<Journal>,
     logs: Mutex<BTreeMap<TopicPartition, Log>>,
-    /// Held while the files are synced, so monitors must not need it.
+    /// Held while the files are synced. Status queries must not take it, because they would wait for the disk.
     checkpoints: Mutex<Checkpoints>,
     /// The logs that could not be opened, with the damage if that was the reason. The directory is not marked as cleanly
     /// closed while there are any.
@@ -497,15 +498,13 @@ impl LogDir {
             }
         }
         let closing = Arc::clone(shared);
-        let outcome =
-            load::in_parallel(&shared.env, shared.options.parallel_opens_max, self.logs(), |log| log.close())
-                .await
-                .into_iter()
-                .collect::<Result<Vec<()>, StorageError>>();
+        let parallel_max = shared.options.parallel_opens_max;
+        let closed = load::in_parallel(&shared.env, parallel_max, self.logs(), |log| log.close()).await;
+        let outcome: Result<(), StorageError> = closed.into_iter().collect();
         let removing = Arc::clone(shared);
         shared.env.blocking(move || removing.finish_removals()).await;
         shared.flusher.pacer.finish_deletions().await;
-        shared.env.blocking(move || closing.finish_closing(outcome.map(|_| ()))).await
+        shared.env.blocking(move || closing.finish_closing(outcome)).await
     }
 }
 
@@ -614,17 +613,19 @@ impl Shared {
             *self.lock.lock() = None;
             return closed;
         }
-        let context = self.own_context();
-        let written =
-            closed.and_then(|()| self.update_checkpoints(true)).and_then(|()| self.journal.remove());
-        let outcome = written.and_then(|()| {
-            // The marker applies to all partitions, and one that could not be opened was not closed cleanly.
-            let is_clean = self.unopened.lock().is_empty();
-            if is_clean { offsets::mark_clean(&context, &self.directory) } else { Ok(()) }
-        });
+        let outcome = closed.and_then(|()| self.record_clean_shutdown());
         self.logs().clear();
         *self.lock.lock() = None;
         outcome
+    }
+
+    /// Writes the checkpoints, removes the journal, and writes the marker. All logs must be closed.
+    fn record_clean_shutdown(&self) -> Result<(), StorageError> {
+        self.update_checkpoints(true)?;
+        self.journal.remove()?;
+        // The marker applies to all partitions, and one that could not be opened was not closed cleanly.
+        let is_clean = self.unopened.lock().is_empty();
+        if is_clean { offsets::mark_clean(&self.own_context(), &self.directory) } else { Ok(()) }
     }
 }
 

@@ -113,9 +113,14 @@ impl CheckpointFiles {
                 continue;
             }
             let lists_zeros = [RECOVERY_POINTS, HIGH_WATERMARKS].contains(&name);
-            let values = offsets.iter().map(|(partition, hints)| (partition, *field(&mut { *hints })));
-            let values = values.filter(|(_, offset)| lists_zeros || *offset > 0);
-            let values = values.map(|(partition, offset)| (partition.clone(), offset)).collect();
+            let mut values = BTreeMap::new();
+            for (partition, hints) in offsets {
+                let mut hints = *hints;
+                let offset = *field(&mut hints);
+                if lists_zeros || offset > 0 {
+                    values.insert(partition.clone(), offset);
+                }
+            }
             // Protect the log starts with a checksum: a damaged one would delete records, also on the followers.
             let encode = if name == LOG_STARTS { encode_offsets_with_checksum } else { encode_offsets };
             self.write(context, directory, name, encode(&values))?;

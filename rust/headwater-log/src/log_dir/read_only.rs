@@ -113,17 +113,24 @@ impl ReadOnlyDir {
             let disk = self.context.env.disk();
             let mut restore =
                 Restore::read(disk, &self.directory).map_err(|error| read_failed(&self.directory, error))?;
-            let patches = std::mem::take(&mut restore.patches).into_iter();
-            let failed =
-                patches.filter_map(|patch| patch.apply(disk).err().map(|error| (patch, error))).collect();
+            let mut failed = Vec::new();
+            for patch in std::mem::take(&mut restore.patches) {
+                if let Err(error) = patch.apply(disk) {
+                    failed.push((patch, error));
+                }
+            }
             let journal = Journal::new(self.context.clone(), &self.directory, 0);
-            journal.finish_restore(&restore, failed)?.into_values().next().map_or(Ok(()), Err)?;
+            let errors = journal.finish_restore(&restore, failed)?;
+            if let Some(error) = errors.into_values().next() {
+                return Err(error);
+            }
         }
-        segments.into_iter().try_for_each(|mut segment| {
+        for mut segment in segments {
             segment.skip_holes()?;
             segment.finish()?;
-            segment.install()
-        })
+            segment.install()?;
+        }
+        Ok(())
     }
 
     fn hints(&self, partition: &TopicPartition) -> OpenHints {

@@ -57,10 +57,10 @@ impl Shared {
             log.abandon();
         }
         let mut delayed = self.delayed.lock();
-        // Waiting for each folder would delay the deletion of a large topic by minutes.
+        // Do not wait for held files. A wait for each folder would delay the deletion of a large topic by minutes.
         let outcome = self.move_folder(&self.env.disk().with_patience(Duration::ZERO), partition, removal);
         if outcome.is_err() {
-            // The checkpoints keep listing the folder, so that the next start knows that it is no saved copy.
+            // Keep the folder in the checkpoints, so that the next start does not take it for a copy that the user saved.
             self.checkpoints().carried.entry(partition.clone()).or_default();
         }
         match outcome {
@@ -71,7 +71,11 @@ impl Shared {
                 }
                 Ok(None)
             }
-            outcome => outcome.inspect(|_| _ = delayed.remove(partition)),
+            Err(error) => Err(error),
+            Ok(moved) => {
+                delayed.remove(partition);
+                Ok(moved)
+            }
         }
     }
 
@@ -89,8 +93,11 @@ impl Shared {
     pub(super) fn continue_deletions(&self) -> io::Result<()> {
         let mark = self.mark_of_moved();
         for entry in self.env.disk().read_dir(&self.directory)? {
-            let id = entry.name.strip_suffix(Removal::Delete.suffix()).and_then(|rest| rest.rsplit_once('.'));
-            if entry.is_dir && id.is_some_and(|(_, id)| id.starts_with(&mark)) {
+            if entry.is_dir
+                && let Some(rest) = entry.name.strip_suffix(Removal::Delete.suffix())
+                && let Some((_, id)) = rest.rsplit_once('.')
+                && id.starts_with(&mark)
+            {
                 self.flusher.pacer.remove_folder(self.directory.join(&entry.name));
             }
         }

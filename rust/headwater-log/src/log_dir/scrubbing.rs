@@ -89,18 +89,24 @@ impl Scrubber {
         }
         self.listed_at = Some(now);
         let mut new: BTreeMap<_, _> = shared.logs().clone();
-        let known = self.turns.keys().map(|(_, partition)| partition);
-        known
-            .chain(self.running.iter().map(|(partition, _)| partition))
-            .for_each(|partition| _ = new.remove(partition));
+        for (_, partition) in self.turns.keys() {
+            new.remove(partition);
+        }
+        if let Some((partition, _)) = &self.running {
+            new.remove(partition);
+        }
         self.turns.extend(new.into_keys().map(|partition| ((now, partition), 0)));
     }
 
     /// Begins the next segment of the log that has waited longest. Returns `None` if all logs rest.
     fn next_segment(&mut self, shared: &Shared, now: Instant) -> Option<(TopicPartition, Scrub)> {
         loop {
-            let ((_, partition), offset) =
-                self.turns.first_entry().filter(|turn| turn.key().0 <= now)?.remove_entry();
+            let turn = self.turns.first_entry()?;
+            let (due_at, _) = turn.key();
+            if *due_at > now {
+                return None;
+            }
+            let ((_, partition), offset) = turn.remove_entry();
             let Some(log) = shared.logs().get(&partition).cloned() else { continue };
             match log.scrub(offset) {
                 Some(scrub) => return Some((partition, scrub)),

@@ -39,7 +39,10 @@ impl HeldSegments {
     /// Opens the segments that should be freed in steps. Call this before their names are removed. Blocking.
     pub(crate) fn open(context: &Context, segments: &[Arc<Segment>]) -> HeldSegments {
         let hold = |segment: &Arc<Segment>| {
-            let pacer = context.pacer().filter(|pacer| segment.size() > STEP_BYTES && pacer.is_pacing())?;
+            let pacer = context.pacer()?;
+            if segment.size() <= STEP_BYTES || !pacer.is_pacing() {
+                return None;
+            }
             let permit = Arc::clone(&pacer.held_files).try_acquire_owned().ok()?;
             let file = context.env.disk().open(&segment.path(FileKind::Log), OpenMode::ReadWrite).ok()?;
             (!file.is_scarce()).then_some((pacer, file, permit))
@@ -75,7 +78,10 @@ impl Pacer {
             let turn = pacer.deleting.lock().await;
             while deletion.file.is_some() || deletion.folder.is_some() {
                 let own_pacer = Arc::clone(&pacer);
-                let step = move || (deletion.step(&own_pacer, wait_until), deletion);
+                let step = move || {
+                    let pause = deletion.step(&own_pacer, wait_until);
+                    (pause, deletion)
+                };
                 let pause;
                 (pause, deletion) = pacer.context.env.blocking(step).await;
                 if !pause.is_zero() {
@@ -182,7 +188,9 @@ impl Deletion {
 /// Removes the files of a log, and their folder unless it has others.
 fn remove_log(disk: &Disk, folder: &Path) -> io::Result<()> {
     let contents = Contents::list(disk, folder)?;
-    contents.own.iter().try_for_each(|path| ignore_missing(disk.remove_file(path)))?;
+    for path in &contents.own {
+        ignore_missing(disk.remove_file(path))?;
+    }
     if contents.has_others {
         return Ok(());
     }

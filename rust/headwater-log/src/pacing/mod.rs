@@ -113,8 +113,10 @@ impl Pacer {
 
     /// Writes [`completed_pieces`] of a file from the page cache to the disk, one in each step. Blocking.
     pub(crate) fn write_back(&self, file: &DiskFile, pieces: Range<u64>) -> io::Result<()> {
-        let mut starts = pieces.step_by(PIECE_BYTES as usize);
-        starts.try_for_each(|start| self.step(PIECE_BYTES, || file.write_back(start, PIECE_BYTES)))
+        for start in pieces.step_by(PIECE_BYTES as usize) {
+            self.step(PIECE_BYTES, || file.write_back(start, PIECE_BYTES))?;
+        }
+        Ok(())
     }
 
     /// Returns the pause after a step that ends now. Blocking.

@@ -88,11 +88,14 @@ const _: () =
 
 impl ExpectedFirstBatch {
     fn with(known: Option<&ExpectedFirstBatch>, header: &BatchHeader, now_ms: i64) -> ExpectedFirstBatch {
-        let same = known.filter(|known| known.epoch == header.producer_epoch);
-        let lowest_sequence =
-            same.map_or(header.base_sequence, |known| known.lowest_sequence.min(header.base_sequence));
-        let seen_ms = same.map_or(now_ms, |known| known.seen_ms);
-        ExpectedFirstBatch { epoch: header.producer_epoch, lowest_sequence, seen_ms }
+        let epoch = header.producer_epoch;
+        match known {
+            Some(known) if known.epoch == epoch => ExpectedFirstBatch {
+                lowest_sequence: known.lowest_sequence.min(header.base_sequence),
+                ..*known
+            },
+            _ => ExpectedFirstBatch { epoch, lowest_sequence: header.base_sequence, seen_ms: now_ms },
+        }
     }
 }
 
@@ -111,11 +114,11 @@ impl Draft {
 
     fn entry(&mut self, producers: &Producers, producer_id: i64) -> &mut ProducerEntry {
         let known = self.entries.iter().position(|entry| entry.producer_id == producer_id);
-        let index = known.unwrap_or_else(|| {
+        let index = known.unwrap_or(self.entries.len());
+        if known.is_none() {
             let current = producers.entries.get(&producer_id).copied();
             self.entries.push(current.unwrap_or_else(|| ProducerEntry::unknown(producer_id)));
-            self.entries.len() - 1
-        });
+        }
         self.entries[index].seen_ms = producers.now_ms;
         &mut self.entries[index]
     }
@@ -152,7 +155,9 @@ impl Producers {
         let last_offset = base_offset + i64::from(header.last_offset_delta);
         if let Some(marker) = marker {
             entry.check_coordinator(marker.coordinator_epoch)?;
-            draft.completed.extend(draft_end(draft.entries.as_mut_slice(), header, marker, last_offset));
+            if let Some(completed) = draft_end(&mut draft.entries, header, marker, last_offset) {
+                draft.completed.push(completed);
+            }
             return Ok(Checked::Fresh);
         }
         if header.is_control() {
@@ -164,7 +169,7 @@ impl Producers {
             let awaited =
                 ExpectedFirstBatch::with(self.awaited.get(&header.producer_id), header, self.now_ms);
             if self.awaited.len() >= AWAITED_MAX {
-                // A broker restart also drops these entries.
+                // Forgetting them is acceptable, because a restart of the broker does the same.
                 self.awaited.clear();
             }
             self.awaited.insert(header.producer_id, awaited);
@@ -307,7 +312,9 @@ impl Producers {
         expiration_ms: i64,
         active_base: i64,
     ) {
-        self.ongoing.values_mut().for_each(|since_ms| *since_ms = now.latest_ms);
+        for since_ms in self.ongoing.values_mut() {
+            *since_ms = now.latest_ms;
+        }
         self.entries.retain(|_, entry| {
             let recent = entry.traces().last().is_some_and(|trace| trace.last_offset >= active_base);
             let is_active = entry.transaction_start.is_some() || recent;

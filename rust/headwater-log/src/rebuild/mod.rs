@@ -121,17 +121,25 @@ impl LogFiles {
             return self.inspect_all();
         }
         self.bases.extend(&suspects);
-        let suspects = suspects.into_iter().map(|base| {
+        let mut rebuilds = Vec::new();
+        for base in suspects {
             let aborted = file_path(&self.folder, base, FileKind::TransactionIndex);
-            SegmentRebuild::inspect(&self, base, damage.iter().any(|damage| damage.file == aborted))
-        });
-        suspects.collect()
+            let is_aborted_damaged = damage.iter().any(|damage| damage.file == aborted);
+            rebuilds.push(SegmentRebuild::inspect(&self, base, is_aborted_damaged)?);
+        }
+        Ok(rebuilds)
     }
 
     /// Reads all segments, and returns those with holes. Blocking.
     pub(crate) fn inspect_all(&self) -> Result<Vec<SegmentRebuild>, StorageError> {
-        let all = self.bases.iter().map(|base| SegmentRebuild::inspect(self, *base, false));
-        all.filter(|rebuild| !rebuild.as_ref().is_ok_and(|rebuild| rebuild.holes().is_empty())).collect()
+        let mut damaged = Vec::new();
+        for base in &self.bases {
+            let rebuild = SegmentRebuild::inspect(self, *base, false)?;
+            if !rebuild.holes().is_empty() {
+                damaged.push(rebuild);
+            }
+        }
+        Ok(damaged)
     }
 
     /// Returns the first few megabytes of batches with these offsets, up to the first damaged one. `cursor` comes from
@@ -141,8 +149,10 @@ impl LogFiles {
     /// [`StorageError::Read`].
     pub fn copy(&self, offsets: Range<i64>, cursor: u64) -> Result<CopiedBatches, StorageError> {
         let mut copied = CopiedBatches { next_offset: offsets.start, ..CopiedBatches::default() };
-        let base = self.bases.range(..=offsets.start).next_back();
-        let Some(base) = base.filter(|_| offsets.start >= self.offsets.start) else { return Ok(copied) };
+        if offsets.start < self.offsets.start {
+            return Ok(copied);
+        }
+        let Some(base) = self.bases.range(..=offsets.start).next_back() else { return Ok(copied) };
         let mut copy = || -> io::Result<()> {
             let mut scanner = Scanner::open(self, *base)?;
             scanner.resume(cursor, offsets.start);

@@ -98,7 +98,9 @@ impl Scanner {
 
     pub(super) fn read(&self, bytes: Range<u64>) -> io::Result<Vec<u8>> {
         let mut buffer = vec![0; (bytes.end - bytes.start) as usize];
-        self.file.iter().try_for_each(|file| file.fill_exact(&mut buffer, bytes.start))?;
+        if let Some(file) = &self.file {
+            file.fill_exact(&mut buffer, bytes.start)?;
+        }
         Ok(buffer)
     }
 
@@ -174,10 +176,8 @@ impl Scanner {
     /// Tries every position for an intact batch.
     fn search(&mut self) -> Option<Found> {
         for start in (self.position + 1..self.length).step_by(SEARCH_BYTES) {
-            let Ok(bytes) = self.read(start..self.length.min(start + (SEARCH_BYTES + BATCH_OVERHEAD) as u64))
-            else {
-                continue;
-            };
+            let end = self.length.min(start + (SEARCH_BYTES + BATCH_OVERHEAD) as u64);
+            let Ok(bytes) = self.read(start..end) else { continue };
             for (position, bytes) in (start..).zip(bytes.windows(BATCH_OVERHEAD)) {
                 if BatchHeader::parse(bytes).is_ok_and(|header| header.base_offset > self.offset)
                     && let Ok(Some(found)) = self.batch_at(position, self.offset + 1, true)

@@ -119,9 +119,10 @@ impl SegmentRebuild {
         let mut end = self.holes[self.filled].offsets.start.max(self.filled_to);
         let mut length = 0;
         for batch in batches(bytes) {
-            let Ok(batch) = batch.and_then(|batch| batch.verify_crc().map(|()| batch)) else {
+            let Ok(batch) = batch else { return Ok(false) };
+            if batch.verify_crc().is_err() {
                 return Ok(false);
-            };
+            }
             let header = batch.header();
             // An offset and a leader epoch identify a record, so the other replica need not be in sync.
             let is_ours = self.epochs.epoch_at(header.last_offset()) == Some(header.partition_leader_epoch);
@@ -129,7 +130,7 @@ impl SegmentRebuild {
                 return Ok(false);
             }
             end = header.next_offset();
-            length = length + header.size();
+            length += header.size();
         }
         if length != bytes.len()
             || end > next_offset
@@ -166,9 +167,10 @@ impl SegmentRebuild {
 
     /// Returns the batch of a hole if only the fields outside its CRC are damaged, or one bit of a small batch.
     fn restored(&self, hole: &Hole) -> Option<Vec<u8>> {
-        let length = Some(hole.length)
-            .filter(|length| (BATCH_OVERHEAD as u64..RESTORED_BYTES_MAX).contains(length))?;
-        let mut batch = self.old.read(hole.damage.position..hole.damage.position + length).ok()?;
+        if !(BATCH_OVERHEAD as u64..RESTORED_BYTES_MAX).contains(&hole.length) {
+            return None;
+        }
+        let mut batch = self.old.read(hole.damage.position..hole.damage.position + hole.length).ok()?;
         let batch_length = (batch.len() - LOG_OVERHEAD) as i32;
         let epoch = self.epochs.epoch_at(hole.offsets.end - 1)?;
         let unprotected: [&[u8]; 4] = [
@@ -187,13 +189,17 @@ impl SegmentRebuild {
         if is_intact(&batch) {
             return Some(batch);
         }
-        let bits = (unprotected.len() * 8..batch.len() * 8).filter(|_| batch.len() <= CORRECTED_BYTES_MAX);
-        let flipped = |bit: usize| {
-            let mut batch = batch.clone();
-            batch[bit / 8] ^= 1 << (bit % 8);
-            batch
-        };
-        bits.map(flipped).find(|batch| is_intact(batch))
+        if batch.len() > CORRECTED_BYTES_MAX {
+            return None;
+        }
+        for bit in unprotected.len() * 8..batch.len() * 8 {
+            let mut flipped = batch.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            if is_intact(&flipped) {
+                return Some(flipped);
+            }
+        }
+        None
     }
 
     /// Copies the intact batches below `offset` from the old file.
@@ -211,7 +217,7 @@ impl SegmentRebuild {
             }
             let Some(after) = after else { return Ok(()) };
             self.copied = after;
-            self.filled = self.filled + 1;
+            self.filled += 1;
         }
     }
 
@@ -269,7 +275,10 @@ impl SegmentRebuild {
         }
         self.copy_intact(i64::MAX)?;
         self.write(&[])?;
-        self.new.iter().try_for_each(DiskFile::sync).map_err(|error| write_failed(&self.new_path(), error))
+        if let Some(file) = &self.new {
+            file.sync().map_err(|error| write_failed(&self.new_path(), error))?;
+        }
+        Ok(())
     }
 
     /// Replaces the old file with the finished new one, and removes its indexes. The log must be closed, and the

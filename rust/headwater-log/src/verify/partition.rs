@@ -85,8 +85,11 @@ pub(super) fn verify(
         let mut check = SegmentCheck::open(disk, folder, *base, None, report)?;
         check.step(u64::MAX, &mut expectations, report)?;
         check.finish(disk, &expectations, report)?;
-        // Where a damaged segment ends is unknown.
-        end = Some(bases.get(index + 1).filter(|_| check.is_cut()).copied().unwrap_or(check.end_offset()));
+        end = match bases.get(index + 1) {
+            // It is unknown where a damaged segment ends, so assume that no records are missing after it.
+            Some(next_base) if check.is_cut() => Some(*next_base),
+            _ => Some(check.end_offset()),
+        };
     }
     let log_end = end.unwrap_or(hints.log_start);
     ends(folder, log_end, hints, report);

@@ -59,7 +59,9 @@ fn compare(
     report: &mut VerifyReport,
 ) -> io::Result<()> {
     let start = replicas.iter().map(Replica::comparable_from).max().unwrap_or(0);
-    replicas.iter_mut().for_each(|replica| replica.end = start);
+    for replica in &mut replicas {
+        replica.end = start;
+    }
     let mut ended: Vec<(PathBuf, i64)> = Vec::new();
     while !replicas.is_empty() {
         let mut heads: Vec<(Replica<'_>, Batch)> = Vec::with_capacity(replicas.len());
@@ -154,13 +156,14 @@ struct Replica<'d> {
 impl<'d> Replica<'d> {
     fn new(disk: &'d Disk, folder: PathBuf, hints: OpenHints) -> io::Result<Replica<'d>> {
         finish_interrupted(disk, &folder)?;
-        let names = disk.read_dir(&folder)?.into_iter().filter(|entry| !entry.is_dir);
-        let mut segments: Vec<i64> = names
-            .filter_map(|entry| match parse_name(&entry.name) {
-                Some((base, ".log")) => Some(base),
-                _ => None,
-            })
-            .collect();
+        let mut segments = Vec::new();
+        for entry in disk.read_dir(&folder)? {
+            if !entry.is_dir
+                && let Some((base, ".log")) = parse_name(&entry.name)
+            {
+                segments.push(base);
+            }
+        }
         segments.sort_unstable();
         Ok(Replica {
             disk,

@@ -103,11 +103,15 @@ impl<'a> SegmentWriter<'a> {
         let Some((files, file)) = &self.file else { return Ok(()) };
         self.log.claim_space(Writer::Internal, bytes.len())?;
         file.write_all_at(bytes, position).map_err(|error| files.failed(FileKind::Log, error))?;
-        // Otherwise the final sync would write the whole segment at once.
+        // Write complete pieces to the disk now. Otherwise the final sync would write the whole segment at once.
         let pieces = completed_pieces(&(position..position + bytes.len() as u64));
-        let pacer = self.log.0.context.pacer().filter(|pacer| !pieces.is_empty() && pacer.is_pacing());
-        let Some(pacer) = pacer else { return Ok(()) };
-        pacer.write_back(file, pieces).map_err(|error| files.failed(FileKind::Log, error))
+        if !pieces.is_empty()
+            && let Some(pacer) = self.log.0.context.pacer()
+            && pacer.is_pacing()
+        {
+            pacer.write_back(file, pieces).map_err(|error| files.failed(FileKind::Log, error))?;
+        }
+        Ok(())
     }
 
     /// Writes the indexes, with the aborted transactions whose marker was added, and syncs everything. Returns `None` if
@@ -123,10 +127,12 @@ impl<'a> SegmentWriter<'a> {
         indexes.add_time_entry(files.base);
         files.write(FileKind::OffsetIndex, |file| indexes.offsets.write_pending(file))?;
         files.write(FileKind::TimeIndex, |file| indexes.times.write_pending(file))?;
-        // Even an empty transaction index is written then, because it must replace the old one.
+        // If an old segment has a transaction index, write one even if it is empty, because it must replace the old one.
         if old.iter().any(|segment| segment.indexes().aborted.len() > 0) {
             for block in old.iter().flat_map(|segment| segment.aborted_blocks(&log.0.context)) {
-                block?.into_iter().filter(&has_marker).for_each(|entry| indexes.aborted.push(entry));
+                for entry in block?.into_iter().filter(&has_marker) {
+                    indexes.aborted.push(entry);
+                }
             }
             let checksums = indexes.aborted_checksums();
             files.write(FileKind::TransactionIndex, |file| indexes.aborted.write_pending(file))?;
@@ -152,7 +158,9 @@ impl<'a> CleanedFiles<'a> {
     fn new(log: &'a Log, base: i64) -> Result<Self, StorageError> {
         log.0.check_open()?;
         let files = CleanedFiles { log, base, may_be_committed: false };
-        FileKind::ALL.into_iter().try_for_each(|kind| files.remove(kind))?;
+        for kind in FileKind::ALL {
+            files.remove(kind)?;
+        }
         files.sync_folder()?;
         Ok(files)
     }
@@ -191,7 +199,8 @@ impl<'a> CleanedFiles<'a> {
 
     /// The log may be deleted meanwhile, so a folder that cannot be opened must not take the directory offline.
     fn sync_folder(&self) -> Result<(), StorageError> {
-        self.log.0.context.open_folder(self.log.folder())?()
+        let sync = self.log.0.context.open_folder(self.log.folder())?;
+        sync()
     }
 
     fn failed(&self, kind: FileKind, error: io::Error) -> StorageError {

@@ -71,7 +71,8 @@ impl<'a> SegmentFilter<'a> {
         segment: &'s Arc<Segment>,
     ) -> Result<Option<NewSegment<'s>>, StorageError> {
         self.note_open_transactions(log, segment.base_offset())?;
-        // Each horizon was set before the segment was last written, so the monotonic clock can confirm that it has passed.
+        // Each delete horizon was set before the segment was last written. So if the monotonic clock shows that the
+        // segment is older than `delete.retention.ms`, the latest possible time is safe to use.
         let is_confirmed = segment.unchanged_ms(&log.0.context) >= log.config().delete_retention_ms;
         self.due_ms = if is_confirmed { self.now.latest_ms } else { self.now.earliest_ms };
         let mut writer = SegmentWriter::new(log, std::slice::from_ref(segment));

@@ -57,7 +57,8 @@ impl Log {
             newest_ms: pair[0].indexes().newest_ms(),
             is_clean: pair[1].base_offset() <= self.cleaned(),
         };
-        let groups = groups(&segments.windows(2).map(candidate).collect::<Vec<_>>(), &self.config());
+        let candidates: Vec<_> = segments.windows(2).map(candidate).collect();
+        let groups = groups(&candidates, &self.config());
         if groups.is_empty() {
             return Ok(false);
         }
@@ -125,7 +126,7 @@ fn group_length(candidates: &[Candidate], config: &LogConfig) -> usize {
     let mut size = 0;
     let mut largest = 0;
     for (index, next) in candidates.iter().enumerate().take(GROUP_SEGMENTS_MAX) {
-        size = size + next.size;
+        size += next.size;
         largest = largest.max(next.size);
         let fits =
             size <= size_max(config) && next.offsets.end - 1 - first.offsets.start <= RELATIVE_OFFSET_MAX;

@@ -86,11 +86,12 @@ struct Aborted(HashMap<i64, Vec<RangeInclusive<i64>>>);
 
 impl Aborted {
     fn contains(&self, header: &BatchHeader) -> bool {
-        let ranges = self.0.get(&header.producer_id).filter(|_| header.is_transactional());
-        ranges.is_some_and(|ranges| {
-            let next = ranges.partition_point(|range| *range.end() < header.base_offset);
-            ranges.get(next).is_some_and(|range| range.contains(&header.base_offset))
-        })
+        if !header.is_transactional() {
+            return false;
+        }
+        let Some(ranges) = self.0.get(&header.producer_id) else { return false };
+        let next = ranges.partition_point(|range| *range.end() < header.base_offset);
+        ranges.get(next).is_some_and(|range| range.contains(&header.base_offset))
     }
 }
 
@@ -216,12 +217,12 @@ impl Log {
 
     fn eligible(&self, now: TimeRange) -> Eligible {
         let lag_ms = self.config().min_compaction_lag_ms;
-        // The last segment of the range must keep its name.
+        // The recorded range promises that its last segment exists under its name, so that one must not be merged.
         let promised = self.0.integrity.range.lock().map(|range| range.last);
         let state = self.0.state();
         let all = self.0.view.segments.load_full();
         let published = self.0.published();
-        // After a crash, the next flush also writes files below the recovery point.
+        // After a crash, the next flush may also write files of segments below the recovery point. Leave those alone.
         let unsynced = state.unsynced.first().map(|segment| segment.base_offset());
         let unwritten = state.unsynced_snapshots.first().map(|(offset, _)| *offset);
         let is_stable_known =
@@ -244,7 +245,8 @@ impl Log {
         let config = self.config();
         let dirty_from = self.cleaned().max(eligible.log_start);
         let is_clean = |index: &usize| eligible.all[index + 1].base_offset() <= dirty_from;
-        let dirty = &eligible.segments()[(0..eligible.count).take_while(is_clean).count()..];
+        let clean_count = (0..eligible.count).take_while(is_clean).count();
+        let dirty = &eligible.segments()[clean_count..];
         let Some(oldest) = dirty.first() else { return Ok(None) };
         let ratio = size_of_all(dirty) as f64 / size_of_all(eligible.segments()).max(1) as f64;
         if ratio < config.min_cleanable_dirty_ratio
@@ -270,9 +272,8 @@ impl Log {
         let file = segment.log_file(&self.0.context)?;
         let first =
             Walk::new(&*file, 0, segment.size()).next().map_err(|error| segment.walk_failed(error))?;
-        Ok(first.is_some_and(|first| {
-            segment.age_ms(&self.0.context, first.header.max_timestamp, now) > lag_max_ms
-        }))
+        let Some(first) = first else { return Ok(false) };
+        Ok(segment.age_ms(&self.0.context, first.header.max_timestamp, now) > lag_max_ms)
     }
 
     /// Returns the aborted transactions of all segments, because the marker of a transaction may be in a later segment.

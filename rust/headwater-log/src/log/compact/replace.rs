@@ -48,7 +48,10 @@ impl Log {
         // Retention deletes the oldest segments first, so all of `old` exist if the first one does.
         let segments = self.0.view.segments.load_full();
         let first = segments.iter().position(|segment| Arc::ptr_eq(segment, &old[0]));
-        let Some(first) = first.filter(|_| self.0.generation() == generation) else { return Ok(false) };
+        let Some(first) = first else { return Ok(false) };
+        if self.0.generation() != generation {
+            return Ok(false);
+        }
         let replacement =
             Replacement { base: old[0].base_offset(), end: segments[first + old.len()].base_offset() };
         let mut offsets: BTreeSet<i64> = old.iter().map(|segment| segment.base_offset()).collect();
@@ -58,18 +61,29 @@ impl Log {
         self.0.discard_journal(replacement.end)?;
         let sync_folder = context.open_folder(folder)?;
         let cleaned = FileKind::ALL.into_iter().map(|kind| cleaned_path(folder, replacement.base, kind));
-        let _claims =
-            context.claim(offsets.iter().flat_map(|offset| segment_paths(folder, *offset)).chain(cleaned))?;
-        old.iter()
-            .try_for_each(|segment| segment.pin(context).and_then(|_| self.load_indexes(segment)))
-            .and_then(|()| files.commit(replacement))
-            .inspect_err(|_| old.iter().for_each(|segment| segment.unpin()))?;
+        let replaced = offsets.iter().flat_map(|offset| segment_paths(folder, *offset));
+        let _claims = context.claim(replaced.chain(cleaned))?;
+        if let Err(error) = self.keep_readable(old).and_then(|()| files.commit(replacement)) {
+            for segment in old {
+                segment.unpin();
+            }
+            return Err(error);
+        }
         let held = HeldSegments::open(context, old);
         let new = Arc::new(Segment::new(context, folder, replacement.base, size, 0, None, indexes));
         *self.0.compaction.committed.lock() = Some(Committed { replacement, offsets, new });
         self.install_committed(&sync_folder)?;
         held.free();
         Ok(true)
+    }
+
+    /// Opens the log files of `segments` and loads their indexes, so that readers can use them after they are replaced.
+    fn keep_readable(&self, segments: &[Arc<Segment>]) -> Result<(), StorageError> {
+        for segment in segments {
+            segment.pin(&self.0.context)?;
+            self.load_indexes(segment)?;
+        }
+        Ok(())
     }
 
     /// Finishes a replacement that a held file has interrupted, if there is one. The caller holds the flush lock.
@@ -95,7 +109,7 @@ impl Log {
         match replacement.finish(context.env.disk(), folder, offsets, &sync_folder) {
             Ok(()) => {}
             Err(error) if is_held(&error) => return Err(open_failed(folder, error)),
-            // Files and memory differ.
+            // The files no longer match the segments in memory, so take the directory offline.
             Err(error) => return Err(context.health.fail(folder, "compact", error)),
         }
         new.unpin();
@@ -106,7 +120,9 @@ impl Log {
         let replaced = index_of(replacement.base)..index_of(replacement.end);
         let old = Vec::from_iter(segments.splice(replaced, [Arc::clone(new)]));
         self.0.view.segments.store(Arc::new(segments));
-        old.iter().for_each(|segment| context.descriptors.forget(segment.id()));
+        for segment in &old {
+            context.descriptors.forget(segment.id());
+        }
         *committed = None;
         Ok(())
     }
