@@ -37,13 +37,11 @@ pub fn write_file(disk: &Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
 pub fn read_file(disk: &Disk, path: &Path, size_max: usize) -> io::Result<Vec<u8>> {
     let file = disk.open(path, OpenMode::Read)?;
     let length = file.len()?;
-    let size = usize::try_from(length).ok().filter(|size| *size <= size_max).ok_or_else(|| {
-        io::Error::new(
-            io::ErrorKind::FileTooLarge,
-            format!("{} has {length} bytes, expected at most {size_max}", path.display()),
-        )
-    })?;
-    let mut bytes = vec![0; size];
+    if length > size_max as u64 {
+        let message = format!("{} has {length} bytes, expected at most {size_max}", path.display());
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    }
+    let mut bytes = vec![0; length as usize];
     file.read_exact_at(&mut bytes, 0)?;
     Ok(bytes)
 }
@@ -59,7 +57,10 @@ pub fn create_dir_all(disk: &Disk, path: &Path) -> io::Result<()> {
     }
     disk.create_dir_all(path)?;
     // From the top down, so that durable directories are always reachable.
-    missing.iter().rev().try_for_each(|created| disk.sync_dir(parent(created)))
+    for created in missing.iter().rev() {
+        disk.sync_dir(parent(created))?;
+    }
+    Ok(())
 }
 
 /// Durably renames a file or directory, within one directory or across two.

@@ -40,7 +40,9 @@ pub(crate) fn is_scarce(number: u64) -> bool {
 ///
 /// They lie just below the reserve for files, and are half as many.
 pub fn is_for_nodes(accepted: &impl AsSocket) -> bool {
-    limit().is_some_and(|limit| os::socket_number(accepted) >= limit - RESERVED.min(limit / 4) * 3 / 2)
+    let Some(limit) = limit() else { return false };
+    let for_files = RESERVED.min(limit / 4);
+    os::socket_number(accepted) >= limit - for_files - for_files / 2
 }
 
 /// Returns how many connections of one listener may wait for their login, without using up the descriptors.

@@ -62,7 +62,11 @@ pub(crate) type SyncDir<'a> = Box<dyn Fn() -> io::Result<()> + 'a>;
 
 /// A file system. Cheap to clone; clones refer to the same disk.
 #[derive(Debug, Clone)]
-pub struct Disk(pub(crate) DiskKind, pub(crate) Duration);
+pub struct Disk {
+    kind: DiskKind,
+    /// How long a call waits for a file that another program holds.
+    patience: Duration,
+}
 
 #[derive(Debug, Clone)]
 pub(crate) enum DiskKind {
@@ -73,16 +77,24 @@ pub(crate) enum DiskKind {
 
 impl Disk {
     /// The file system of this machine, for code that never runs in a simulation.
-    pub const REAL: Self = Self(DiskKind::Real(RealDisk::PLAIN), PATIENCE);
+    pub const REAL: Self = Self::new(DiskKind::Real(RealDisk::PLAIN));
+
+    pub(crate) const fn new(kind: DiskKind) -> Self {
+        Self { kind, patience: PATIENCE }
+    }
+
+    fn kind(&self) -> &DiskKind {
+        &self.kind
+    }
 
     pub(crate) fn anchored() -> Self {
-        Self(DiskKind::Real(RealDisk::anchored()), PATIENCE)
+        Self::new(DiskKind::Real(RealDisk::anchored()))
     }
 
     /// Fails if this disk is [anchored](crate::Env::with_anchored_disk), and its directory is no longer at its path. Open
-    /// files can then still be written, but what they get is lost.
+    /// files can then still be written, but the data is lost.
     pub fn check_anchor(&self) -> io::Result<()> {
-        match &self.0 {
+        match &self.kind {
             DiskKind::Real(disk) => disk.check_anchor(),
             #[cfg(feature = "sim")]
             DiskKind::Simulated(_) => Ok(()),
@@ -165,7 +177,7 @@ impl Disk {
 
     /// Returns who can reach the file system that contains `path`.
     pub fn volume(&self, path: &Path) -> Volume {
-        match &self.0 {
+        match &self.kind {
             DiskKind::Real(disk) => disk.volume(path).unwrap_or(Volume::Unknown),
             #[cfg(feature = "sim")]
             DiskKind::Simulated(_) => Volume::Local,
@@ -174,7 +186,7 @@ impl Disk {
 
     /// Gives a file a second name. The simulated disk does not support this.
     pub fn hard_link(&self, file: &Path, name: &Path) -> io::Result<()> {
-        match &self.0 {
+        match &self.kind {
             DiskKind::Real(disk) => disk.hard_link(file, name),
             #[cfg(feature = "sim")]
             DiskKind::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
@@ -188,7 +200,8 @@ impl Disk {
 
     /// Makes all created, renamed and removed names of this directory durable.
     pub fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.open_dir(path)?()
+        let sync = self.open_dir(path)?;
+        sync()
     }
 
     /// Locks a directory through the lock file at `path`, which is created if necessary. Never waits. The lock ends
@@ -210,6 +223,10 @@ pub(crate) enum FileKind {
 }
 
 impl DiskFile {
+    fn kind(&self) -> &FileKind {
+        &self.0
+    }
+
     /// Returns the length in bytes.
     pub fn len(&self) -> io::Result<u64> {
         dispatch!(FileKind, self.len())
@@ -249,8 +266,10 @@ impl DiskFile {
         held::retry(PATIENCE, &pause, &|| dispatch!(FileKind, self.set_len(length)))
     }
 
-    /// Makes content and length durable. The file must be open for writing. After an error it is unknown what was written since the last successful sync,
-    /// even if a second attempt succeeds. Stop using the file then.
+    /// Makes content and length durable. The file must be open for writing.
+    ///
+    /// After an error it is unknown what was written since the last successful sync, even if a second attempt succeeds.
+    /// Stop using the file then.
     pub fn sync(&self) -> io::Result<()> {
         dispatch!(FileKind, self.sync())
     }

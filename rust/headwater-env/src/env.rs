@@ -31,7 +31,11 @@ pub(crate) type Outcome = thread::Result<Box<dyn Any + Send>>;
 
 /// The environment: clock, disk, network, tasks and randomness. Cheap to clone; clones refer to the same environment.
 #[derive(Debug, Clone)]
-pub struct Env(pub(crate) EnvKind, pub(crate) SharedEstimate, pub(crate) SharedPauses);
+pub struct Env {
+    kind: EnvKind,
+    estimate: SharedEstimate,
+    pauses: SharedPauses,
+}
 
 #[derive(Debug, Clone)]
 pub(crate) enum EnvKind {
@@ -41,15 +45,31 @@ pub(crate) enum EnvKind {
 }
 
 impl Env {
+    /// Creates an environment that trusts the machine's clock, and does not watch for pauses.
+    pub(crate) fn new(kind: EnvKind) -> Self {
+        Self { kind, estimate: None, pauses: None }
+    }
+
+    fn kind(&self) -> &EnvKind {
+        &self.kind
+    }
+
+    /// Returns another environment with the same clocks.
+    fn with_kind(&self, kind: EnvKind) -> Self {
+        Self { kind, estimate: self.estimate.clone(), pauses: self.pauses.clone() }
+    }
+
     /// Returns the real environment on the current tokio runtime. If there is none, it uses the runtime of the first
     /// `spawn` or `blocking` call. The disk works without a runtime.
     pub fn real() -> Self {
-        Self(EnvKind::Real(Arc::new(RealEnv::new(Handle::try_current().ok()))), None, None)
+        let real = RealEnv::new(Handle::try_current().ok());
+        Self::new(EnvKind::Real(Arc::new(real)))
     }
 
     /// Returns the real environment on the given runtime.
     pub fn real_on(runtime: Handle) -> Self {
-        Self(EnvKind::Real(Arc::new(RealEnv::new(Some(runtime)))), None, None)
+        let real = RealEnv::new(Some(runtime));
+        Self::new(EnvKind::Real(Arc::new(real)))
     }
 
     /// Returns an environment whose connections to the host and port `from` go to the address `to`. Clients inside a
@@ -58,26 +78,22 @@ impl Env {
     /// # Panics
     /// In a simulation.
     pub fn with_redirect(&self, from: (String, u16), to: SocketAddr) -> Self {
-        match &self.0 {
-            EnvKind::Real(real) => {
-                Self(EnvKind::Real(Arc::new(real.with_redirect(from, to))), self.1.clone(), self.2.clone())
-            }
+        match &self.kind {
+            EnvKind::Real(real) => self.with_kind(EnvKind::Real(Arc::new(real.with_redirect(from, to)))),
             #[cfg(feature = "sim")]
             EnvKind::Simulated(_) => panic!("a simulated machine cannot redirect connections"),
         }
     }
 
-    /// Returns an environment whose disk stays with the first directory that it locks, and with the folders that it
-    /// locks in that directory. These show that the directory was emptied.
+    /// Returns an environment whose disk is anchored to the first directory that it locks. It also watches the folders
+    /// that it locks in that directory, because their removal shows that the directory was emptied.
     ///
     /// A user can delete or move a directory that is in use, and another process can then create one with the same path.
     /// From then on, each call with a path in it fails, so that it cannot change the files of that process. Windows
     /// does not let anyone move a directory with open files, and the simulation has no such user.
     pub fn with_anchored_disk(&self) -> Self {
-        match &self.0 {
-            EnvKind::Real(real) => {
-                Self(EnvKind::Real(Arc::new(real.with_anchored_disk())), self.1.clone(), self.2.clone())
-            }
+        match &self.kind {
+            EnvKind::Real(real) => self.with_kind(EnvKind::Real(Arc::new(real.with_anchored_disk()))),
             #[cfg(feature = "sim")]
             EnvKind::Simulated(_) => self.clone(),
         }

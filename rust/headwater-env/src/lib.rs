@@ -52,7 +52,7 @@ pub use task::{TaskError, TaskHandle, panic_message};
 /// this compiles to a direct call.
 macro_rules! dispatch {
     ($kind:ident, $this:ident . $($call:tt)+) => {
-        match &$this.0 {
+        match $this.kind() {
             $kind::Real(real) => real.$($call)+,
             #[cfg(feature = "sim")]
             $kind::Simulated(simulated) => simulated.$($call)+,

@@ -44,7 +44,7 @@ impl Disk {
     /// Returns the same disk, on which calls wait this long for a held file instead of half a second.
     #[must_use]
     pub fn with_patience(&self, patience: Duration) -> Disk {
-        Disk(self.0.clone(), patience)
+        Disk { kind: self.kind.clone(), patience }
     }
 
     /// Makes sure that no other program prevents renaming or removing these files, for a change that must not fail
@@ -57,7 +57,10 @@ impl Disk {
         paths: &mut dyn Iterator<Item = PathBuf>,
     ) -> Result<Vec<Claim>, (PathBuf, io::Error)> {
         let mut claims = Vec::new();
-        for path in paths.take_while(|_| self.holds_files()) {
+        if !self.holds_files() {
+            return Ok(claims);
+        }
+        for path in paths {
             match self.retry(&|| dispatch!(DiskKind, self.claim(&path))) {
                 Ok(claim) => claims.push(claim),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -78,8 +81,11 @@ impl Disk {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return self.rename(from, to),
             outcome => outcome?,
         };
-        // Best effort: the first error is the one to report.
-        self.rename(from, to).inspect_err(|_| drop(self.rename(&aside, to)))?;
+        if let Err(error) = self.rename(from, to) {
+            // Try to put the old file back. The first error is the one to report.
+            self.rename(&aside, to).ok();
+            return Err(error);
+        }
         self.discard(&aside);
         Ok(())
     }
@@ -89,13 +95,15 @@ impl Disk {
     }
 
     pub(crate) fn retry<T>(&self, call: &dyn Fn() -> io::Result<T>) -> io::Result<T> {
-        retry(self.1, &|duration| dispatch!(DiskKind, self.pause(duration)), call)
+        retry(self.patience, &|duration| dispatch!(DiskKind, self.pause(duration)), call)
     }
 
     pub(crate) fn remove_open_file(&self, path: &Path) -> io::Result<()> {
-        // This fails for a directory, which could be renamed.
+        // The claim fails for a directory. Without it, the rename below would move a directory away.
         let _claim = self.retry(&|| dispatch!(DiskKind, self.claim(path)))?;
-        self.move_aside(path).map(|aside| self.discard(&aside))
+        let aside = self.move_aside(path)?;
+        self.discard(&aside);
+        Ok(())
     }
 
     /// Returns whether an entry of a directory is a removed file. Deletes it, in case a crash has left it there.

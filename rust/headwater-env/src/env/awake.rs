@@ -1,8 +1,9 @@
 //! A monotonic clock that stands still while this process does not run.
 //!
-//! A process that is stopped, swapped out or starved of processor time hears nothing. If it judged others by
-//! [`Env::now`], it would take its own pause for their silence. So a task sleeps again and again, and the time by which
-//! it wakes late does not count. Any task that reads the clock notices the delay, also before that task has run.
+//! A process that is stopped, swapped out or starved of processor time receives no messages. If it measured the silence
+//! of others with [`Env::now`], it would blame them for its own pause. So one task sleeps in a loop, and the time by
+//! which it wakes late counts as a pause. The clock already stands still while that task is overdue, so the order in
+//! which tasks run after a pause does not matter.
 //!
 //! A lease that this process holds must use [`Env::now`], because the others keep counting during its pause.
 
@@ -29,8 +30,11 @@ pub(crate) struct Pauses {
 
 impl Pauses {
     fn total(&mut self, now: Instant) -> Duration {
-        if let Some(overdue_at) = self.overdue_at.as_mut().filter(|at| **at < now) {
-            self.total += now - std::mem::replace(overdue_at, now);
+        if let Some(overdue_at) = self.overdue_at
+            && overdue_at < now
+        {
+            self.total += now - overdue_at;
+            self.overdue_at = Some(now);
         }
         self.total
     }
@@ -48,14 +52,14 @@ impl Drop for Watch<'_> {
 impl Env {
     /// Returns an environment whose [`Env::awake_now`] leaves out the pauses that [`Env::watch_for_pause`] finds.
     pub fn with_awake_clock(mut self) -> Self {
-        self.2 = Some(Arc::default());
+        self.pauses = Some(Arc::default());
         self
     }
 
     /// Returns the monotonic time without the pauses of this process. Use it to measure how long others have been
     /// silent. Compare it only with other results of this function.
     pub fn awake_now(&self) -> Instant {
-        let Some(pauses) = &self.2 else { return self.now() };
+        let Some(pauses) = &self.pauses else { return self.now() };
         // Read the time under the lock, so that the result never decreases.
         let mut pauses = pauses.lock();
         let now = self.now();
@@ -71,7 +75,7 @@ impl Env {
     }
 
     fn set_overdue_at(&self, at: Option<Instant>) {
-        if let Some(pauses) = &self.2 {
+        if let Some(pauses) = &self.pauses {
             let mut pauses = pauses.lock();
             pauses.total(self.now());
             pauses.overdue_at = at;

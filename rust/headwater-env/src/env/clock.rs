@@ -33,7 +33,7 @@ impl From<i64> for TimeRange {
 pub enum ClockEstimate {
     /// Nothing is known yet.
     Unknown,
-    /// The true time is between these two, and so was the machine's clock.
+    /// The true time is between these two offsets. The machine's clock was also between them when it was compared.
     Between(i64, i64),
     /// The machine's clock is wrong. The true time is between these two, and the second replaces that clock.
     Corrected(i64, i64),
@@ -45,12 +45,13 @@ pub(crate) type SharedEstimate = Option<Arc<RwLock<ClockEstimate>>>;
 impl Env {
     /// Returns an environment whose time follows [`Env::set_clock_estimate`], and is unknown until then.
     pub fn with_checked_clock(&self) -> Self {
-        Self(self.0.clone(), Some(Arc::new(RwLock::new(ClockEstimate::Unknown))), self.2.clone())
+        let estimate = Arc::new(RwLock::new(ClockEstimate::Unknown));
+        Self { kind: self.kind.clone(), estimate: Some(estimate), pauses: self.pauses.clone() }
     }
 
     /// Sets the estimate of an environment from [`Env::with_checked_clock`], and of its clones.
     pub fn set_clock_estimate(&self, estimate: ClockEstimate) {
-        if let Some(shared) = &self.1 {
+        if let Some(shared) = &self.estimate {
             *shared.write() = estimate;
         }
     }
@@ -97,6 +98,6 @@ impl Env {
     }
 
     fn clock_estimate(&self) -> Option<ClockEstimate> {
-        self.1.as_ref().map(|shared| *shared.read())
+        self.estimate.as_ref().map(|shared| *shared.read())
     }
 }

@@ -41,13 +41,14 @@ struct Slot(Option<usize>);
 impl Slot {
     fn take(descriptor: RawFd) -> Self {
         let start = HINT.load(Ordering::Relaxed);
-        let found = (0..SLOTS).map(|step| (start + step) % SLOTS).find(|&index| {
-            TABLE[index].compare_exchange(FREE, descriptor, Ordering::AcqRel, Ordering::Relaxed).is_ok()
-        });
-        if let Some(index) = found {
-            HINT.store(index + 1, Ordering::Relaxed);
+        for step in 0..SLOTS {
+            let index = (start + step) % SLOTS;
+            if TABLE[index].compare_exchange(FREE, descriptor, Ordering::AcqRel, Ordering::Relaxed).is_ok() {
+                HINT.store(index + 1, Ordering::Relaxed);
+                return Self(Some(index));
+            }
         }
-        Self(found)
+        Self(None)
     }
 
     fn release(&mut self) {

@@ -336,8 +336,13 @@ pub(crate) fn frame_size(frame: &Frame) -> usize {
 
 impl Direction {
     fn new(bytes_max: usize) -> Arc<Self> {
-        let (state, arrivals) = Default::default();
-        Arc::new(Self { state, bytes_max, filled: Notify::new(), drained: Notify::new(), arrivals })
+        Arc::new(Self {
+            state: Mutex::default(),
+            bytes_max,
+            filled: Notify::new(),
+            drained: Notify::new(),
+            arrivals: Arrivals::default(),
+        })
     }
 
     // Both functions wake both ends, because the owner of the closed end may still be waiting.

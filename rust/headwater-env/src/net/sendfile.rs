@@ -53,9 +53,10 @@ fn send_once(stream: &TcpStream, file: BorrowedFd<'_>, position: &mut u64, turn:
 /// Returns whether the range is in the page cache, based on samples. If not, reading it waits for the device. Returns
 /// `true` if the system cannot tell. Costs one system call per 128 KiB.
 pub fn is_cached(file: BorrowedFd<'_>, position: u64, length: usize) -> bool {
-    let Some(last) = (length as u64).checked_sub(1).map(|span| position.saturating_add(span)) else {
+    if length == 0 {
         return true;
-    };
+    }
+    let last = position.saturating_add(length as u64 - 1);
     probes(position, last).all(|position| is_byte_cached(file, position))
 }
 

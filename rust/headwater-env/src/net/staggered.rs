@@ -22,7 +22,9 @@ where
     let mut attempts = FuturesUnordered::new();
     let mut failure = no_candidates_error;
     loop {
-        attempts.extend(candidates.next().map(&attempt));
+        if let Some(candidate) = candidates.next() {
+            attempts.push(attempt(candidate));
+        }
         let delay = if candidates.peek().is_some() { attempt_delay } else { Duration::MAX };
         match tokio::time::timeout(delay, attempts.next()).await {
             Ok(Some(Ok(value))) => return Ok(value),

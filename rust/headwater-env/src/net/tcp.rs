@@ -54,14 +54,13 @@ pub async fn listen(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
     addresses.sort();
     addresses.dedup();
     let is_any_port = addresses.iter().all(|address| address.port() == 0);
-    let mut attempts = 1..FREE_PORT_ATTEMPTS_MAX;
-    loop {
+    for _ in 1..FREE_PORT_ATTEMPTS_MAX {
         match bind_all(&addresses) {
-            Err(error)
-                if is_any_port && error.kind() == io::ErrorKind::AddrInUse && attempts.next().is_some() => {}
+            Err(error) if is_any_port && error.kind() == io::ErrorKind::AddrInUse => {}
             outcome => return outcome,
         }
     }
+    bind_all(&addresses)
 }
 
 fn bind_all(addresses: &[SocketAddr]) -> io::Result<TcpListener> {
@@ -131,7 +130,8 @@ impl TcpListener {
         let count = self.sockets.len();
         let first = self.turn.fetch_add(1, Ordering::Relaxed) % count;
         let sockets = self.sockets.iter().cycle().skip(first).take(count);
-        let (stream, peer) = select_all(sockets.map(|socket| Box::pin(socket.accept()))).await.0?;
+        let (accepted, ..) = select_all(sockets.map(|socket| Box::pin(socket.accept()))).await;
+        let (stream, peer) = accepted?;
         descriptors::check_reserve(&stream)?;
         Ok((TcpStream::new(stream)?, peer))
     }

@@ -62,7 +62,8 @@ fn delay_sync() {
 /// Makes the content of a file, or the names in a directory, durable.
 pub fn sync_path(path: &Path) -> io::Result<()> {
     if path.is_dir() {
-        RealDisk::PLAIN.open_dir(path)?()
+        let sync = RealDisk::PLAIN.open_dir(path)?;
+        sync()
     } else {
         os::open_to_sync(path).map_err(|error| mark_held_file(error, path))?.sync_all()
     }
@@ -96,9 +97,11 @@ impl RealDisk {
     }
 
     pub(crate) fn check_anchor(&self) -> io::Result<()> {
-        self.anchors
-            .as_ref()
-            .map_or(Ok(()), |anchors| anchors.read().iter().try_for_each(lock::Anchor::check))
+        let Some(anchors) = &self.anchors else { return Ok(()) };
+        for anchor in anchors.read().iter() {
+            anchor.check()?;
+        }
+        Ok(())
     }
 
     /// Returns the form of a path that the system's calls need, unless the path is in a directory that has been replaced.
@@ -214,7 +217,8 @@ impl RealDisk {
 
     pub(crate) fn lock(&self, path: &Path) -> Result<DirLock, LockError> {
         let (lock, new_anchor) = lock::acquire(path)?;
-        if let Some(mut anchors) = self.anchors.as_ref().map(|anchors| anchors.write()) {
+        if let Some(anchors) = &self.anchors {
+            let mut anchors = anchors.write();
             anchors.retain(lock::Anchor::is_locked);
             if anchors.first().is_none_or(|first| new_anchor.path.parent() == Some(&first.path)) {
                 anchors.push(new_anchor);
@@ -295,7 +299,7 @@ impl RealFile {
     }
 
     pub(crate) fn raw_fd(&self) -> Option<Descriptor<'_>> {
-        linux::descriptor(&self.0).filter(|_| is_linux())
+        if is_linux() { linux::descriptor(&self.0) } else { None }
     }
 
     pub(crate) fn is_scarce(&self) -> bool {

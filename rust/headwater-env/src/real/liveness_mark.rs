@@ -45,8 +45,10 @@ impl LivenessMark {
         }
         let mut stored = vec![0; identity.len()];
         let is_whole = file.metadata()?.len() == identity.len() as u64;
-        Ok((is_whole && (&file).read_exact(&mut stored).is_ok() && stored == identity)
-            .then_some(LivenessMark { path, file }))
+        if !is_whole || (&file).read_exact(&mut stored).is_err() || stored != identity {
+            return Ok(None);
+        }
+        Ok(Some(LivenessMark { path, file }))
     }
 
     /// Returns whether the mark still exists under its name. Removing the file invalidates it.

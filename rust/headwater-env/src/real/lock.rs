@@ -134,15 +134,22 @@ fn pid_namespace() -> String {
 fn read_holder(path: &Path) -> LockHolder {
     let bytes = read_file(&Disk::REAL, path, HOLDER_BYTES_MAX).unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
-    let visible = text.split_once(' ').filter(|(_, namespace)| *namespace == pid_namespace());
-    let pid = visible.and_then(|(pid, _)| pid.parse().ok()).unwrap_or(0);
-    LockHolder { pid, command: command(pid).filter(|_| pid != process::id()) }
+    let pid = match text.split_once(' ') {
+        Some((pid, namespace)) if namespace == pid_namespace() => pid.parse().unwrap_or(0),
+        // An id from another container or machine means nothing here.
+        _ => 0,
+    };
+    let command = if pid == process::id() { None } else { command(pid) };
+    LockHolder { pid, command }
 }
 
 /// Returns the command line of another process from Linux's `/proc`; `None` on other systems. It is not stored in a
 /// file, because it may contain secrets.
 fn command(pid: u32) -> Option<String> {
-    let line = os::is_linux().then(|| fs::read(format!("/proc/{pid}/cmdline")))?.ok()?;
+    if !os::is_linux() {
+        return None;
+    }
+    let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     let words: Vec<_> = line.split(|byte| *byte == 0).map(String::from_utf8_lossy).collect();
     let text = words.join(" ").replace(|of: char| of.is_control(), " ");
     let text = text.trim_end();

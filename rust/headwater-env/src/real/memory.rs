@@ -18,7 +18,8 @@ fn of_cgroups(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
             }
             _ => return None,
         };
-        // A container may see the host's name of its group, but has that group mounted as the root: the last ancestor.
+        // A container may see the path that its group has on the host, although that group is mounted as the root. The
+        // last ancestor is the root, so this case is covered.
         let limit = |group| read(&Path::new(mount).join(group).join(file))?.trim().parse::<u64>().ok();
         Path::new(group).ancestors().filter_map(limit).min()
     };

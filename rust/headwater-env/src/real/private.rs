@@ -21,8 +21,11 @@ pub fn create_directory(path: &Path) -> io::Result<()> {
 pub fn create_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = os::create_private_file(path)?;
     let written = file.write_all(bytes).and_then(|()| file.sync_all());
-    // Best effort: the first error is the one to report.
-    written.inspect_err(|_| drop(fs::remove_file(path)))?;
+    if let Err(error) = written {
+        // Try to remove the incomplete file. The first error is the one to report.
+        fs::remove_file(path).ok();
+        return Err(error);
+    }
     Disk::REAL.sync_dir(crashsafe::parent(path))
 }
 

@@ -13,7 +13,6 @@ use std::ops::Range;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
-use super::strict::Strict;
 use super::world::{Change, NameChange, Node, NodeId, ROOT, World, overlay, set_length};
 
 /// The unit that disks write atomically.
@@ -50,7 +49,9 @@ impl World {
     /// Changes the disk to its state after a power failure.
     pub(super) fn crash(&mut self) {
         self.restart();
-        self.strict.iter_mut().for_each(Strict::crash);
+        if let Some(strict) = &mut self.strict {
+            strict.crash();
+        }
         self.faults.clear();
         self.crash_after = None;
 
@@ -85,17 +86,13 @@ impl World {
                 moved.insert(change.node());
             }
         }
-        let mut index = 0;
-        let mut committed = Vec::new();
-        self.name_changes.retain(|change| {
-            let commit = chosen[index];
-            index += 1;
-            if commit {
-                committed.push(change.clone());
+        for (change, is_chosen) in std::mem::take(&mut self.name_changes).into_iter().zip(chosen) {
+            if is_chosen {
+                self.commit_name(&change);
+            } else {
+                self.name_changes.push(change);
             }
-            !commit
-        });
-        committed.iter().for_each(|change| self.commit_name(change));
+        }
     }
 
     fn commit_name(&mut self, change: &NameChange) {

@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use super::faults::{Counters, Fault, Operation};
 use super::strict::Strict;
 use super::world::{NodeId, World, power_lost};
-use crate::disk::held::{Claim, PATIENCE};
+use crate::disk::held::Claim;
 use crate::disk::{
     DirEntry, DirLock, Disk, DiskFile, DiskKind, DiskSpace, FileKind, FileMap, LockError, LockHolder,
     OpenMode, SyncDir,
@@ -137,7 +137,9 @@ impl SimDisk {
     /// Like [`SimDisk::be_strict`], but [`Disk::claim`] has no effect until the next power failure, as in WSL.
     pub fn be_strict_without_claims(&self) {
         self.be_strict();
-        self.mount.any_world().strict.iter_mut().for_each(|strict| strict.has_claims = false);
+        if let Some(strict) = &mut self.mount.any_world().strict {
+            strict.has_claims = false;
+        }
     }
 
     /// Returns whether [`SimDisk::be_strict`] was called.
@@ -147,7 +149,9 @@ impl SimDisk {
 
     /// Lets the scanner of a strict disk hold files for longer than a call waits, until the next power failure.
     pub fn set_slow_scanner(&self, is_slow: bool) {
-        self.mount.any_world().strict.iter_mut().for_each(|strict| strict.is_slow = is_slow);
+        if let Some(strict) = &mut self.mount.any_world().strict {
+            strict.is_slow = is_slow;
+        }
     }
 
     /// Opens a file, or all files below a directory, as most programs on Windows do: they can still be read and
@@ -190,7 +194,7 @@ impl SimDisk {
 
     fn mounted(world: Arc<Mutex<World>>, generation: u64) -> Self {
         let mount = Mount { world, generation };
-        Self { disk: Disk(DiskKind::Simulated(mount.clone()), PATIENCE), mount }
+        Self { disk: Disk::new(DiskKind::Simulated(mount.clone())), mount }
     }
 }
 
@@ -373,7 +377,8 @@ impl SimFile {
     }
 
     pub(crate) fn sync(&self) -> io::Result<()> {
-        let mut world = if self.disk.holds_files() { self.writable_world() } else { self.disk.world() }?;
+        // Windows only syncs a file that is open for writing.
+        let mut world = if self.disk.holds_files() { self.writable_world()? } else { self.disk.world()? };
         world.sync(&self.path, self.node)
     }
 

@@ -167,9 +167,13 @@ pub(super) fn injected_error(
     paths: &[&Path],
 ) -> Option<io::Error> {
     // Every fault must count the call, not only those up to the first that applies.
-    let struck: Vec<usize> =
-        (0..faults.len()).filter(|&index| faults[index].triggers(operation, paths)).collect();
-    let first = *struck.first()?;
+    let mut first = None;
+    for (index, fault) in faults.iter_mut().enumerate() {
+        if fault.triggers(operation, paths) {
+            first.get_or_insert(index);
+        }
+    }
+    let first = first?;
     let error = faults[first].code.map_or_else(|| error_of(faults[first].kind), io::Error::from_raw_os_error);
     if !faults[first].lasting {
         faults.remove(first);

@@ -292,7 +292,7 @@ impl SimEnv {
     }
 
     fn of(machine: Arc<Machine>) -> Self {
-        Self { env: Env(EnvKind::Simulated(machine.clone()), None, None), machine }
+        Self { env: Env::new(EnvKind::Simulated(machine.clone())), machine }
     }
 
     /// Returns this machine with a new process.

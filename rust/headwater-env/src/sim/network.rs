@@ -207,7 +207,9 @@ impl SimNetwork {
         for wire in self.state().connections.values() {
             let [(first, _), (second, _)] = wire.ends;
             if (first, second) == (one, other) || (first, second) == (other, one) {
-                wire.ends.iter().for_each(|(_, end)| end.close());
+                for (_, end) in &wire.ends {
+                    end.close();
+                }
             }
         }
     }
@@ -233,8 +235,11 @@ impl SimNetwork {
         if let Some(host) = state.hosts.get_mut(&ip) {
             host.listeners.clear();
         }
-        let ends = state.connections.values().flat_map(|wire| &wire.ends);
-        ends.filter(|(end, _)| *end == ip).for_each(|(_, end)| end.close());
+        for (machine, end) in state.connections.values().flat_map(|wire| &wire.ends) {
+            if *machine == ip {
+                end.close();
+            }
+        }
     }
 
     /// Turns a machine off. Its peers are not notified.

@@ -50,7 +50,9 @@ impl Process {
             let woken = std::mem::take(woken);
             state.phase = Phase::Running;
             drop(state);
-            woken.into_iter().for_each(Waker::wake);
+            for waker in woken {
+                waker.wake();
+            }
         }
     }
 

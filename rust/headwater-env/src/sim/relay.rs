@@ -58,7 +58,9 @@ impl Observers {
     }
 
     pub(super) fn report(&self, route: Route, mut traffic: Traffic<'_>) {
-        self.0.lock().iter_mut().for_each(|observer| observer(route, &mut traffic));
+        for observer in self.0.lock().iter_mut() {
+            observer(route, &mut traffic);
+        }
     }
 }
 

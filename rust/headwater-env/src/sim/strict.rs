@@ -133,13 +133,13 @@ impl World {
     }
 
     pub(super) fn check_truncation(&mut self, file: NodeId) -> io::Result<()> {
-        reject_if(
-            self.strict.as_mut().is_some_and(|strict| has(&strict.mapped, file) || strict.is_scanned(file)),
-        )
+        let Some(strict) = &mut self.strict else { return Ok(()) };
+        reject_if(has(&strict.mapped, file) || strict.is_scanned(file))
     }
 
     pub(super) fn check_removal(&mut self, file: NodeId) -> io::Result<()> {
-        reject_if(self.strict.as_mut().is_some_and(|strict| strict.is_held(file)))
+        let Some(strict) = &mut self.strict else { return Ok(()) };
+        reject_if(strict.is_held(file))
     }
 
     pub(super) fn check_rename(&mut self, node: NodeId, replaced: Option<NodeId>) -> io::Result<()> {
@@ -155,11 +155,11 @@ impl World {
     /// Returns whether a removed file keeps its name for now.
     pub(super) fn delays_removal(&mut self, name: &Name, file: NodeId) -> bool {
         let is_open = self.is_open(file);
-        self.strict
-            .as_mut()
-            .filter(|_| is_open)
-            .map(|strict| strict.being_removed.insert(file, name.clone()))
-            .is_some()
+        let Some(strict) = &mut self.strict else { return false };
+        if is_open {
+            strict.being_removed.insert(file, name.clone());
+        }
+        is_open
     }
 
     pub(super) fn is_being_removed(&self, file: NodeId) -> bool {
@@ -173,8 +173,12 @@ impl World {
         };
         let (open, closed): (BTreeMap<_, _>, _) =
             strict.being_removed.clone().into_iter().partition(|(file, _)| self.is_open(*file));
-        self.strict.iter_mut().for_each(|strict| strict.being_removed.clone_from(&open));
-        closed.into_iter().for_each(|(file, name)| drop(self.unlink(name, file)));
+        if let Some(strict) = &mut self.strict {
+            strict.being_removed = open;
+        }
+        for (file, name) in closed {
+            self.unlink(name, file).ok();
+        }
     }
 
     pub(super) fn claim(&mut self, path: &Path) -> io::Result<Arc<()>> {
@@ -194,9 +198,12 @@ impl World {
     pub(super) fn hold(&mut self, path: &Path) -> Vec<Arc<()>> {
         let files = self.files_in(self.resolve(path).expect("the path exists"));
         let strict = self.strict.as_mut().expect("only a strict disk has other programs");
-        let free = files
-            .into_iter()
-            .filter(|file| !has(&strict.claimed, *file) && !strict.being_removed.contains_key(file));
-        free.collect::<Vec<_>>().into_iter().map(|file| shared_handle(&mut strict.read, file)).collect()
+        let mut handles = Vec::new();
+        for file in files {
+            if !has(&strict.claimed, file) && !strict.being_removed.contains_key(&file) {
+                handles.push(shared_handle(&mut strict.read, file));
+            }
+        }
+        handles
     }
 }

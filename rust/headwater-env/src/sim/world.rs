@@ -152,12 +152,17 @@ impl World {
     pub(super) fn forget_handles(&mut self) {
         self.locked.clear();
         self.handles.clear();
-        self.strict.iter_mut().for_each(Strict::forget_handles);
+        if let Some(strict) = &mut self.strict {
+            strict.forget_handles();
+        }
     }
 
     /// Begins a call that has no effect if a fault applies.
     fn begin(&mut self, operation: Operation, paths: &[&Path]) -> io::Result<()> {
-        self.begin_faulty(operation, paths)?.map_or(Ok(()), Err)
+        match self.begin_faulty(operation, paths)? {
+            Some(fault) => Err(fault),
+            None => Ok(()),
+        }
     }
 
     /// Begins a call that can fail after part of its work, so a fault is returned as a value. A power failure during
@@ -244,8 +249,11 @@ impl World {
     /// Returns the names in a path. If case is ignored, those that exist are spelled as they are stored.
     fn components(&self, path: &Path) -> Vec<String> {
         let mut names = components(path);
+        if !self.ignores_case {
+            return names;
+        }
         let mut dir = ROOT;
-        for name in names.iter_mut().filter(|_| self.ignores_case) {
+        for name in &mut names {
             let mut entries = self.dir(dir).into_iter().flat_map(|dir| &dir.names);
             let Some((stored, node)) = entries.find(|(stored, _)| stored.eq_ignore_ascii_case(name)) else {
                 break;
@@ -258,20 +266,27 @@ impl World {
 
     /// Returns the node of a path. Fails with `NotFound`, or with `NotADirectory` if a parent is a file.
     pub(super) fn resolve(&self, path: &Path) -> io::Result<NodeId> {
-        self.components(path).iter().try_fold(ROOT, |node, name| {
-            self.dir(node)?.names.get(name).copied().ok_or_else(|| error_of(io::ErrorKind::NotFound))
-        })
+        self.follow(&self.components(path))
+    }
+
+    /// Returns the node to which these names lead from the root.
+    fn follow(&self, names: &[String]) -> io::Result<NodeId> {
+        let mut node = ROOT;
+        for name in names {
+            node = *self.dir(node)?.names.get(name).ok_or_else(|| error_of(io::ErrorKind::NotFound))?;
+        }
+        Ok(node)
     }
 
     /// Returns the directory of a path and the name in it. Only the directory must exist.
     fn locate(&self, path: &Path) -> io::Result<Name> {
         let mut names = self.components(path);
         let name = names.pop().ok_or_else(|| error_of(io::ErrorKind::InvalidInput))?;
-        let dir = names.iter().try_fold(ROOT, |node, name| {
-            self.dir(node)?.names.get(name).copied().ok_or_else(|| error_of(io::ErrorKind::NotFound))
-        })?;
+        let dir = self.follow(&names)?;
         self.dir(dir)?;
-        self.strict.iter().try_for_each(|_| check_name(&name))?;
+        if self.strict.is_some() {
+            check_name(&name)?;
+        }
         Ok(Name { dir, name })
     }
 
@@ -400,7 +415,9 @@ impl World {
             self.random = random;
             return Err(fault);
         }
-        changes.iter().for_each(|change| change.apply(&mut file.durable));
+        for change in &changes {
+            change.apply(&mut file.durable);
+        }
         self.finish(())
     }
 
@@ -413,7 +430,9 @@ impl World {
                 Some(_) if depth + 1 == names.len() => return Err(error_of(io::ErrorKind::AlreadyExists)),
                 Some(_) => return Err(error_of(io::ErrorKind::NotADirectory)),
                 None => {
-                    self.strict.iter().try_for_each(|_| check_name(name))?;
+                    if self.strict.is_some() {
+                        check_name(name)?;
+                    }
                     self.begin(Operation::CreateDir, &[path])?;
                     let name = Name { dir, name: name.clone() };
                     let created = self.insert(Node::Dir(DirNode::default()), name);
@@ -471,7 +490,11 @@ impl World {
             if self.is_being_removed(id) {
                 continue;
             }
-            if self.is_dir(id) { self.remove_dir_all(&below) } else { self.remove_file(&below) }?;
+            if self.is_dir(id) {
+                self.remove_dir_all(&below)?;
+            } else {
+                self.remove_file(&below)?;
+            }
         }
         self.remove_dir(path)
     }
