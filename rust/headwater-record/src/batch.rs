@@ -94,12 +94,14 @@ impl<'a> BatchView<'a> {
         let BatchHeader { base_timestamp, base_offset, record_count, .. } = self.header;
         let count = u32::try_from(record_count).map_err(|_| BatchError::RecordCount { record_count })?;
         let mut first = None;
-        let scanned =
-            scan_compressed(self.header.compression()?, self.encoded_records(), limit, count, |_, record| {
-                let time = record_timestamp(None, base_timestamp, record.timestamp_delta);
-                let at = base_offset.wrapping_add(record.offset_delta.into());
-                first = first.or((time >= timestamp && at >= offset).then_some((time, at)));
-            });
+        let codec = self.header.compression()?;
+        let scanned = scan_compressed(codec, self.encoded_records(), limit, count, |_, record| {
+            let time = record_timestamp(None, base_timestamp, record.timestamp_delta);
+            let at = base_offset.wrapping_add(record.offset_delta.into());
+            if first.is_none() && time >= timestamp && at >= offset {
+                first = Some((time, at));
+            }
+        });
         match scanned {
             Ok(()) => Ok(first),
             Err(ScanError::Record { index, defect }) => Err(BatchError::Record { index, defect }),

@@ -55,7 +55,7 @@ pub fn filter_records(
 ) -> Result<Filtered, FilterError> {
     let header = view.header();
     let all = view.records(buffer, limit)?;
-    // One flag for each record, because a view can be ten times as large as its record.
+    // Store a flag for each record instead of its view, which can be ten times as large as the record.
     let mut flags = Vec::new();
     let mut count = 0_usize;
     let mut max_timestamp = i64::MIN;
@@ -85,7 +85,7 @@ pub fn filter_records(
     if header.timestamp_type() == TimestampType::CreateTime {
         header.max_timestamp = max_timestamp;
     }
-    let mut kept = all.zip(flags).filter_map(|(record, is_kept)| record.ok().filter(|_| is_kept));
+    let mut kept = all.zip(flags).filter_map(|(record, is_kept)| if is_kept { record.ok() } else { None });
     encode(header, &mut kept).map(Filtered::Part)
 }
 
@@ -130,8 +130,8 @@ fn encode(
     let failed = |error: io::Error| BuildError::Compress(CompressError { codec, reason: error.to_string() });
     let mut first = Vec::new();
     let mut batch = vec![0; BATCH_OVERHEAD];
-    if rest.by_ref().take(COPIED_BYTES_MAX as u64).read_to_end(&mut first).map_err(failed)? < COPIED_BYTES_MAX
-    {
+    rest.by_ref().take(COPIED_BYTES_MAX as u64).read_to_end(&mut first).map_err(failed)?;
+    if first.len() < COPIED_BYTES_MAX {
         compress_into(codec, None, &first, &mut batch).map_err(BuildError::from)?;
     } else {
         compress_stream(codec, None, &mut Read::chain(&first[..], rest), &mut batch).map_err(failed)?;

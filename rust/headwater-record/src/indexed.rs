@@ -1,4 +1,4 @@
-//! Cuts a few records out of a batch, again and again, without reading the others each time.
+//! An index of the records of a batch, for callers that repeatedly cut a few records out of the same batch.
 
 use std::ops::Range;
 
@@ -65,9 +65,10 @@ impl IndexedBatch {
             batch.extend_from_slice(records);
             record_count += (end - first) as i32;
         }
+        if record_count <= 0 {
+            return None;
+        }
         let attributes = self.header.attributes & !CODEC_MASK;
-        finish(BatchHeader { record_count, attributes, ..self.header }, batch)
-            .ok()
-            .filter(|_| record_count > 0)
+        finish(BatchHeader { record_count, attributes, ..self.header }, batch).ok()
     }
 }

@@ -46,7 +46,7 @@ pub fn recompress(
     let failed = |reason: String| BuildError::Compress(CompressError { codec, reason });
     let mut batch = vec![0; BATCH_OVERHEAD];
     match header.compression()? {
-        // The tables of zstd grow with its input, unless that is a stream.
+        // Compress a large input with zstd as a stream. In a single call, its tables would grow with the input.
         Compression::None if codec != Compression::Zstd || view.encoded_records().len() <= 1 << 20 => {
             compress_into(codec, level, view.encoded_records(), &mut batch).map_err(BuildError::from)?;
         }

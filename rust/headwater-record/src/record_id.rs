@@ -1,6 +1,7 @@
 //! [`RecordId`]: recognizes a record again, so that a reader notices a log that was rolled back and has grown since.
 //!
-//! Nothing of the batch is part of it. Some servers build their batches for each fetch, and compaction rewrites them.
+//! The id uses no field of the batch, because some servers build their batches for each fetch, and compaction rewrites
+//! them.
 
 use std::fmt;
 use std::io::{BufRead, BufReader, Read};
@@ -30,7 +31,7 @@ pub struct RecordId {
     pub trace: Trace,
 }
 
-/// The timestamp of a record, a hash of its key, and whether it needs a successor. The default says nothing.
+/// The timestamp of a record, a hash of its key, and whether it needs a successor. The default means unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Trace(u64);
 
@@ -43,7 +44,8 @@ impl Trace {
 
     /// Returns the timestamp, unless the record has none or it is after the year 2109.
     pub fn timestamp(self) -> Option<i64> {
-        Some((self.0 >> (KEY_BITS + 1)).cast_signed()).filter(|ms| *ms > 0)
+        let timestamp = (self.0 >> (KEY_BITS + 1)).cast_signed();
+        (timestamp > 0).then_some(timestamp)
     }
 
     /// Returns whether both records may have the same key.
@@ -142,7 +144,9 @@ fn pass(source: &mut impl BufRead, mut length: u64, checksums: &mut [&mut Crc32c
     while length > 0 {
         let piece = source.fill_buf().ok().filter(|piece| !piece.is_empty())?;
         let size = length.min(piece.len() as u64) as usize;
-        checksums.iter_mut().for_each(|crc| crc.update(&piece[..size]));
+        for checksum in checksums.iter_mut() {
+            checksum.update(&piece[..size]);
+        }
         source.consume(size);
         length -= size as u64;
     }
@@ -159,7 +163,9 @@ fn varlong(source: &mut impl BufRead, mut checksum: Option<&mut Crc32c>) -> Opti
     let mut value = 0;
     for index in 0..VARLONG_SIZE_MAX {
         let byte = byte(source)?;
-        checksum.iter_mut().for_each(|crc| crc.update(&[byte]));
+        if let Some(checksum) = &mut checksum {
+            checksum.update(&[byte]);
+        }
         value |= u64::from(byte & 0x7f) << (7 * index);
         if byte < 0x80 {
             return Some(unzigzag(value));
@@ -179,13 +185,14 @@ impl FromStr for RecordId {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<RecordId, Self::Err> {
-        let parsed = text.split_once('-').and_then(|(offset, rest)| {
+        let parse = || {
+            let (offset, rest) = text.split_once('-')?;
             let (checksum, trace) = rest.split_once('-').unwrap_or((rest, "0"));
             let checksum = u32::from_str_radix(checksum, 16).ok()?;
-            let trace = Trace(i64::from_str_radix(trace, 16).ok()?.try_into().ok()?);
-            Some(RecordId { offset: offset.parse().ok()?, checksum, trace })
-        });
-        parsed.ok_or("expected a record in the form OFFSET-CHECKSUM-TRACE")
+            let trace = i64::from_str_radix(trace, 16).ok()?;
+            Some(RecordId { offset: offset.parse().ok()?, checksum, trace: Trace(trace.try_into().ok()?) })
+        };
+        parse().ok_or("expected a record in the form OFFSET-CHECKSUM-TRACE")
     }
 }
 

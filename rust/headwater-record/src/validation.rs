@@ -244,11 +244,11 @@ pub fn validate_for_produce(
 
     let mut check = RecordCheck::new(batch.header(), rules, now_ms);
     let malformed = |error| ProduceError::InvalidBatch(BatchDefect::Records(error));
-    match batch.header().compression().map_err(malformed)? {
+    let checked = match batch.header().compression().map_err(malformed)? {
         Compression::None => check.uncompressed(&batch),
         codec => check.compressed(&batch, codec),
-    }
-    .map_err(malformed)?;
+    };
+    checked.map_err(malformed)?;
     check.finish()
 }
 

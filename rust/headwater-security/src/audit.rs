@@ -35,7 +35,7 @@ pub enum Actor<'a> {
 /// The allowances of one server.
 #[derive(Default)]
 pub struct Audit {
-    /// For each kind of [`Actor`]. Strangers must not use up the places of principals.
+    /// One map for each kind of [`Actor`], so that unknown clients cannot use up the places of principals.
     actors: Mutex<[BTreeMap<String, Usage>; 3]>,
     hasher: RandomState,
     has_entries: Notify,
@@ -69,7 +69,8 @@ impl Audit {
             usage.dropped += 1;
         } else {
             self.has_entries.notify_one();
-            return usage.logged.insert(entry);
+            usage.logged.insert(entry);
+            return true;
         }
         false
     }

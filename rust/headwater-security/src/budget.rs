@@ -72,7 +72,8 @@ struct Pool {
 #[derive(Default)]
 struct State {
     accounts: BTreeMap<Arc<str>, Weak<Account>>,
-    /// The users who wait. Each waiter also has its account, so none is dropped here, which would take the lock again.
+    /// The users who wait. Dropping the last reference to an account takes this lock. That cannot happen here, because
+    /// each waiter has its own reference.
     queues: BTreeMap<Arc<str>, Queue>,
     /// Counts waits and grants.
     clock: u64,
@@ -133,30 +134,34 @@ impl Budget {
     }
 
     fn counting(counted_max: usize, name: &'static str, capacity: usize, remedy: &'static str) -> Self {
-        let (used, waits, rejections, shortage, held_in_shortage, state) = Default::default();
         Self(Arc::new(Pool {
             name,
             remedy,
             capacity,
             counted_max,
-            used,
-            waits,
-            rejections,
-            shortage,
-            held_in_shortage,
-            state,
+            used: AtomicUsize::new(0),
+            waits: AtomicUsize::new(0),
+            rejections: AtomicUsize::new(0),
+            shortage: Notify::new(),
+            held_in_shortage: AtomicUsize::new(0),
+            state: Mutex::default(),
         }))
     }
 
     /// Returns the share of a user. The budget remembers a user only while it has a share or a lease.
     pub fn share(&self, user: &str) -> Share {
         let mut state = self.0.state.lock();
-        Share(state.accounts.get(user).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let (held, served_at) = Default::default();
-            let account = Arc::new(Account { pool: self.0.clone(), user: user.into(), held, served_at });
-            state.accounts.insert(account.user.clone(), Arc::downgrade(&account));
-            account
-        }))
+        if let Some(account) = state.accounts.get(user).and_then(Weak::upgrade) {
+            return Share(account);
+        }
+        let account = Arc::new(Account {
+            pool: self.0.clone(),
+            user: user.into(),
+            held: AtomicUsize::new(0),
+            served_at: AtomicU64::new(0),
+        });
+        state.accounts.insert(account.user.clone(), Arc::downgrade(&account));
+        Share(account)
     }
 
     /// Returns the size of the budget.
@@ -170,8 +175,8 @@ impl Budget {
     }
 }
 
-/// Turns for checking passwords. Anyone can claim any name, so addresses share the turns, and the names at an address
-/// share its part.
+/// Turns for checking passwords. A client can claim any name, so the turns are first divided among addresses, and then
+/// among the names at each address.
 pub struct Logins {
     addresses: Budget,
     names: Mutex<BTreeMap<String, Weak<Pool>>>,
@@ -251,11 +256,15 @@ impl State {
     }
 
     fn serve(&mut self) {
-        while let Some((account, _, key)) = self.next().filter(|(account, _, key)| account.fits(key.0)) {
+        while let Some((account, _, key @ (amount, _))) = self.next()
+            && account.fits(amount)
+        {
             let account = account.clone();
-            self.add(&account, key.0);
-            // A waiter that is being cancelled returns the amount itself.
-            let _ = self.remove(&account.user, key).map(|waiter| waiter.send(()));
+            self.add(&account, amount);
+            if let Some(waiter) = self.remove(&account.user, key) {
+                // This fails if the waiter is being cancelled, which then returns the amount itself.
+                waiter.send(()).ok();
+            }
         }
     }
 }
@@ -266,9 +275,9 @@ impl Account {
         let used = self.pool.used.load(Relaxed) + amount;
         let capacity = self.pool.capacity;
         let is_first = held == amount && used <= capacity && amount <= share_max(capacity);
-        is_first
-            || is_fair(held, used, capacity)
-            || (held <= capacity / MINIMUM_DIVISOR && used.saturating_sub(capacity) <= capacity / 2)
+        let is_within_minimum =
+            held <= capacity / MINIMUM_DIVISOR && used.saturating_sub(capacity) <= capacity / 2;
+        is_first || is_fair(held, used, capacity) || is_within_minimum
     }
 
     /// Requires the lock of the state.
@@ -297,7 +306,9 @@ impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         let Waiting(account, key) = *self;
         let mut state = account.pool.state.lock();
-        let granted = state.remove(&account.user, key).map_or(key.0, |_| 0);
+        let (amount, _) = key;
+        let was_waiting = state.remove(&account.user, key).is_some();
+        let granted = if was_waiting { 0 } else { amount };
         state.release(account, granted);
     }
 }
@@ -396,7 +407,11 @@ impl Share {
     /// stops waiting.
     pub async fn run<T: Send + 'static>(&self, env: &Env, work: impl FnOnce() -> T + Send + 'static) -> T {
         let turn = self.take(1).await;
-        env.blocking(move || (work(), turn).0).await
+        env.blocking(move || {
+            let _turn = turn;
+            work()
+        })
+        .await
     }
 
     /// Returns when a user who holds no more than this one has waited for a while.

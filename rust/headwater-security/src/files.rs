@@ -24,15 +24,15 @@ pub(crate) enum Content {
 impl Content {
     pub(crate) fn read(env: &Env, path: &Path) -> Self {
         let content = match read(env, path) {
-            Err(error) if error.kind() == io::ErrorKind::IsADirectory => {
-                env.disk().read_dir(path).map(|entries| {
-                    Self::Directory(
-                        entries.iter().filter_map(|entry| read(env, &path.join(&entry.name)).ok()).collect(),
-                    )
-                })
-            }
+            Err(error) if error.kind() == io::ErrorKind::IsADirectory => Self::read_directory(env, path),
             outcome => outcome.map(Self::File),
         };
         content.unwrap_or_else(|error| Self::Unreadable(error.to_string()))
+    }
+
+    fn read_directory(env: &Env, path: &Path) -> io::Result<Self> {
+        let entries = env.disk().read_dir(path)?;
+        let files = entries.iter().filter_map(|entry| read(env, &path.join(&entry.name)).ok());
+        Ok(Self::Directory(files.collect()))
     }
 }

@@ -90,8 +90,9 @@ impl ClientSecurity {
                 )),
             };
         };
-        let tls = protocol.ends_with("SSL").then(|| Tls::for_brokers(env, &mut settings)).transpose()?;
-        let sasl = protocol.starts_with("SASL").then(|| Sasl::read(env, &mut settings, host)).transpose()?;
+        let tls = if protocol.ends_with("SSL") { Some(Tls::for_brokers(env, &mut settings)?) } else { None };
+        let sasl =
+            if protocol.starts_with("SASL") { Some(Sasl::read(env, &mut settings, host)?) } else { None };
         let setup = match &sasl {
             Some(sasl) => format!("{protocol} with {}", sasl.mechanism()),
             None => protocol.to_owned(),

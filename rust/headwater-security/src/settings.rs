@@ -223,7 +223,9 @@ impl SecuritySettings {
     /// Returns the cloud whose library provides the tokens: `aws`, `azure` or `google`.
     pub fn cloud(&self) -> Option<&'static str> {
         let completed = self.completed();
-        completed.mechanism().filter(|mechanism| mechanism == "OAUTHBEARER")?;
+        if completed.mechanism()? != "OAUTHBEARER" {
+            return None;
+        }
         let given = completed.given.get(LOGIN)?;
         CLOUDS.into_iter().find(|cloud| cloud.eq_ignore_ascii_case(&given.value))
     }
@@ -238,13 +240,16 @@ impl SecuritySettings {
     pub fn for_registry(&self, inherits: bool) -> Self {
         let Self { mut given, token_callback, .. } = self.completed();
         given.retain(|key, _| key == RETRY_FIRST_TOKEN || (inherits && is_about_login(key)));
-        Self { given, token_callback: token_callback.filter(|_| inherits), ..Self::default() }
+        let token_callback = if inherits { token_callback } else { None };
+        Self { given, token_callback, ..Self::default() }
     }
 
     /// Returns the mechanism in upper case, if the protocol has SASL.
     fn mechanism(&self) -> Option<String> {
-        SecurityProtocol::from_name(&self.given.get("security.protocol")?.value)
-            .filter(|one| one.has_sasl())?;
+        let protocol = SecurityProtocol::from_name(&self.given.get("security.protocol")?.value)?;
+        if !protocol.has_sasl() {
+            return None;
+        }
         Some(self.given.get("sasl.mechanism")?.value.to_ascii_uppercase())
     }
 
@@ -269,7 +274,7 @@ impl SecuritySettings {
         };
         let has_other_source =
             self.token_callback.is_some() || self.given.contains_key("sasl.oauthbearer.token.endpoint.url");
-        if let Some(cloud) = cloud.filter(|_| !has_other_source) {
+        if !has_other_source && let Some(cloud) = cloud {
             all.given.entry(LOGIN.to_owned()).or_insert_with(|| Given::new(LOGIN, cloud));
         }
         all
@@ -365,10 +370,10 @@ impl Unread {
         choices: &[&'static str],
     ) -> Result<Option<&'static str>, SettingsError> {
         let Some(given) = self.take(key) else { return Ok(None) };
-        let found = choices.iter().find(|choice| choice.eq_ignore_ascii_case(&given.value));
-        found
-            .map(|choice| Some(*choice))
-            .ok_or_else(|| given.expects(&format!("one of {}", choices.join(", "))))
+        match choices.iter().find(|choice| choice.eq_ignore_ascii_case(&given.value)) {
+            Some(choice) => Ok(Some(*choice)),
+            None => Err(given.expects(&format!("one of {}", choices.join(", ")))),
+        }
     }
 
     pub(crate) fn flag(&mut self, key: &str) -> Result<Option<bool>, SettingsError> {

@@ -23,7 +23,7 @@ thread_local! {
     static DEFLATE: RefCell<Decompress> = RefCell::new(Decompress::new(false));
 }
 
-/// Decompresses `source` to the start of `target`, and returns its length. After `None`, `target` has any content.
+/// Decompresses `source` to the start of `target`, and returns its length. After `None`, its content is undefined.
 pub(super) fn decompress(codec: Compression, source: &[u8], target: &mut [u8]) -> Option<usize> {
     match codec {
         _ if source.len() > SOURCE_BYTES_MAX => None,
@@ -34,16 +34,22 @@ pub(super) fn decompress(codec: Compression, source: &[u8], target: &mut [u8]) -
 }
 
 fn gzip(source: &[u8], target: &mut [u8]) -> Option<usize> {
-    let rest = source.get(GZIP_HEADER_SIZE..).filter(|_| source.starts_with(&GZIP_START))?;
+    if !source.starts_with(&GZIP_START) {
+        return None;
+    }
+    let rest = source.get(GZIP_HEADER_SIZE..)?;
     let (rest, length) = rest.split_last_chunk()?;
     let (data, checksum) = rest.split_last_chunk()?;
-    let length =
-        usize::try_from(u32::from_le_bytes(*length)).ok().filter(|length| *length <= target.len())?;
+    let length = u32::from_le_bytes(*length) as usize;
+    if length > target.len() {
+        return None;
+    }
     let is_whole = DEFLATE.with_borrow_mut(|decoder| {
         decoder.reset(false);
         let status = decoder.decompress(data, target, FlushDecompress::Finish);
         matches!(status, Ok(Status::StreamEnd))
-            && (decoder.total_in(), decoder.total_out()) == (data.len() as u64, length as u64)
+            && decoder.total_in() == data.len() as u64
+            && decoder.total_out() == length as u64
     });
     let mut crc = Crc::new();
     crc.update(&target[..length]);
@@ -52,7 +58,7 @@ fn gzip(source: &[u8], target: &mut [u8]) -> Option<usize> {
 
 fn lz4(source: &[u8], target: &mut [u8]) -> Option<usize> {
     let (size, block) = source.strip_prefix(&LZ4_HEADER)?.strip_suffix(&LZ4_END)?.split_first_chunk()?;
-    // The size of a block that is stored without compression has its highest bit set, and so differs too.
+    // This also rejects a block that is stored without compression, because its size has the highest bit set.
     if block.is_empty() || u32::from_le_bytes(*size) as usize != block.len() {
         return None;
     }

@@ -22,7 +22,10 @@ const CODEC: Compression = Compression::Snappy;
 pub(super) fn compress(source: &[u8], target: &mut Vec<u8>) -> Result<(), snap::Error> {
     write_head(target);
     let mut encoder = snap::raw::Encoder::new();
-    source.chunks(BLOCK_SIZE).try_for_each(|block| write_block(&mut encoder, block, target))
+    for block in source.chunks(BLOCK_SIZE) {
+        write_block(&mut encoder, block, target)?;
+    }
+    Ok(())
 }
 
 /// Compresses a stream in the same framing, block by block.

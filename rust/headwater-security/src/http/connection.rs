@@ -104,8 +104,8 @@ impl Connection {
         let mut body = Vec::with_capacity(reserved as usize);
         while let Some(frame) = timeout(silence_max, frames.frame()).await? {
             let data = match frame.map_err(|error| self.failure(&error)) {
-                // Many servers close without ending the TLS session. Truncated JSON or XML is invalid, and objects of
-                // S3 always have a length.
+                // Many servers close without ending the TLS session. Accepting that hides no truncation: truncated JSON
+                // or XML is invalid, and objects of S3 always have a length.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && !has_length => break,
                 frame => frame?.into_data().unwrap_or_default(),
             };
@@ -136,9 +136,8 @@ impl Connection {
     }
 
     fn failure(&self, error: &hyper::Error) -> io::Error {
-        match std::iter::successors(error.source(), |&cause| cause.source())
-            .find_map(|cause| cause.downcast_ref())
-        {
+        let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
+        match causes.find_map(|cause| cause.downcast_ref()) {
             Some(cause) => explained(self.tls.as_ref(), cause),
             None if error.is_parse() => invalid(),
             None => io::Error::other(error.to_string()),

@@ -61,7 +61,7 @@ impl Api {
         let invalid = || SettingsError("expected a URL such as http://host:port or https://host/path".into());
         let url = Url::parse(url).ok_or_else(invalid)?;
         let mut settings = Unread::new(settings);
-        let tls = url.is_https.then(|| Tls::for_brokers(env, &mut settings)).transpose()?;
+        let tls = if url.is_https { Some(Tls::for_brokers(env, &mut settings)?) } else { None };
         if let Some(name) = settings.names().first() {
             return Err(SettingsError(format!("`{name}` has no effect for this URL").with_hint("remove it")));
         }
@@ -146,13 +146,10 @@ impl Url {
         let authority = authority.trim_end_matches(&format!(":{default_port}")).to_owned();
         let host = host.trim_matches(['[', ']']).to_owned();
         let path = url.path_and_query()?.to_string();
-        (!host.is_empty() && !authority.contains('@')).then_some(Self {
-            is_https,
-            authority,
-            host,
-            port,
-            path,
-        })
+        if host.is_empty() || authority.contains('@') {
+            return None;
+        }
+        Some(Self { is_https, authority, host, port, path })
     }
 }
 

@@ -47,7 +47,8 @@ impl Proxy {
         let (login, address) =
             rest.rsplit_once('@').map_or((None, rest), |(login, rest)| (Some(login), rest));
         // The value is not shown, because it may hold a password.
-        let url = Url::parse(&format!("http://{address}")).filter(|_| scheme == "http").ok_or_else(|| {
+        let url = if scheme == "http" { Url::parse(&format!("http://{address}")) } else { None };
+        let url = url.ok_or_else(|| {
             format!("{name} is invalid or not supported")
                 .with_hint("write `http://[USER:PASSWORD@]HOST:PORT`")
         })?;
@@ -66,9 +67,8 @@ impl Proxy {
         let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         let login =
             self.login.as_ref().map(|login| format!("Proxy-Authorization: {login}\r\n")).unwrap_or_default();
-        stream
-            .write_all(format!("CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n{login}\r\n").as_bytes())
-            .await?;
+        let request = format!("CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n{login}\r\n");
+        stream.write_all(request.as_bytes()).await?;
         // Byte by byte, because what follows the answer belongs to TLS.
         let mut answer = Vec::new();
         while !answer.ends_with(b"\r\n\r\n") && answer.len() < ANSWER_BYTES_MAX {
@@ -92,7 +92,8 @@ fn variable(name: &str) -> String {
     std::env::var(name.to_lowercase()).or_else(|_| std::env::var(name)).unwrap_or_default()
 }
 
-/// A proxy cannot reach this machine or its metadata service, and must not see the credentials from there.
+/// Returns whether `target` is reached without a proxy: it is one of the `exceptions`, this machine, or its metadata
+/// service. A proxy cannot reach the last two, and must not see the credentials from there.
 fn is_direct(target: &Url, exceptions: &str) -> bool {
     let is_local = match target.host.parse() {
         Ok(IpAddr::V4(ip)) => ip.is_loopback() || ip.is_link_local(),

@@ -71,7 +71,9 @@ impl Store {
         let failed = |why: Explanation| {
             SettingsError(why.context(&format!("cannot use `{}` ({})", path.value, path.name)))
         };
-        match &*path.content.clone().unwrap_or_else(|| Content::read(env, Path::new(&path.value)).into()) {
+        let content =
+            path.content.clone().unwrap_or_else(|| Content::read(env, Path::new(&path.value)).into());
+        match &*content {
             Content::File(bytes) => Self::decode(bytes, passwords).map_err(failed),
             Content::Directory(files) => {
                 let mut all = Self::default();

@@ -52,7 +52,9 @@ impl Endpoint {
         let scope = settings.take_either("sasl.oauthbearer.scope", "jaas.scope")?;
         let mut body = "grant_type=client_credentials".to_owned();
         for (name, given) in [("scope", scope), ("audience", settings.take("jaas.audience"))] {
-            body.extend(given.map(|given| format!("&{name}={}", percent_encoded(&given.value))));
+            if let Some(given) = given {
+                body += &format!("&{name}={}", percent_encoded(&given.value));
+            }
         }
         let login = BASE64_STANDARD.encode(format!("{id}:{secret}"));
         let headers = vec![
@@ -72,9 +74,12 @@ impl Endpoint {
         url: Option<Given>,
         settings: &mut Unread,
     ) -> Result<Self, SettingsError> {
-        let options = settings.take("sasl.oauthbearer.config").as_ref().map(options_in).transpose()?;
+        let options = match settings.take("sasl.oauthbearer.config") {
+            Some(given) => options_in(&given)?,
+            None => Default::default(),
+        };
         let mut url = url.unwrap_or_else(|| Given::new("sasl.oauthbearer.config", AZURE_METADATA_URL));
-        if let Some(query) = options.unwrap_or_default().get("query") {
+        if let Some(query) = options.get("query") {
             url.value = format!("{}?{query}", url.value.split('?').next().unwrap_or_default());
         }
         if !url.value.contains('?') {
@@ -105,7 +110,7 @@ impl Endpoint {
             )
         })?;
         headers.push(("accept", "application/json".into()));
-        let tls = parts.is_https.then(|| Tls::for_token_endpoint(env, settings)).transpose()?;
+        let tls = if parts.is_https { Some(Tls::for_token_endpoint(env, settings)?) } else { None };
         let proxy = Proxy::for_url(&parts).map_err(SettingsError)?;
         Ok(Api { url: parts, tls, proxy, headers, body_bytes_max: RESPONSE_BYTES_MAX })
     }
@@ -149,7 +154,7 @@ impl Response {
     pub(crate) fn token(&self, now_ms: i64, secrets: &[String]) -> Result<Token, Explanation> {
         let json: Value = serde_json::from_slice(&self.body).unwrap_or_default();
         let (200, Some(value)) = (self.status, json["access_token"].as_str()) else {
-            // Only the fields of RFC 6749, section 5.2: the rest may hold a token.
+            // Show only the fields of RFC 6749, section 5.2, because the rest may hold a token.
             let fields = ["error", "error_description"].into_iter().filter_map(|field| json[field].as_str());
             let hidden =
                 |text: &str| secrets.iter().fold(text.to_owned(), |text, one| without_secret(&text, one));

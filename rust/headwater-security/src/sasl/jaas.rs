@@ -79,8 +79,10 @@ impl JaasFile {
             };
             let options = options.iter().map(|(name, value)| format!("{name}=\"{}\"", quote(value)));
             let login = format!("{class} required {};", Vec::from_iter(options).join(" "));
-            if mechanisms.iter().any(|mechanism| logins.insert(*mechanism, login.clone()).is_some()) {
-                return Err("a section has the same login module twice");
+            for mechanism in mechanisms {
+                if logins.insert(*mechanism, login.clone()).is_some() {
+                    return Err("a section has the same login module twice");
+                }
             }
         }
         Ok(logins)
@@ -126,23 +128,45 @@ fn tokens(text: &str, braces: &str) -> Result<Vec<Token>, &'static str> {
             '"' | '\'' => {
                 tokens.push(Token::Quoted(quoted(&mut rest, first).ok_or("a quote is not closed")?))
             }
-            '/' if rest.next_if_eq(&'/').is_some() => while rest.next_if(|next| *next != '\n').is_some() {},
-            '/' if rest.next_if_eq(&'*').is_some() => {
-                while rest.next().is_some_and(|next| next != '*' || rest.next_if_eq(&'/').is_none()) {}
-            }
+            '/' if rest.next_if_eq(&'/').is_some() => skip_line(&mut rest),
+            '/' if rest.next_if_eq(&'*').is_some() => skip_block_comment(&mut rest),
             _ if braces.contains(first) => tokens.push(Token::Brace(first)),
             _ if first.is_whitespace() => {}
             _ => {
-                let more = std::iter::from_fn(|| {
-                    rest.next_if(|next| {
-                        !next.is_whitespace() && !"=;\"'".contains(*next) && !braces.contains(*next)
-                    })
-                });
-                tokens.push(Token::Word(std::iter::once(first).chain(more).collect()));
+                let ends_word =
+                    |next: char| next.is_whitespace() || "=;\"'".contains(next) || braces.contains(next);
+                let mut word = String::from(first);
+                while let Some(next) = rest.next_if(|next| !ends_word(*next)) {
+                    word.push(next);
+                }
+                tokens.push(Token::Word(word));
             }
         }
     }
     Ok(tokens)
+}
+
+fn skip_line(rest: &mut Peekable<Chars<'_>>) {
+    while rest.next_if(|next| *next != '\n').is_some() {}
+}
+
+fn skip_block_comment(rest: &mut Peekable<Chars<'_>>) {
+    while let Some(next) = rest.next() {
+        if next == '*' && rest.next_if_eq(&'/').is_some() {
+            return;
+        }
+    }
+}
+
+/// Reads the rest of an octal escape. It has up to three digits, but no more than fit into a byte.
+fn octal(first: char, rest: &mut Peekable<Chars<'_>>) -> char {
+    let more_digits_max = if first <= '3' { 2 } else { 1 };
+    let mut code = first as u8 - b'0';
+    for _ in 0..more_digits_max {
+        let Some(digit) = rest.next_if(|digit| digit.is_digit(8)) else { break };
+        code = code * 8 + (digit as u8 - b'0');
+    }
+    char::from(code)
 }
 
 /// Reads up to the closing quote, with the escapes of Java's `StreamTokenizer`.
@@ -158,11 +182,7 @@ fn quoted(rest: &mut Peekable<Chars<'_>>, quote: char) -> Option<String> {
                 'r' => '\r',
                 't' => '\t',
                 'v' => '\u{b}',
-                first @ '0'..='7' => {
-                    let more = std::iter::from_fn(|| rest.next_if(|digit| digit.is_digit(8)));
-                    let digits = std::iter::once(first).chain(more.take(if first <= '3' { 2 } else { 1 }));
-                    char::from(digits.fold(0, |code, digit| code * 8 + (digit as u8 - b'0')))
-                }
+                first @ '0'..='7' => octal(first, rest),
                 other => other,
             },
             end if end == quote => return Some(text),

@@ -62,14 +62,14 @@ struct State {
 
 impl Cache {
     fn shared(identity: &str) -> Arc<Self> {
-        // A forked child starts again, because it lacks the task that may hold `turn`.
+        // The key has the process id. A forked child needs a new cache, because it lacks the task that may hold `turn`.
         let key = digest(&SHA256, format!("{} {identity}", std::process::id()).as_bytes()).as_ref().to_vec();
         let mut caches = SHARED_CACHES.lock();
         let known = caches.iter().position(|(other, _)| *other == key).and_then(|index| caches.remove(index));
         let cache = known.map(|(_, cache)| cache).unwrap_or_default();
         caches.push_back((key, Arc::clone(&cache)));
-        let evicted = (caches.len() > SHARED_CACHES_MAX).then(|| caches.pop_front());
-        // Dropping a callback can run code of the application.
+        let evicted = if caches.len() > SHARED_CACHES_MAX { caches.pop_front() } else { None };
+        // Release the lock first, because dropping a callback can run code of the application.
         drop(caches);
         drop(evicted);
         cache
@@ -169,9 +169,10 @@ impl Tokens {
             Some(token) if token.expires_at_ms.is_some() && self.env.wall_ms() < refresh_at_ms => {
                 return Ok(self.issue(token, true));
             }
-            Some(_) => tokio::time::timeout(RENEWAL_WAIT, self.renew(requests))
-                .await
-                .unwrap_or_else(|_| Err(LoginError::Unavailable("the source of tokens is slow".into()))),
+            Some(_) => match tokio::time::timeout(RENEWAL_WAIT, self.renew(requests)).await {
+                Ok(outcome) => outcome,
+                Err(_) => Err(LoginError::Unavailable("the source of tokens is slow".into())),
+            },
             None => self.renew(requests).await,
         };
         match (outcome, valid()) {

@@ -116,7 +116,9 @@ fn of_cloud(
         ("sasl.oauthbearer.client.secret", "clientSecret"),
         ("sasl.oauthbearer.scope", "scope"),
     ] {
-        options.extend(settings.take(key).map(|given| (option.to_owned(), given.value)));
+        if let Some(given) = settings.take(key) {
+            options.insert(option.to_owned(), given.value);
+        }
     }
     if let Some(given) = settings.take("sasl.oauthbearer.config") {
         options.extend(options_in(&given)?);
@@ -127,10 +129,14 @@ fn of_cloud(
 
 /// Parses `sasl.oauthbearer.config`. The error does not show it, because it may hold a secret.
 pub(super) fn options_in(given: &Given) -> Result<BTreeMap<String, String>, SettingsError> {
-    let pairs = given.value.split([',', ' ']).filter(|pair| !pair.is_empty());
-    let options = pairs.map(|pair| pair.split_once('=').map(|(name, value)| (name.into(), value.into())));
-    let options: Option<BTreeMap<String, String>> = options.collect();
-    options.ok_or_else(|| SettingsError(format!("`{}` expects a list of name=value", given.name).into()))
+    let mut options = BTreeMap::new();
+    for pair in given.value.split([',', ' ']).filter(|pair| !pair.is_empty()) {
+        let Some((name, value)) = pair.split_once('=') else {
+            return Err(SettingsError(format!("`{}` expects a list of name=value", given.name).into()));
+        };
+        options.insert(name.to_owned(), value.to_owned());
+    }
+    Ok(options)
 }
 
 /// Rejects Java classes that would get the token in another way than Kafka's own.
@@ -195,9 +201,10 @@ fn unsecured(env: &Env, settings: &mut Unread) -> Result<TokenCallback, Settings
     Ok(TokenCallback::new("sasl.jaas.config", move || {
         let now = env.wall_ms() / 1000;
         let mut claims = serde_json::Value::from_iter(claims.iter().cloned());
-        (claims["iat"], claims["exp"]) = (now.into(), (now + lifetime_seconds).into());
-        let [header, claims] =
-            [r#"{"alg":"none"}"#, &claims.to_string()].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part));
+        claims["iat"] = now.into();
+        claims["exp"] = (now + lifetime_seconds).into();
+        let header = BASE64_URL_SAFE_NO_PAD.encode(r#"{"alg":"none"}"#);
+        let claims = BASE64_URL_SAFE_NO_PAD.encode(claims.to_string());
         Ok(Token { value: format!("{header}.{claims}."), ..Token::default() })
     }))
 }

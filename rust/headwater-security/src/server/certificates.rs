@@ -71,8 +71,13 @@ impl Certificates {
     pub(super) fn load(env: &Env, settings: &ListenerSettings) -> Result<Self, SettingsError> {
         let set = CertificateSet::load(env, settings, settings.read_stores(env, None))?;
         let for_users = set.settings.tls_for_users(env).ok();
-        let (hosts, rejection) = Default::default();
-        Ok(Self { env: env.clone(), current: watch::Sender::new(Arc::new(set)), hosts, rejection, for_users })
+        Ok(Self {
+            env: env.clone(),
+            current: watch::Sender::new(Arc::new(set)),
+            hosts: Mutex::default(),
+            rejection: Mutex::default(),
+            for_users,
+        })
     }
 
     /// Returns the set in use.
@@ -115,7 +120,7 @@ impl Certificates {
         for stores in candidates {
             match self.try_stores(stores, nodes).await {
                 Ok(()) => {
-                    // If one store remains, the next reload tries it again.
+                    // If only one of two changed stores was accepted, the next reload tries the other one again.
                     *self.rejection.lock() = None;
                     return true;
                 }
@@ -132,7 +137,9 @@ impl Certificates {
         let load = move || {
             let new = CertificateSet::load(&old.env, &old.settings, stores).map_err(|error| error.0)?;
             new.check_replaces(&old, None)?;
-            hosts.iter().try_for_each(|host| new.check_replaces(&old, Some(host)))?;
+            for host in &hosts {
+                new.check_replaces(&old, Some(host))?;
+            }
             Ok::<_, String>((new.settings.tls_for_users(&new.env), Arc::new(new)))
         };
         let (for_users, new) = self.env.blocking(load).await?;
@@ -150,8 +157,9 @@ impl Certificates {
     #[boxed]
     pub async fn distrusted(&self, chain: &Chain) {
         let is_distrusted = |set: &Arc<CertificateSet>| {
-            let check = |(own, others)| set.server.verifier.verify_client_cert(own, others, set.now());
-            chain.der().split_first().is_some_and(|chain| check(chain).is_err())
+            let der = chain.der();
+            let Some((own, others)) = der.split_first() else { return false };
+            set.server.verifier.verify_client_cert(own, others, set.now()).is_err()
         };
         // Cannot fail: `self` owns the sender.
         drop(self.current.subscribe().wait_for(is_distrusted).await);
@@ -208,7 +216,8 @@ impl CertificateSet {
     pub fn has_principal_of(&self, other: &Self) -> bool {
         let subject = |set: &Self| {
             let (chain, _) = set.handshake(None).ok()?;
-            Some(parse_x509_certificate(chain.0.first()?).ok()?.1.subject().to_string())
+            let (_, parsed) = parse_x509_certificate(chain.0.first()?).ok()?;
+            Some(parsed.subject().to_string())
         };
         self.settings.protocol.has_sasl() || subject(self) == subject(other)
     }
@@ -223,7 +232,8 @@ impl CertificateSet {
         let after = self.trial(host)?;
         let Ok(before) = old.trial(host) else { return Ok(()) };
         let was_trusted = before.trust.is_ok();
-        // Among the listeners without SASL, only that between nodes is its own client, and it has further checks.
+        // A node only presents its certificate to its own listener if that has SASL and requires one. The listener
+        // between nodes is the exception, but it has further checks.
         let is_own_client = self.settings.protocol.has_sasl() && self.settings.requires_certificate();
         for (has_worked, outcome) in [
             (before.name.is_ok(), &after.name),
@@ -235,9 +245,8 @@ impl CertificateSet {
             }
         }
         let is_public = || {
-            let system = Tls::for_brokers(&self.env, &mut Unread::default());
-            system
-                .is_ok_and(|system| system.parts().trust.check_chain(&after.chain.der(), self.now()).is_ok())
+            let Ok(system) = Tls::for_brokers(&self.env, &mut Unread::default()) else { return false };
+            system.parts().trust.check_chain(&after.chain.der(), self.now()).is_ok()
         };
         let has_same_issuer = || !before.chain.issuers().is_disjoint(&after.chain.issuers());
         let is_complete = !after.chain.lacks_intermediate_of(&before.chain);
@@ -345,13 +354,18 @@ impl Chain {
         })
     }
 
-    /// Returns the name and the key id of each issuer. A self-signed certificate may be renewed with another key.
+    /// Returns the name and the key id of each issuer. A lone self-signed certificate only has its name, because it may
+    /// be renewed with another key.
     fn issuers(&self) -> BTreeSet<Vec<u8>> {
         let issuer = |bytes: &Vec<u8>| {
             let (_, parsed) = parse_x509_certificate(bytes).ok()?;
             let key = parsed.get_extension_unique(&OID_X509_EXT_AUTHORITY_KEY_IDENTIFIER).ok()?;
-            let key = key.filter(|_| self.0.len() > 1 || parsed.issuer() != parsed.subject());
-            Some([parsed.issuer().as_raw(), key.map_or(&[], |key| key.value)].concat())
+            let is_self_signed = self.0.len() <= 1 && parsed.issuer() == parsed.subject();
+            let key_id: &[u8] = match key {
+                Some(key) if !is_self_signed => key.value,
+                _ => &[],
+            };
+            Some([parsed.issuer().as_raw(), key_id].concat())
         };
         self.0.iter().filter_map(issuer).collect()
     }

@@ -24,7 +24,7 @@ use crate::sasl::endpoint::Endpoint;
 use crate::sasl::source::path_of;
 use crate::settings::{SettingsError, Unread};
 
-/// The shortest time between two requests for the keys. Any client can cause one.
+/// The shortest time between two requests for the keys. The rate must be limited, because any client can cause one.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Validator {
@@ -65,8 +65,8 @@ pub(crate) struct Expected {
 /// A provider may sign the tokens of all its tenants and services with the same keys. So a signature does not show that
 /// a token is meant for this cluster.
 fn read_expected(listener: &ListenerSettings, claim: &str) -> Result<Option<String>, SettingsError> {
-    let [key, opt_out] =
-        ["expected", "allow.unverified"].map(|kind| format!("sasl.oauthbearer.{kind}.{claim}"));
+    let key = format!("sasl.oauthbearer.expected.{claim}");
+    let opt_out = format!("sasl.oauthbearer.allow.unverified.{claim}");
     let get = |key| listener.get_for("oauthbearer", key).map(|given| given.value);
     if let Some(value) = get(&key).filter(|value| !value.is_empty()) {
         return Ok(Some(value));
@@ -104,10 +104,9 @@ impl Validator {
             None => {
                 // As in Kafka, the trust store for the endpoint is an option of the login module.
                 let mut settings = Unread::default();
-                listener
-                    .get_for("oauthbearer", "sasl.jaas.config")
-                    .into_iter()
-                    .for_each(|given| settings.put("sasl.jaas.config", given));
+                if let Some(given) = listener.get_for("oauthbearer", "sasl.jaas.config") {
+                    settings.put("sasl.jaas.config", given);
+                }
                 crate::sasl::read_jaas(&mut settings, "OAUTHBEARER")?;
                 Source::Endpoint(Box::new(Endpoint::for_document(env, &url, &mut settings)?))
             }
@@ -119,14 +118,13 @@ impl Validator {
             user_claim: text("sub.claim.name").unwrap_or_else(|| "sub".into()),
             skew_ms: number("clock.skew.seconds").saturating_mul(1000),
         };
-        let (keys, requests, last_request) = Default::default();
         Ok(Self {
             source,
             refresh_ms: number("jwks.endpoint.refresh.ms"),
             expected,
-            keys,
-            requests,
-            last_request,
+            keys: Mutex::default(),
+            requests: AtomicU64::new(0),
+            last_request: tokio::sync::Mutex::default(),
         })
     }
 
@@ -149,7 +147,9 @@ impl Validator {
                 tokio::time::sleep(last.pause(env)).await;
                 self.refresh(env, &mut last).await;
             }
-            last.error.clone().map_or(Ok(()), Err)?;
+            if let Some(error) = &last.error {
+                return Err(error.clone());
+            }
         } else if is_old
             && let Ok(mut last) = self.last_request.try_lock()
             && last.pause(env).is_zero()
@@ -278,22 +278,24 @@ impl<'a> Jwt<'a> {
         }
         let user = claims[&expected.user_claim].as_str().map(str::trim).filter(|user| !user.is_empty());
         let user = user.ok_or_else(|| format!("the token has no `{}` claim", expected.user_claim))?;
-        Ok((user.to_owned(), if now_ms < expires_at_ms { expires_at_ms } else { tolerated_until_ms }))
+        let session_end_ms = if now_ms < expires_at_ms { expires_at_ms } else { tolerated_until_ms };
+        Ok((user.to_owned(), session_end_ms))
     }
 
     /// Checks the signature. The type of the key limits the algorithm, which the client chooses.
     fn verify(&self, key: &Value) -> Option<()> {
-        let algorithm =
-            Some(self.algorithm.as_str()).filter(|name| key["alg"].is_null() || key["alg"] == **name)?;
+        let algorithm = self.algorithm.as_str();
+        if !key["alg"].is_null() && key["alg"] != *algorithm {
+            return None;
+        }
         let message = self.signed.as_bytes();
         let part = |name: &str| decode(key[name].as_str()?);
         let rsa = |parameters| {
-            // Some issuers write the sign byte of Java's `BigInteger`.
+            // Skip leading zeros, because some issuers write the sign byte of Java's `BigInteger`.
             let number =
                 |name| Some(part(name)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>());
-            RsaPublicKeyComponents { n: number("n")?, e: number("e")? }
-                .verify(parameters, message, &self.signature)
-                .ok()
+            let key = RsaPublicKeyComponents { n: number("n")?, e: number("e")? };
+            key.verify(parameters, message, &self.signature).ok()
         };
         let with = |algorithm: &'static dyn signature::VerificationAlgorithm, key: Vec<u8>| {
             UnparsedPublicKey::new(algorithm, key).verify(message, &self.signature).ok()

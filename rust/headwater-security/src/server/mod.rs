@@ -48,7 +48,7 @@ pub struct ListenerSettings {
     protocol: SecurityProtocol,
     prefix: String,
     values: BTreeMap<String, String>,
-    /// Used instead of the files, so that what has been tried cannot change.
+    /// The content of the stores. It is used instead of the files, which could change after they have been checked.
     stores: Stores,
 }
 
@@ -68,7 +68,10 @@ impl ListenerSettings {
     /// # Errors
     /// If a setting is missing or invalid, a file is unusable, or the certificate has expired.
     pub fn load_tls(&self, env: &Env) -> Result<Option<Arc<Certificates>>, SettingsError> {
-        self.protocol.has_tls().then(|| Certificates::load(env, self).map(Arc::new)).transpose()
+        if !self.protocol.has_tls() {
+            return Ok(None);
+        }
+        Ok(Some(Arc::new(Certificates::load(env, self)?)))
     }
 
     /// Reads the mechanisms of the listener; `None` if it has no SASL. Blocks for some milliseconds.
@@ -78,7 +81,10 @@ impl ListenerSettings {
     /// # Errors
     /// If a setting is missing or invalid.
     pub fn load_sasl(&self, env: &Env, is_between_nodes: bool) -> Result<Option<ServerSasl>, SettingsError> {
-        self.protocol.has_sasl().then(|| ServerSasl::read(env, self, is_between_nodes)).transpose()
+        if !self.protocol.has_sasl() {
+            return Ok(None);
+        }
+        ServerSasl::read(env, self, is_between_nodes).map(Some)
     }
 
     /// Reads how this node connects to the same listener of other nodes. Blocks for some milliseconds.
@@ -107,7 +113,9 @@ impl ListenerSettings {
                 "sasl.login.callback.handler.class",
                 "sasl.oauthbearer.token.endpoint.url",
             ] {
-                self.get_for(&mechanism, key).into_iter().for_each(|given| settings.put(key, given));
+                if let Some(given) = self.get_for(&mechanism, key) {
+                    settings.put(key, given);
+                }
             }
         }
         ClientSecurity::read(env, settings, "")
@@ -154,12 +162,12 @@ impl ListenerSettings {
     fn read_stores(&self, env: &Env, leader: Option<&Self>) -> Stores {
         std::array::from_fn(|index| {
             let path = self.get(STORE_KEYS[index])?.value;
-            match leader
-                .filter(|leader| leader.get(STORE_KEYS[index]).is_some_and(|given| given.value == path))
+            if let Some(leader) = leader
+                && leader.get(STORE_KEYS[index]).is_some_and(|given| given.value == path)
             {
-                Some(leader) => leader.stores[index].clone(),
-                None => Some(Arc::new(Content::read(env, Path::new(&path)))),
+                return leader.stores[index].clone();
             }
+            Some(Arc::new(Content::read(env, Path::new(&path))))
         })
     }
 

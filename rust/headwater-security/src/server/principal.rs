@@ -44,7 +44,9 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
 }
 
 fn escape(text: &str) -> String {
-    let inner = text.len() - text.trim_start_matches(' ').len()..text.trim_end_matches(' ').len();
+    // Spaces are only escaped at the start and at the end.
+    let leading_spaces = text.len() - text.trim_start_matches(' ').len();
+    let inner = leading_spaces..text.trim_end_matches(' ').len();
     let escaped = text.char_indices().map(|(index, character)| match character {
         '\0' => "\\00".to_owned(),
         _ if ",=+<>#;\"\\".contains(character) || !inner.contains(&index) => format!("\\{character}"),
@@ -93,22 +95,27 @@ impl MappingRules {
 
     /// Returns the user name for a distinguished name, if a rule matches.
     pub(crate) fn apply(&self, name: &str) -> Option<String> {
-        self.0.iter().find_map(|rule| {
-            let mut user = String::new();
-            rule.pattern.captures(name)?.expand(&rule.replacement, &mut user);
-            Some((rule.case)(&user))
-        })
+        for rule in &self.0 {
+            if let Some(captures) = rule.pattern.captures(name) {
+                let mut user = String::new();
+                captures.expand(&rule.replacement, &mut user);
+                return Some((rule.case)(&user));
+            }
+        }
+        None
     }
 }
 
 /// Splits at the first slash that no backslash escapes.
 fn until_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
-    text.split_once(|character| {
-        let is_end = character == '/' && !is_escaped;
+    for (index, character) in text.char_indices() {
+        if character == '/' && !is_escaped {
+            return Some((&text[..index], &text[index + 1..]));
+        }
         is_escaped = character == '\\' && !is_escaped;
-        is_end
-    })
+    }
+    None
 }
 
 /// Converts a replacement from Java's syntax, where `$1a` is a group and a letter, and a backslash escapes.

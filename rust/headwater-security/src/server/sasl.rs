@@ -42,7 +42,7 @@ struct Mechanisms {
     session_max: BTreeMap<&'static str, Duration>,
     /// The passwords for PLAIN in the settings, by user.
     passwords: BTreeMap<String, String>,
-    /// Nodes log in before they have metadata.
+    /// The SCRAM users in the settings. Nodes need them, because they log in before they have metadata.
     node_users: Vec<(String, ScramCredential)>,
     tokens: Option<Validator>,
     decoy_secret: [u8; 32],
@@ -110,14 +110,13 @@ fn jaas_options(
     listener: &ListenerSettings,
     mechanism: &str,
 ) -> Result<BTreeMap<String, String>, SettingsError> {
-    let check = |setting: &str, class: &str, known: &[&str]| match known
-        .contains(&class.rsplit('.').next().unwrap_or(class))
-    {
-        true => Ok(()),
-        false => Err(SettingsError(
-            format!("`{setting}` names a Java class that cannot run here")
-                .with_hint(&format!("use {}", known.join(" or "))),
-        )),
+    let check = |setting: &str, class: &str, known: &[&str]| {
+        let name = class.rsplit('.').next().unwrap_or(class);
+        if known.contains(&name) {
+            return Ok(());
+        }
+        let hint = format!("use {}", known.join(" or "));
+        Err(SettingsError(format!("`{setting}` names a Java class that cannot run here").with_hint(&hint)))
     };
     if let Some(handler) = listener.get_for(mechanism, "sasl.server.callback.handler.class") {
         let known = ["OAuthBearerValidatorCallbackHandler", "PlainServerCallbackHandler"];
@@ -148,20 +147,21 @@ impl ServerSasl {
         };
         for name in read.names.clone() {
             let mut options = jaas_options(listener, name)?;
-            let session_ms = listener
-                .get_for(name, "connections.max.reauth.ms")
-                .and_then(|given| given.value.parse().ok());
-            read.session_max
-                .extend(session_ms.filter(|ms| *ms > 0).map(|ms| (name, Duration::from_millis(ms))));
+            if let Some(given) = listener.get_for(name, "connections.max.reauth.ms")
+                && let Ok(session_ms @ 1..) = given.value.parse::<u64>()
+            {
+                read.session_max.insert(name, Duration::from_millis(session_ms));
+            }
             match ScramMechanism::from_name(name) {
                 Some(mechanism) => {
-                    let login = options
-                        .remove("username")
-                        .zip(options.remove("password"))
-                        .filter(|_| is_between_nodes);
-                    read.node_users.extend(login.map(|(user, password)| {
-                        (user, ScramCredential::of_password(mechanism, &password, &random::<SALT_BYTES>(env)))
-                    }));
+                    if is_between_nodes
+                        && let Some(user) = options.remove("username")
+                        && let Some(password) = options.remove("password")
+                    {
+                        let salt = random::<SALT_BYTES>(env);
+                        let credential = ScramCredential::of_password(mechanism, &password, &salt);
+                        read.node_users.push((user, credential));
+                    }
                 }
                 None if name == "PLAIN" => {
                     let user = |(option, password): (String, _)| {
@@ -243,12 +243,14 @@ impl Exchange {
                 };
                 match tokens.validate(&sasl.env, token).await {
                     Ok(Ok((user, expires_at_ms))) => {
-                        let accepted = || Step::Accepted {
-                            user: user.clone(),
+                        if let Some(rejection) = check_acts_as(&user, &acts_as) {
+                            return rejection;
+                        }
+                        return Step::Accepted {
+                            user,
                             expires_at_ms: Some(expires_at_ms),
                             message: Vec::new(),
                         };
-                        return check_acts_as(&user, &acts_as).unwrap_or_else(accepted);
                     }
                     Ok(Err(why)) => (State::BearerRejected(why), INVALID_TOKEN.into()),
                     Err(_) => return Step::Unavailable,
@@ -276,9 +278,15 @@ impl Mechanisms {
             let credential = users(user.to_owned()).await.into_iter().next().unwrap_or(decoy);
             let turn = self.derivations.turn(address, user).await;
             let password = password.to_owned();
-            self.env.blocking(move || (credential.accepts(password.as_bytes()), turn).0).await
+            let derive = move || {
+                // The turn lasts as long as the work, even if the login is cancelled.
+                let _turn = turn;
+                credential.accepts(password.as_bytes())
+            };
+            self.env.blocking(derive).await
         } else {
-            // Hashed, so that the comparison does not depend on the lengths. No password is empty.
+            // Compare hashes, so that the time does not depend on the lengths. An unknown user gets the empty password,
+            // which never matches, because `parse_plain` rejects it.
             let expected = self.passwords.get(user).map_or("", String::as_str);
             let [expected, given] = [expected, password].map(|text| digest(&SHA256, text.as_bytes()));
             expected.as_ref().ct_eq(given.as_ref()).into()
@@ -307,8 +315,10 @@ pub(crate) fn parse_bearer(message: &[u8]) -> Option<(String, &str)> {
 }
 
 fn check_acts_as(user: &str, acts_as: &str) -> Option<Step> {
-    (!acts_as.is_empty() && acts_as != user)
-        .then(|| rejected(user, "the authorization id differs from the user name"))
+    if acts_as.is_empty() || acts_as == user {
+        return None;
+    }
+    Some(rejected(user, "the authorization id differs from the user name"))
 }
 
 /// Ends a login with a password: with the server's last message, or without one if the password is wrong.

@@ -118,10 +118,8 @@ impl ScramCredential {
     /// Returns whether this is the password. Blocks for some milliseconds.
     pub(crate) fn accepts(&self, password: &[u8]) -> bool {
         let salted = self.mechanism.salted_password(password, &self.salt, self.iterations);
-        Self::of_salted(self.mechanism, self.iterations, &self.salt, &salted)
-            .stored_key
-            .ct_eq(&self.stored_key)
-            .into()
+        let given = Self::of_salted(self.mechanism, self.iterations, &self.salt, &salted);
+        given.stored_key.ct_eq(&self.stored_key).into()
     }
 }
 
@@ -165,7 +163,7 @@ impl First {
         let nonce = attributes.next()?.strip_prefix("r=").filter(|nonce| !nonce.is_empty())?.to_owned();
         let acts_as = if acts_as.is_empty() { String::new() } else { unescape(acts_as.strip_prefix("a=")?)? };
         let header = message[..message.len() - bare.len()].to_owned();
-        // Kafka's delegation tokens have names that look like users.
+        // Reject Kafka's delegation tokens, because their names could be mistaken for those of users.
         let is_token = attributes.any(|extension| extension == "tokenauth=true");
         (!is_token).then(|| Self { user, acts_as, header, bare: bare.to_owned(), nonce })
     }
@@ -191,7 +189,7 @@ impl Challenged {
         let (last, proof) = str::from_utf8(message).ok()?.rsplit_once(",p=")?;
         let mut attributes = last.split(',');
         let header = BASE64_STANDARD.decode(attributes.next()?.strip_prefix("c=")?).ok()?;
-        // librdkafka before 2.6.1 repeats its own nonce in front.
+        // Only compare the end, because librdkafka before 2.6.1 repeats its own nonce in front.
         let has_nonce = attributes.next()?.strip_prefix("r=")?.ends_with(&self.nonce);
         let transcript = format!("{},{},{last}", self.first.bare, self.challenge);
         let proof = BASE64_STANDARD.decode(proof).ok().filter(|proof| proof.len() == stored_key.len())?;
@@ -199,9 +197,11 @@ impl Challenged {
         let client_key: Vec<u8> =
             proof.iter().zip(signature.as_ref()).map(|(one, other)| one ^ other).collect();
         let is_proved: bool = hash(*mechanism, &client_key).ct_eq(stored_key).into();
-        (is_proved && has_nonce && header == self.first.header.as_bytes()).then(|| {
-            format!("v={}", BASE64_STANDARD.encode(mechanism.sign(server_key, &transcript))).into_bytes()
-        })
+        if !is_proved || !has_nonce || header != self.first.header.as_bytes() {
+            return None;
+        }
+        let server_signature = BASE64_STANDARD.encode(mechanism.sign(server_key, &transcript));
+        Some(format!("v={server_signature}").into_bytes())
     }
 }
 

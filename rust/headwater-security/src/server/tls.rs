@@ -153,9 +153,10 @@ impl ServerTls {
         };
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let (Some(rules), Some(certificate)) = (&self.rules, certificate) else { return Ok((stream, None)) };
-        let subject =
-            parse_x509_certificate(certificate).ok().map(|(_, parsed)| distinguished_name(parsed.subject()));
-        let subject = subject.unwrap_or_default();
+        let subject = match parse_x509_certificate(certificate) {
+            Ok((_, parsed)) => distinguished_name(parsed.subject()),
+            Err(_) => String::new(),
+        };
         match rules.apply(&subject).filter(|user| !user.is_empty()) {
             Some(user) => Ok((stream, Some(user))),
             None => {

@@ -96,8 +96,9 @@ impl Trust {
                 // Confluent's clients trust the issuer of a registry's tokens with the registry's store. The TLS of
                 // brokers has already taken theirs.
                 let mut store = system_store();
-                let own = read_store(env, settings)?;
-                store.certificates.extend(own.into_iter().flat_map(|(own, _)| own.certificates));
+                if let Some((own, _)) = read_store(env, settings)? {
+                    store.certificates.extend(own.certificates);
+                }
                 store
             }
         };
@@ -130,10 +131,10 @@ impl Trust {
         let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider))
             .with_crls(store.revocations)
             .only_check_end_entity_revocation();
-        let chains =
-            if needs_lists { chains } else { chains.allow_unknown_revocation_status() }.build().map_err(
-                |error| SettingsError(format!("cannot use the certificate revocation list: {error}").into()),
-            )?;
+        let chains = if needs_lists { chains } else { chains.allow_unknown_revocation_status() };
+        let chains = chains.build().map_err(|error| {
+            SettingsError(format!("cannot use the certificate revocation list: {error}").into())
+        })?;
         Ok(Self {
             provider: Arc::clone(provider),
             chains: Some(chains),
@@ -190,7 +191,7 @@ pub(crate) fn read_store(env: &Env, settings: &mut Unread) -> Result<Option<(Sto
     settings.one_of("ssl.truststore.type", &["JKS", "PKCS12", "PEM"])?;
     // `probe` is librdkafka's name for the system's certificates.
     let file = settings.take("ssl.truststore.location").filter(|path| path.value != "probe");
-    let password = file.as_ref().and_then(|_| settings.take("ssl.truststore.password"));
+    let password = if file.is_some() { settings.take("ssl.truststore.password") } else { None };
     let passwords =
         Passwords { store: Password::new("ssl.truststore.password", password.as_ref()), key: None };
     let is_file = file.is_some();
