@@ -242,9 +242,9 @@ pub struct Retired {
 
 /// Receives notifications when the offsets of a log change.
 ///
-/// The methods are called on the thread that changed the offsets, without holding the log's locks. Calls may be late,
-/// repeated, or combined, so read the current values from the log. An implementation must not block; it usually puts
-/// the partition on a queue.
+/// The methods are called on the thread that changed the offsets. Calls may be late, repeated, or combined, so read the
+/// current values from the log. An implementation must not block. It must not flush, truncate or compact the log either,
+/// because the calling thread may be in the middle of a flush.
 pub trait LogListener: Send + Sync + 'static {
     /// Records were appended, or the log was truncated.
     fn log_end_changed(&self);

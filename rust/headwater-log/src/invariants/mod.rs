@@ -476,7 +476,9 @@ impl<'a, W: World> Run<'a, W> {
         let is_new = log.size() == 0 && log.producers().is_empty();
         let interrupted = self.model.restart;
         self.model.recovered(log.progress(), is_new);
-        if let Some(offset) = interrupted.filter(|_| self.model.is_compacted) {
+        if self.model.is_compacted
+            && let Some(offset) = interrupted
+        {
             // The batches that compaction kept for the producer state may be among those that were removed. A follower
             // repeats the restart before it appends.
             log.restart_at(offset).expect("the log restarts");
