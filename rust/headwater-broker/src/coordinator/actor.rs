@@ -247,6 +247,11 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
         }
         self.write_out();
         self.start_rewrite_if_due();
+        debug_assert!(
+            self.is_broken
+                || (!self.batch.has_records() && self.batch.writes.is_empty() && self.failed.is_empty()),
+            "a turn must append everything that it has decided"
+        );
         self.live.set(self.shard.live());
         self.pending_appends.set(self.in_flight.len());
         let now = self.env.now();
@@ -337,6 +342,7 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
     }
 
     fn answer(&mut self, token: ReplyToken, outcome: Result<S::Reply, Rejection>) {
+        debug_assert!(self.waiting.contains_key(&token), "request {token:?} is answered twice");
         if let Some((reply, _)) = self.waiting.remove(&token) {
             // The client may have disconnected.
             let _ = reply.send(outcome);

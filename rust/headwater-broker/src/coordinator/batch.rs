@@ -96,6 +96,10 @@ impl<S: Shard> OpenBatch<S> {
         if !self.has_records() {
             self.begin(transaction, log_end);
         }
+        debug_assert_eq!(
+            self.transaction, transaction,
+            "all records of a batch belong to the same transaction"
+        );
         self.builder.append(now_ms, Some(&record.key), record.value.as_deref(), &[])?;
         Ok(())
     }

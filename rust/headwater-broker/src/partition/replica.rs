@@ -121,7 +121,7 @@ pub(crate) struct LeaderOffsets {
     pub(crate) high_watermark: i64,
 }
 
-/// The leader's view of its partition. Invariants: `high_watermark <= log_end` and `flushed <= log_end`.
+/// The leader's view of its partition. [`ReplicaState::validate`] lists the invariants of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ReplicaState {
     node_id: i32,
@@ -223,6 +223,7 @@ impl ReplicaState {
         let moved = committed.filter(|committed| *committed > self.high_watermark);
         if let Some(committed) = moved {
             self.high_watermark = committed;
+            self.validate_commit();
         }
         self.validate();
         moved
@@ -281,6 +282,9 @@ impl ReplicaState {
             return None;
         }
         let proposal = self.next_isr(now);
+        if let Some(proposal) = &proposal {
+            self.validate_proposal(proposal);
+        }
         self.pending_isr.clone_from(&proposal);
         proposal
     }
@@ -456,9 +460,60 @@ impl ReplicaState {
         self.members = members;
     }
 
+    /// Checks the invariants of the fields, in debug builds.
     fn validate(&self) {
         debug_assert!(self.high_watermark <= self.log_end, "{self:?}");
         debug_assert!(self.flushed <= self.log_end, "{self:?}");
+        debug_assert!(self.epoch_start <= self.log_end, "{self:?}");
+        debug_assert!(
+            self.followers.values().all(|follower| follower.durable <= self.log_end),
+            "a follower counts as having more records than the leader: {self:?}"
+        );
+        debug_assert!(
+            self.pending_isr
+                .as_ref()
+                .is_none_or(|pending| pending.partition_epoch == self.members.partition_epoch),
+            "the pending ISR belongs to another partition epoch: {self:?}"
+        );
+    }
+
+    /// Checks that the high watermark was allowed to advance, in debug builds.
+    fn validate_commit(&self) {
+        let has_committed_records = |id: i32| match self.followers.get(&id) {
+            Some(follower) => follower.durable >= self.high_watermark,
+            None => self.leader_durable() >= self.high_watermark,
+        };
+        debug_assert!(
+            self.members.isr.len() >= self.members.needed,
+            "too few replicas are in sync: {self:?}"
+        );
+        debug_assert!(
+            self.members.isr.iter().all(|id| has_committed_records(*id)),
+            "a member of the ISR lacks committed records: {self:?}"
+        );
+        debug_assert!(
+            self.pending_isr
+                .iter()
+                .flat_map(|pending| &pending.isr)
+                .all(|member| has_committed_records(member.node_id)),
+            "a member of the pending ISR lacks committed records: {self:?}"
+        );
+    }
+
+    /// Checks the rules for joining and leaving the ISR, in debug builds.
+    fn validate_proposal(&self, proposal: &IsrProposal) {
+        let is_proposed = |id: i32| proposal.isr.iter().any(|member| member.node_id == id);
+        let joins = |id: i32| is_proposed(id) && !self.members.isr.contains(&id);
+        let leaves = |id: i32| !is_proposed(id) && self.members.isr.contains(&id);
+        let required = self.high_watermark.max(self.epoch_start);
+        debug_assert!(
+            self.followers.iter().all(|(id, follower)| !joins(*id) || follower.durable >= required),
+            "a follower joins the ISR before it has caught up: {self:?}"
+        );
+        debug_assert!(
+            !leaves(self.node_id) || proposal.isr.len() >= self.members.needed,
+            "the leader leaves an ISR that needs it: {self:?}"
+        );
     }
 }
 

@@ -99,6 +99,9 @@ impl FetchSession {
 
     /// Builds the next request. `directory_id` identifies the disk of this broker.
     pub(super) fn next_request(&mut self, directory_id: Uuid) -> SessionRequest {
+        debug_assert!(self.epoch == 0 || self.id != 0, "an incremental request needs a session");
+        debug_assert!(self.changed.iter().all(|key| self.partitions.contains_key(key)));
+        debug_assert!(self.forgotten.iter().all(|key| !self.partitions.contains_key(key)));
         let changed = std::mem::take(&mut self.changed);
         let forgotten = std::mem::take(&mut self.forgotten);
         let (topics, forgotten) = match self.epoch {
