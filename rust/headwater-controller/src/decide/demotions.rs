@@ -68,6 +68,7 @@ pub(crate) fn choose(
         demoted.insert(worst, Demotion::BrokenLink);
         broken.retain(|link| !link.contains(&worst));
     }
+    debug_assert_ne!(demoted.get(&leader), Some(&Demotion::BrokenLink), "the leader hands over instead");
     demoted.into_iter().collect()
 }
 

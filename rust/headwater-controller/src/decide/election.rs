@@ -110,6 +110,19 @@ pub(crate) fn decide_change(
     };
     let leader_epoch = partition.leader_epoch + i32::from(leader != partition.leader);
     let unclean_epoch = if is_unclean { Some(leader_epoch) } else { partition.unclean_epoch };
+    debug_assert!(
+        is_unclean
+            || leader == partition.leader
+            || leader == NO_LEADER
+            || event.isr.contains(&leader)
+            || eligible.contains(&leader),
+        "{leader} may lack committed records, but its election is not marked as unclean: {partition:?}"
+    );
+    debug_assert!(!is_unclean || isr == [leader], "only the leader is in sync after an unclean election");
+    debug_assert!(
+        isr.iter().chain(&elr).chain(&last_known_elr).all(|id| event.lost != Some((*id, Loss::All))),
+        "a replica that has lost its log could still be elected: {partition:?}"
+    );
     let next =
         PartitionImage { isr, elr, last_known_elr, leader, leader_epoch, unclean_epoch, ..partition.clone() };
     let next = reassign::complete(next, topic.min_insync_replicas, event.can_lead);

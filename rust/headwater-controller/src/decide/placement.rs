@@ -46,6 +46,8 @@ pub(crate) fn place(
     let chosen = |partition| {
         let mut replicas = choose(&ring, start(topic_id), partition, replication_factor.min(ring.len()));
         replicas.extend(inactive.iter().take(replication_factor - replicas.len()));
+        debug_assert_eq!(replicas.len(), replication_factor);
+        debug_assert_eq!(super::duplicate(&replicas), None);
         replicas
     };
     Ok((first..first + count).map(chosen).collect())

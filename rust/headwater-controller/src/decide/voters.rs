@@ -65,6 +65,7 @@ pub(crate) fn configured(image: &MetadataImage, own: usize, current: usize) -> u
 pub(crate) fn choose(members: &[Candidate<'_>], configured: usize) -> Option<BTreeSet<u64>> {
     let voters: Vec<&Candidate<'_>> = members.iter().filter(|member| member.is_voter).collect();
     let size = size(members, voters.len(), configured);
+    debug_assert!(size % 2 == 1, "the number of voters is odd");
     let mut chosen: Vec<&Candidate<'_>> = Vec::new();
     while chosen.len() < size {
         let is_free = |member: &&Candidate<'_>| chosen.iter().all(|other| other.raft_id != member.raft_id);

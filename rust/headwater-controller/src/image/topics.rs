@@ -71,6 +71,27 @@ impl PartitionImage {
         let index = self.replicas.iter().position(|id| *id == node_id)?;
         self.directories.get(index).copied()
     }
+
+    /// Checks the invariants of the fields. Replay does not enforce them, but every decision must preserve them.
+    pub(crate) fn validate(&self) -> Result<(), String> {
+        for id in self.isr.iter().chain(&self.elr).chain(&self.adding).chain(&self.removing) {
+            if !self.replicas.contains(id) {
+                return Err(format!(
+                    "{id} is in the ISR, in the ELR or being reassigned, but is not a replica"
+                ));
+            }
+        }
+        if let Some(id) = self.isr.iter().find(|id| self.elr.contains(id)) {
+            return Err(format!("{id} is in both the ISR and the ELR"));
+        }
+        if self.leader != NO_LEADER && !self.isr.contains(&self.leader) {
+            return Err(format!("leader {} is not in sync", self.leader));
+        }
+        if self.directories.len() != self.replicas.len() {
+            return Err("a directory is missing".to_owned());
+        }
+        Ok(())
+    }
 }
 
 impl PartitionChangeRecord {
@@ -84,6 +105,16 @@ impl PartitionChangeRecord {
         fn changed<T: Clone + PartialEq>(before: &T, after: &T) -> Option<T> {
             (before != after).then(|| after.clone())
         }
+        // `before` comes from the metadata log, so it may already be invalid.
+        debug_assert!(
+            after.validate().is_ok() || before.validate().is_err(),
+            "{:?}: {before:?} becomes {after:?}",
+            after.validate()
+        );
+        debug_assert!(
+            after.leader == before.leader || after.leader_epoch != before.leader_epoch,
+            "a new leader needs a new epoch: {before:?} becomes {after:?}"
+        );
         let change = PartitionChangeRecord {
             topic_id,
             partition,
@@ -222,6 +253,7 @@ impl TopicsImage {
         let topic = Arc::new(topic);
         self.by_name.insert(topic.name.clone(), topic.clone());
         self.by_id.insert(topic.id, topic);
+        debug_assert_eq!(self.by_name.len(), self.by_id.len());
     }
 
     /// Changes one topic. Both maps share it. The second reference is removed during the change, so that a batch that
@@ -302,6 +334,7 @@ impl TopicsImage {
         let removed =
             self.by_id.remove(&id).ok_or_else(|| RecordError::Mismatch(format!("there is no topic {id}")))?;
         self.by_name.remove(&removed.name);
+        debug_assert_eq!(self.by_name.len(), self.by_id.len());
         if let Some(normalized) = normalized(&removed.name) {
             self.by_normalized.remove(&normalized);
         }
@@ -354,22 +387,7 @@ impl TopicsImage {
                 return Err(format!("{name} is not the topic of its id"));
             }
             for (index, partition) in topic.partitions.iter().enumerate() {
-                let reassigned = partition.adding.iter().chain(&partition.removing);
-                let members = partition.isr.iter().chain(&partition.elr).chain(reassigned);
-                if let Some(id) = members.into_iter().find(|id| !partition.replicas.contains(id)) {
-                    return Err(format!(
-                        "{name}-{index}: {id} is in the ISR, the ELR or reassigned, but no replica"
-                    ));
-                }
-                if let Some(id) = partition.isr.iter().find(|id| partition.elr.contains(id)) {
-                    return Err(format!("{name}-{index}: {id} is in ISR and ELR"));
-                }
-                if partition.leader != NO_LEADER && !partition.isr.contains(&partition.leader) {
-                    return Err(format!("{name}-{index}: leader {} is not in sync", partition.leader));
-                }
-                if partition.directories.len() != partition.replicas.len() {
-                    return Err(format!("{name}-{index}: a directory is missing"));
-                }
+                partition.validate().map_err(|flaw| format!("{name}-{index}: {flaw}"))?;
             }
         }
         Ok(())

@@ -355,6 +355,7 @@ impl State {
 
     fn write(&mut self, frames: Vec<Frame>) -> io::Result<()> {
         self.check()?;
+        debug_assert!(self.synced_sequence < self.content.next_sequence, "only written frames can be synced");
         let mut encoder = Encoder::new();
         let mut ends = Vec::with_capacity(frames.len());
         for (frame, sequence) in frames.iter().zip(self.content.next_sequence..) {
@@ -378,6 +379,7 @@ impl State {
         }
         if let Some(segment) = self.content.segments.back_mut() {
             segment.end += bytes.len() as u64;
+            debug_assert!(segment.end <= segment.allocated, "frames are written into preallocated space");
         }
         Ok(())
     }
