@@ -25,6 +25,7 @@ impl<K: Clone + Ord + Hash> TimerQueue<K> {
             self.by_time.remove(&(previous, key.clone()));
         }
         self.by_time.insert((deadline_ms, key));
+        debug_assert_eq!(self.by_time.len(), self.by_key.len());
     }
 
     /// Sets the deadline of `key`, unless it has one.
@@ -54,6 +55,7 @@ impl<K: Clone + Ord + Hash> TimerQueue<K> {
         }
         let (_, key) = self.by_time.pop_first()?;
         self.by_key.remove(&key);
+        debug_assert_eq!(self.by_time.len(), self.by_key.len());
         Some(key)
     }
 

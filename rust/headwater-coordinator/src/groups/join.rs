@@ -42,8 +42,8 @@ impl GroupShard {
         let Some(mut step) = self.step(now_ms, &group_id) else { return Decision::default() };
         step.join(token, request);
 
-        let Step { group, out: mut decision, .. } = step;
-        let is_unused = group.size() == 0 && group.pending_join.is_empty();
+        let is_unused = step.group.size() == 0 && step.group.pending_join.is_empty();
+        let mut decision = step.finish();
         if is_new_group && is_unused {
             self.groups.remove(&group_id);
         } else if is_new_group && decision.records.is_empty() {

@@ -65,7 +65,7 @@ impl GroupShard {
                 GroupState::Empty | GroupState::Dead | GroupState::Assigning | GroupState::Reconciling => {}
             }
         }
-        let mut decision = step.out;
+        let mut decision = step.finish();
         let reply = (token, GroupReply::Leave(Ok(results)));
         if decision.records.is_empty() {
             decision.replies.push(reply);

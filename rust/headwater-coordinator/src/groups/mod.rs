@@ -366,7 +366,7 @@ impl Shard for GroupShard {
             Timer::Sync(_) => step.sync_time_is_up(),
             Timer::Expiry | Timer::Unsent => {}
         }
-        step.out
+        step.finish()
     }
 
     fn set_clock_error(&mut self, error_ms: i64) {
@@ -406,7 +406,7 @@ impl Shard for GroupShard {
             }
             (Continuation::NewGroup(_) | Continuation::Consumer(..), _) => {}
         }
-        step.out
+        step.finish()
     }
 
     fn replay(

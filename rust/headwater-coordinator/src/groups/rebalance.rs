@@ -19,6 +19,10 @@ use crate::timers::TimerQueue;
 /// timeout, so a timeout of 0 would otherwise cause an endless loop.
 const STATIC_WAIT_MS_MIN: i32 = 1_000;
 
+/// Debug builds validate a group after each step if it has at most this many members. The check visits all of them, so
+/// it would make the rebalance of a large group quadratic.
+const VALIDATED_MEMBERS_MAX: usize = 16;
+
 /// One group with everything needed to change it, and the decision so far.
 pub(super) struct Step<'a> {
     pub(super) group: &'a mut Group,
@@ -29,6 +33,14 @@ pub(super) struct Step<'a> {
 }
 
 impl Step<'_> {
+    /// Ends the step and returns its decision.
+    pub(super) fn finish(self) -> Decision<GroupShard> {
+        if self.group.size() + self.group.pending_join.len() <= VALIDATED_MEMBERS_MAX {
+            debug_assert_eq!(self.group.validate(), Ok(()));
+        }
+        self.out
+    }
+
     pub(super) fn reply(&mut self, token: ReplyToken, reply: GroupReply) {
         self.out.replies.push((token, reply));
     }

@@ -30,7 +30,7 @@ impl GroupShard {
             Ok(()) => step.sync(token, request),
             Err(error) => return reject(error),
         }
-        step.out
+        step.finish()
     }
 }
 

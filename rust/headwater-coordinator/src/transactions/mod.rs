@@ -230,6 +230,16 @@ impl TransactionShard {
 
     /// Returns the record of a new state, and the effects that follow once it is committed.
     fn write(&self, id: &Name, next: &Transaction) -> Decision<Self> {
+        debug_assert_eq!(next.validate(), Ok(()));
+        debug_assert!(
+            self.durable.get(id).is_none_or(|current| current.state.may_become(next.state)),
+            "{id}: {:?} becomes {next:?}",
+            self.durable.get(id)
+        );
+        debug_assert!(
+            next.state != TransactionState::PrepareCommit || self.pause.is_none(),
+            "a shard that still has a pause must not decide a commit"
+        );
         // Encoding cannot fail: the length of the id was checked before its first record.
         let records = records::record(id, next).into_iter().collect();
         let ending = next.ending(id, self.durable.revision(id) + 1);

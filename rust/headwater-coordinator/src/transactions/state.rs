@@ -54,6 +54,18 @@ impl TransactionState {
         ALL.into_iter().find(|state| state.number() == number)
     }
 
+    /// Returns whether a record may change the state from `self` to `next`. This list is complete.
+    pub(super) fn may_become(self, next: TransactionState) -> bool {
+        use TransactionState::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit};
+        match self {
+            // A version 2 producer may abort a transaction that never started.
+            Empty | CompleteCommit | CompleteAbort => matches!(next, Empty | Ongoing | PrepareAbort),
+            Ongoing => matches!(next, Ongoing | PrepareCommit | PrepareAbort),
+            PrepareCommit => next == CompleteCommit,
+            PrepareAbort => next == CompleteAbort,
+        }
+    }
+
     /// Returns whether the outcome is decided but markers are still being written.
     pub(super) fn is_ending(self) -> bool {
         matches!(self, TransactionState::PrepareCommit | TransactionState::PrepareAbort)

@@ -54,10 +54,16 @@ impl Assignor {
 
     /// Returns the partitions of each member. `topics` are sorted by id.
     pub(super) fn assign(self, topics: &[Subscribed], members: &[Subscriber<'_>]) -> Vec<Partitions> {
-        match self {
+        let targets = match self {
             Assignor::Uniform => uniform(topics, members),
             Assignor::Range => range(topics, members),
-        }
+        };
+        debug_assert_eq!(
+            targets.iter().map(Partitions::len).sum::<usize>(),
+            topics.iter().map(|topic| (0..topic.partitions).len()).sum::<usize>(),
+            "each partition is assigned to one member"
+        );
+        targets
     }
 }
 

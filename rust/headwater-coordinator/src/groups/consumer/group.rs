@@ -20,6 +20,10 @@ pub(super) const AWAY_EPOCH: i32 = -2;
 /// The epoch of a new group and of its empty target.
 pub(super) const FIRST_EPOCH: i32 = 1;
 
+/// Debug builds check the indexes after each record if they have at most this many entries. The check rebuilds them, so
+/// it would be too slow for a large group.
+const VALIDATED_ENTRIES_MAX: usize = 32;
+
 /// What a member subscribes to.
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Subscription {
@@ -161,6 +165,9 @@ impl ConsumerGroup {
                     self.patterns.insert(key, Matches { topics, version: 0 });
                 }
             }
+        }
+        if self.members.len() + self.owners.len() + self.topics.len() <= VALIDATED_ENTRIES_MAX {
+            debug_assert!(self.has_valid_indexes(), "{self:?}");
         }
     }
 

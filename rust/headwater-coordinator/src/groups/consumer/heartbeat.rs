@@ -101,6 +101,12 @@ impl ConsumerGroups {
             return Decision::reply(waiter.token, waiter.failure(GroupError::UnknownMemberId));
         };
         let next = group.reconcile(member, waiter.epoch, waiter.owned.as_deref());
+        debug_assert!(
+            next.iter()
+                .flat_map(Current::owned)
+                .all(|one| member.current.owned_since(one).is_some() || !group.is_owned(one)),
+            "a member gets a partition that another one still owns"
+        );
         let current = next.as_ref().unwrap_or(&member.current);
         let reply = if waiter.classic_protocol.is_some() {
             let epoch = current.epoch;

@@ -607,13 +607,20 @@ impl SharePartition {
             self.unfinished -= run.count();
             self.backing_off -= run.count_backing_off();
         }
+        debug_assert!((0..=self.unfinished).contains(&self.backing_off));
         taken
     }
 
     /// Adds a run that overlaps no other, and joins it with an equal one before it.
     fn put(&mut self, mut run: Run) {
+        debug_assert!(run.start < run.end, "{run:?} is empty");
+        debug_assert!(
+            self.runs_from(run.start).next().is_none_or(|next| next.start >= run.end),
+            "{run:?} overlaps another run"
+        );
         self.unfinished += run.count();
         self.backing_off += run.count_backing_off();
+        debug_assert!(self.unfinished <= UNFINISHED_MAX);
         if let Some(&before) = self.runs.get(&run.start)
             && (before.failures, before.has_crashed, before.state)
                 == (run.failures, run.has_crashed, run.state)
