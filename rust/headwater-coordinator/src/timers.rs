@@ -69,14 +69,19 @@ impl<K: Clone + Ord + Hash> TimerQueue<K> {
         let moved = |deadline: i64| deadline.saturating_add(by_ms);
         let by_time = std::mem::take(&mut self.by_time);
         self.by_time = by_time.into_iter().map(|(deadline, key)| (moved(deadline), key)).collect();
-        self.by_key.values_mut().for_each(|deadline| *deadline = moved(*deadline));
+        for deadline in self.by_key.values_mut() {
+            *deadline = moved(*deadline);
+        }
     }
 
-    /// Like [`shift`](Self::shift), but never postpones `check`. It looks for what has aged by the wall clock.
+    /// Like [`shift`](Self::shift), but never postpones the timer `check`. That timer looks for expired state, which ages
+    /// with the wall clock, even if the clock jumps.
     pub fn shift_except(&mut self, by_ms: i64, check: K) {
         let deadline = self.deadline(&check);
         self.shift(by_ms);
-        if let Some(deadline) = deadline.filter(|_| by_ms > 0) {
+        if by_ms > 0
+            && let Some(deadline) = deadline
+        {
             self.schedule(check, deadline);
         }
     }

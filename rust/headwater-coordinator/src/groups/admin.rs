@@ -50,12 +50,16 @@ impl GroupShard {
         });
         // The filters can be long, so check them once for each type and state.
         let mut checked = HashMap::new();
-        let listed = classic.chain(self.consumer.list()).chain(self.share.list()).filter(|group| {
-            *checked.entry((group.group_type, group.state)).or_insert_with(|| {
+        let mut listed = Vec::new();
+        for group in classic.chain(self.consumer.list()).chain(self.share.list()) {
+            let is_listed = *checked.entry((group.group_type, group.state)).or_insert_with(|| {
                 passes(&request.types, group.group_type.name()) && passes(&request.states, group.state.name())
-            })
-        });
-        GroupReply::List(listed.collect())
+            });
+            if is_listed {
+                listed.push(group);
+            }
+        }
+        GroupReply::List(listed)
     }
 
     pub(super) fn delete_groups(&self, token: ReplyToken, group_ids: Vec<Name>) -> Decision<Self> {
@@ -63,14 +67,7 @@ impl GroupShard {
         let mut results = Vec::with_capacity(group_ids.len());
         let mut deleted = HashSet::new();
         for group_id in group_ids {
-            let share = self.share.groups.get(&group_id).map(|group| group.state());
-            let is_empty = self
-                .groups
-                .get(&group_id)
-                .map(Group::state)
-                .or(share)
-                .map(|state| state == GroupState::Empty);
-            let result = match is_empty.or(self.consumer.get(&group_id).map(|group| group.is_empty())) {
+            let result = match self.is_group_empty(&group_id) {
                 None => Err(GroupError::GroupIdNotFound),
                 Some(false) => Err(GroupError::NonEmptyGroup),
                 Some(_) if !deleted.insert(group_id.clone()) => Ok(()),
@@ -82,6 +79,17 @@ impl GroupShard {
             results.push((group_id, result));
         }
         Decision::write(written, token, GroupReply::Delete(results))
+    }
+
+    /// Returns whether a group of any type is empty; `None` if there is no such group.
+    fn is_group_empty(&self, group_id: &Name) -> Option<bool> {
+        if let Some(classic) = self.groups.get(group_id) {
+            return Some(classic.state() == GroupState::Empty);
+        }
+        if let Some(share) = self.share.groups.get(group_id) {
+            return Some(share.state() == GroupState::Empty);
+        }
+        Some(self.consumer.get(group_id)?.is_empty())
     }
 
     /// Adds tombstones for a group and all its offsets; the group's own comes last.
@@ -97,13 +105,15 @@ impl GroupShard {
         }
         written.extend(records::group_tombstone(group_id));
         written.extend(self.consumer.tombstones(group_id));
-        written.extend(self.share.groups.get(group_id).into_iter().flat_map(|group| group.forget(group_id)));
+        if let Some(group) = self.share.groups.get(group_id) {
+            written.extend(group.forget(group_id));
+        }
     }
 }
 
 fn describe_group(group: &Group) -> DescribedGroup {
     let is_stable = group.state() == GroupState::Stable;
-    let protocol = group.protocol_name.clone().filter(|_| is_stable);
+    let protocol = if is_stable { group.protocol_name.clone() } else { None };
     let members = group
         .members()
         .map(|member| DescribedMember {

@@ -267,8 +267,7 @@ impl DurableState {
     pub(crate) fn revert(&mut self, offset: i64) -> (BTreeSet<Name>, Vec<Record>) {
         let mut groups = BTreeSet::new();
         let mut restored = Vec::new();
-        while self.undo_log.back().is_some_and(|(position, _)| *position >= offset) {
-            let Some((_, undo)) = self.undo_log.pop_back() else { break };
+        while let Some((_, undo)) = self.undo_log.pop_back_if(|(position, _)| *position >= offset) {
             match undo {
                 Undo::Group(group, previous) => {
                     put(&mut self.groups, group.clone(), previous);

@@ -41,9 +41,10 @@ impl GroupShard {
         let from = after.map_or(Unbounded, Excluded);
         let mut classic = self.groups.range::<Name, _>((from, Unbounded)).map(|(id, _)| id).peekable();
         let mut consumer = self.consumer.after(after).map(|(id, _)| id).peekable();
-        while let Some(group_id) =
-            classic.next_if(|id| consumer.peek().is_none_or(|other| id < other)).or_else(|| consumer.next())
-        {
+        // Visit both types of group in the order of their ids, so that one id says where to continue.
+        loop {
+            let next_classic = classic.next_if(|id| consumer.peek().is_none_or(|other| id < other));
+            let Some(group_id) = next_classic.or_else(|| consumer.next()) else { break };
             if self.expire_group(now_ms, group_id, &mut written) {
                 written.extend(records::group_tombstone(group_id));
                 written.extend(self.consumer.tombstones(group_id));

@@ -406,19 +406,20 @@ impl Group {
     }
 
     fn refresh_subscription(&mut self) {
-        self.subscribed = match &self.protocol_name {
-            _ if !self.uses_consumer_protocol() => None,
-            _ if self.members.is_empty() => Some(BTreeSet::new()),
-            None => None,
-            Some(protocol) => {
-                let mut all = BTreeSet::new();
-                let known = self.members.values().all(|member| {
-                    let topics = subscribed_topics(member.metadata(Some(protocol)));
-                    topics.map(|topics| all.extend(topics)).is_some()
-                });
-                known.then_some(all)
-            }
-        };
+        self.subscribed = self.decode_subscriptions();
+    }
+
+    /// Returns the topics of all members; `None` if they are not consumers, or the metadata of one cannot be read.
+    fn decode_subscriptions(&self) -> Option<BTreeSet<Name>> {
+        if !self.uses_consumer_protocol() {
+            return None;
+        }
+        let mut all = BTreeSet::new();
+        for member in self.members.values() {
+            let protocol = self.protocol_name.as_deref()?;
+            all.extend(subscribed_topics(member.metadata(Some(protocol)))?);
+        }
+        Some(all)
     }
 
     /// Returns whether the group subscribes to a topic. A consumer group with unreadable metadata counts as subscribed

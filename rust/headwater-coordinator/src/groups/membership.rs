@@ -18,28 +18,28 @@ impl GroupShard {
         let result = if request.group_id.is_empty() {
             Err(GroupError::InvalidGroupId)
         } else {
-            match self.step(now_ms, &request.group_id).map(|mut step| step.heartbeat(&request)) {
+            match self.step(now_ms, &request.group_id) {
+                Some(mut step) => step.heartbeat(&request),
                 None => self.consumer.classic_heartbeat(Context { now_ms, config: &self.config }, &request),
-                Some(result) => result,
             }
         };
         Decision::reply(token, GroupReply::Heartbeat(result))
     }
 
     pub(super) fn find_members(&self, endings: &[String]) -> GroupReply {
-        let requests = self.groups.values().filter_map(|group| {
+        let mut requests = Vec::new();
+        for group in self.groups.values() {
             let ids = group.members().map(|member| &member.id).chain(&group.pending_join);
             let found = ids.filter(|id| endings.iter().any(|ending| id.ends_with(ending)));
             let members: Vec<_> =
                 found.map(|id| LeavingMember { member_id: id.clone(), group_instance_id: None }).collect();
-            (!members.is_empty()).then(|| LeaveRequest { group_id: group.id.clone(), members })
-        });
-        GroupReply::FindMembers(
-            requests
-                .chain(self.consumer.find_members(endings))
-                .chain(self.share.find_members(endings))
-                .collect(),
-        )
+            if !members.is_empty() {
+                requests.push(LeaveRequest { group_id: group.id.clone(), members });
+            }
+        }
+        requests.extend(self.consumer.find_members(endings));
+        requests.extend(self.share.find_members(endings));
+        GroupReply::FindMembers(requests)
     }
 
     pub(super) fn leave(&mut self, now_ms: i64, token: ReplyToken, request: LeaveRequest) -> Decision<Self> {

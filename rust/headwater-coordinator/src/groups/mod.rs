@@ -463,7 +463,9 @@ impl Shard for GroupShard {
         self.durable.loaded();
         let known = self.durable.group_ids().chain(self.durable.ids_with_offsets());
         let group_ids: BTreeSet<Name> = known.cloned().collect();
-        group_ids.iter().for_each(|group_id| self.follow_type(group_id));
+        for group_id in &group_ids {
+            self.follow_type(group_id);
+        }
         self.consumer.loaded(Context { now_ms, config: &self.config });
         self.start_share_sessions();
         let first_check = now_ms.saturating_add(self.config.offsets_retention_check_interval_ms);

@@ -189,9 +189,12 @@ impl GroupShard {
         if request.require_stable && self.durable.has_pending(&request.group_id, topic, partition) {
             return FetchedOffset { error: Some(GroupError::UnstableOffsetCommit), ..none };
         }
-        let present = || self.durable.offset(&request.group_id, topic, partition);
-        let before = (!view.is_empty()).then(|| view.get(&(topic.clone(), partition))).flatten();
-        match before.map_or_else(present, Option::as_ref) {
+        let before = if view.is_empty() { None } else { view.get(&(topic.clone(), partition)) };
+        let committed = match before {
+            Some(before) => before.as_ref(),
+            None => self.durable.offset(&request.group_id, topic, partition),
+        };
+        match committed {
             None => none,
             Some(committed) => FetchedOffset {
                 offset: committed.offset,
@@ -225,14 +228,14 @@ impl GroupShard {
                 || consumer.is_some_and(|group| group.is_subscribed_to(&topic));
             let error = is_subscribed.then_some(GroupError::GroupSubscribedToTopic);
             if error.is_none() {
-                let known = |partition: &&i32| {
-                    self.durable.offset(&request.group_id, &topic, **partition).is_some()
-                        || self.durable.has_pending(&request.group_id, &topic, **partition)
-                };
-                let tombstone =
-                    |partition: &i32| records::offset_tombstone(&request.group_id, &topic, *partition);
-                let is_first = |partition: &&i32| deleted.insert((topic.clone(), **partition));
-                written.extend(partitions.iter().filter(known).filter(is_first).filter_map(tombstone));
+                for &partition in &partitions {
+                    let is_known = self.durable.offset(&request.group_id, &topic, partition).is_some()
+                        || self.durable.has_pending(&request.group_id, &topic, partition);
+                    // A request can name a partition twice.
+                    if is_known && deleted.insert((topic.clone(), partition)) {
+                        written.extend(records::offset_tombstone(&request.group_id, &topic, partition));
+                    }
+                }
             }
             let partitions = partitions.into_iter().map(|partition| (partition, error)).collect();
             results.push(TopicResults { topic, partitions });

@@ -341,11 +341,13 @@ impl Step<'_> {
         // Set version 4 and variant 1, as in any random UUID.
         let id = (request.fresh_id & !(0xf << 76) & !(0x3 << 62)) | (0x4 << 76) | (0x2 << 62);
         let hex = format!("{id:032x}");
-        let a = &hex[..8];
-        let b = &hex[8..12];
-        let c = &hex[12..16];
-        let d = &hex[16..20];
-        let e = &hex[20..];
-        Arc::from(format!("{beginning}-{a}-{b}-{c}-{d}-{e}"))
+        Arc::from(format!(
+            "{beginning}-{}-{}-{}-{}-{}",
+            &hex[..8],
+            &hex[8..12],
+            &hex[12..16],
+            &hex[16..20],
+            &hex[20..]
+        ))
     }
 }

@@ -116,8 +116,9 @@ impl GroupShard {
                 let group = self.groups.get(&sync.group_id)?;
                 let new: usize = sync.assignments.iter().map(|(_, bytes)| bytes.len()).sum();
                 // Only the leader sends assignments.
-                let old = group.members().take_while(|_| new > 0).map(|member| member.assignment.len());
-                (&sync.group_id, COPIES * new.saturating_sub(old.sum()))
+                let old =
+                    if new > 0 { group.members().map(|member| member.assignment.len()).sum() } else { 0 };
+                (&sync.group_id, COPIES * new.saturating_sub(old))
             }
             GroupRequest::CommitOffsets(commit) => (&commit.group_id, self.commit_growth(commit)),
             GroupRequest::ConsumerHeartbeat(heartbeat) => {
@@ -149,11 +150,13 @@ impl GroupShard {
         let mut bytes = 0;
         for topic in topics {
             let stored = stored.and_then(|topics| topics.get(&topic.topic));
-            bytes += if stored.is_some() { 0 } else { TOPIC_BYTES };
+            if stored.is_none() {
+                bytes += TOPIC_BYTES;
+            }
+            // A transaction replaces nothing: it keeps its offsets beside the committed ones.
+            let replaced = if transaction.is_none() { stored } else { None };
             for new in &topic.partitions {
-                // A transaction keeps its offsets beside the committed ones.
-                let old =
-                    stored.filter(|_| transaction.is_none()).and_then(|offsets| offsets.get(&new.partition));
+                let old = replaced.and_then(|offsets| offsets.get(&new.partition));
                 let old = old.map_or(0, |old| stored_bytes(group_id, &topic.topic, old));
                 bytes += offset_bytes(group_id, &topic.topic, &new.metadata).saturating_sub(old);
             }

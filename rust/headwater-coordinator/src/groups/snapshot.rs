@@ -63,8 +63,10 @@ fn walk(state: &DurableState, after: Option<SnapshotCursor>, piece: &mut Piece) 
             if state.has_pending(group, topic, partition) {
                 continue;
             }
-            let record = records::offset_record(group, topic, partition, &offset.to_value());
-            if record.is_ok_and(|record| piece.add(record)) {
+            let Ok(record) = records::offset_record(group, topic, partition, &offset.to_value()) else {
+                continue;
+            };
+            if piece.add(record) {
                 return Some(SnapshotCursor::Offset(group.clone(), topic.clone(), partition));
             }
         }

@@ -19,9 +19,10 @@ impl GroupShard {
             return reject(GroupError::InvalidGroupId);
         }
         if self.consumer.get(&request.group_id).is_some() {
-            let synced = self.consumer.sync(Context { now_ms, config: &self.config }, request);
-            return synced
-                .map_or_else(reject, |reply| Decision::write(Vec::new(), token, GroupReply::Sync(reply)));
+            return match self.consumer.sync(Context { now_ms, config: &self.config }, request) {
+                Ok(reply) => Decision::write(Vec::new(), token, GroupReply::Sync(reply)),
+                Err(error) => reject(error),
+            };
         }
         let Some(mut step) = self.step(now_ms, &request.group_id) else {
             return reject(GroupError::UnknownMemberId);
@@ -67,8 +68,9 @@ impl Step<'_> {
             self.reply(token, GroupReply::Sync(reply));
             return;
         }
-        let member = self.group.member_mut(&member_id);
-        if let Some(overtaken) = member.and_then(|member| member.awaiting_sync.replace(token)) {
+        if let Some(member) = self.group.member_mut(&member_id)
+            && let Some(overtaken) = member.awaiting_sync.replace(token)
+        {
             let error = SyncReply::error(GroupError::RebalanceInProgress);
             self.reply(overtaken, GroupReply::Sync(error));
         }

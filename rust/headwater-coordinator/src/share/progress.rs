@@ -125,18 +125,21 @@ impl Progress {
     /// Forgets all records from `end` on, because the log has other records at these offsets now.
     pub fn truncate(&mut self, end: i64) {
         self.next_offset = self.next_offset.min(end);
-        self.unfinished.retain_mut(|range| {
+        for range in &mut self.unfinished {
             range.offsets.end = range.offsets.end.min(end);
-            !range.offsets.is_empty()
-        });
+        }
+        self.unfinished.retain(|range| !range.offsets.is_empty());
     }
 
     /// Returns whether the ranges are in order and within their limits. Check this after decoding.
     pub fn is_valid(&self) -> bool {
         let mut end = 0;
-        let is_ordered = self.unfinished.iter().all(|Unfinished { offsets, failures, .. }| {
-            std::mem::replace(&mut end, offsets.end) <= offsets.start && !offsets.is_empty() && *failures >= 0
-        });
-        is_ordered && end <= self.next_offset && self.unfinished_count() <= UNFINISHED_MAX
+        for Unfinished { offsets, failures, .. } in &self.unfinished {
+            if offsets.start < end || offsets.is_empty() || *failures < 0 {
+                return false;
+            }
+            end = offsets.end;
+        }
+        end <= self.next_offset && self.unfinished_count() <= UNFINISHED_MAX
     }
 }

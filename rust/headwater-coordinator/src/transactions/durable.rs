@@ -52,15 +52,12 @@ impl DurableState {
             Some(None) => return Err(damaged("unknown transaction state".to_owned())),
             Some(Some(transaction)) => {
                 transaction.validate().map_err(damaged)?;
-                let (before, is_new) = self
-                    .ids
-                    .get(&id)
-                    .map_or((0, true), |kept| (kept.revision, kept.transaction != transaction));
-                Some(StoredTransaction {
-                    position: offset,
-                    transaction,
-                    revision: before + u64::from(is_new),
-                })
+                let revision = match self.ids.get(&id) {
+                    Some(kept) if kept.transaction == transaction => kept.revision,
+                    Some(kept) => kept.revision + 1,
+                    None => 1,
+                };
+                Some(StoredTransaction { position: offset, transaction, revision })
             }
             None => None,
         };
@@ -97,8 +94,7 @@ impl DurableState {
     /// Reverts everything replayed at `offset` and after. Returns the affected ids.
     pub(super) fn revert(&mut self, offset: i64) -> BTreeSet<Name> {
         let mut ids = BTreeSet::new();
-        while self.undo_log.back().is_some_and(|(position, ..)| *position >= offset) {
-            let Some((_, id, previous)) = self.undo_log.pop_back() else { break };
+        while let Some((_, id, previous)) = self.undo_log.pop_back_if(|(position, ..)| *position >= offset) {
             self.put(&id, previous);
             ids.insert(id);
         }

@@ -146,10 +146,8 @@ impl TransactionShard {
         match outcome {
             Ok(Step::Next(next)) if next.state.is_ending() => {
                 let decided = self.write(&request.id, &next);
-                Decision {
-                    replies: self.wait(now_ms, Waiting { token, request, until_ms }).replies,
-                    ..decided
-                }
+                let waiting = self.wait(now_ms, Waiting { token, request, until_ms });
+                Decision { replies: waiting.replies, ..decided }
             }
             Ok(Step::Next(next)) => {
                 let parked = vec![(token, changed(Ok(next.client())))];
@@ -181,12 +179,11 @@ impl TransactionShard {
         let step = current.init(timeout_ms, known, replaced, request.fresh_id, now_ms)?;
         if let Step::Next(next) = &step {
             // A new producer that did not send the old epoch fences everyone who still uses it.
-            match known {
-                Some(_) if !next.state.is_ending() => {
-                    self.replaced.insert(request.id.clone(), current.producer.epoch)
-                }
-                _ => self.replaced.remove(&request.id),
-            };
+            if known.is_some() && !next.state.is_ending() {
+                self.replaced.insert(request.id.clone(), current.producer.epoch);
+            } else {
+                self.replaced.remove(&request.id);
+            }
         }
         Ok(step)
     }
@@ -252,10 +249,7 @@ impl TransactionShard {
             return Decision::reply(waiting.token, TransactionReply::Changed(Err(error)));
         }
         let id = waiting.request.id.clone();
-        let timer = Timer::Waiting(id.clone());
-        if self.timers.deadline(&timer).is_none() {
-            self.timers.schedule(timer, waiting.until_ms);
-        }
+        self.timers.schedule_if_absent(Timer::Waiting(id.clone()), waiting.until_ms);
         self.waiting.entry(id).or_default().push_back(waiting);
         Decision::default()
     }
@@ -272,7 +266,9 @@ impl TransactionShard {
                 let look_at = if is_ending || is_paused { next.until_ms } else { now_ms };
                 self.timers.schedule(Timer::Waiting(id), look_at);
             }
-            None => drop(self.waiting.remove(&id)),
+            None => {
+                self.waiting.remove(&id);
+            }
         }
         let Some(Waiting { token, request, until_ms }) = first else { return Decision::default() };
         self.change(now_ms, token, request, until_ms)
@@ -317,7 +313,9 @@ impl TransactionShard {
                     self.timers.schedule(timeout, deadline.max(earliest_ms));
                 }
             }
-            _ => drop(self.timers.cancel(&timeout)),
+            _ => {
+                self.timers.cancel(&timeout);
+            }
         }
         if current.is_none() {
             self.principals.remove(id);
@@ -460,7 +458,8 @@ impl Shard for TransactionShard {
         let delay =
             if is_overdue { expiration_interval_ms.min(OVERDUE_DELAY_MS) } else { expiration_interval_ms };
         self.timers.schedule(Timer::Expiry, now_ms.saturating_add(delay));
-        // A coordinator whose clock was ahead has stored starts in the future.
+        // If the clock of the last coordinator was ahead, a transaction seems to start in the future. Its timeout then counts
+        // from now.
         for (id, transaction) in self.durable.iter() {
             if transaction.state == TransactionState::Ongoing && transaction.started_ms > now_ms {
                 self.timers.schedule(

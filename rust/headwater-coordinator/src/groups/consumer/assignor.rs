@@ -92,13 +92,17 @@ fn uniform(topics: &[Subscribed], members: &[Subscriber<'_>]) -> Vec<Partitions>
         topics.iter().map(|topic| vec![false; (0..topic.partitions).len()]).collect();
     let mut held: Vec<Vec<Slot>> = Vec::with_capacity(members.len());
     for member in members {
-        let kept = member.previous.iter().filter_map(|(id, index)| {
-            let topic = topics.binary_search_by_key(id, |topic| topic.id).ok()?;
-            topics[topic].classes.binary_search(&member.class).ok()?;
-            let is_kept = is_kept[topic].get_mut(usize::try_from(*index).ok()?)?;
-            (!std::mem::replace(is_kept, true)).then_some((*index, topic))
-        });
-        let mut kept: Vec<Slot> = kept.collect();
+        let mut kept: Vec<Slot> = Vec::new();
+        for &(id, index) in member.previous {
+            let Ok(topic) = topics.binary_search_by_key(&id, |topic| topic.id) else { continue };
+            let Ok(position) = usize::try_from(index) else { continue };
+            let is_subscribed = topics[topic].classes.binary_search(&member.class).is_ok();
+            // The partition may no longer exist, or an earlier member may have kept it.
+            if is_subscribed && is_kept[topic].get(position) == Some(&false) {
+                is_kept[topic][position] = true;
+                kept.push((index, topic));
+            }
+        }
         kept.sort_unstable();
         held.push(kept);
     }
@@ -169,7 +173,9 @@ impl Loads {
             ranked: vec![BTreeSet::new(); classes],
             lightest: vec![(0, 0); classes],
         };
-        (0..members.len()).for_each(|member| loads.change(member, 0));
+        for member in 0..members.len() {
+            loads.change(member, 0);
+        }
         loads
     }
 

@@ -109,11 +109,10 @@ impl ConsumerGroups {
         let group = self.get(&group_id).ok_or(GroupError::UnknownMemberId)?;
         let (member, classic) =
             group.classic_member(&member_id, request.group_instance_id.as_ref(), request.generation_id)?;
-        if protocol_type.as_deref().is_some_and(|given| given != CONSUMER_PROTOCOL_TYPE)
-            || protocol_name
-                .as_ref()
-                .is_some_and(|given| classic.protocols.iter().all(|(name, _)| name != given))
-        {
+        let is_supported = |given: &Name| classic.protocols.iter().any(|(name, _)| name == given);
+        let type_matches = protocol_type.as_deref().is_none_or(|given| given == CONSUMER_PROTOCOL_TYPE);
+        let name_matches = protocol_name.as_ref().is_none_or(is_supported);
+        if !type_matches || !name_matches {
             return Err(GroupError::InconsistentGroupProtocol);
         }
         if member.current.epoch < group.target_epoch() && member.current.revoking.is_empty() {
@@ -135,7 +134,7 @@ impl ConsumerGroups {
         let group = self.get(group_id).ok_or(GroupError::UnknownMemberId)?;
         let (Member { current, target, profile, .. }, _) =
             group.classic_member(member_id, group_instance_id.as_ref(), *generation_id)?;
-        // A join can pause the member, so it waits until all its new partitions are free.
+        // A member may stop consuming while it joins. So it is asked to join only when all its new partitions are free.
         let mut missing = target.iter().filter(|one| !current.assigned.contains_key(one)).peekable();
         let must_join = current.epoch < group.target_epoch()
             || !current.revoking.is_empty()
@@ -166,13 +165,19 @@ impl ConsumerGroups {
                 Some((id, _)) if member_id.is_empty() => Ok(id.clone()),
                 _ => group.member(&member_id, group_instance_id.as_ref()).map(|_| member_id.clone()),
             };
-            results.push(LeftMember {
-                member_id,
-                group_instance_id,
-                error: found.map(|id| leaving.insert(id)).err(),
-            });
+            let error = match found {
+                Ok(id) => {
+                    leaving.insert(id);
+                    None
+                }
+                Err(error) => Some(error),
+            };
+            results.push(LeftMember { member_id, group_instance_id, error });
         }
-        let mut changes = Vec::from_iter((!leaving.is_empty()).then(|| group.next_epoch()));
+        let mut changes = Vec::new();
+        if !leaving.is_empty() {
+            changes.push(group.next_epoch());
+        }
         changes.extend(leaving.iter().flat_map(Change::removal));
         let reply = (token, GroupReply::Leave(Ok(results)));
         self.change(context, &request.group_id, encode(&request.group_id, &changes), Some(reply))

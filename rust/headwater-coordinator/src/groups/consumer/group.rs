@@ -102,7 +102,9 @@ pub(super) struct Member {
     pub(super) profile: Profile,
     pub(super) target: Partitions,
     pub(super) current: Current,
-    has_records: [bool; 3],
+    has_profile: bool,
+    has_target: bool,
+    has_current: bool,
 }
 
 /// The topics that match a pattern.
@@ -175,23 +177,27 @@ impl ConsumerGroup {
         let mut member = self.members.remove(&member_id).unwrap_or_default();
         match change {
             MemberChange::Profile(profile) => {
-                if std::mem::replace(&mut member.has_records[0], profile.is_some()) {
+                if member.has_profile {
                     self.unindex(&member_id, &member.profile);
                 }
-                member.profile = profile.map(|profile| self.index(&member_id, profile)).unwrap_or_default();
+                member.has_profile = profile.is_some();
+                member.profile = match profile {
+                    Some(profile) => self.index(&member_id, profile),
+                    None => Profile::default(),
+                };
             }
             MemberChange::Target(target) => {
-                member.has_records[1] = target.is_some();
+                member.has_target = target.is_some();
                 member.target = target.unwrap_or_default();
             }
             MemberChange::Current(current) => {
-                member.has_records[2] = current.is_some();
+                member.has_current = current.is_some();
                 count(&mut self.owners, member.current.owned(), -1);
                 member.current = current.unwrap_or_default();
                 count(&mut self.owners, member.current.owned(), 1);
             }
         }
-        if member.has_records.contains(&true) {
+        if member.has_profile || member.has_target || member.has_current {
             self.members.insert(member_id, member);
         }
         if self.members.is_empty() {
@@ -206,8 +212,9 @@ impl ConsumerGroup {
             None => count(&mut self.topics, profile.subscription.topics.iter(), 1),
         }
         count(&mut self.subscriptions, [&profile.subscription], 1);
-        self.instances
-            .extend(profile.instance_id.clone().map(|instance_id| (instance_id, member_id.clone())));
+        if let Some(instance_id) = &profile.instance_id {
+            self.instances.insert((instance_id.clone(), member_id.clone()));
+        }
         profile
     }
 
@@ -242,8 +249,8 @@ impl ConsumerGroup {
         self.assigned.map_or(FIRST_EPOCH, |(epoch, _)| epoch)
     }
 
-    /// Returns the change that asks for a new target. It is written before its reason, so that no crash can leave a
-    /// changed group with a target that seems up to date.
+    /// Returns the change that asks for a new target. Write it before the change that makes the target outdated. Otherwise
+    /// a crash between the two would leave a changed group with a target that seems up to date.
     pub(super) fn next_epoch(&self) -> Change {
         Change::Group(Some((self.epoch.max(FIRST_EPOCH).saturating_add(1), self.topics_hash)))
     }
@@ -271,8 +278,12 @@ impl ConsumerGroup {
     }
 
     pub(super) fn static_member(&self, instance_id: Option<&Name>) -> Option<(&Name, &Member)> {
-        let (found, member_id) = self.instances.range((instance_id?.clone(), Name::default())..).next()?;
-        self.members.get_key_value(member_id).filter(|_| Some(found) == instance_id)
+        let instance_id = instance_id?;
+        let (found, member_id) = self.instances.range((instance_id.clone(), Name::default())..).next()?;
+        if found != instance_id {
+            return None;
+        }
+        self.members.get_key_value(member_id)
     }
 
     /// Returns a member, which must be the current one of the instance id.
@@ -286,10 +297,15 @@ impl ConsumerGroup {
 
     /// Returns the changes that delete all records of the group, its own first.
     pub(super) fn deletion(&self) -> Vec<Change> {
-        let mut changes = Vec::from_iter(self.exists.then_some(Change::Group(None)));
+        let mut changes = Vec::new();
+        if self.exists {
+            changes.push(Change::Group(None));
+        }
         changes.extend(self.members.keys().flat_map(Change::removal));
         changes.extend(self.patterns.keys().map(|key| Change::Pattern(key.clone(), None)));
-        changes.extend(self.assigned.map(|_| Change::Assigned(None)));
+        if self.assigned.is_some() {
+            changes.push(Change::Assigned(None));
+        }
         changes
     }
 
@@ -298,11 +314,13 @@ impl ConsumerGroup {
         let mut copy = ConsumerGroup::default();
         for (member_id, member) in &self.members {
             count(&mut copy.owners, member.current.owned(), 1);
-            if member.has_records[0] {
+            if member.has_profile {
                 copy.index(member_id, member.profile.clone());
             }
         }
-        self.patterns.values().for_each(|matches| count(&mut copy.topics, &matches.topics, 1));
+        for matches in self.patterns.values() {
+            count(&mut copy.topics, &matches.topics, 1);
+        }
         (&self.owners, &self.instances, &self.subscriptions, &self.topics)
             == (&copy.owners, &copy.instances, &copy.subscriptions, &copy.topics)
     }

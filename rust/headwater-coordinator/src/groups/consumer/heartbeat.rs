@@ -33,8 +33,11 @@ impl ConsumerGroups {
                 records = self.tombstones(group_id);
                 if let Some(classic) = classic {
                     let changes = migration::upgrade(context.config, classic)?;
-                    records.extend(encode(group_id, &changes).into_iter().chain(group_tombstone(group_id)));
-                    changes.into_iter().for_each(|change| created.apply(change));
+                    records.extend(encode(group_id, &changes));
+                    records.extend(group_tombstone(group_id));
+                    for change in changes {
+                        created.apply(change);
+                    }
                 }
                 &created
             }
@@ -69,8 +72,9 @@ impl ConsumerGroups {
         let is_match_confirmed = matches.is_none();
         records.extend(encode(group_id, &group.admit(context.config, member_id, profile, matches)?));
         if is_match_confirmed
-            && let Some(matches) =
-                pattern_key.and_then(|key| self.groups.get_mut(group_id)?.patterns.get_mut(&key))
+            && let Some(key) = pattern_key
+            && let Some(group) = self.groups.get_mut(group_id)
+            && let Some(matches) = group.patterns.get_mut(&key)
         {
             matches.version = matches.version.max(request.catalog.version());
         }
@@ -155,7 +159,7 @@ impl ConsumerGroup {
     fn sender(&self, request: &ConsumerHeartbeat) -> Result<Option<&Member>, GroupError> {
         let instance_id = request.instance_id.as_ref();
         if request.member_epoch == JOIN_EPOCH {
-            // A static member with the classic protocol does not say when it leaves.
+            // A static member with the classic protocol does not say when it leaves, so it can always be replaced.
             let is_taken = self.static_member(instance_id).is_some_and(|(id, member)| {
                 *id != request.member_id
                     && member.current.epoch > JOIN_EPOCH
@@ -219,7 +223,10 @@ impl ConsumerGroup {
                 && (&old.subscription, &old.assignor, &old.instance_id)
                     == (&profile.subscription, &profile.assignor, &profile.instance_id)
         });
-        let mut changes = Vec::from_iter((!keeps_target || matches.is_some()).then(|| self.next_epoch()));
+        let mut changes = Vec::new();
+        if !keeps_target || matches.is_some() {
+            changes.push(self.next_epoch());
+        }
         changes.extend(matches);
         match before {
             Some((id, old)) if id != member_id || old.current.epoch == AWAY_EPOCH => {
@@ -281,7 +288,7 @@ fn check(config: &GroupConfig, request: &ConsumerHeartbeat) -> Result<(), GroupE
         (is_blank(&request.member_id), "the member id is empty"),
         (request.instance_id.as_ref().is_some_and(is_blank), "the instance id is empty"),
         (request.rack_id.as_ref().is_some_and(is_blank), "the rack id is empty"),
-        // The key of a pattern consists of two names.
+        // Half the limit of a name, because the key of a pattern's record combines the pattern and the user.
         (
             names.any(|name| name.len() > NAME_BYTES_MAX / 2),
             "a name or the pattern is longer than 16,383 bytes",

@@ -49,15 +49,23 @@ pub(super) fn upgrade(config: &GroupConfig, classic: &Group) -> Result<Vec<Chang
             rebalance_timeout_ms: member.rebalance_timeout_ms,
             ..subscribed
         };
-        let mut assigned = read_assignment(&config.catalog, &member.assignment)?;
-        assigned.retain(|partition| taken.insert(*partition));
+        let mut assigned = Vec::new();
+        for partition in read_assignment(&config.catalog, &member.assignment)? {
+            if taken.insert(partition) {
+                assigned.push(partition);
+            }
+        }
         members.push((&member.id, profile, assigned, owned));
     }
     let epoch = classic.generation.max(FIRST_EPOCH);
     let mut changes = Vec::new();
     for (member_id, profile, mut partitions, owned) in members {
         // During a cooperative rebalance, a member can still use partitions that are in no assignment.
-        partitions.extend(owned.into_iter().filter(|partition| taken.insert(*partition)));
+        for partition in owned {
+            if taken.insert(partition) {
+                partitions.push(partition);
+            }
+        }
         let assigned = partitions.iter().map(|partition| (*partition, epoch)).collect();
         changes.push(Change::profile(member_id, profile));
         changes.push(Change::target(member_id, partitions.into_iter().collect()));
@@ -109,12 +117,9 @@ pub(super) fn downgrade(context: Context<'_>, group_id: &Name, group: &ConsumerG
         current_state_timestamp: context.now_ms,
         members: members.collect::<Option<_>>()?,
     };
-    Some(
-        [group_record(group_id, &value).ok()?]
-            .into_iter()
-            .chain(encode(group_id, &group.deletion()))
-            .collect(),
-    )
+    let mut records = vec![group_record(group_id, &value).ok()?];
+    records.extend(encode(group_id, &group.deletion()));
+    Some(records)
 }
 
 /// Returns the protocols of `first` that all `others` support, in its order of preference.

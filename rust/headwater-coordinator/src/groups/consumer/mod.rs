@@ -55,7 +55,8 @@ impl Context<'_> {
     }
 }
 
-/// At the same time, members are removed before the review, so that one new target covers them all.
+/// The timers of consumer groups. Of timers with the same deadline, those of members sort first. So one review computes
+/// one new target after all of these members are removed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum Timer {
     /// Removes a member of a group.
@@ -223,7 +224,9 @@ impl ConsumerGroups {
     pub(super) fn loaded(&mut self, context: Context<'_>) {
         let ids = self.groups.iter().map(|(id, group)| (id.clone(), group.members.keys().cloned().collect()));
         for (group_id, member_ids) in ids.collect::<Vec<(Name, Vec<Name>)>>() {
-            member_ids.iter().for_each(|member_id| self.watch(context, &group_id, member_id));
+            for member_id in &member_ids {
+                self.watch(context, &group_id, member_id);
+            }
             self.review_at(&group_id, context.now_ms);
         }
     }
@@ -254,7 +257,7 @@ impl ConsumerGroups {
             Deadline::Session => tracing::info!(group, member, "removing member: session expired"),
             _ => tracing::info!(group, member, "removing member: rebalance timeout expired"),
         }
-        // Replaying the removal cancels this timer.
+        // Try again later, in case the write fails. Replaying the removal cancels this timer.
         self.timers.schedule(Timer::of(&group_id, &member_id, deadline), context.after(RETRY_MS));
         let mut changes = Vec::from_iter(self.get(&group_id).map(ConsumerGroup::next_epoch));
         changes.extend(Change::removal(&member_id));
@@ -319,7 +322,9 @@ impl ConsumerGroups {
     ) -> Decision<GroupShard> {
         if let Some(group) = self.groups.get_mut(group_id) {
             group.is_target_checked = false;
-            group.is_too_large |= token.is_none() && rejection == Rejection::TooLarge;
+            if token.is_none() && rejection == Rejection::TooLarge {
+                group.is_too_large = true;
+            }
         }
         let waiters = self.waiters.remove(group_id).unwrap_or_default().into_iter();
         let (failed, others): (VecDeque<_>, _) =

@@ -131,17 +131,20 @@ impl ConsumerGroups {
 
     /// See [`GroupRequest::FindMembers`](crate::groups::GroupRequest::FindMembers).
     pub(in crate::groups) fn find_members(&self, endings: &[String]) -> Vec<LeaveRequest> {
-        let requests = self.after(None).filter_map(|(group_id, group)| {
-            let found = group.members.iter().filter(|(id, Member { profile, .. })| {
+        let mut requests = Vec::new();
+        for (group_id, group) in self.after(None) {
+            let mut members = Vec::new();
+            for (id, Member { profile, .. }) in &group.members {
                 let marked: &str = if profile.classic.is_some() { id } else { &profile.user };
-                endings.iter().any(|ending| marked.ends_with(ending))
-            });
-            let members: Vec<_> = found
-                .map(|(id, _)| LeavingMember { member_id: id.clone(), group_instance_id: None })
-                .collect();
-            (!members.is_empty()).then(|| LeaveRequest { group_id: group_id.clone(), members })
-        });
-        requests.collect()
+                if endings.iter().any(|ending| marked.ends_with(ending)) {
+                    members.push(LeavingMember { member_id: id.clone(), group_instance_id: None });
+                }
+            }
+            if !members.is_empty() {
+                requests.push(LeaveRequest { group_id: group_id.clone(), members });
+            }
+        }
+        requests
     }
 
     /// Returns what a heartbeat may add. A member that only repeats itself or leaves adds nothing. One that converts a
@@ -169,17 +172,20 @@ impl ConsumerGroups {
         ];
         let mut bytes: usize =
             replaced.into_iter().map(|(new, old)| names_bytes(new).saturating_sub(names_bytes(old))).sum();
-        bytes += if known.is_some() {
-            0
-        } else {
-            MEMBER_BYTES + names_bytes([&request.group_id, &request.client_id, &request.user])
-        };
-        bytes += if group.members.is_empty() { MAPS_BYTES } else { 0 };
-        bytes += classic.map_or(0, |classic| group.partitions_growth(&request.catalog, &topics_of(classic)));
-        if let Some(topics) = request.topics.as_ref().filter(|topics| {
-            topics.len() != old.subscription.topics.len()
-                || topics.iter().any(|topic| old.subscription.topics.binary_search(topic).is_err())
-        }) {
+        if known.is_none() {
+            bytes += MEMBER_BYTES + names_bytes([&request.group_id, &request.client_id, &request.user]);
+        }
+        if group.members.is_empty() {
+            bytes += MAPS_BYTES;
+        }
+        if let Some(classic) = classic {
+            bytes += group.partitions_growth(&request.catalog, &topics_of(classic));
+        }
+        let old_topics = &old.subscription.topics;
+        let is_new = |topic: &Name| old_topics.binary_search(topic).is_err();
+        if let Some(topics) = &request.topics
+            && (topics.len() != old_topics.len() || topics.iter().any(is_new))
+        {
             let one = |name: &Name| {
                 if group.is_subscribed_to(name) { repeated_bytes(name) } else { names_bytes([name]) }
             };
@@ -187,13 +193,13 @@ impl ConsumerGroups {
                 topics.iter().map(one).sum::<usize>() + group.partitions_growth(&request.catalog, topics);
         }
         if let Some((pattern, topics)) = &request.matched {
-            let key = old
-                .subscription
-                .pattern_key
-                .as_ref()
-                .filter(|_| old.subscription.pattern() == Some(&**pattern));
-            let before =
-                key.and_then(|key| group.patterns.get(key)).map_or(0, |old| names_bytes(&old.topics));
+            let mut before = 0;
+            if old.subscription.pattern() == Some(&**pattern)
+                && let Some(key) = &old.subscription.pattern_key
+                && let Some(matches) = group.patterns.get(key)
+            {
+                before = names_bytes(&matches.topics);
+            }
             bytes += names_bytes(topics).saturating_sub(before)
                 + group.partitions_growth(&request.catalog, topics);
         }

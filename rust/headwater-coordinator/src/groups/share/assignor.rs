@@ -65,15 +65,16 @@ impl ShareAssignor {
             let sharers = self.sharers(members, topics.iter().map(|topic| topic.partitions as usize).sum());
             let mut next_rank = 0;
             for topic in topics {
-                let is_dealt = |_: &i32| {
+                let mut partitions = Vec::new();
+                for index in 0..topic.partitions {
+                    // The partition goes to the `sharers` members from `next_rank` on.
                     let distance = (rank + members - next_rank) % members;
+                    if distance < sharers {
+                        partitions.push(index);
+                    }
                     next_rank = (next_rank + sharers) % members;
-                    distance < sharers
-                };
-                assigned.push(TopicPartitions {
-                    topic_id: topic.id,
-                    partitions: (0..topic.partitions).filter(is_dealt).collect(),
-                });
+                }
+                assigned.push(TopicPartitions { topic_id: topic.id, partitions });
             }
         }
         assigned.retain(|topic| !topic.partitions.is_empty());

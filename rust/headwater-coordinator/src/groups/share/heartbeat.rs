@@ -10,7 +10,7 @@ use headwater_protocol::records::{ShareGroupCurrentMemberAssignmentValue, ShareG
 
 use super::{Member, Outcome, ShareGroup, ShareHeartbeat, ShareReply, records};
 use crate::groups::membership::left;
-use crate::groups::{GroupConfig, GroupError, GroupReply, GroupShard, LeaveRequest, LeavingMember};
+use crate::groups::{GroupConfig, GroupError, GroupReply, GroupShard, LeaveRequest};
 use crate::shard::{Decision, Name, Record, ReplyToken};
 
 const LEAVE_EPOCH: i32 = -1;
@@ -56,14 +56,16 @@ impl GroupShard {
         self.adopt(&request.catalog);
         let new = ShareGroup::default();
         let config = &self.config;
-        let group = self.share.groups.get(group_id).or((request.member_epoch == 0).then_some(&new));
-        let group = group.ok_or(GroupError::GroupIdNotFound)?;
+        let group = match self.share.groups.get(group_id) {
+            Some(group) => group,
+            None if request.member_epoch == 0 => &new,
+            None => return Err(GroupError::GroupIdNotFound),
+        };
         let known = group.members.get(&request.member_id);
         let is_current = |epoch| {
-            let current = known.and_then(|known| known.metadata.as_ref().and(known.current.as_ref()));
+            let Some(Member { metadata: Some(_), current: Some(current) }) = known else { return false };
             // The response with the current epoch may have been lost.
-            current
-                .is_some_and(|current| [current.member_epoch, current.previous_member_epoch].contains(&epoch))
+            epoch == current.member_epoch || epoch == current.previous_member_epoch
         };
         match request.member_epoch {
             0 if known.is_none() && group.members.len() >= config.share.size_max => {
@@ -84,7 +86,9 @@ impl GroupShard {
         if known.is_some() {
             self.refresh_share_session(group_id, &request.member_id);
         }
-        if let Some(group) = self.share.groups.get_mut(group_id).filter(|_| written.is_empty()) {
+        if written.is_empty()
+            && let Some(group) = self.share.groups.get_mut(group_id)
+        {
             group.hash_checked = Some(self.config.catalog.version());
         }
         Ok((written, reply))
@@ -118,7 +122,7 @@ impl GroupShard {
             member = &*member_id,
             "removing member of share group: its session has expired"
         );
-        // In case that the write fails. Its replay cancels the timer.
+        // Try again later, in case the write fails. Replaying the removal cancels this timer.
         self.refresh_share_session(&group_id, &member_id);
         Some(Decision { records, ..Decision::default() })
     }
@@ -134,14 +138,20 @@ impl ShareGroup {
     ) -> Decision<GroupShard> {
         let mut written = Vec::new();
         let mut seen = BTreeSet::new();
-        let remove = |member: LeavingMember| {
-            let removal = match seen.insert(member.member_id.clone()) {
-                true => self.remove(&request.group_id, &member.member_id, config),
-                false => Err(GroupError::UnknownMemberId),
-            };
-            left(member, removal.map(|records| written.extend(records)).err())
-        };
-        let members = request.members.into_iter().map(remove).collect();
+        let mut members = Vec::with_capacity(request.members.len());
+        for member in request.members {
+            if !seen.insert(member.member_id.clone()) {
+                members.push(left(member, Some(GroupError::UnknownMemberId)));
+                continue;
+            }
+            match self.remove(&request.group_id, &member.member_id, config) {
+                Ok(records) => {
+                    written.extend(records);
+                    members.push(left(member, None));
+                }
+                Err(error) => members.push(left(member, Some(error))),
+            }
+        }
         Decision::write(written, token, GroupReply::Leave(Ok(members)))
     }
 
@@ -195,11 +205,10 @@ impl ShareGroup {
             .and_then(|known| known.current.as_ref())
             .filter(|current| current.member_epoch == epoch && !has_changed);
         if stored.is_none() {
-            for topic in topics
-                .iter()
-                .filter_map(|name| catalog.topic(name))
-                .filter(|topic| !self.topics.contains_key(&topic.id))
-            {
+            for topic in topics.iter().filter_map(|name| catalog.topic(name)) {
+                if self.topics.contains_key(&topic.id) {
+                    continue;
+                }
                 // If the subscription is older than the topic, all its partitions are new.
                 let partitions =
                     if self.subscribers.contains_key(&topic.name) { 0 } else { topic.partitions };

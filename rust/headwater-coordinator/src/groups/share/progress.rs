@@ -25,11 +25,9 @@ impl GroupShard {
         let (new, reply) = match (change, group.and_then(|group| group.partitions.get(&partition))) {
             (StateChange::Claim { leader_epoch, mut starts }, stored) => {
                 let unstarted = group.into_iter().flat_map(ShareGroup::unstarted);
-                let progress = match (
-                    stored,
-                    group.and_then(|group| group.topics.get(&partition.0)),
-                    starts.remove(&partition),
-                ) {
+                let first_new = group.and_then(|group| group.topics.get(&partition.0));
+                let start = starts.remove(&partition);
+                let progress = match (stored, first_new, start) {
                     (Some(stored), ..) if leader_epoch < stored.leader_epoch => {
                         return unchanged(StateReply::Fenced);
                     }
@@ -37,10 +35,11 @@ impl GroupShard {
                     (None, None, _) => return unchanged(StateReply::NotSubscribed),
                     (None, Some(first_new), _) if partition.1 >= *first_new => Progress::at(0),
                     (None, Some(_), Some(start)) => {
-                        changed
-                            .extend(unstarted.filter_map(|other| {
-                                Some((other, Stored::unclaimed(starts.remove(&other)?)))
-                            }));
+                        for other in unstarted {
+                            if let Some(progress) = starts.remove(&other) {
+                                changed.push((other, Stored::unclaimed(progress)));
+                            }
+                        }
                         start
                     }
                     (None, Some(_), None) => return unchanged(StateReply::NeedsStarts(unstarted.collect())),
@@ -54,7 +53,7 @@ impl GroupShard {
                 if sequence <= stored.sequence {
                     return unchanged(StateReply::Written);
                 }
-                // Even if the progress is the same: only a commit shows that this is still the coordinator.
+                // Write even if the progress is the same, because only a commit proves that this node is still the coordinator.
                 (Stored { leader_epoch: stored.leader_epoch, claim, sequence, progress }, StateReply::Written)
             }
             (StateChange::Write { .. }, _) => return unchanged(StateReply::Fenced),
@@ -144,8 +143,12 @@ impl ShareGroup {
     /// leaves no progress of partitions without their topic.
     pub(in crate::groups) fn forget_topic(&self, group_id: &str, topic_id: Uuid) -> Vec<Record> {
         let partitions = self.partitions.range((topic_id, i32::MIN)..=(topic_id, i32::MAX));
-        let own = self.topics.contains_key(&topic_id).then(|| records::topic(group_id, topic_id, None));
-        partitions.map(|(partition, _)| records::progress(group_id, *partition, None)).chain(own).collect()
+        let mut tombstones: Vec<Record> =
+            partitions.map(|(partition, _)| records::progress(group_id, *partition, None)).collect();
+        if self.topics.contains_key(&topic_id) {
+            tombstones.push(records::topic(group_id, topic_id, None));
+        }
+        tombstones
     }
 
     /// Returns the tombstones for a group without members.

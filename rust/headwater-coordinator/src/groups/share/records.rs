@@ -153,7 +153,9 @@ impl GroupShard {
         }
         match member {
             Some((true, member_id)) if self.is_loaded => self.refresh_share_session(&group_id, &member_id),
-            Some((false, member_id)) => _ = self.share.timers.cancel(&(group_id.clone(), member_id)),
+            Some((false, member_id)) => {
+                self.share.timers.cancel(&(group_id.clone(), member_id));
+            }
             _ => {}
         }
         Ok((exists != existed).then_some(group_id))
@@ -169,13 +171,19 @@ impl ShareGroup {
                 put(&mut self.partitions, partition, stored);
                 return None;
             }
-            Change::Topic(topic_id, partitions) => _ = put(&mut self.topics, topic_id, partitions),
+            Change::Topic(topic_id, partitions) => {
+                put(&mut self.topics, topic_id, partitions);
+            }
             Change::Group(value) => {
                 (self.epoch, self.hash) = value.map_or((0, 0), |value| (value.epoch, value.metadata_hash))
             }
-            Change::Member(id, metadata) => self.subscribe(changed.insert(id), metadata),
+            Change::Member(id, metadata) => {
+                self.subscribe(&id, metadata);
+                changed = Some(id);
+            }
             Change::Current(id, current) => {
-                self.members.entry(changed.insert(id).clone()).or_default().current = current
+                self.members.entry(id.clone()).or_default().current = current;
+                changed = Some(id);
             }
         }
         self.hash_checked = None;
@@ -189,7 +197,9 @@ impl ShareGroup {
     fn subscribe(&mut self, id: &Name, metadata: Option<ShareGroupMemberMetadataValue>) {
         let member = self.members.entry(id.clone()).or_default();
         for topic in member.topics() {
-            if self.subscribers.get_mut(topic.as_str()).is_some_and(|ids| ids.remove(id) && ids.is_empty()) {
+            let Some(ids) = self.subscribers.get_mut(topic.as_str()) else { continue };
+            ids.remove(id);
+            if ids.is_empty() {
                 self.subscribers.remove(topic.as_str());
             }
         }

@@ -89,7 +89,7 @@ impl SharePartition {
                 }
             }
             last = letter.offset;
-            outcome.remaining = outcome.remaining - 1;
+            outcome.remaining -= 1;
         }
         self.given_up.dead_letters = self.given_up.dead_letters.saturating_sub(outcome.records as u64);
         self.redriven.retain(|known| known.0 != source);

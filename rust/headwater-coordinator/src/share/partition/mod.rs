@@ -274,10 +274,10 @@ impl SharePartition {
     /// Returns the offset whose batch to [`offer`](Self::offer) next; `None` if the acquisition is complete.
     pub fn wanted(&self, demand: &Demand, acquisition: &Acquisition) -> Option<i64> {
         let is_open = (demand.records > 0 || acquisition.isolated_end.is_some()) && !acquisition.is_over;
-        is_open
-            .then(|| self.available_from(acquisition.position, Some(demand)))
-            .flatten()
-            .map(|run| run.start)
+        if !is_open {
+            return None;
+        }
+        Some(self.available_from(acquisition.position, Some(demand))?.start)
     }
 
     /// Acquires the available records of a batch, and returns whether the response needs the batch.
@@ -297,7 +297,9 @@ impl SharePartition {
         acquisition.position = end;
         if batch.content != Content::Records {
             let skipped = self.skip(start..end);
-            self.count_removed(now_ms, if batch.content == Content::Removed { skipped } else { 0 });
+            if batch.content == Content::Removed {
+                self.count_removed(now_ms, skipped);
+            }
             return false;
         }
         let fits = !demand.has_records || batch.bytes <= demand.bytes;
@@ -311,8 +313,10 @@ impl SharePartition {
                 let rest_of_batch = if demand.is_record_limit { 0 } else { end - run.start };
                 acquisition.isolated_end = Some(run.start + count.min(demand.records.max(rest_of_batch)));
             }
-            let allowed =
-                acquisition.isolated_end.map_or_else(|| self.allowance(&run, demand), |end| end - run.start);
+            let allowed = match acquisition.isolated_end {
+                Some(isolated_end) => isolated_end - run.start,
+                None => self.allowance(&run, demand),
+            };
             let count = if fits { allowed.min(run.end.min(end) - run.start) } else { 0 };
             if count <= 0 {
                 break;
@@ -324,7 +328,9 @@ impl SharePartition {
         acquisition.is_over |= self.next_offset < end
             || self.available_from(position, Some(demand)).is_some_and(|run| run.start < end);
         let is_needed = position > start;
-        demand.bytes = demand.bytes.saturating_sub(if is_needed { batch.bytes } else { 0 });
+        if is_needed {
+            demand.bytes = demand.bytes.saturating_sub(batch.bytes);
+        }
         is_needed
     }
 
@@ -435,7 +441,10 @@ impl SharePartition {
                     AcknowledgeType::Renew => self.put(Run { state: self.lock_of(holder, now_ms), ..run }),
                     AcknowledgeType::Withdraw => self.put(Run { state: State::Available, ..run }),
                 }
-                self.version += u64::from(*kind != AcknowledgeType::Renew);
+                // A renewal only moves a deadline, which is not stored.
+                if *kind != AcknowledgeType::Renew {
+                    self.version += 1;
+                }
             }
         }
         Ok(())
@@ -545,7 +554,9 @@ impl SharePartition {
             count += offsets.end - self.next_offset;
             self.next_offset = offsets.end;
         }
-        self.version += u64::from(count > 0);
+        if count > 0 {
+            self.version += 1;
+        }
         count as u64
     }
 
@@ -567,16 +578,20 @@ impl SharePartition {
             })
         };
         let known = self.runs_from(offset).find(|run| run.state == State::Available && is_wanted(run));
-        let new = Run {
+        if let Some(run) = known {
+            return Some(Run { start: run.start.max(offset), ..*run });
+        }
+        if self.room() <= 0 {
+            return None;
+        }
+        Some(Run {
             start: self.next_offset,
             end: i64::MAX,
             failures: 0,
             has_crashed: false,
             full_count: 0,
             state: State::Available,
-        };
-        let new = (self.room() > 0).then_some(new);
-        known.map(|run| Run { start: run.start.max(offset), ..*run }).or(new)
+        })
     }
 
     fn run_at(&self, offset: i64) -> Option<&Run> {
