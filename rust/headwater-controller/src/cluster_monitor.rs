@@ -158,9 +158,10 @@ impl BrokerLiveness {
         let extended = Session { extended_at: now, metadata_index: newest, is_outdated: false };
         let mut state = self.state();
         let session = state.sessions.entry(node_id).or_insert(extended);
-        match reached >= session.metadata_index {
-            true => *session = extended,
-            false => session.is_outdated = true,
+        if reached >= session.metadata_index {
+            *session = extended;
+        } else {
+            session.is_outdated = true;
         }
         !session.is_outdated
     }
@@ -187,10 +188,11 @@ impl BrokerLiveness {
                 // The broker may just be slow, so a recent heartbeat counts as proof that it is alive.
                 Err(_) => !state.sessions.get(&node_id).is_some_and(was_heard),
             };
-            match is_silent {
-                true => state.silent.insert(node_id),
-                false => state.silent.remove(&node_id),
-            };
+            if is_silent {
+                state.silent.insert(node_id);
+            } else {
+                state.silent.remove(&node_id);
+            }
         }
     }
 
@@ -279,7 +281,7 @@ impl ClusterMonitor {
                 tokio::select! {
                     biased;
                     () = self.quorum.leader_changed(&leader) => {}
-                    // Apart from the rest, which waits for commits. An unfit leader may be unable to commit.
+                    // This is not part of `monitor_cluster`, which waits for commits: an unfit leader may be unable to commit.
                     () = self.hand_over_when_unfit() => {}
                     () = self.monitor_cluster() => {}
                 }
@@ -306,7 +308,7 @@ impl ClusterMonitor {
             if !self.hears_majority() {
                 watch.majority_since = self.env.awake_now();
             }
-            // Without heartbeats, it would fence the healthy brokers.
+            // A leader that is cut off receives no heartbeats, so it would fence healthy brokers.
             let next_session = match self.liveness.is_cut_off(&self.quorum) {
                 true => Some(self.env.awake_now() + FENCE_RETRY),
                 false => self.fence_silent_brokers(&image, &watch).await,
@@ -408,7 +410,8 @@ impl ClusterMonitor {
             // A new leader has not seen earlier heartbeats, so it restarts every session.
             let session = self.liveness.state().sessions.get(&broker.node_id).copied();
             let last = session.map_or(watch.began, |session| watch.began.max(session.extended_at));
-            // Without a majority, the change would wait in the log, and fence the broker just when it has returned.
+            // Fence only while a majority answers. Otherwise the change would wait in the log, and take effect just when
+            // the broker has returned.
             let mut expires_at = (last + self.session_timeout).max(watch.majority_since + RETURN_TIME);
             if expires_at <= self.env.awake_now() {
                 let reason = match session.is_some_and(|session| session.is_outdated) {
@@ -433,7 +436,9 @@ impl ClusterMonitor {
         let members = self.quorum.members();
         let (current, newest) = current_members(image);
         for raft_id in current.union(&newest) {
-            if let Some(owner) = image.raft_ids.get(raft_id).filter(|_| !members.contains_key(raft_id)) {
+            if !members.contains_key(raft_id)
+                && let Some(owner) = image.raft_ids.get(raft_id)
+            {
                 tracing::info!(node_id = owner.node_id, raft_id, "adding node to the metadata quorum");
                 log_failure(self.quorum.add_learner(*raft_id, owner).await);
                 return true;

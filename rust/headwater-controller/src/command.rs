@@ -130,17 +130,17 @@ impl Command {
             Command::Rejoin(node) => joined(recovery::rejoin(draft.image(), node), draft),
             Command::RegisterBroker(request) => {
                 let decided = brokers::register(draft.image(), draft.policy(), request, draft.silent());
-                Reply::Broker(decided.map(|records| draft.take(records)))
+                broker_changed(decided, draft)
             }
             Command::SetBrokerState { node_id, epoch, state } => {
                 let broker = BrokerEpoch { node_id: *node_id, epoch: *epoch };
                 let decided =
                     brokers::set_state(draft.image(), draft.policy(), broker, *state, draft.silent());
-                Reply::Broker(decided.map(|records| draft.take(records)))
+                broker_changed(decided, draft)
             }
             Command::UnregisterBroker { node_id } => {
                 let decided = brokers::unregister(draft.image(), draft.policy(), *node_id);
-                Reply::Broker(decided.map(|records| draft.take(records)))
+                broker_changed(decided, draft)
             }
             Command::CreateTopics { topics, validate_only } => create_topics(draft, topics, *validate_only),
             Command::DeleteTopics(topics) => Reply::Topics(each(draft, topics, false, |draft, topic| {
@@ -163,11 +163,7 @@ impl Command {
                 Reply::Access(each(draft, requests, *validate_only, alter_access))
             }
             Command::AllocateProducerIds { node_id, broker_epoch } => {
-                let decided = producer_ids::allocate(draft.image(), *node_id, *broker_epoch);
-                Reply::ProducerIds(decided.map(|(record, block)| {
-                    draft.take(vec![record]);
-                    block
-                }))
+                Reply::ProducerIds(allocate_producer_ids(draft, *node_id, *broker_epoch))
             }
             Command::AlterPartitions(requests) => {
                 Reply::Partitions(each(draft, requests, false, |draft, request| {
@@ -195,10 +191,7 @@ impl Command {
                 draft.take(records);
                 Reply::Preferred(count)
             }
-            Command::UpdateFeature { name, level } => {
-                let decided = features::update(draft.image(), name, *level);
-                Reply::Feature(decided.map(|record| draft.take(record.into_iter().collect())))
-            }
+            Command::UpdateFeature { name, level } => Reply::Feature(update_feature(draft, name, *level)),
             Command::ElectLeaders { election, partitions } => {
                 Reply::Elections(each(draft, partitions, false, |draft, (topic, index)| {
                     draft.take(vec![election::requested(draft.image(), *election, topic, *index)?]);
@@ -212,7 +205,7 @@ impl Command {
             Command::Activate { node_id, epoch, behind } => {
                 let broker = BrokerEpoch { node_id: *node_id, epoch: *epoch };
                 let decided = restore::activate(draft.image(), draft.policy(), broker, behind);
-                Reply::Broker(decided.map(|records| draft.take(records)))
+                broker_changed(decided, draft)
             }
             Command::TakeOver { node_id, broker_epoch, requests } => {
                 let broker = BrokerEpoch { node_id: *node_id, epoch: *broker_epoch };
@@ -226,10 +219,40 @@ impl Command {
 }
 
 fn joined(decided: Result<(Vec<MetadataRecord>, Membership), JoinError>, draft: &mut Draft) -> Reply {
-    Reply::Joined(decided.map(|(records, membership)| {
-        draft.take(records);
-        membership
-    }))
+    match decided {
+        Ok((records, membership)) => {
+            draft.take(records);
+            Reply::Joined(Ok(membership))
+        }
+        Err(error) => Reply::Joined(Err(error)),
+    }
+}
+
+fn broker_changed(decided: Result<Vec<MetadataRecord>, BrokerError>, draft: &mut Draft) -> Reply {
+    match decided {
+        Ok(records) => {
+            draft.take(records);
+            Reply::Broker(Ok(()))
+        }
+        Err(error) => Reply::Broker(Err(error)),
+    }
+}
+
+fn allocate_producer_ids(
+    draft: &mut Draft,
+    node_id: i32,
+    broker_epoch: i64,
+) -> Result<Range<i64>, ProducerIdError> {
+    let (record, block) = producer_ids::allocate(draft.image(), node_id, broker_epoch)?;
+    draft.take(vec![record]);
+    Ok(block)
+}
+
+fn update_feature(draft: &mut Draft, name: &str, level: i16) -> Result<(), FeatureError> {
+    if let Some(record) = features::update(draft.image(), name, level)? {
+        draft.take(vec![record]);
+    }
+    Ok(())
 }
 
 fn create_topics(draft: &mut Draft, topics: &[NewTopic], validate_only: bool) -> Reply {

@@ -414,7 +414,7 @@ impl Controller {
             // Do not stop a removed node yet: it must run until another node has taken over its vote.
             None if self.is_voter(session.node_id) => SessionReply::NotLeader,
             None if image.index >= session.epoch.cast_unsigned() => SessionReply::Replaced,
-            // It must stay fenced until another node leads.
+            // A leader that is cut off has fenced its own broker, which must stay fenced until another node leads.
             _ if session.node_id == own_id && liveness.is_cut_off(quorum) => SessionReply::NotLeader,
             _ if !liveness.reaches(session.node_id, quorum) => SessionReply::Outdated,
             _ => {
@@ -460,7 +460,8 @@ impl Controller {
                 }
                 Ok(broker.epoch)
             }
-            // This node has another entry at the index of the registration.
+            // The image was already past the index of the new registration, but has an older one. So the leader's log is
+            // behind this node's.
             Some(broker) if broker.epoch <= image.index.cast_signed() => {
                 Err(BrokerError::CannotFollow(RecordError::LeaderIsBehind(image.index).to_string()))
             }

@@ -78,10 +78,13 @@ impl Decider {
         }
         let committed = match draft.finish() {
             Ok(records) if records.is_empty() => Ok(base.index),
-            Ok(records) => self.quorum.propose(base.term, &records).await.map(|image| {
-                (self.on_decision)(&base, &image);
-                image.index
-            }),
+            Ok(records) => match self.quorum.propose(base.term, &records).await {
+                Ok(image) => {
+                    (self.on_decision)(&base, &image);
+                    Ok(image.index)
+                }
+                Err(error) => Err(error),
+            },
             Err(defect) => Err(defect),
         };
         for (reply, answer) in decided {

@@ -26,8 +26,8 @@ const LINK_RECOVERY: Duration = Duration::from_secs(10);
 /// How long a broken link with the leader must last before the other node is demoted. Meanwhile, the other voters may
 /// report the same, and the leader hands over instead.
 const LEADER_LINK_DELAY: Duration = Duration::from_secs(3);
-/// In how many reports in a row the leader must be to blame for a broken link. Those of other nodes may come later than
-/// its own. They must take less than [`LEADER_LINK_DELAY`].
+/// How many reports in a row must blame the leader for a broken link before it hands over. One is not enough, because
+/// the reports of other nodes may arrive later than its own. Together they must take less than [`LEADER_LINK_DELAY`].
 const BLAMES_MIN: u32 = 3;
 /// The pause between two attempts of an unfit leader to hand over.
 const HAND_OVER_INTERVAL: Duration = Duration::from_secs(3);
@@ -61,9 +61,12 @@ impl ClusterMonitor {
             if !is_cut_off && !gives_way {
                 continue;
             }
-            // Its successor could only wait for the session to expire.
+            // A leader that is cut off fences its own broker first. Its successor would have to wait for the session to expire.
             let image = self.quorum.published().load();
-            if let Some(own) = image.brokers.get(own_id).filter(|own| is_cut_off && !own.is_fenced()) {
+            if is_cut_off
+                && let Some(own) = image.brokers.get(own_id)
+                && !own.is_fenced()
+            {
                 let fenced = self.fence(own_id, own.epoch, "its links with the other nodes are broken");
                 let _ = timeout(OWN_FENCE_TIMEOUT, fenced).await;
             }
@@ -87,13 +90,18 @@ impl ClusterMonitor {
         let now = self.env.awake_now();
         let own_id = self.liveness.own_id;
         let is_broken = demotions::broken_links(&reports).iter().any(|link| link.contains(&own_id));
-        watch.broken_since = is_broken.then(|| watch.broken_since.unwrap_or(now));
+        if is_broken {
+            watch.broken_since.get_or_insert(now);
+        } else {
+            watch.broken_since = None;
+        }
         let is_lasting = watch.broken_since.is_some_and(|since| now >= since + LEADER_LINK_DELAY)
             && !self.liveness.is_cut_off(&self.quorum);
         reports.retain(|id, _| image.brokers.is_unfenced(*id));
         let mut demoted = demotions::choose((own_id, is_lasting), &reports, earlier);
         watch.demoted_at.extend(demoted.iter().map(|(id, _)| (*id, now)));
-        // If another node turns out to have the broken links, the ISRs need the one that was suspected first.
+        // If another node turns out to be the cause of the broken links, the node that was demoted first returns at once,
+        // because the ISRs now need it.
         let has_new_suspect =
             demoted.iter().any(|one| one.1 == Demotion::BrokenLink && !earlier.contains(one));
         let silent = self.only_silent_broker(image, &reports, watch).await;
@@ -102,7 +110,7 @@ impl ClusterMonitor {
             let confirmed_at = *watch.demoted_at.get(id).unwrap_or(&watch.began);
             let is_recovering =
                 *reason == Demotion::BrokenLink && now < confirmed_at + LINK_RECOVERY && !has_new_suspect;
-            // A late answer does not end a demotion.
+            // A node without a report stays demoted: its answer may only be late.
             image.brokers.is_unfenced(*id) && (is_recovering || !reports.contains_key(id))
         };
         demoted.extend(silent.map(|id| (id, Demotion::Silent)));
@@ -131,7 +139,9 @@ impl ClusterMonitor {
             image.brokers.unfenced().filter(|one| ![silent, self.liveness.own_id].contains(&one.node_id));
         let answers = join_all(others.map(|broker| probe(&*self.transport, broker))).await;
         // A heartbeat may have renewed its lease meanwhile.
-        find().filter(|id| *id == silent && answers.iter().all(|answer| *answer == Ok(true)))
+        let is_still_silent = find() == Some(silent);
+        let others_run = answers.iter().all(|answer| *answer == Ok(true));
+        (is_still_silent && others_run).then_some(silent)
     }
 
     /// Returns the brokers that send no heartbeats, and answer neither the quorum nor the questions about their health.

@@ -11,10 +11,10 @@ impl Controller {
     /// Creates, changes or promotes a mirror, or makes a topic read-only or writable.
     #[boxed]
     pub async fn alter_mirror(&self, request: AlterMirror) -> Result<(), TopicError> {
-        self.topics(1, Command::AlterMirror(request))
-            .await
-            .into_iter()
-            .try_for_each(|outcome| outcome.map(drop))
+        for outcome in self.topics(1, Command::AlterMirror(request)).await {
+            outcome?;
+        }
+        Ok(())
     }
 
     /// Records what the leader of mirrored partitions has done. Outdated steps are ignored.

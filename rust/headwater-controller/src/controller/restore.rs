@@ -67,12 +67,16 @@ impl Controller {
             false => probe(&**transport, &known).await == Ok(true),
         };
         // Another attempt of the same process may have succeeded during the probe.
-        match known.endpoints.first().filter(|_| is_running && predecessor().is_some()) {
-            Some(endpoint) => {
-                Err(BrokerError::Running { node_id, address: format!("{}:{}", endpoint.host, endpoint.port) })
-            }
-            None => Ok(()),
+        if is_running
+            && predecessor().is_some()
+            && let Some(endpoint) = known.endpoints.first()
+        {
+            return Err(BrokerError::Running {
+                node_id,
+                address: format!("{}:{}", endpoint.host, endpoint.port),
+            });
         }
+        Ok(())
     }
 
     /// Returns whether no other node can have become the leader of the quorum.

@@ -75,8 +75,8 @@ pub(crate) fn register(
             "node id {id} belongs to a running node: stop that node to replace it"
         )));
     }
-    if let Some(cluster) =
-        image.features.level(METADATA_FEATURE).filter(|level| *level > request.metadata_level_max)
+    if let Some(cluster) = image.features.level(METADATA_FEATURE)
+        && cluster > request.metadata_level_max
     {
         return Err(BrokerError::Invalid(
             JoinError::TooOld { cluster, node: request.metadata_level_max }.to_string(),
@@ -134,14 +134,14 @@ fn remove_from_partitions(
     if image.topics.iter().flat_map(|topic| &topic.partitions).any(is_left_to_silent) {
         leaving.extend(silent);
     }
-    let others =
-        image.brokers.unfenced().filter(|other| other.node_id != node_id && leaving.contains(&other.node_id));
-    let mut records: Vec<_> = others
-        .map(|other| {
-            let BrokerImage { node_id, epoch, .. } = **other;
-            MetadataRecord::BrokerState(BrokerStateRecord { node_id, epoch, state: BrokerState::Fenced })
-        })
-        .collect();
+    let mut records = Vec::new();
+    for other in image.brokers.unfenced() {
+        if other.node_id != node_id && leaving.contains(&other.node_id) {
+            let fenced =
+                BrokerStateRecord { node_id: other.node_id, epoch: other.epoch, state: BrokerState::Fenced };
+            records.push(MetadataRecord::BrokerState(fenced));
+        }
+    }
     records.extend(election::on_departure(image, policy, (node_id, &leaving), can_stay, loss));
     records
 }
@@ -271,10 +271,12 @@ fn only_copy(image: &MetadataImage, node_id: i32) -> Option<String> {
         let complete = partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_elr);
         complete.filter(|id| image.brokers.get(**id).is_some()).eq([&node_id])
     };
-    image.topics.iter().find_map(|topic| {
-        let index = topic.partitions.iter().position(is_only_copy)?;
-        Some(format!("{}-{index}", topic.name))
-    })
+    for topic in image.topics.iter() {
+        if let Some(index) = topic.partitions.iter().position(is_only_copy) {
+            return Some(format!("{}-{index}", topic.name));
+        }
+    }
+    None
 }
 
 /// Checks that `epoch` is that of the broker's current registration.

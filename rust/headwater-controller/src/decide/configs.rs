@@ -75,17 +75,18 @@ pub(crate) fn refresh_min_insync(
         ConfigResourceKind::Topic => image.topics.by_name(&changed.name).into_iter().collect(),
         _ => image.topics.iter().collect(),
     };
-    topics
-        .into_iter()
-        .filter_map(|topic| {
-            let configured = policy.configured(image, &topic.name, MIN_INSYNC_REPLICAS);
-            let counts = topic.partitions.iter().map(|partition| partition.target().len());
-            let replicas = counts.max().unwrap_or(0);
-            let min_insync_replicas = min_insync_replicas(configured.as_deref(), replicas);
-            let record = MinInsyncRecord { topic_id: topic.id, min_insync_replicas };
-            (topic.min_insync_replicas != min_insync_replicas).then_some(MetadataRecord::MinInsync(record))
-        })
-        .collect()
+    let mut records = Vec::new();
+    for topic in topics {
+        let configured = policy.configured(image, &topic.name, MIN_INSYNC_REPLICAS);
+        let counts = topic.partitions.iter().map(|partition| partition.target().len());
+        let replicas = counts.max().unwrap_or(0);
+        let min_insync_replicas = min_insync_replicas(configured.as_deref(), replicas);
+        if topic.min_insync_replicas != min_insync_replicas {
+            records
+                .push(MetadataRecord::MinInsync(MinInsyncRecord { topic_id: topic.id, min_insync_replicas }));
+        }
+    }
+    records
 }
 
 /// Accepts everything, and treats every value as a list. For tests and tools.
@@ -177,15 +178,16 @@ pub(crate) fn alter(
         };
     }
     policy.validate(image, &request.resource, &values, &changed).map_err(ConfigError::Invalid)?;
-    let before = |key: &String| current.and_then(|current| current.get(key));
-    Ok(changed
-        .into_iter()
-        .filter(|key| before(key) != values.get(key))
-        .map(|key| {
-            let value = values.get(&key).cloned();
-            MetadataRecord::Config(ConfigRecord { resource: request.resource.clone(), key, value })
-        })
-        .collect())
+    let mut records = Vec::new();
+    for key in changed {
+        let before = current.and_then(|current| current.get(&key));
+        let after = values.get(&key);
+        if before != after {
+            let resource = request.resource.clone();
+            records.push(MetadataRecord::Config(ConfigRecord { resource, key, value: after.cloned() }));
+        }
+    }
+    Ok(records)
 }
 
 fn check_resource(image: &MetadataImage, resource: &ConfigResource) -> Result<(), ConfigError> {
@@ -236,7 +238,11 @@ fn target(
     let mut elements: Vec<&str> = split(&start).collect();
     if operation.kind == ConfigOperationKind::Append {
         let mut known: BTreeSet<&str> = elements.iter().copied().collect();
-        elements.extend(split(value).filter(|element| known.insert(element)));
+        for element in split(value) {
+            if known.insert(element) {
+                elements.push(element);
+            }
+        }
     } else {
         let removed: BTreeSet<&str> = split(value).collect();
         elements.retain(|element| !removed.contains(element));

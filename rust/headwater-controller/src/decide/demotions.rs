@@ -35,12 +35,16 @@ pub(crate) type Reports = BTreeMap<i32, NodeReport>;
 ///
 /// Leaves out nodes that have just returned, because the reports may still describe the time when they were away.
 pub(crate) fn broken_links(reports: &Reports) -> BTreeSet<[i32; 2]> {
-    let links =
-        reports.iter().flat_map(|(id, report)| report.unreached.iter().map(move |other| [*id, *other]));
+    let is_settled = |id: i32| reports.get(&id).is_some_and(|report| !report.has_just_returned);
+    let mut links = BTreeSet::new();
+    for (&id, report) in reports {
+        for &other in &report.unreached {
+            if is_settled(id) && is_settled(other) {
+                links.insert([id.min(other), id.max(other)]);
+            }
+        }
+    }
     links
-        .filter(|link| link.iter().all(|id| reports.get(id).is_some_and(|report| !report.has_just_returned)))
-        .map(|[one, other]| [one.min(other), one.max(other)])
-        .collect()
 }
 
 /// Returns the nodes to demote, sorted by id. `earlier` are those that are demoted now. A broken link with the leader
@@ -82,9 +86,12 @@ pub(crate) fn apply(
     demoted: &[(i32, Demotion)],
 ) -> Vec<MetadataRecord> {
     let mut records = vec![MetadataRecord::Demotions(demoted.to_vec())];
+    if demoted.is_empty() {
+        return records;
+    }
     let is_active = |id| image.brokers.is_active(id);
     let is_linked = |id| is_active(id) && !demoted.contains(&(id, Demotion::BrokenLink));
-    for topic in image.topics.iter().filter(|_| !demoted.is_empty()) {
+    for topic in image.topics.iter() {
         let waits_for_disk =
             policy.configured(image, &topic.name, FLUSH_SETTING).is_none_or(|flush| flush != "none");
         for (index, partition) in (0..).zip(&topic.partitions) {
@@ -92,7 +99,8 @@ pub(crate) fn apply(
             let leaves = |(id, reason): &&(i32, Demotion)| match reason {
                 Demotion::SlowDisk => waits_for_disk,
                 Demotion::BrokenLink => true,
-                // A coordinator may answer its members until its session expires.
+                // A silent coordinator may still answer its members until its session expires. So it keeps its partition,
+                // or a group would have two coordinators.
                 Demotion::Silent => *id != partition.leader || !COORDINATOR_TOPICS.contains(&&*topic.name),
             };
             for (id, _) in demoted.iter().filter(leaves) {
@@ -114,9 +122,9 @@ pub(crate) fn apply(
                     can_stay: &|_| true,
                     unclean: false,
                 };
-                records.extend(
-                    decide_change(topic, index, partition, event).map(MetadataRecord::PartitionChange),
-                );
+                if let Some(change) = decide_change(topic, index, partition, event) {
+                    records.push(MetadataRecord::PartitionChange(change));
+                }
             }
         }
     }

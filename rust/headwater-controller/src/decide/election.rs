@@ -162,10 +162,11 @@ fn elect(partition: &PartitionImage, isr: &[i32], eligible: &[i32], event: &Even
         return Leader::Unclean(id);
     }
     let is_usable = |id: i32| event.unclean && event.lost != Some((id, Loss::All));
-    // New replicas may have copied almost nothing yet.
-    first(&|id| is_usable(id) && !partition.adding.contains(&id))
-        .or_else(|| first(&is_usable))
-        .map_or(Leader::None, Leader::Unclean)
+    // Replicas that are being added come last, because they may have copied almost nothing yet.
+    if let Some(id) = first(&|id| is_usable(id) && !partition.adding.contains(&id)) {
+        return Leader::Unclean(id);
+    }
+    first(&is_usable).map_or(Leader::None, Leader::Unclean)
 }
 
 /// Returns whether a topic allows unclean leader elections.
@@ -243,12 +244,15 @@ fn each(
 ) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
     for topic in image.topics.iter() {
-        let partitions = (0..).zip(&topic.partitions);
-        let ours =
-            partitions.filter(|(_, partition)| partition.replicas.iter().any(|id| brokers.contains(id)));
-        records.extend(ours.filter_map(|(index, partition)| decide(topic, index, partition)));
+        for (index, partition) in (0..).zip(&topic.partitions) {
+            if partition.replicas.iter().any(|id| brokers.contains(id))
+                && let Some(change) = decide(topic, index, partition)
+            {
+                records.push(MetadataRecord::PartitionChange(change));
+            }
+        }
     }
-    records.into_iter().map(MetadataRecord::PartitionChange).collect()
+    records
 }
 
 /// Elects leaders for the partitions that have none, where a replica can lead by now.

@@ -11,7 +11,10 @@ use crate::records::MetadataRecord;
 /// Returns the record that gives a new cluster the level of its first node, when that node registers.
 pub(crate) fn of_new_cluster(image: &MetadataImage, level: i16) -> Option<MetadataRecord> {
     let is_new = image.brokers.iter().next().is_none() && image.raft_ids.len() == 1;
-    update(image, METADATA_FEATURE, level).ok().flatten().filter(|_| is_new)
+    if !is_new {
+        return None;
+    }
+    update(image, METADATA_FEATURE, level).ok().flatten()
 }
 
 /// Returns the record that sets the metadata feature to a new level; `None` if it has that level.

@@ -191,7 +191,7 @@ fn check_members(
     Ok(())
 }
 
-/// Returns the record that sets `directory` as the directory of the replica on `node_id`.
+/// Makes `change` move the replica on `node_id` to `directory`, if there is such a replica in another directory.
 pub(crate) fn move_directory(
     partition: &PartitionImage,
     node_id: i32,

@@ -91,9 +91,10 @@ fn choose_node_id(image: &MetadataImage, joining_node: &JoiningNode) -> Result<i
 /// Checks that other nodes have all committed records of a node. Its data directory may still exist, for example on a
 /// disk that is not mounted, and could not be used again after a replacement.
 fn check_replaceable(image: &MetadataImage, node_id: i32) -> Result<(), JoinError> {
-    only_copies(image, node_id)
-        .next()
-        .map_or(Ok(()), |partition| Err(JoinError::OnlyCopy { node_id, partition }))
+    match only_copies(image, node_id).next() {
+        Some(partition) => Err(JoinError::OnlyCopy { node_id, partition }),
+        None => Ok(()),
+    }
 }
 
 /// Returns the names of the partitions whose only complete copy is on this node.
@@ -109,18 +110,18 @@ pub fn only_copies(image: &MetadataImage, node_id: i32) -> impl Iterator<Item = 
 pub(super) fn has_only_copy(image: &MetadataImage, node_id: i32, partition: &PartitionImage) -> bool {
     // The metadata lists a replaced node in ISRs and ELRs until its replacement registers. Its records are already
     // gone, so it does not count as a copy.
-    // A survivor that joins a recovered quorum has a new raft id, but the same directory.
-    let is_replaced = |id: &i32| {
-        let Some(broker) = image.brokers.get(*id).filter(|broker| broker.is_fenced()) else {
-            return *id == node_id;
+    let is_replaced = |id: i32| {
+        let Some(broker) = image.brokers.get(id).filter(|broker| broker.is_fenced()) else {
+            return false;
         };
+        // A newer raft id alone is no replacement: a survivor that joins a recovered quorum keeps its directory.
         let directory = image.raft_ids.get(&broker.raft_id).map(|owner| owner.directory);
         let mut later = image.raft_ids.range(broker.raft_id + 1..).map(|(_, owner)| owner);
-        *id == node_id
-            || later.any(|owner| owner.node_id == *id && !owner.retired && Some(owner.directory) != directory)
+        later.any(|owner| owner.node_id == id && !owner.retired && Some(owner.directory) != directory)
     };
     let mut complete = partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_elr);
-    complete.clone().any(|id| *id == node_id) && complete.all(is_replaced)
+    let has_copy = complete.clone().any(|id| *id == node_id);
+    has_copy && complete.all(|id| *id == node_id || is_replaced(*id))
 }
 
 /// Checks that a node id is free, or that its broker is fenced and can be replaced.

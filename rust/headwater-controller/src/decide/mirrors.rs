@@ -85,20 +85,26 @@ pub(crate) fn alter(
     let not_a_mirror = || TopicError::InvalidRequest(format!("`{}` is not a mirror", topic.name));
     let copied = || {
         let mirror = known.ok_or_else(not_a_mirror)?;
-        let checked = mirror.check_copier(request.generation).map_err(String::from);
-        checked.map(|()| mirror).map_err(|reason| TopicError::Mirror(PRODUCER_FENCED, reason))
+        match mirror.check_copier(request.generation) {
+            Ok(()) => Ok(mirror),
+            Err(reason) => Err(TopicError::Mirror(PRODUCER_FENCED, reason.into())),
+        }
     };
     match (&request.change, known.map(|mirror| (mirror.state, mirror))) {
         (Change::Start { start, copier, partitions, .. }, _) => {
             Ok([take_over(topic, known, start, *copier)?, grow(image, topic, *partitions)?].concat())
         }
         (Change::Partitions(changes), _) => change_partitions(copied()?, changes, request.now_ms),
-        (Change::Grow { count }, _) => copied().and_then(|_| grow(image, topic, *count)),
+        (Change::Grow { count }, _) => {
+            copied()?;
+            grow(image, topic, *count)
+        }
         (Change::Notes(notes), _) => store_notes(copied()?, notes),
-        (Change::Origins(reported), _) => copied().map(|mirror| {
+        (Change::Origins(reported), _) => {
+            let mirror = copied()?;
             let source_origins = Origin::updated(&mirror.source_origins, reported);
-            vec![store(Mirror { source_origins, ..mirror.clone() })]
-        }),
+            Ok(vec![store(Mirror { source_origins, ..mirror.clone() })])
+        }
         (Change::RecoveryPoint(parts), _) => store_recovery_point(image, parts),
         (Change::Promote { topics, is_planned, discards }, _) => {
             promote_together(image, topics, *is_planned, *discards)
@@ -158,7 +164,7 @@ fn promote(topic: &TopicImage, mirror: &Mirror, discards: bool) -> Records {
     let mut mirror = Mirror { state: MirrorState::Promoting, ..mirror.clone() };
     for (index, (partition, assigned)) in mirror.partitions.iter_mut().zip(&topic.partitions).enumerate() {
         partition.promotion_epoch = assigned.leader_epoch.wrapping_add(1);
-        if let Some(point) = mirror.recovery_point.as_ref().filter(|_| discards) {
+        if discards && let Some(point) = &mirror.recovery_point {
             partition.truncation.get_or_insert(point.partition(index).end);
         }
     }
@@ -273,8 +279,12 @@ fn change_partitions(
     }
     changed.retain(|index, partition| mirror.partition(*index) != Some(&*partition));
     let loses_point = changed.values().any(|partition| partition.truncation.is_some());
-    let records = changed.into_iter().map(|(index, partition)| store_partition(mirror, index, partition));
-    Ok(records.chain(loses_point.then(|| store_point(mirror, None))).collect())
+    let mut records: Records =
+        changed.into_iter().map(|(index, partition)| store_partition(mirror, index, partition)).collect();
+    if loses_point {
+        records.push(store_point(mirror, None));
+    }
+    Ok(records)
 }
 
 /// Returns the records for a leader's report; `None` if it is outdated. The next leader then repeats the step.
@@ -282,8 +292,10 @@ pub(crate) fn complete(image: &MetadataImage, step: &MirrorStep) -> Option<Recor
     let mirror = image.mirrors.get(step.topic_id)?;
     let index = step.partition;
     let assigned = image.topics.by_id(step.topic_id)?.partition(index)?;
-    let mut partition =
-        mirror.partition(index).filter(|_| assigned.leader_epoch == step.leader_epoch)?.clone();
+    if assigned.leader_epoch != step.leader_epoch {
+        return None;
+    }
+    let mut partition = mirror.partition(index)?.clone();
     match &step.kind {
         MirrorStepKind::Truncated if partition.truncation.is_some() => {
             partition.truncation = None;
@@ -302,12 +314,15 @@ pub(crate) fn complete(image: &MetadataImage, step: &MirrorStep) -> Option<Recor
         {
             partition.promotion = Some(promotion.clone());
             partition.report = *report;
-            // Leaders report in ascending order, so this search is short.
-            let is_last =
-                mirror.partitions.iter().rev().filter(|one| one.promotion.is_none()).nth(1).is_none();
-            let promoted =
-                is_last.then(|| store(Mirror { state: MirrorState::Promoted, ..(**mirror).clone() }));
-            Some(promoted.into_iter().chain([store_partition(mirror, index, partition)]).collect())
+            // Leaders report in ascending order, so a search from the end soon finds another partition that is not done.
+            let mut unpromoted = mirror.partitions.iter().rev().filter(|one| one.promotion.is_none());
+            let is_last = unpromoted.nth(1).is_none();
+            let mut records = Records::new();
+            if is_last {
+                records.push(store(Mirror { state: MirrorState::Promoted, ..(**mirror).clone() }));
+            }
+            records.push(store_partition(mirror, index, partition));
+            Some(records)
         }
         _ => None,
     }

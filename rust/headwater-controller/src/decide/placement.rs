@@ -75,10 +75,15 @@ fn ring(image: &MetadataImage, replication_factor: usize) -> Vec<Candidate<'_>> 
         racks.entry(broker.rack.as_deref()).or_default().push(broker.node_id);
     }
     let longest = racks.values().map(Vec::len).max().unwrap_or(0);
-    (0..longest)
-        .flat_map(|row| racks.iter().filter_map(move |(rack, ids)| Some((rack, *ids.get(row)?))))
-        .map(|(rack, broker)| Candidate { broker, rack: *rack })
-        .collect()
+    let mut ring = Vec::new();
+    for row in 0..longest {
+        for (&rack, ids) in &racks {
+            if let Some(&broker) = ids.get(row) {
+                ring.push(Candidate { broker, rack });
+            }
+        }
+    }
+    ring
 }
 
 fn choose(ring: &[Candidate<'_>], start: usize, partition: usize, replication_factor: usize) -> Vec<i32> {

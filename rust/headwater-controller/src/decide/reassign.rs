@@ -155,13 +155,16 @@ fn min_insync_after(
 pub(crate) fn complete_waiting(image: &MetadataImage) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
     for topic in image.topics.iter() {
-        let reassigned = (0..).zip(&topic.partitions).filter(|(_, partition)| partition.is_reassigned());
-        records.extend(reassigned.filter_map(|(index, partition)| {
+        for (index, partition) in (0..).zip(&topic.partitions) {
+            if !partition.is_reassigned() {
+                continue;
+            }
             let can_lead = |id| image.brokers.is_active(id);
             let next = complete((**partition).clone(), topic.min_insync_replicas, &can_lead);
-            PartitionChangeRecord::between(topic.id, index, partition, &next)
-                .map(MetadataRecord::PartitionChange)
-        }));
+            if let Some(change) = PartitionChangeRecord::between(topic.id, index, partition, &next) {
+                records.push(MetadataRecord::PartitionChange(change));
+            }
+        }
     }
     records
 }

@@ -111,8 +111,11 @@ pub(crate) fn take_over(
         isr: vec![node_id],
         ..partition.clone()
     };
-    let is_enough = next.has_enough_in_sync(topic.min_insync_replicas);
-    next.elr.retain(|id| *id != node_id && !is_enough);
+    if next.has_enough_in_sync(topic.min_insync_replicas) {
+        next.elr.clear();
+    } else {
+        next.elr.retain(|id| *id != node_id);
+    }
     let change = PartitionChangeRecord::between(topic.id, request.partition, partition, &next);
     Ok(change.map(MetadataRecord::PartitionChange))
 }

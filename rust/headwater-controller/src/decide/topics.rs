@@ -137,12 +137,9 @@ pub(crate) fn create(
     let min_insync_replicas = min_insync_replicas(configured.as_deref(), replicas);
     let topic = TopicRecord { name: request.name.clone(), id, min_insync_replicas };
     let mut records = vec![MetadataRecord::Topic(topic)];
-    records.extend(
-        assignments
-            .into_iter()
-            .zip(0..)
-            .map(|(replicas, index)| new_partition(&image.brokers, id, index, replicas)),
-    );
+    for (replicas, index) in assignments.into_iter().zip(0..) {
+        records.push(new_partition(&image.brokers, id, index, replicas));
+    }
     records.extend(configs);
     Ok(records)
 }
@@ -259,15 +256,12 @@ fn configs(
 fn new_partition(brokers: &BrokersImage, topic_id: Uuid, index: i32, replicas: Vec<i32>) -> MetadataRecord {
     let isr: Vec<i32> = replicas.iter().copied().filter(|id| brokers.is_active(*id)).collect();
     let directory = |id: &i32| directory_of(brokers, *id);
+    let leader = isr.iter().copied().min_by_key(|id| brokers.is_demoted(*id));
     MetadataRecord::Partition(PartitionRecord {
         topic_id,
         partition: index,
         directories: replicas.iter().map(directory).collect(),
-        leader: isr
-            .iter()
-            .copied()
-            .min_by_key(|id| brokers.is_demoted(*id))
-            .unwrap_or(crate::image::NO_LEADER),
+        leader: leader.unwrap_or(crate::image::NO_LEADER),
         isr,
         replicas,
         elr: Vec::new(),

@@ -151,6 +151,8 @@ impl BrokersImage {
                 metadata_level_max: broker.metadata_level_max,
             })
         }));
-        records.extend((!self.demoted.is_empty()).then(|| MetadataRecord::Demotions(self.demoted.clone())));
+        if !self.demoted.is_empty() {
+            records.push(MetadataRecord::Demotions(self.demoted.clone()));
+        }
     }
 }

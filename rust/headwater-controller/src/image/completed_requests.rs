@@ -26,8 +26,8 @@ pub(crate) struct CompletedRequests {
 impl CompletedRequests {
     /// Returns the reply to an executed request.
     pub(crate) fn reply(&self, request_id: Uuid) -> Option<&[u8]> {
-        let newest_first = self.requests.iter().rev();
-        newest_first.filter(|known| known.request_id == request_id).map(|known| known.reply.as_slice()).next()
+        let completed = self.requests.iter().rfind(|known| known.request_id == request_id)?;
+        Some(&completed.reply)
     }
 
     pub(super) fn replay(&mut self, record: &CompletedRecord) {

@@ -30,19 +30,24 @@ impl MirrorsImage {
 
     pub(super) fn replay(&mut self, record: &MirrorRecord) -> Result<(), RecordError> {
         match record {
-            MirrorRecord::Topic(mirror) => drop(self.0.insert(mirror.topic_id, Arc::new((**mirror).clone()))),
-            MirrorRecord::Remove(topic_id) => drop(self.0.remove(topic_id)),
+            MirrorRecord::Topic(mirror) => {
+                self.0.insert(mirror.topic_id, Arc::new((**mirror).clone()));
+            }
+            MirrorRecord::Remove(topic_id) => {
+                self.0.remove(topic_id);
+            }
             MirrorRecord::RecoveryPoint(topic_id, point) => {
                 let missing = || RecordError::Mismatch(format!("{topic_id} is not a mirror"));
                 let mirror = self.0.get_mut(topic_id).ok_or_else(missing)?;
                 Arc::make_mut(mirror).recovery_point = point.as_deref().cloned();
             }
             MirrorRecord::Partition(topic_id, index, partition) => {
-                let mirror = self.0.get_mut(topic_id).map(Arc::make_mut);
-                let slot = mirror.and_then(|mirror| mirror.partitions.get_mut(usize::try_from(*index).ok()?));
                 let missing =
                     || RecordError::Mismatch(format!("the mirror {topic_id} has no partition {index}"));
-                *slot.ok_or_else(missing)? = (**partition).clone();
+                let mirror = Arc::make_mut(self.0.get_mut(topic_id).ok_or_else(missing)?);
+                let index = usize::try_from(*index).map_err(|_| missing())?;
+                let slot = mirror.partitions.get_mut(index).ok_or_else(missing)?;
+                *slot = (**partition).clone();
             }
         }
         Ok(())

@@ -150,8 +150,11 @@ impl MetadataImage {
                 Ok(())
             }
             MetadataRecord::RemoveBroker { node_id, .. } => {
-                let owners = Arc::make_mut(&mut self.raft_ids).values_mut();
-                owners.filter(|owner| owner.node_id == *node_id).for_each(|owner| owner.retired = true);
+                for owner in Arc::make_mut(&mut self.raft_ids).values_mut() {
+                    if owner.node_id == *node_id {
+                        owner.retired = true;
+                    }
+                }
                 Arc::make_mut(&mut self.brokers).replay_removal(*node_id)
             }
             MetadataRecord::BrokerState(record) => Arc::make_mut(&mut self.brokers).replay_state(record),

@@ -199,8 +199,8 @@ impl TopicsImage {
         })
     }
 
-    /// Returns whether the topic is known to be deleted. That a topic does not exist proves nothing: the metadata may
-    /// have been restored from a backup.
+    /// Returns whether the topic is known to be deleted. A topic can also be missing without a deletion, if the metadata was
+    /// restored from a backup.
     pub fn was_deleted(&self, id: Uuid) -> bool {
         self.deleted.contains(&id)
     }

@@ -339,7 +339,9 @@ impl Quorum {
             let mut handed_over_at = self.full_disk_handover_at.lock();
             let is_due = handed_over_at
                 .is_none_or(|handed_over_at| now - handed_over_at > FULL_DISK_HANDOVER_INTERVAL);
-            *handed_over_at = if is_due { Some(now) } else { *handed_over_at };
+            if is_due {
+                *handed_over_at = Some(now);
+            }
             is_due
         };
         if is_due {

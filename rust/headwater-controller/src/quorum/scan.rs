@@ -276,8 +276,9 @@ fn rewrite_tail(mut bytes: Vec<u8>, unsynced_from: u64, segment: &Segment) -> Re
         bytes[end..].fill(0);
     }
     let tail = &bytes[unsynced_from as usize..end + torn];
-    let synced = segment.file.write_all_at(tail, unsynced_from).and_then(|()| segment.file.sync());
-    synced.map_err(|source| io_error("sync", &segment.path, source))
+    let failed = |source| io_error("sync", &segment.path, source);
+    segment.file.write_all_at(tail, unsynced_from).map_err(failed)?;
+    segment.file.sync().map_err(failed)
 }
 
 pub(super) fn damaged(path: &Path, position: u64, reason: impl Into<String>) -> OpenError {

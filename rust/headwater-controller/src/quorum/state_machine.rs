@@ -77,8 +77,10 @@ impl Published {
             known.reverse();
         }
         let requested = self.requested().get(&voter.node_id).cloned();
-        let requested = requested.filter(|(epoch, _)| broker.is_some_and(|broker| broker.epoch == *epoch));
-        let mut endpoints = requested.map(|(_, endpoints)| endpoints).unwrap_or_default();
+        let mut endpoints = match (requested, broker) {
+            (Some((epoch, endpoints)), Some(broker)) if broker.epoch == epoch => endpoints,
+            _ => Vec::new(),
+        };
         for endpoint in known.into_iter().flatten() {
             if !endpoints.contains(&endpoint) {
                 endpoints.push(endpoint);

@@ -156,9 +156,9 @@ impl Quorum {
                     answers.iter().filter(votes).map(|answer| (answer.committed, answer.node_id)).max();
                 evidence = Evidence { is_outdated: false, committed: newest.unwrap_or_default() };
             }
-            let wait = self.restrict_vote(&evidence, &answers).await;
-            if let Some(wait) =
-                wait.filter(|_| self.env.now() >= report_at && self.leader() == QuorumLeader::Unknown)
+            if let Some(wait) = self.restrict_vote(&evidence, &answers).await
+                && self.env.now() >= report_at
+                && self.leader() == QuorumLeader::Unknown
             {
                 report(wait);
             }

@@ -227,11 +227,15 @@ impl Wal {
         let mut bytes = 0;
         let newest =
             state.content.slots.iter().rev().take(usize::try_from(entries_max).unwrap_or(usize::MAX));
-        let tail = newest.take_while(|slot| {
+        let mut tail_length = 0;
+        for slot in newest {
             bytes += slot.size as u64;
-            bytes <= bytes_max
-        });
-        state.content.first_index + (state.content.slots.len() - tail.count()) as u64
+            if bytes > bytes_max {
+                break;
+            }
+            tail_length += 1;
+        }
+        state.content.first_index + (state.content.slots.len() - tail_length) as u64
     }
 
     /// Deletes the entries up to `upto`, and segments without live entries.
@@ -242,9 +246,10 @@ impl Wal {
         let recycle = move || {
             let mut state = wal.state();
             let recycled = state.recycle(wal.shared.env.disk(), &wal.shared.directory);
-            recycled.inspect_err(|error| {
-                _ = state.failed.get_or_insert_with(|| format!("a purge failed: {error}"))
-            })
+            if let Err(error) = &recycled {
+                state.failed.get_or_insert_with(|| format!("a purge failed: {error}"));
+            }
+            recycled
         };
         self.shared.env.blocking(recycle).await
     }
@@ -266,7 +271,9 @@ impl Wal {
                 state.waiting.clear();
                 // Windows could not move or delete the directory while a handle of the log keeps its files open.
                 state.content.segments.clear();
-                state.content.slots.iter_mut().for_each(|slot| slot.file = None);
+                for slot in &mut state.content.slots {
+                    slot.file = None;
+                }
                 state.lock = None;
             })
             .await;
@@ -363,15 +370,13 @@ impl State {
             ends.push(encoder.len());
         }
         let bytes = encoder.into_bytes();
-        let written = self.allocate(bytes.len() as u64).and_then(|()| {
-            let Some(segment) = self.content.segments.back() else {
-                return Err(io::Error::other("the metadata log has no file"));
-            };
-            segment.file.write_all_at(&bytes, segment.end).map(|()| (segment.file.clone(), segment.end))
-        });
-        let (file, start) = written.inspect_err(|error| {
-            self.failed = Some(format!("a write failed: {error}"));
-        })?;
+        let (file, start) = match self.write_at_end(&bytes) {
+            Ok(written) => written,
+            Err(error) => {
+                self.failed = Some(format!("a write failed: {error}"));
+                return Err(error);
+            }
+        };
         let mut from = 0;
         for (frame, to) in frames.into_iter().zip(ends) {
             self.take(frame, &file, start + from as u64, to - from)?;
@@ -384,6 +389,16 @@ impl State {
         Ok(())
     }
 
+    /// Writes `bytes` after the last frame. Returns the file and their position in it.
+    fn write_at_end(&mut self, bytes: &[u8]) -> io::Result<(Arc<DiskFile>, u64)> {
+        self.allocate(bytes.len() as u64)?;
+        let Some(segment) = self.content.segments.back() else {
+            return Err(io::Error::other("the metadata log has no file"));
+        };
+        segment.file.write_all_at(bytes, segment.end)?;
+        Ok((segment.file.clone(), segment.end))
+    }
+
     fn take(&mut self, frame: Frame, file: &Arc<DiskFile>, position: u64, size: usize) -> io::Result<()> {
         let file = Some(file.clone());
         let slot = || match &frame {
@@ -392,10 +407,10 @@ impl State {
             }
             _ => Slot { term: 0, size, position, file, cached: None },
         };
-        self.content.replay(&frame, slot).map_err(|reason| {
+        if let Err(reason) = self.content.replay(&frame, slot) {
             self.failed = Some(reason.clone());
-            io::Error::new(io::ErrorKind::InvalidInput, reason)
-        })?;
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
+        }
         self.content.next_sequence += 1;
         if let Frame::Entry(entry) = &frame {
             if let Some(segment) = self.content.segments.back_mut() {
@@ -468,14 +483,10 @@ impl State {
         current.file.sync()?;
         self.synced_sequence = self.content.next_sequence - 1;
         let number = current.number + 1;
-        let marks: Vec<Frame> = [
-            self.content.vote.map(Frame::Vote),
-            self.content.purged.map(Frame::Purged),
-            Some(Frame::Committed(self.content.committed)),
-        ]
-        .into_iter()
-        .flatten()
-        .collect();
+        let mut marks = Vec::new();
+        marks.extend(self.content.vote.map(Frame::Vote));
+        marks.extend(self.content.purged.map(Frame::Purged));
+        marks.push(Frame::Committed(self.content.committed));
         let created = create_segment(disk, directory, number, &marks, self.content.next_sequence);
         let segment = match created {
             Ok(segment) => segment,
