@@ -193,7 +193,11 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
                 Event::Committed => self.complete_writes(),
                 Event::Trimmed(outcome) => self.finish_rewrite(outcome),
                 Event::Time => self.time_out_late_writes(),
-                Event::Messages(messages) => messages.into_iter().for_each(|message| self.handle(message)),
+                Event::Messages(messages) => {
+                    for message in messages {
+                        self.handle(message);
+                    }
+                }
             }
             self.finish_turn();
         }
@@ -255,7 +259,12 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
         self.live.set(self.shard.live());
         self.pending_appends.set(self.in_flight.len());
         let now = self.env.now();
-        if self.recount_at.take_if(|at| *at <= now).is_none() || self.ledger.recount(self.shard.sizes()) {
+        let mut needs_recount = true;
+        if self.recount_at.is_some_and(|at| at <= now) {
+            self.recount_at = None;
+            needs_recount = self.ledger.recount(self.shard.sizes());
+        }
+        if needs_recount {
             let delays = 1 + self.shard.live() / RECOUNT_ITEMS;
             self.recount_at.get_or_insert(now + RECOUNT_DELAY * delays as u32);
         }
@@ -319,7 +328,8 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
             has_records = !decision.records.is_empty();
             decision
         });
-        // A member that waits for others is state. If it also counted as a request, it could keep them from joining.
+        // Only a request with records keeps its charge while it waits. A member that waits for others to join is already
+        // charged as state. A second charge as a request could use up the budget that the others need to join.
         if has_records && let Some((_, kept)) = self.waiting.get_mut(&token) {
             *kept = payer;
         }
@@ -473,8 +483,7 @@ impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
     fn complete_writes(&mut self) {
         let high_watermark = self.log.high_watermark();
         self.shard.committed(high_watermark);
-        while self.in_flight.front().is_some_and(|write| write.end <= high_watermark) {
-            let Some(write) = self.in_flight.pop_front() else { break };
+        while let Some(write) = self.in_flight.pop_front_if(|write| write.end <= high_watermark) {
             for (token, reply) in write.parked {
                 self.answer(token, Ok(reply));
             }

@@ -103,7 +103,8 @@ impl Marker {
         match mirror.map(|mirror| mirror.state) {
             None | Some(MirrorState::Promoted) => {}
             Some(MirrorState::ReadOnly) if log.log().has_open_transaction(self.producer.id) => {}
-            // The end must stay where it is. An earlier attempt may have written the marker, so wait for that.
+            // No transaction is open, and the end of a read-only log must not move. An earlier attempt may have written the
+            // marker, so wait until that is committed.
             Some(MirrorState::ReadOnly) => {
                 return log.committed(epoch, log.log().log_end()).await.map_err(|_| MarkerError::Gone);
             }
@@ -221,8 +222,8 @@ pub(super) async fn end(
         coordinator_epoch: term.leader_epoch,
     };
     let written = async {
-        join_all(ending.partitions.iter().map(|partition| marker.write_with_retries(&groups, partition)))
-            .await;
+        let writes = ending.partitions.iter().map(|partition| marker.write_with_retries(&groups, partition));
+        join_all(writes).await;
         // Retry after every error: nothing else completes the transaction while this coordinator is loaded.
         let ended = || TransactionRequest::Ended { id: ending.id.clone(), revision: ending.revision };
         while transactions.request_partition(partition, ended(), &Order::default()).await.is_err() {

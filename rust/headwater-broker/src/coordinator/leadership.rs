@@ -72,10 +72,12 @@ impl Leadership {
             // A coordinator that misses this gets the metadata with the next heartbeat.
             self.groups.runtime.offer_all(|| GroupRequest::Metadata(catalog.clone()));
         }
-        let deleted: Vec<(Name, Uuid)> = (self.image.topics.changed_since(&before.topics))
-            .filter_map(|(old, new)| old.filter(|_| new.is_none()))
-            .map(|topic| (topic.name.clone(), topic.id))
-            .collect();
+        let mut deleted: Vec<(Name, Uuid)> = Vec::new();
+        for change in self.image.topics.changed_since(&before.topics) {
+            if let (Some(topic), None) = change {
+                deleted.push((topic.name.clone(), topic.id));
+            }
+        }
         if !deleted.is_empty() {
             let request = || GroupRequest::TopicsDeleted(deleted.clone());
             self.groups.runtime.notify_all(request).await;
@@ -94,7 +96,7 @@ fn load_led_partitions<S: Shard, C>(
 {
     let mut present = coordinator.runtime.terms();
     let table = coordinator.context.partitions.table();
-    let topic = table.topic(coordinator.topic.name).filter(|_| !is_isolated);
+    let topic = if is_isolated { None } else { table.topic(coordinator.topic.name) };
     let led = topic.into_iter().flat_map(|topic| topic.online());
     for partition in led.filter(|partition| partition.is_leader() && !partition.is_gone()) {
         let index = partition.id().partition;

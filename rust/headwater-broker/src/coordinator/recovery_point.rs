@@ -100,11 +100,11 @@ impl RecoveryPoints {
         let coordinators = Vec::from_iter(image.topics.by_name(TRANSACTIONS.name).map(|topic| &**topic));
         let id = env.random_u64();
         let groups = self.plan_groups(image, groups);
-        // Commits must not wait for an attempt that will fail because a leader is missing.
+        // Try all leaders before pausing. Otherwise commits would wait for an attempt that fails because one is missing.
         self.run(plan(&[topics, &coordinators].concat(), &Action::ReadEnd)).await?;
 
         let began = env.now();
-        // This time applies if the request is cancelled, and the pause expires by itself.
+        // If the request is cancelled, the pause lasts until it expires. Assume that until its real duration is known.
         *next_pause = began + PAUSE_MAX * (1 + REST_FACTOR);
         let reading = async {
             self.run(plan(&coordinators, &Action::Pause(id))).await?;
@@ -199,7 +199,11 @@ impl RecoveryPoints {
             Action::ReadEnd => self.read_end(&step),
             Action::Resume(id) => {
                 let reply = ask(&self.transactions, &step, TransactionRequest::ResumeCommits(*id)).await?;
-                (reply == TransactionReply::Paused(true)).then_some(Found::Nothing).ok_or(TOO_SLOW.into())
+                if reply == TransactionReply::Paused(true) {
+                    Ok(Found::Nothing)
+                } else {
+                    Err(TOO_SLOW.into())
+                }
             }
         }
     }
@@ -252,8 +256,9 @@ async fn ask<S: Shard>(coordinator: &Coordinator<S>, step: &Step, request: S::Re
 fn plan(topics: &[&TopicImage], action: &Action) -> StepsByNode {
     let mut plan = StepsByNode::new();
     for topic in topics {
-        (0..topic.partitions.len() as i32)
-            .for_each(|index| add_step(&mut plan, topic, index, action.clone()));
+        for index in 0..topic.partitions.len() as i32 {
+            add_step(&mut plan, topic, index, action.clone());
+        }
     }
     plan
 }
@@ -281,13 +286,15 @@ fn assemble(
     for (step, found) in found {
         match found {
             Found::End(end) => {
-                points
-                    .entry(step.topic_id)
-                    .and_modify(|point| point.partitions[step.partition as usize] = end);
+                if let Some(point) = points.get_mut(&step.topic_id) {
+                    point.partitions[step.partition as usize] = end;
+                }
             }
             Found::Group(offsets) => {
                 for (topic_id, group) in offsets {
-                    points.entry(topic_id).and_modify(|point| point.groups.push(group));
+                    if let Some(point) = points.get_mut(&topic_id) {
+                        point.groups.push(group);
+                    }
                 }
             }
             Found::Nothing => {}

@@ -155,13 +155,14 @@ impl Partition {
         if !records.is_empty() {
             let is_internal = is_internal(&self.id.topic)
                 || batches(records).flatten().all(|batch| batch.header().is_control());
-            self.log
-                .claim_space(if is_internal { Writer::Internal } else { Writer::Follower }, records.len())?;
+            let writer = if is_internal { Writer::Internal } else { Writer::Follower };
+            self.log.claim_space(writer, records.len())?;
             self.log.append_as_follower(records)?;
         }
         self.log.inherit_forgotten(data.forgotten_offset);
         self.log.set_replicated_offset(data.replicated_offset);
-        self.waiters.reached(self.log.set_high_watermark(data.high_watermark));
+        let high_watermark = self.log.set_high_watermark(data.high_watermark);
+        self.waiters.reached(high_watermark);
         Ok(())
     }
 
@@ -176,15 +177,19 @@ impl Partition {
 
     /// Returns the offset to which the log start should move, given that of the leader; `None` if it stays.
     pub(crate) fn next_log_start(&self, leader_log_start: i64) -> Option<i64> {
-        Some(leader_log_start.min(self.log.high_watermark())).filter(|next| *next > self.log.log_start())
+        let next = leader_log_start.min(self.log.high_watermark());
+        (next > self.log.log_start()).then_some(next)
     }
 
     /// Returns the offset at which the log must restart before it can take these records. If the leader's log starts in
     /// the middle of a batch, an empty log restarts at the first offset of that batch.
     pub(crate) fn restarts_for(&self, records: &[u8]) -> Option<i64> {
         let Progress { log_start, log_end, .. } = self.log.progress();
-        let header = (log_start == log_end).then(|| BatchHeader::parse(records).ok()).flatten()?;
-        Some(header.base_offset).filter(|base_offset| *base_offset < log_end)
+        if log_start != log_end {
+            return None;
+        }
+        let base_offset = BatchHeader::parse(records).ok()?.base_offset;
+        (base_offset < log_end).then_some(base_offset)
     }
 
     /// Returns the offset up to which this log agrees with the leader's, given the `end` of an epoch in that log.
@@ -219,11 +224,13 @@ impl Partition {
 
     /// Returns whether the next fetch of this partition has to wait for a flush.
     pub(crate) fn waits_for_flush(&self, flow: Flow) -> bool {
-        self.is_flushing()
-            && match flow {
-                Flow::AfterFlush => true,
-                Flow::WhileFlushing => self.log.unflushed_bytes() >= UNFLUSHED_BYTES_MAX,
-            }
+        if !self.is_flushing() {
+            return false;
+        }
+        match flow {
+            Flow::AfterFlush => true,
+            Flow::WhileFlushing => self.log.unflushed_bytes() >= UNFLUSHED_BYTES_MAX,
+        }
     }
 
     /// Returns whether records wait for a flush that will come soon. While the disk is full, that can take any time.

@@ -111,7 +111,11 @@ impl LocalPartitions {
     /// Records whether a replica has damage of which no intact copy was found.
     pub(crate) fn set_beyond_repair(&self, id: &TopicPartition, is_beyond_repair: bool) {
         let mut known = self.beyond_repair.lock();
-        _ = if is_beyond_repair { known.insert(id.clone()) } else { known.remove(id) };
+        if is_beyond_repair {
+            known.insert(id.clone());
+        } else {
+            known.remove(id);
+        }
     }
 
     /// Returns whether this broker leads a partition whose damage cannot be repaired. A retry does not help then.
@@ -134,7 +138,8 @@ impl LocalPartitions {
         }
     }
 
-    /// Like [`caught_up`](Self::caught_up), but does not wait for a disk whose partitions other nodes take over.
+    /// Like [`caught_up`](Self::caught_up), but stops waiting if this node is demoted for its slow disk. Other nodes then
+    /// take over its partitions.
     pub(crate) async fn caught_up_or_demoted(&self) {
         let mut is_demoted = self.is_demoted.subscribe();
         tokio::select! { biased;

@@ -61,8 +61,9 @@ impl Partition {
         state.promotion.as_ref().is_some_and(|promotion| self.log.log_end() <= promotion.barrier)
     }
 
-    /// Deletes the records from `offset` on and returns true, if the replica is in `epoch`. It has no role until the
-    /// next epoch, because the log of a leader never shrinks. Blocking.
+    /// Deletes the records from `offset` on and returns true, if the replica is in `epoch`. Blocking.
+    ///
+    /// The replica then has no role until the next epoch, because the log of a leader must never shrink.
     pub(crate) fn truncate_copy(&self, epoch: i32, offset: i64) -> Result<bool, StorageError> {
         let _guard = self.role_lock.write();
         let role = self.role.load_full();
@@ -72,10 +73,12 @@ impl Partition {
         role.end_term();
         self.role.store(Arc::new(Role { epoch, kind: RoleKind::Idle }));
         self.end_waits();
-        match offset {
-            0 => self.log.restart_at(0).map(|()| true),
-            _ => self.log.truncate_to(offset.max(self.log.log_start())).map(|_| true),
+        if offset == 0 {
+            self.log.restart_at(0)?;
+        } else {
+            self.log.truncate_to(offset.max(self.log.log_start()))?;
         }
+        Ok(true)
     }
 
     /// Records what a copier has seen at the source.

@@ -61,7 +61,9 @@ impl Watchers {
     /// Adds the partition to all registered sets, and unregisters them.
     pub(super) fn mark(&self, topic_id: Uuid, partition: i32) {
         let watchers = std::mem::take(&mut *self.lock());
-        watchers.iter().filter_map(Weak::upgrade).for_each(|pending| pending.mark(topic_id, partition));
+        for pending in watchers.iter().filter_map(Weak::upgrade) {
+            pending.mark(topic_id, partition);
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Weak<PendingPartitions>>> {

@@ -200,8 +200,12 @@ impl ReplicaState {
         match event {
             // Reports can arrive out of order. Since a leader's log only grows, the larger value is the newer one.
             Event::Local { log_end, flushed } => {
-                self.is_full &= log_end <= self.log_end && flushed <= self.flushed;
-                self.flush_awaited_since.take_if(|_| flushed > self.flushed);
+                if log_end > self.log_end || flushed > self.flushed {
+                    self.is_full = false;
+                }
+                if flushed > self.flushed {
+                    self.flush_awaited_since = None;
+                }
                 self.log_end = self.log_end.max(log_end);
                 self.flushed = self.flushed.max(flushed);
             }
@@ -212,13 +216,19 @@ impl ReplicaState {
             Event::MembersChanged(members) => self.set_members(members, now),
             Event::DurabilityChanged(durability) => {
                 if self.durability == Durability::PageCache && durability == Durability::Fsync {
-                    self.followers.values_mut().for_each(|follower| follower.durable = 0);
+                    // What the followers have reported so far may only be in their page caches.
+                    for follower in self.followers.values_mut() {
+                        follower.durable = 0;
+                    }
                 }
                 self.durability = durability;
             }
         }
-        let awaits_flush = self.leader_durable() < self.log_end;
-        self.flush_awaited_since = awaits_flush.then(|| self.flush_awaited_since.unwrap_or(now));
+        if self.leader_durable() < self.log_end {
+            self.flush_awaited_since.get_or_insert(now);
+        } else {
+            self.flush_awaited_since = None;
+        }
         let committed = self.committed(now);
         let moved = committed.filter(|committed| *committed > self.high_watermark);
         if let Some(committed) = moved {
@@ -251,7 +261,7 @@ impl ReplicaState {
     /// has never fetched from this leader has no usable log.
     pub(crate) fn followers_start(&self) -> i64 {
         if self.members.isr.len() < self.members.needed {
-            // Confirm no deletion: a stopped replica is now eligible to lead, and would bring the records back.
+            // A stopped replica is now eligible to lead, and would bring the records back. So no deletion counts yet.
             return -1;
         }
         let has_log = |id, one: &Follower| one.log_start >= 0 || self.members.isr.contains(id);
@@ -312,22 +322,33 @@ impl ReplicaState {
         };
         let isr = &self.members.isr;
         let mut next: Vec<i32> = isr.iter().copied().filter(stays).collect();
-        let joining =
-            |(id, one): (&i32, &Follower)| (!isr.contains(id) && self.can_join(*id, one)).then_some(*id);
         let staying = next.len();
-        next.extend(self.followers.iter().filter_map(joining));
-        // Followers join first, because new members can change how many replicas are needed.
+        for (id, follower) in &self.followers {
+            if !isr.contains(id) && self.can_join(*id, follower) {
+                next.push(*id);
+            }
+        }
+        // Nobody resigns or is demoted while followers join, because new members can change how many replicas are needed.
         if next.len() == staying {
-            let resigning = (!self.can_write(now)).then_some(self.node_id);
-            for leaving in resigning.into_iter().chain(isr.iter().copied().filter(|id| self.is_demoted(*id)))
-            {
+            let mut remove_unless_needed = |leaving: i32| {
                 if next.len() > self.members.needed {
                     next.retain(|id| *id != leaving);
                 }
+            };
+            if !self.can_write(now) {
+                remove_unless_needed(self.node_id);
+            }
+            for &id in isr {
+                if self.is_demoted(id) {
+                    remove_unless_needed(id);
+                }
             }
         }
+        if next == *isr {
+            return None;
+        }
         let epoch = |id: &i32| self.followers.get(id).map_or(-1, |one| one.broker_epoch);
-        (next != *isr).then(|| IsrProposal {
+        Some(IsrProposal {
             isr: next.iter().map(|id| IsrMember { node_id: *id, broker_epoch: epoch(id) }).collect(),
             partition_epoch: self.members.partition_epoch,
         })
@@ -346,8 +367,9 @@ impl ReplicaState {
 
     /// Returns whether a follower is wanted in the ISR, and the controller would accept it.
     fn is_eligible(&self, id: i32, follower: &Follower) -> bool {
-        let is_wanted =
-            !self.is_demoted(id) || self.members.isr.len() < self.members.needed + usize::from(self.is_full);
+        // A leader with a full disk needs one more replica in sync, so that it can leave the ISR itself.
+        let needed = self.members.needed + usize::from(self.is_full);
+        let is_wanted = !self.is_demoted(id) || self.members.isr.len() < needed;
         is_wanted && follower.can_write && follower.broker_epoch >= 0 && self.members.active.contains(&id)
     }
 

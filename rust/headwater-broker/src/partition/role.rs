@@ -266,8 +266,10 @@ impl Partition {
             if term.is_over {
                 return;
             }
-            let moved =
-                term.replicas.apply(event(&self.log), now).map(|offset| self.log.set_high_watermark(offset));
+            let mut moved = None;
+            if let Some(committed) = term.replicas.apply(event(&self.log), now) {
+                moved = Some(self.log.set_high_watermark(committed));
+            }
             self.log.set_replicated_offset(term.replicas.replicated());
             // Update this after the high watermark, so that a producer with acks=1 can read its record as soon as it
             // gets the response.
@@ -345,7 +347,10 @@ impl Partition {
     /// not lead in `epoch`.
     pub(crate) fn followers_start(&self, epoch: i32) -> Option<i64> {
         let role = self.role.load();
-        let lead = role.lead(epoch).filter(|_| !self.is_gone())?;
+        let lead = role.lead(epoch)?;
+        if self.is_gone() {
+            return None;
+        }
         let start = lead.term().replicas.followers_start();
         Some(start)
     }

@@ -61,13 +61,17 @@ impl Waiters {
             let later = inner.by_target.split_off(&Key { target: reached, id: u64::MAX });
             std::mem::replace(&mut inner.by_target, later)
         };
-        due.values().for_each(|notify| notify.notify_one());
+        for notify in due.values() {
+            notify.notify_one();
+        }
     }
 
     /// Notifies all waiters, because their offsets will never be reached.
     pub(crate) fn notify_all(&self) {
         let all = std::mem::take(&mut self.lock().by_target);
-        all.values().for_each(|notify| notify.notify_one());
+        for notify in all.values() {
+            notify.notify_one();
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {

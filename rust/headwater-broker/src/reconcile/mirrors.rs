@@ -102,11 +102,13 @@ impl Due {
             None => self.promote(),
         };
         let id = partition.id();
-        let kind = outcome
-            .inspect_err(
-                |error| tracing::warn!(partition = %id, %error, "cannot promote or truncate a mirror, retrying"),
-            )
-            .ok()??;
+        let kind = match outcome {
+            Ok(kind) => kind?,
+            Err(error) => {
+                tracing::warn!(partition = %id, %error, "cannot promote or truncate a mirror, retrying");
+                return None;
+            }
+        };
         Some(MirrorStep {
             topic_id: partition.topic_id(),
             partition: id.partition,

@@ -217,8 +217,12 @@ impl Reconciler {
         mirrors::limit_compaction(&image, &table);
         for change in image.topics.changed_since(&self.image.topics) {
             match change {
-                (Some(old), None) => drop(topics.insert(old.id)),
-                (_, Some(new)) if self.assignment_changed(&table, new) => drop(topics.insert(new.id)),
+                (Some(old), None) => {
+                    topics.insert(old.id);
+                }
+                (_, Some(new)) if self.assignment_changed(&table, new) => {
+                    topics.insert(new.id);
+                }
                 _ => {}
             }
         }
@@ -249,27 +253,32 @@ impl Reconciler {
         let mut removed = self.leave_moved(image, table, topics).await;
         let moved: BTreeSet<TopicPartition> =
             removed.iter().map(|partition| partition.id().clone()).collect();
-        let kept = table.topics().filter_map(|entry| match image.topics.by_id(entry.id) {
-            _ if !topics.contains(&entry.id) => Some(entry.clone()),
-            Some(_) => {
+        let mut kept = Vec::new();
+        for entry in table.topics() {
+            if !topics.contains(&entry.id) {
+                kept.push(entry.clone());
+            } else if image.topics.by_id(entry.id).is_some() {
                 let slots = entry.slots.iter().map(|slot| match slot {
                     Slot::Online(partition) if moved.contains(partition.id()) => Slot::Elsewhere,
                     slot => slot.clone(),
                 });
-                Some(Arc::new(TopicEntry { name: entry.name.clone(), id: entry.id, slots: slots.collect() }))
-            }
-            None => {
+                kept.push(Arc::new(TopicEntry {
+                    name: entry.name.clone(),
+                    id: entry.id,
+                    slots: slots.collect(),
+                }));
+            } else {
                 removed.extend(entry.online().cloned());
-                None
             }
-        });
+        }
         let table = Arc::new(PartitionTable::new(kept));
         self.remove(&removed, &table).await;
         let mut entries: Vec<_> =
             table.topics().filter(|entry| !topics.contains(&entry.id)).cloned().collect();
         for topic in topics.iter().filter_map(|id| image.topics.by_id(*id)) {
-            entries
-                .push(self.build_entry(image, topic, table.topic_by_id(topic.id), &mut HashMap::new()).await);
+            let entry =
+                self.build_entry(image, topic, table.topic_by_id(topic.id), &mut HashMap::new()).await;
+            entries.push(entry);
         }
         self.publish(entries).await;
         let table = self.context.partitions.table();
@@ -286,20 +295,29 @@ impl Reconciler {
     ) -> Vec<Arc<Partition>> {
         let mut leaving = Vec::new();
         for topic in topics.iter().filter_map(|id| image.topics.by_id(*id)) {
-            let online = table.topic_by_id(topic.id).into_iter().flat_map(|entry| entry.online());
-            leaving.extend(online.filter_map(|partition| {
-                let assigned = topic.partition(partition.id().partition)?;
-                let has_moved = !assigned.replicas.contains(&self.context.cluster.node_id);
-                has_moved.then(|| (partition.clone(), assigned.leader_epoch))
-            }));
+            let Some(entry) = table.topic_by_id(topic.id) else { continue };
+            for partition in entry.online() {
+                if let Some(assigned) = topic.partition(partition.id().partition)
+                    && !assigned.replicas.contains(&self.context.cluster.node_id)
+                {
+                    leaving.push((partition.clone(), assigned.leader_epoch));
+                }
+            }
         }
-        // If newer metadata has already assigned the replica to this broker again, it stays.
-        let leave =
-            |(partition, epoch): (Arc<Partition>, i32)| partition.leave_in(epoch).then_some(partition);
-        match leaving.is_empty() {
-            true => Vec::new(),
-            false => self.context.env.blocking(move || leaving.into_iter().filter_map(leave).collect()).await,
+        if leaving.is_empty() {
+            return Vec::new();
         }
+        let leave = move || {
+            let mut left = Vec::new();
+            for (partition, epoch) in leaving {
+                // If newer metadata has already assigned the replica to this broker again, it stays.
+                if partition.leave_in(epoch) {
+                    left.push(partition);
+                }
+            }
+            left
+        };
+        self.context.env.blocking(leave).await
     }
 
     /// Applies changed configs to existing replicas.
@@ -324,7 +342,9 @@ impl Reconciler {
             if is_broker_changed || has_other_retention(topic.id) || of_topic(&self.image) != of_topic(image)
             {
                 let settings = Arc::new(self.context.config.topic_settings(image, &topic.name));
-                entry.online().for_each(|partition| partition.set_settings(settings.clone()));
+                for partition in entry.online() {
+                    partition.set_settings(settings.clone());
+                }
             }
         }
     }
@@ -335,7 +355,9 @@ impl Reconciler {
             return;
         }
         self.context.partitions.replace_table(table.clone());
-        partitions.iter().for_each(|partition| partition.leave());
+        for partition in partitions {
+            partition.leave();
+        }
         self.context.replication.assign(&partitions.iter().collect::<Vec<_>>());
         for partition in partitions {
             let log_dir = self.context.partitions.log_dir.clone();
@@ -432,7 +454,7 @@ impl Reconciler {
                     Err(reason) => return Slot::Missing(reason),
                 }
             }
-            // The start has counted this loss.
+            // The start of the node has already reported this loss.
             None if self.context.config.flag("headwater.accept.data.loss") => {
                 tracing::warn!(topic = %topic.name, partition = request.index, "replacing the lost log with an empty one");
                 match self.create_log(topic, request.index, settings).await {
@@ -515,22 +537,26 @@ impl Reconciler {
 
     /// Stores the list of created partitions, and replaces the partition table.
     async fn publish(&mut self, topics: Vec<Arc<TopicEntry>>) {
-        let mut created: BTreeSet<(Uuid, i32)> = topics
-            .iter()
-            .flat_map(|topic| (0..).zip(&topic.slots).map(move |(index, slot)| (topic.id, index, slot)))
-            .filter(|(id, index, slot)| match slot {
-                Slot::Online(_) => true,
-                Slot::Offline => self.created.contains(*id, *index),
-                Slot::Missing(_) | Slot::Elsewhere => false,
-            })
-            .map(|(id, index, _)| (id, index))
-            .collect();
+        let mut created: BTreeSet<(Uuid, i32)> = BTreeSet::new();
+        for topic in &topics {
+            for (index, slot) in (0..).zip(&topic.slots) {
+                let was_created = match slot {
+                    Slot::Online(_) => true,
+                    Slot::Offline => self.created.contains(topic.id, index),
+                    Slot::Missing(_) | Slot::Elsewhere => false,
+                };
+                if was_created {
+                    created.insert((topic.id, index));
+                }
+            }
+        }
         let env = self.context.env.clone();
         let mut list = self.created.clone();
         let log_dir = self.context.partitions.log_dir.clone();
         let store = move || {
-            // A folder that neither this list nor the checkpoints name counts as the user's, and is never deleted. So
-            // an entry only leaves the list once the checkpoints name the folders that could not be removed.
+            // A folder that neither this list nor the checkpoints name counts as the user's, and is never deleted. So save the
+            // checkpoints before an entry leaves the list: they name the folders that could not be removed. If that fails, keep
+            // the old entries.
             if !list.entries().is_subset(&created) && log_dir.save_high_watermarks().is_err() {
                 created.extend(list.entries());
             }

@@ -69,15 +69,11 @@ impl Reconciler {
             Some(segments) => log_dir.reopen(identity, config, segments).map(Some),
             None => Ok(log_dir.delete_log(&identity.topic_partition()).map(|()| None)?),
         };
-        let log = self
-            .context
-            .env
-            .blocking(open)
-            .await
-            .transpose()
-            .map(|opened| Loaded::new(&self.context, &id, opened));
+        let opened = self.context.env.blocking(open).await.transpose();
+        let log = opened.map(|opened| Loaded::new(&self.context, &id, opened));
 
-        // The role must not be older than the one of the old replica. The next pass applies all other changes.
+        // Use the latest metadata, because the new replica must not take an older role than the old one had. The next pass
+        // applies all other changes.
         let image = self.context.cluster.controller.image();
         let topic = image.topics.by_id(topic_id).unwrap_or(&topic);
         let Some(partition) = topic.partition(index) else { return };

@@ -65,10 +65,8 @@ impl RoleChanges {
         let table = self.partitions.table_owned();
         let mut changed = Vec::new();
         for (old, new) in image.topics.changed_since(before) {
-            let Some((topic, entry)) = new.and_then(|topic| Some((topic, table.topic_by_id(topic.id)?)))
-            else {
-                continue;
-            };
+            let Some(topic) = new else { continue };
+            let Some(entry) = table.topic_by_id(topic.id) else { continue };
             let is_changed = |partition: &&Arc<Partition>| has_changed(old, topic, partition.id().partition);
             for partition in entry.online().filter(is_changed) {
                 self.take_role(image, topic, partition);

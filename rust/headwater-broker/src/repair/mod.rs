@@ -74,7 +74,7 @@ impl Repairs {
                 }
             }
             tokio::select! { biased;
-                Some(id) = running.next() => drop(names.take(&id)),
+                Some(id) = running.next() => { names.remove(&id); }
                 () = self.partitions.log_dir.damage_found() => {}
             }
         }
@@ -116,7 +116,8 @@ impl Repair<'_> {
                 tracing::info!(partition = %self.id, "the replica is no longer damaged");
                 break;
             };
-            let is_new = damage != std::mem::replace(&mut known, damage.clone());
+            let is_new = damage != known;
+            known = damage;
             if is_new {
                 backoff = BACKOFF;
                 cluster.problems.report(subject.clone(), format!("{first}; repairing {}", self.id));
@@ -254,7 +255,8 @@ impl Repair<'_> {
 
     /// Returns the replicas that have all committed records, according to the metadata.
     fn electable(&self) -> Vec<i32> {
-        self.assignment().map_or(Vec::new(), |assignment| [&assignment.isr[..], &assignment.elr].concat())
+        let Some(assignment) = self.assignment() else { return Vec::new() };
+        [&assignment.isr[..], &assignment.elr].concat()
     }
 
     fn is_complete_elsewhere(&self) -> bool {

@@ -75,9 +75,8 @@ impl Repair<'_> {
 
     /// Returns the other running nodes with a replica, the leader first.
     fn sources(&self) -> Vec<i32> {
-        let (cluster, Some(assignment)) = (&self.context.cluster, self.assignment()) else {
-            return Vec::new();
-        };
+        let cluster = &self.context.cluster;
+        let Some(assignment) = self.assignment() else { return Vec::new() };
         let image = cluster.controller.image();
         let mut nodes = assignment.replicas.clone();
         nodes.retain(|id| *id != cluster.node_id && image.brokers.is_unfenced(*id));
@@ -102,8 +101,12 @@ impl Repair<'_> {
         };
         let peer = cluster.peer(node_id)?;
         let message = (Kind::Records, encode(&request));
-        let answer = cluster.peers.send_to_peer(&peer, Purpose::Repair, message, TIMEOUT).await;
-        let answer = answer.inspect_err(|error| tracing::debug!(%error, "cannot ask for records")).ok()?;
-        decode::<Option<RecordsResponse>>(&answer).flatten()
+        match cluster.peers.send_to_peer(&peer, Purpose::Repair, message, TIMEOUT).await {
+            Ok(answer) => decode::<Option<RecordsResponse>>(&answer).flatten(),
+            Err(error) => {
+                tracing::debug!(%error, "cannot ask for records");
+                None
+            }
+        }
     }
 }

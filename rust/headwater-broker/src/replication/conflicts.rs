@@ -35,7 +35,7 @@ const STOP_DELAY_MAX: Duration = Duration::from_secs(5);
 pub(super) struct Conflicts {
     context: Arc<ReplicationContext>,
     leader: i32,
-    /// The subjects of the reported problems.
+    /// The subject under which each open conflict was reported, to clear it later.
     reported: BTreeMap<Key, String>,
     /// The leader epoch in which the deletion of committed records was reported. A truncation can take several attempts.
     deleted: BTreeMap<Key, i32>,
@@ -82,8 +82,8 @@ impl Conflicts {
         let leader = self.leader;
         let committed = log.high_watermark();
         let start = data.log_start_offset;
-        // The leader's end of the epoch counts, not the point of truncation. That can be lower without any loss, if
-        // compaction has removed a whole epoch from the leader's log.
+        // Compare with the leader's end of the epoch, not with the offset to truncate to. That offset can be lower although
+        // nothing is lost, if compaction has removed a whole epoch from the leader's log.
         if end.end_offset.max(start).max(log.log_start()) >= committed {
             return false;
         }

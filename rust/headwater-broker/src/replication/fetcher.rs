@@ -155,16 +155,18 @@ impl Fetcher {
         let bytes_max = self.context.config.int("replica.fetch.max.bytes");
         let to_check = std::mem::take(&mut self.to_check);
         let mut check = |key: &Key, partition: &Partition| {
-            let allowance = self.context.is_throttled(partition).then(|| self.context.throttle.allowance());
-            if allowance == Some(0) {
-                self.backoff_until.insert(*key, now + PAUSE);
+            let mut bytes_max = bytes_max;
+            if self.context.is_throttled(partition) {
+                let allowance = self.context.throttle.allowance();
+                if allowance == 0 {
+                    self.backoff_until.insert(*key, now + PAUSE);
+                }
+                bytes_max = bytes_max.min(i32::try_from(allowance).unwrap_or(i32::MAX));
             }
-            let bytes_max =
-                allowance.and_then(|bytes| i32::try_from(bytes).ok()).unwrap_or(bytes_max).min(bytes_max);
             let flow = self.context.allowed_flow(partition);
             let will_report = flow == Flow::WhileFlushing && partition.mark_next_flush(&self.to_report);
-            let position =
-                partition.position(self.leader, flow).filter(|_| !self.backoff_until.contains_key(key));
+            let is_backing_off = self.backoff_until.contains_key(key);
+            let position = if is_backing_off { None } else { partition.position(self.leader, flow) };
             // A report can be lost, so a later request repeats it.
             if (position.is_none() || will_report) && partition.leader_followed() == Some(self.leader) {
                 self.to_check.insert(*key);
@@ -179,12 +181,17 @@ impl Fetcher {
         let followed = self.followed.borrow_and_update();
         if followed.has_changed() || self.check_at <= now {
             self.check_at = now + CHECK_INTERVAL;
-            followed.iter().for_each(|(key, partition)| check(key, partition));
+            for (key, partition) in followed.iter() {
+                check(key, partition);
+            }
             self.session.retain(|key| followed.contains_key(key));
             self.conflicts.retain(|key| followed.contains_key(key));
         } else {
-            let partitions = to_check.iter().filter_map(|key| followed.get_key_value(key));
-            partitions.for_each(|(key, partition)| check(key, partition));
+            for key in &to_check {
+                if let Some(partition) = followed.get(key) {
+                    check(key, partition);
+                }
+            }
         }
     }
 
@@ -274,7 +281,9 @@ impl Fetcher {
                 match self.apply_partition_response(partition.clone(), position, data, &mut log_starts).await
                 {
                     Applied::Done => written.push(partition),
-                    Applied::Failed => drop(self.backoff_until.insert(key, self.context.env.now() + PAUSE)),
+                    Applied::Failed => {
+                        self.backoff_until.insert(key, self.context.env.now() + PAUSE);
+                    }
                     Applied::DiskFull => {
                         let now = self.context.env.now();
                         self.full.insert(key, now + FULL_RETRY);
@@ -370,7 +379,7 @@ impl Fetcher {
             Ok(()) | Err(FollowError::Outdated | FollowError::Append(AppendError::BelowLogEnd { .. })) => {
                 Applied::Done
             }
-            // Already reported.
+            // The full disk was logged when the first partition found it.
             Err(error) if error.is_disk_full() && !self.full.is_empty() => Applied::DiskFull,
             Err(error) => {
                 tracing::warn!(partition = %id, leader = self.leader, %error, "cannot apply fetched records");

@@ -1,7 +1,7 @@
 //! Tells a leader what a follower has flushed, while the follower's next fetch is already waiting for records.
 //!
-//! A report only arrives sooner than the next fetch, which says the same. So a report that fails is not repeated. One is
-//! in flight at a time, and flushes that end meanwhile share the next one.
+//! The next fetch carries the same information, so a report only saves time, and a failed one is not repeated. One report
+//! is in flight at a time. The flushes that end meanwhile share the next one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,10 @@ pub(super) async fn send_flush_reports(
             partition.mark_next_flush(&flushed);
             replicas.extend(partition.flushed_replica(leader));
         }
-        let Some(peer) = cluster.peer(leader).filter(|_| !replicas.is_empty()) else { continue };
+        if replicas.is_empty() {
+            continue;
+        }
+        let Some(peer) = cluster.peer(leader) else { continue };
         let report = FlushReport { broker_epoch: cluster.broker_epoch(), replicas };
         let message = (Kind::Flushed, encode(&report));
         if let Err(error) = cluster.peers.send_to_peer(&peer, Purpose::Flushes, message, TIMEOUT).await {

@@ -56,7 +56,11 @@ pub(crate) fn log_ends(
         let assigned = image.topics.by_id(*topic_id)?.partition(*index)?;
         let is_eligible = assigned.isr.iter().chain(&assigned.elr).any(|id| *id == cluster.node_id);
         let can_lead = is_eligible || candidates == Candidates::All;
-        let log = table.replica(*topic_id, *index).filter(|replica| can_lead && !replica.is_gone())?.log();
+        let replica = table.replica(*topic_id, *index)?;
+        if !can_lead || replica.is_gone() {
+            return None;
+        }
+        let log = replica.log();
         Some((log.leader_epoch().unwrap_or(-1), log.log_end()))
     };
     Some(requested.iter().map(end).collect())
@@ -154,7 +158,8 @@ async fn ask(cluster: &Cluster, node_id: i32, keys: &[Key], candidates: Candidat
         let peer = cluster.peer(node_id)?;
         let message = (Kind::LogEnds, request.clone());
         let call = cluster.peers.send_to_peer(&peer, Purpose::LogEnds, message, ANSWER_TIMEOUT);
-        match decode(&timeout(ANSWER_TIMEOUT, call).await.ok()?.ok()?)? {
+        let Ok(Ok(answer)) = timeout(ANSWER_TIMEOUT, call).await else { return None };
+        match decode(&answer)? {
             Some(ends) => return Some(ends),
             None => tokio::time::sleep(PAUSE).await,
         }

@@ -15,9 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use headwater_protocol::ErrorCode;
-use headwater_protocol::messages::fetch::{
-    FetchPartition, FetchResponse, FetchTopic, ForgottenTopic, PartitionData,
-};
+use headwater_protocol::messages::fetch::{FetchPartition, FetchResponse, FetchTopic, ForgottenTopic};
 use headwater_record::Uuid;
 
 use crate::partition::Position;
@@ -84,7 +82,9 @@ impl FetchSession {
     /// Leaves out all partitions for which `is_followed` returns `false`.
     pub(super) fn retain(&mut self, is_followed: impl Fn(&Key) -> bool) {
         let others: Vec<Key> = self.partitions.keys().filter(|key| !is_followed(key)).copied().collect();
-        others.into_iter().for_each(|key| self.set(key, None));
+        for key in others {
+            self.set(key, None);
+        }
     }
 
     /// Returns from where a partition is fetched.
@@ -191,17 +191,20 @@ fn starting_after<T>(served: Option<Key>, partitions: &BTreeMap<Key, T>) -> impl
 
 /// Returns the first partition in a response that has records.
 fn first_with_records(response: &FetchResponse) -> Option<Key> {
-    response.responses.iter().find_map(|topic| {
-        let has_records =
-            |data: &&PartitionData| data.records.as_ref().is_some_and(|records| !records.is_empty());
-        topic.partitions.iter().find(has_records).map(|data| (topic.topic_id, data.partition_index))
-    })
+    for topic in &response.responses {
+        for data in &topic.partitions {
+            if data.records.as_ref().is_some_and(|records| !records.is_empty()) {
+                return Some((topic.topic_id, data.partition_index));
+            }
+        }
+    }
+    None
 }
 
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use headwater_protocol::messages::fetch::FetchableTopicResponse;
+    use headwater_protocol::messages::fetch::{FetchableTopicResponse, PartitionData};
 
     use super::*;
 

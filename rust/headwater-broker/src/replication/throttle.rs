@@ -19,7 +19,7 @@ pub(crate) struct Throttle {
     cluster: Arc<Cluster>,
     /// The name of the setting with the rate.
     setting: &'static str,
-    /// The bytes that could be copied at an instant.
+    /// The bytes that may be copied, and when that number was computed.
     balance: Mutex<(f64, Instant)>,
 }
 
@@ -41,8 +41,10 @@ impl Throttle {
         let mut balance = self.balance.lock();
         let (bytes, at) = *balance;
         let now = self.env.now();
-        *balance = ((bytes + rate * now.duration_since(at).as_secs_f64()).min(rate), now);
-        balance.0 as u64
+        let earned = rate * now.duration_since(at).as_secs_f64();
+        let allowed = (bytes + earned).min(rate);
+        *balance = (allowed, now);
+        allowed as u64
     }
 
     /// Records that bytes were copied.

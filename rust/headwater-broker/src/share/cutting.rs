@@ -42,9 +42,12 @@ impl Cut {
         let within = &acquired[acquired.partition_point(|range| range.offsets.end <= base)..];
         let ranges = within.iter().map(|range| range.offsets.start.max(base)..range.offsets.end);
         let count: i64 = ranges.clone().map(|range| range.end - range.start).sum();
-        ((BATCH_BYTES_MIN..=BATCH_BYTES_MAX).contains(&header.size())
-            && 2 * count <= header.record_count.into())
-        .then(|| Cut { header, ranges: ranges.collect() })
+        let has_suitable_size = (BATCH_BYTES_MIN..=BATCH_BYTES_MAX).contains(&header.size());
+        let is_mostly_needed = 2 * count > header.record_count.into();
+        if !has_suitable_size || is_mostly_needed {
+            return None;
+        }
+        Some(Cut { header, ranges: ranges.collect() })
     }
 }
 
@@ -74,8 +77,11 @@ impl Shares {
             return Some(batch);
         }
         let range = FileRange { file: range.file.clone(), ..*range };
-        let read =
-            move || IndexedBatch::new(&BatchView::new(&range.read_now().ok()?).ok()?, BATCH_BYTES_MAX).ok();
+        let read = move || {
+            let bytes = range.read_now().ok()?;
+            let view = BatchView::new(&bytes).ok()?;
+            IndexedBatch::new(&view, BATCH_BYTES_MAX).ok()
+        };
         let batch = Arc::new(Box::pin(user.expansions.run(&self.context.env, read)).await?);
         let mut kept = queue.kept_batch.lock();
         // Frees the memory of the previous batch first.

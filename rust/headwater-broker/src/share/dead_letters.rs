@@ -29,7 +29,7 @@ const LETTERS_MAX: usize = 500;
 const BATCH_BYTES_MAX: usize = 256 << 10;
 /// Records are not copied from a batch that decompresses to more than this.
 const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
-/// Nor is a record with more headers than this.
+/// A record with more headers than this is not copied.
 const HEADERS_MAX: usize = 10_000;
 
 const ENABLE: &str = "errors.deadletterqueue.group.enable";
@@ -83,16 +83,17 @@ impl Shares {
         let topic = self.dead_letter_topic(name, &queue.user).await?;
         let env = &self.context.env;
         let is_copy = settings.copies_dead_letters;
-        let bytes_max = self
-            .context
-            .config
-            .topic_settings(&self.context.cluster.controller.image(), name)
-            .rules
-            .batch_size_max;
+        let topic_settings =
+            self.context.config.topic_settings(&self.context.cluster.controller.image(), name);
+        let bytes_max = topic_settings.rules.batch_size_max;
         let builder = BatchBuilder::new(Compression::None);
         let mut batch = Letters { queue: queue.clone(), now_ms: env.wall_ms(), bytes_max, builder };
         let build = move || {
-            if is_copy { batch.add_copies(&letters) } else { batch.add_all(&letters, "") }?;
+            if is_copy {
+                batch.add_copies(&letters)?;
+            } else {
+                batch.add_all(&letters, "")?;
+            }
             let count = batch.builder.record_count() as usize;
             batch.builder.finish().map(|bytes| (count, Vec::from(bytes))).map_err(text)
         };
@@ -100,11 +101,11 @@ impl Shares {
         let (count, batch) = threads.run(env, build).await?;
         let index = queue.id().1 % topic.partitions.len().max(1) as i32;
         let leader = topic.partition(index).map_or(-1, |partition| partition.leader);
-        match self
-            .send(leader, Purpose::DeadLetters, Message::DeadLetters { id: (topic.id, index), batch })
-            .await
-        {
-            Answer::Committed => _ = self.metrics.dead_letters.inc_by(count as u64),
+        let message = Message::DeadLetters { id: (topic.id, index), batch };
+        match self.send(leader, Purpose::DeadLetters, message).await {
+            Answer::Committed => {
+                self.metrics.dead_letters.inc_by(count as u64);
+            }
             Answer::Failed(_, reason) => return Err(format!("topic `{name}`: {reason}")),
             _ => return Err(format!("unexpected answer from node {leader}")),
         }
@@ -137,15 +138,14 @@ impl Shares {
         (topic_id, index): PartitionId,
         mut batch: Vec<u8>,
     ) -> Result<(), String> {
-        let partition = self
-            .context
-            .partitions
-            .table()
-            .find_id(topic_id)
-            .and_then(|topic| topic.partition(index).cloned());
-        let partition = partition.map_err(text)?;
+        let partition = {
+            let table = self.context.partitions.table();
+            let topic = table.find_id(topic_id).map_err(text)?;
+            topic.partition(index).map_err(text)?.clone()
+        };
         let now_ms = self.context.env.wall_ms();
-        validate_for_produce(&batch, &partition.settings().rules, now_ms).map_err(text)?.apply(&mut batch);
+        let valid = validate_for_produce(&batch, &partition.settings().rules, now_ms).map_err(text)?;
+        valid.apply(&mut batch);
         let (epoch, mirror) = self.context.partitions.epoch_and_mirror(&partition);
         if mirror.is_some_and(|mirror| mirror.state != MirrorState::Promoted) {
             return Err(format!("topic `{}` is read-only", partition.id().topic));

@@ -152,7 +152,7 @@ impl Shares {
             }
         };
         drop(queues);
-        // The offsets may have been reset while the group was empty. Only a write finds that out.
+        // The offsets may have been reset while the group was empty. Force a write, which the coordinator then rejects.
         queue.change(|records, _| records.touch());
         queue.flush();
         Ok(queue)

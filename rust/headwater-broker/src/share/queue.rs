@@ -84,12 +84,14 @@ impl Delivery {
     pub(crate) fn send(mut self) -> Option<(Vec<Acquired>, Vec<Chunk>)> {
         let is_held =
             self.queue.change(|records, now_ms| records.deliver(now_ms, self.holder, &self.acquired))?;
-        is_held.then(|| {
-            let topic = self.queue.partition.topic_metrics();
-            topic.fetches.inc();
-            topic.bytes_out.inc_by(self.parts.iter().map(|part| part.chunk.length() as u64).sum());
-            (std::mem::take(&mut self.acquired), self.parts.drain(..).map(|part| part.chunk).collect())
-        })
+        if !is_held {
+            return None;
+        }
+        let topic = self.queue.partition.topic_metrics();
+        topic.fetches.inc();
+        topic.bytes_out.inc_by(self.parts.iter().map(|part| part.chunk.length() as u64).sum());
+        let chunks = self.parts.drain(..).map(|part| part.chunk).collect();
+        Some((std::mem::take(&mut self.acquired), chunks))
     }
 }
 
@@ -315,14 +317,14 @@ impl Queue {
         let step = |records: &mut SharePartition, now_ms| {
             records.rules = settings.rules();
             let version = records.version();
-            // Without room, only acknowledgements that need no more memory may stay.
+            // If the budget may have no room for the result, keep a copy to undo acknowledgements that need more memory.
             let earlier =
                 (!self.has_room(records, 2 * acknowledgements.range_count())).then(|| records.clone());
             if let Err(error) = records.acknowledge(now_ms, holder, acknowledgements) {
                 return Err((error.code(), Some(error.to_string())));
             }
-            if let Some(earlier) =
-                earlier.filter(|earlier| records.run_count() > earlier.run_count().max(RUNS_INCLUDED))
+            if let Some(earlier) = earlier
+                && records.run_count() > earlier.run_count().max(RUNS_INCLUDED)
             {
                 *records = earlier;
                 return Err(over_budget(self.user.state.reject()));

@@ -38,7 +38,8 @@ impl Reading<'_> {
     pub(super) fn run(&mut self, records: &mut SharePartition, now_ms: i64) -> Result<bool, ReadError> {
         let mut offered = 0;
         for _ in 0..READS_MAX {
-            // Before the read: a slice can have a newer bound than the segments in which it has searched.
+            // Take the end before the read. The end in the slice can be newer than the segments that the read has searched, and
+            // an empty slice would then make existing records count as removed.
             let progress = self.partition.log().progress();
             let end = readable_end(&progress, self.isolation);
             records.remove_below(now_ms, progress.log_start);

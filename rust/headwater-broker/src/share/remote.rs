@@ -104,14 +104,8 @@ impl Shares {
         let Some(peer) = cluster.peer(node_id) else {
             return failed("the partition has no leader".to_owned());
         };
-        match Box::pin(cluster.peers.send_to_peer(
-            &peer,
-            purpose,
-            (Kind::Share, encode(&message)),
-            ANSWER_TIMEOUT,
-        ))
-        .await
-        {
+        let message = (Kind::Share, encode(&message));
+        match Box::pin(cluster.peers.send_to_peer(&peer, purpose, message, ANSWER_TIMEOUT)).await {
             Ok(answer) => {
                 decode(&answer).unwrap_or_else(|| failed(format!("malformed answer from node {node_id}")))
             }
@@ -149,9 +143,10 @@ impl Shares {
                 }
                 Answer::Starts(starts)
             }
-            Message::DeadLetters { id, batch } => Box::pin(self.append_dead_letters(id, batch))
-                .await
-                .map_or_else(failed, |()| Answer::Committed),
+            Message::DeadLetters { id, batch } => match Box::pin(self.append_dead_letters(id, batch)).await {
+                Ok(()) => Answer::Committed,
+                Err(reason) => failed(reason),
+            },
         }
     }
 }

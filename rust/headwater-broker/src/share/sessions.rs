@@ -299,9 +299,14 @@ impl Session {
     /// Returns the settings of the group. They are only parsed again when the metadata has changed.
     pub(crate) fn settings(&self, config: &BrokerConfig, image: &MetadataImage) -> Arc<ShareSettings> {
         let mut state = self.state.lock();
-        state.settings.take_if(|(index, _)| *index != image.index);
-        let parse = || (image.index, Arc::new(config.share_settings(image, &self.group_id)));
-        state.settings.get_or_insert_with(parse).1.clone()
+        if let Some((index, settings)) = &state.settings
+            && *index == image.index
+        {
+            return settings.clone();
+        }
+        let settings = Arc::new(config.share_settings(image, &self.group_id));
+        state.settings = Some((image.index, settings.clone()));
+        settings
     }
 
     /// Starts a fetch that adds and forgets partitions, and waits with `notify`. Returns all partitions. Each fetch

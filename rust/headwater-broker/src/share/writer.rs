@@ -66,8 +66,11 @@ impl Writer<'_> {
                     return Some(claim);
                 }
                 Ok(StateReply::NeedsStarts(partitions)) => {
-                    turn = turn.or_else(|| start_lock.try_lock().ok());
                     if turn.is_none() {
+                        turn = start_lock.try_lock().ok();
+                    }
+                    if turn.is_none() {
+                        // Another queue of the group is finding the starts for all. Wait for it, and then claim again.
                         drop(partitions);
                         drop(start_lock.lock().await);
                         continue;
@@ -124,7 +127,9 @@ impl Writer<'_> {
         let mut log_at = env.now();
         loop {
             let is_idle = env.now() >= idle_at;
-            queue.kept_batch.lock().take_if(|_| is_idle);
+            if is_idle {
+                *queue.kept_batch.lock() = None;
+            }
             if is_idle && shares.end_if_unused(queue) {
                 return None;
             }
@@ -144,8 +149,10 @@ impl Writer<'_> {
                 let _ = tokio::time::timeout_at(until, queue.changed.notified()).await;
                 continue;
             };
-            // After the copy, so that everything in it was read from the log of this epoch.
-            queue.is_led().then_some(())?;
+            // Check the leadership after copying the progress. Everything in the copy was then read from the log of this epoch.
+            if !queue.is_led() {
+                return None;
+            }
             let GivenUp { dead_letters, dropped, removed, last_at_ms } = progress.given_up;
             if last_at_ms != logged_ms && env.now() >= log_at {
                 logged_ms = last_at_ms;

@@ -42,7 +42,7 @@ fn a_new_leader_finds_all_offsets_during_a_rewrite() {
                 }
                 if log.start() != start {
                     start = log.start();
-                    rewrites = rewrites + 1;
+                    rewrites += 1;
                 }
             }
         }
