@@ -65,7 +65,9 @@ pub(crate) async fn handle(call: Call, request: ApiVersionsRequest, parts: &Part
     let connection = &call.context.connection;
     let mut response = response(connection, &request, call.version(), Some(&image), Some(cluster.node_id));
     let is_ours = response.error_code == 0 && &*request.client_software_name == OWN_SOFTWARE_NAME;
-    response.local_name = local_name.filter(|_| is_ours && connection.is_from_this_machine()).map(Str::from);
+    if is_ours && connection.is_from_this_machine() {
+        response.local_name = local_name.map(Str::from);
+    }
     if request.is_monitor && is_allowed(&call.context, Operation::Describe, Resource::Cluster) {
         response.node_status =
             Some(node_status::describe(health, cluster, partitions, startup, metrics).await);
@@ -112,11 +114,17 @@ pub(crate) fn response(
     });
     let is_ours = &*request.client_software_name == OWN_SOFTWARE_NAME;
     connection.is_headwater.get_or_init(|| is_ours);
-    let own_apis = connection.has_authorizer.then_some(ApiKey::SchemaRegistry).into_iter().chain(MIRROR_APIS);
-    let own_apis = own_apis.chain([ApiKey::RedriveShareGroup]);
-    let apis = advertised().chain(own_apis.filter(|_| is_ours).map(|key| (key, 0..=0)));
+    let mut api_keys: Vec<_> =
+        advertised().map(|(key, versions)| api(key, *versions.start(), *versions.end())).collect();
+    if is_ours {
+        if connection.has_authorizer {
+            api_keys.push(api(ApiKey::SchemaRegistry, 0, 0));
+        }
+        api_keys.extend(MIRROR_APIS.map(|key| api(key, 0, 0)));
+        api_keys.push(api(ApiKey::RedriveShareGroup, 0, 0));
+    }
     ApiVersionsResponse {
-        api_keys: apis.map(|(key, versions)| api(key, *versions.start(), *versions.end())).collect(),
+        api_keys,
         supported_features: supported.collect(),
         finalized_features_epoch: image.map_or(0, |image| i64::try_from(image.index).unwrap_or(i64::MAX)),
         finalized_features: finalized.collect(),

@@ -37,28 +37,33 @@ pub(crate) async fn handle(
     };
     let image = controller.image();
     let mut responses: Vec<DeletableTopicResult> = Vec::with_capacity(requested.len());
-    let mut accepted = Vec::new();
+    let mut valid = Vec::new();
     for mut topic in requested {
         match reference(&call, config, &image, &mut topic) {
-            Ok(reference) => accepted.push((identity(&image, &topic), topic, reference)),
+            Ok(reference) => valid.push((identity(&image, &topic), topic, reference)),
             Err((code, message)) => responses.push(result(topic, code, Some(message.to_owned()))),
         }
     }
-    let mut occurrences = Occurrences::of(accepted.iter().map(|(identity, ..)| identity.clone()));
+    let mut occurrences = Occurrences::of(valid.iter().map(|(identity, ..)| identity.clone()));
     let mut mutations = quotas.mutations(&call.context, call.version() >= QUOTA_ERROR_SINCE);
     let size = |(id, _): &Identity| image.topics.by_id(*id).map_or(0, |topic| topic.partitions.len());
-    accepted.retain(|(identity, topic, _)| {
-        let (code, message) = match occurrences.next(identity) {
-            Occurrence::Only if mutations.admit(size(identity)) => return true,
-            Occurrence::Only => {
-                (ErrorCode::ThrottlingQuotaExceeded, ErrorCode::ThrottlingQuotaExceeded.message())
+    let mut accepted = Vec::with_capacity(valid.len());
+    for (identity, topic, reference) in valid {
+        match occurrences.next(&identity) {
+            Occurrence::Only if mutations.admit(size(&identity)) => {
+                accepted.push((identity, topic, reference))
             }
-            Occurrence::First => (ErrorCode::InvalidRequest, "duplicate topic in the request"),
-            Occurrence::Repeated => return false,
-        };
-        responses.push(result(topic.clone(), code, Some(message.to_owned())));
-        false
-    });
+            Occurrence::Only => {
+                let code = ErrorCode::ThrottlingQuotaExceeded;
+                responses.push(result(topic, code, Some(code.message().to_owned())));
+            }
+            Occurrence::First => {
+                let message = "duplicate topic in the request".to_owned();
+                responses.push(result(topic, ErrorCode::InvalidRequest, Some(message)));
+            }
+            Occurrence::Repeated => {}
+        }
+    }
     let references = accepted.iter().map(|(_, _, reference)| reference.clone()).collect();
     let deleted = controller.delete_topics(references).await;
     partitions.caught_up_or_demoted().await;

@@ -165,7 +165,7 @@ fn line(
     read_only: bool,
 ) -> DescribeConfigsResourceResult {
     let shown = |value: String| (!key.is_sensitive()).then(|| Str::from(key.check(&value).unwrap_or(value)));
-    let synonyms = resolved.synonyms.into_iter().filter(|_| request.include_synonyms);
+    let synonyms = if request.include_synonyms { resolved.synonyms } else { Vec::new() };
     DescribeConfigsResourceResult {
         name: Str::from(key.name),
         value: resolved.value.and_then(shown),
@@ -173,6 +173,7 @@ fn line(
         config_source: resolved.source as i8,
         is_sensitive: key.is_sensitive(),
         synonyms: synonyms
+            .into_iter()
             .map(|synonym| DescribeConfigsSynonym {
                 name: Str::from(synonym.name),
                 value: (!key.is_sensitive()).then(|| Str::from(synonym.value)),

@@ -98,11 +98,11 @@ fn describe(call: &Call, env: &Env, controller: &Controller, view: &QuorumView) 
             topic_name: Str::from_static(METADATA_TOPIC),
             partitions: vec![partition],
         }],
-        nodes: voters
-            .into_iter()
-            .filter(|_| has_addresses)
-            .map(|node_id| node(call, controller, node_id))
-            .collect(),
+        nodes: if has_addresses {
+            voters.into_iter().map(|node_id| node(call, controller, node_id)).collect()
+        } else {
+            Vec::new()
+        },
     }
 }
 

@@ -48,8 +48,12 @@ pub(crate) struct Parts<'a> {
 pub(crate) async fn handle(call: Call, mut request: MetadataRequest, parts: &Parts<'_>) -> HandlerResult {
     let Parts { config, cluster, partitions, failed_brokers, departures, .. } = *parts;
     // The topic id takes precedence: the Java client sends an empty name with it.
-    for topic in request.topics.iter_mut().flatten().filter(|topic| topic.topic_id != Uuid::ZERO) {
-        topic.name = topic.name.take().filter(|_| call.version() < TOPIC_IDS_SINCE);
+    if call.version() >= TOPIC_IDS_SINCE {
+        for topic in request.topics.iter_mut().flatten() {
+            if topic.topic_id != Uuid::ZERO {
+                topic.name = None;
+            }
+        }
     }
     // In version 0 an empty list requests all topics.
     let requested = match &request.topics {
@@ -161,7 +165,9 @@ async fn create_missing<'a>(
         mutations.refund(config.count("num.partitions"));
         match error {
             TopicError::AlreadyExists(_) => {}
-            TopicError::InvalidName(_) => drop(rejected.insert(name, ErrorCode::InvalidTopicException)),
+            TopicError::InvalidName(_) => {
+                rejected.insert(name, ErrorCode::InvalidTopicException);
+            }
             error => tracing::warn!(%error, "cannot create topic"),
         }
     }

@@ -106,14 +106,11 @@ pub(crate) async fn handle(call: Call, request: PeerRequest, parts: &Parts<'_>) 
         Kind::Certificate => {
             let chain =
                 Chain(decode(&request.body).ok_or(HandlerError::Disconnect("malformed certificate"))?);
-            encode(
-                &call
-                    .context
-                    .connection
-                    .tls
-                    .as_ref()
-                    .map_or(Ok(()), |tls| tls.current().check_trusts(&chain).map_err(String::from)),
-            )
+            let trusted = match &call.context.connection.tls {
+                Some(tls) => tls.current().check_trusts(&chain).map_err(String::from),
+                None => Ok(()),
+            };
+            encode(&trusted)
         }
         Kind::Flushed => {
             let FlushReport { broker_epoch, replicas } =
@@ -169,8 +166,9 @@ async fn copy_records(
         let bytes = if wants_bytes { bytes } else { Vec::new() };
         Some(RecordsResponse { offsets: files.offsets(), is_open, next_offset, cursor, bytes })
     };
+    let copied = env.blocking(copy).await?;
     // The topic may have been created again meanwhile, with the same name.
-    env.blocking(copy).await.filter(|_| partitions.table().topic_by_id(topic_id).is_some())
+    partitions.table().topic_by_id(topic_id).is_some().then_some(copied)
 }
 
 /// Adds a node to the cluster, if both nodes can reach each other.

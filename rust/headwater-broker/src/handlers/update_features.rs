@@ -68,8 +68,10 @@ async fn update(controller: &Controller, request: &UpdateFeaturesRequest) -> Res
             metadata_level = Some(*level);
         }
     }
-    match metadata_level.filter(|_| !request.validate_only) {
-        Some(level) => controller.update_feature(METADATA_FEATURE.to_owned(), level).await,
-        None => Ok(()),
+    match metadata_level {
+        Some(level) if !request.validate_only => {
+            controller.update_feature(METADATA_FEATURE.to_owned(), level).await
+        }
+        _ => Ok(()),
     }
 }

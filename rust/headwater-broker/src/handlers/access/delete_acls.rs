@@ -30,7 +30,7 @@ pub(crate) async fn handle(
     let removed: BTreeSet<&Acl> = outcomes.iter().flatten().flatten().collect();
     let filter_results = filters.iter().zip(&outcomes).map(|(filter, outcome)| {
         let (error_code, error_message) = status(outcome);
-        let applied = filter.as_ref().ok().filter(|_| outcome.is_ok());
+        let applied = if outcome.is_ok() { filter.as_ref().ok() } else { None };
         let matching = removed.iter().filter(|acl| applied.is_some_and(|filter| filter.matches(acl)));
         DeleteAclsFilterResult {
             error_code,

@@ -19,7 +19,9 @@ pub(crate) async fn handle(call: Call, request: DescribeUserScramCredentialsRequ
     let access = &call.context.access;
     let allowed = check_cluster(&call, Operation::Describe);
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    request.users.iter().flatten().for_each(|user| *counts.entry(&user.name).or_default() += 1);
+    for user in request.users.iter().flatten() {
+        *counts.entry(&user.name).or_default() += 1;
+    }
     if counts.is_empty() && allowed.is_ok() {
         counts.extend(access.users.iter().map(|(user, _)| (user, 1)));
     }

@@ -44,7 +44,10 @@ fn invalid(message: impl Into<Str>) -> Failure {
 
 /// Returns the error code and the error message of a response.
 fn status<T>(outcome: &Result<T, Failure>) -> (i16, Option<Str>) {
-    outcome.as_ref().map_or_else(|Failure(code, message)| (code.code(), Some(message.clone())), |_| (0, None))
+    match outcome {
+        Ok(_) => (0, None),
+        Err(Failure(code, message)) => (code.code(), Some(message.clone())),
+    }
 }
 
 /// Checks that the client may perform `operation` on the cluster.
@@ -66,7 +69,15 @@ async fn submit(
     let _hold = call.order.hold();
     let valid = requests.iter().flatten().cloned().collect();
     let mut outcomes = controller.alter_access(valid, validate_only).await.into_iter();
-    let mut next =
-        || outcomes.next().map_or_else(|| Err(ErrorCode::UnknownServerError.into()), |outcome| Ok(outcome?));
-    requests.into_iter().map(|request| request.and_then(|_| next())).collect()
+    let mut results = Vec::with_capacity(requests.len());
+    for request in requests {
+        results.push(match request {
+            Ok(_) => match outcomes.next() {
+                Some(outcome) => outcome.map_err(Failure::from),
+                None => Err(ErrorCode::UnknownServerError.into()),
+            },
+            Err(failure) => Err(failure),
+        });
+    }
+    results
 }

@@ -188,13 +188,14 @@ pub(crate) async fn handle(mut call: Call, request: FetchRequest, parts: &Parts<
             let found = read_or_wait(&call, parts, requested, &params, wait).await;
             let is_confirmed = !found.iter().any(|found| needs_confirmation(parts, found))
                 || parts.session_expiry.confirm_metadata().await;
-            quota::charge(
-                &mut call,
-                parts.quotas,
-                found.iter().flat_map(|found| &found.outcome).map(|slice| slice.length).sum(),
-            );
-            let found = found.into_iter().map(|found| withhold_if_outdated(parts, found, is_confirmed));
-            found.inspect(|found| count_for_consumer(parts.metrics, found)).collect()
+            let bytes = found.iter().flat_map(|found| &found.outcome).map(|slice| slice.length).sum();
+            quota::charge(&mut call, parts.quotas, bytes);
+            let found: Vec<PartitionRead> =
+                found.into_iter().map(|found| withhold_if_outdated(parts, found, is_confirmed)).collect();
+            for read in &found {
+                count_for_consumer(parts.metrics, read);
+            }
+            found
         }
     };
     let answers: Vec<(PartitionFetch, Answer)> =
@@ -219,7 +220,9 @@ fn count_for_consumer(metrics: &Metrics, found: &PartitionRead) {
             topic.bytes_out.inc_by(slice.length);
             metrics.consumed_bytes.inc_by(slice.length);
         }
-        Err(Rejection::Error(_)) => _ = topic.fetches_failed.inc(),
+        Err(Rejection::Error(_)) => {
+            topic.fetches_failed.inc();
+        }
         _ => {}
     }
 }
@@ -340,8 +343,10 @@ fn read_all(
             continue;
         }
         let partition = find(parts, &table, &requested, &params.location);
-        let is_throttled = (partition.as_ref().ok().zip(params.follower.as_ref()))
-            .is_some_and(|(partition, follower)| partition.is_throttled_for(follower.report.node_id));
+        let is_throttled = match (&partition, &params.follower) {
+            (Ok(partition), Some(follower)) => partition.is_throttled_for(follower.report.node_id),
+            _ => false,
+        };
         let allowance = match is_throttled {
             true => *left_if_throttled.get_or_insert_with(|| parts.throttle.allowance()),
             false => u64::MAX,
@@ -356,9 +361,9 @@ fn read_all(
                 TopicKey::Name(name) => table.topic(name),
                 TopicKey::Id(id) => table.topic_by_id(*id),
             };
-            *code = topic.map_or(*code, |topic| {
-                error_codes::for_reader(*code, parts.partitions, &topic.name, requested.partition)
-            });
+            if let Some(topic) = topic {
+                *code = error_codes::for_reader(*code, parts.partitions, &topic.name, requested.partition);
+            }
         }
         let copied = outcome.as_mut().ok().and_then(copy_if_scarce);
         if let Ok(slice) = &outcome {
@@ -382,7 +387,9 @@ fn may_read(
     topic: &TopicKey,
     last: &mut Option<(TopicKey, bool)>,
 ) -> bool {
-    if let Some((_, is_allowed)) = last.as_ref().filter(|(known, _)| known == topic) {
+    if let Some((known, is_allowed)) = last.as_ref()
+        && known == topic
+    {
         return *is_allowed;
     }
     let name = match topic {
@@ -390,7 +397,8 @@ fn may_read(
         TopicKey::Id(id) => table.topic_by_id(*id).map(|topic| &*topic.name),
     };
     let is_allowed = name.is_none_or(|name| authorize(context, Operation::Read, Resource::Topic(name)));
-    last.insert((topic.clone(), is_allowed)).1
+    *last = Some((topic.clone(), is_allowed));
+    is_allowed
 }
 
 /// Returns the replica to read, if this broker leads the partition or may serve the consumer as a follower.

@@ -50,10 +50,11 @@ pub(super) fn in_sync_follower(
     let serves = partition.leader_followed().is_some()
         && !parts.session_expiry.is_isolated()
         && parts.cluster.is_in_sync(partition.id());
-    serves.then(|| {
-        partition.expect_consumers();
-        partition.clone()
-    })
+    if !serves {
+        return None;
+    }
+    partition.expect_consumers();
+    Some(partition.clone())
 }
 
 /// Returns a follower in `rack` that can serve `offset`, if this broker leads the partition.

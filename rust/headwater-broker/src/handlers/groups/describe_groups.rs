@@ -62,7 +62,7 @@ fn rejected(group_id: &Str, code: ErrorCode) -> DescribedGroup {
 }
 
 fn to_wire(context: &RequestContext, request: &DescribeGroupsRequest, group: Described) -> DescribedGroup {
-    let error = group.error.filter(|_| context.api_version >= GROUP_ID_NOT_FOUND_FROM);
+    let error = if context.api_version >= GROUP_ID_NOT_FOUND_FROM { group.error } else { None };
     let mut described = DescribedGroup {
         error_code: super::code(error),
         error_message: error.map(|error| explain(&group.group_id, error)),

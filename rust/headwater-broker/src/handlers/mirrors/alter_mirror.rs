@@ -67,7 +67,9 @@ async fn alter(
         authorize_copier(&call.context, &topic.name)?;
         names.insert(&topic.name);
     }
-    names.iter().try_for_each(|name| check(&call.context, &image, name, &change))?;
+    for name in &names {
+        check(&call.context, &image, name, &change)?;
+    }
     if let Change::Start { replication_factor: factor @ -1, .. } = &mut change {
         *factor = i16::try_from(parts.config.int("default.replication.factor")).unwrap_or(i16::MAX);
     }
@@ -87,16 +89,21 @@ async fn alter(
         let paid = parts.topic_ledger.pay(call.user(), name, bytes);
         paid.map_err(|error| (ErrorCode::PolicyViolation, error.to_string()))?;
     }
-    // With its id, a topic that is deleted meanwhile is not created again without the permission for that.
-    let topic_id =
-        existing.filter(|_| request.topic_id == Uuid::ZERO).map_or(request.topic_id, |topic| topic.id);
+    // Name an existing topic by its id. Otherwise, if it is deleted meanwhile, the command would create it again,
+    // although the permission to create it was not checked.
+    let topic_id = match existing {
+        Some(topic) if request.topic_id == Uuid::ZERO => topic.id,
+        _ => request.topic_id,
+    };
     let generation = request.generation;
     let now_ms = parts.env.wall_ms();
     let command =
         AlterMirror { topic: name.to_owned(), topic_id, generation, change: change.clone(), now_ms };
     let altered = parts.controller.alter_mirror(command).await;
     altered.map_err(|error| (ErrorCode::from_wire(error.kafka_code()), error.to_string()))?;
-    names.iter().for_each(|name| audit(&call.context, name, &change));
+    for name in &names {
+        audit(&call.context, name, &change);
+    }
     if added > 0 {
         let mut mutations = parts.quotas.mutations(&call.context, false);
         mutations.admit(added);

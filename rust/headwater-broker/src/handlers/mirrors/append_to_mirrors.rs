@@ -233,7 +233,7 @@ async fn move_log_starts(env: &Env, outcomes: &mut [Result<Target, Rejection>]) 
     let next_start = |target: &Target| {
         // A repeated request is not accepted, but its first attempt may have ended before this step.
         let is_reached = target.is_accepted || target.start <= target.end;
-        target.partition.next_log_start(target.start).filter(|_| is_reached)
+        if is_reached { target.partition.next_log_start(target.start) } else { None }
     };
     let mut starts = Vec::new();
     let mut moved = Vec::new();

@@ -132,7 +132,11 @@ pub(crate) async fn handle(mut call: Call, request: ProduceRequest, parts: &Part
             Ok(write) => {
                 let metrics = write.partition.topic_metrics().clone();
                 metrics.produces.inc();
-                append(&call, parts, &params, write).await.inspect_err(|_| _ = metrics.produces_failed.inc())
+                let appended = append(&call, parts, &params, write).await;
+                if appended.is_err() {
+                    metrics.produces_failed.inc();
+                }
+                appended
             }
             Err(rejection) => Err(rejection),
         };
@@ -220,8 +224,8 @@ fn allowed_topic<'a>(
     if !authorize(context, Operation::Write, Resource::Topic(topic)) {
         return Err(ErrorCode::TopicAuthorizationFailed.into());
     }
-    // Kafka makes an exception for the client id `__admin_client`, which none of its tools uses. An invalid record
-    // would stop the coordinator permanently.
+    // An invalid record in an internal topic would stop its coordinator permanently. So there is no exception for the
+    // client id `__admin_client`, which Kafka has but none of its tools uses.
     if is_internal(topic) {
         let message = "clients cannot write to internal topics";
         return Err(Rejection::new(ErrorCode::InvalidTopicException, message));
@@ -237,7 +241,10 @@ async fn join_transaction(
     params: &ProduceParams,
     writes: &mut [(Target, Result<Write, Rejection>)],
 ) {
-    let Some(id) = params.transactional_id.as_deref().filter(|_| writes.len() > 1) else { return };
+    let Some(id) = params.transactional_id.as_deref() else { return };
+    if writes.len() <= 1 {
+        return;
+    }
     let mut found: Vec<&mut Write> = writes.iter_mut().filter_map(|(_, write)| write.as_mut().ok()).collect();
     let batches = found.iter().map(|write| (&*write.partition, &write.records[..])).collect();
     for (index, confirmed) in transaction::join(call, transactions, id, batches).await {
@@ -269,7 +276,9 @@ async fn append(
     write: Write,
 ) -> Result<AppendedBatch, Rejection> {
     let Write { partition, records, confirmed } = write;
-    if let Some(registry) = parts.registry.filter(|_| &*partition.id().topic == SCHEMAS) {
+    if let Some(registry) = parts.registry
+        && &*partition.id().topic == SCHEMAS
+    {
         protect_schemas(call, registry).await?;
     }
     let settings = partition.settings();

@@ -119,9 +119,12 @@ fn describe(
         let id = (topic_id, partition_index);
         let known = offsets.get(&id).and_then(Option::as_ref);
         let log = logs.get(&id);
-        let given_up = known
-            .filter(|_| call.context.connection.is_from_headwater())
-            .map(|known| known.progress.given_up_at(now_ms, log.map_or(0, |log| log.start)));
+        let given_up = match known {
+            Some(known) if call.context.connection.is_from_headwater() => {
+                Some(known.progress.given_up_at(now_ms, log.map_or(0, |log| log.start)))
+            }
+            _ => None,
+        };
         Partition {
             partition_index,
             start_offset: known.map_or(-1, |known| known.progress.start_offset()),

@@ -48,7 +48,9 @@ impl Received {
     /// Adds the acknowledgements for the offsets `first..=last`.
     pub(super) fn push(&mut self, id: PartitionId, first: i64, last: i64, types: &[i8]) {
         let entry = self.0.entry(id).or_insert_with(|| Ok(Acknowledgements::default()));
-        if let Ok(Err(error)) = entry.as_mut().map(|valid| valid.push(first, last, types)) {
+        if let Ok(valid) = entry
+            && let Err(error) = valid.push(first, last, types)
+        {
             *entry = Err(error);
         }
     }
@@ -88,11 +90,10 @@ pub(super) fn find(
     }
     let partition = parts.partitions.led_in(&table, &topic.name, index);
     let partition = partition.map_err(|error| (error_codes::unavailable(error), None))?;
-    parts
-        .session_expiry
-        .leads_in_session(&topic.name, index)
-        .then_some(partition)
-        .ok_or((ErrorCode::NotLeaderOrFollower, None))
+    if !parts.session_expiry.leads_in_session(&topic.name, index) {
+        return Err((ErrorCode::NotLeaderOrFollower, None));
+    }
+    Ok(partition)
 }
 
 /// One request of a session, after its acknowledgements were applied.
@@ -160,7 +161,9 @@ impl Exchange {
 
     /// Starts to store the acknowledgements. A fetch acquires first, so that one write serves both.
     pub(super) fn flush(&self) {
-        self.applied.iter().for_each(|(_, queue, _)| queue.flush());
+        for (_, queue, _) in &self.applied {
+            queue.flush();
+        }
     }
 
     /// Waits until the acknowledgements are committed. Returns the partitions for which they are not.

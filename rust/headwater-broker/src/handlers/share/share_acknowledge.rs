@@ -45,7 +45,9 @@ pub(crate) async fn handle(call: Call, request: ShareAcknowledgeRequest, parts: 
             return call.reply(&response);
         }
     };
-    errors.iter_mut().for_each(|(id, error)| *error = find(&call, parts, *id).err());
+    for (id, error) in &mut errors {
+        *error = find(&call, parts, *id).err();
+    }
     for (id, error) in exchange.confirm(parts.env.now() + STORE_WAIT_MAX).await {
         errors.insert(id, Some(error));
     }

@@ -186,8 +186,11 @@ impl Fetch {
                 if demand.is_busy { *needs_idle_consumer = true } else { queues.swap(0, index) }
             }
             // Before looking for records, so that no change in between is missed.
-            let waiters: Vec<_> =
-                queues.iter().filter(|_| may_wait).map(|(_, queue)| queue.wait(notify)).collect();
+            let waiters: Vec<_> = if may_wait {
+                queues.iter().map(|(_, queue)| queue.wait(notify)).collect()
+            } else {
+                Vec::new()
+            };
             let is_starting = queues.iter().any(|(_, queue)| queue.is_starting());
             // Members that start together should share a small backlog, but all of them are assigned every partition.
             takes_one_partition |= is_starting && !demand.is_record_limit;
@@ -207,8 +210,8 @@ impl Fetch {
                     Ok(None) => {}
                     Ok(delivery) => answers.entry(*id).or_default().delivery = delivery,
                     Err(error) => {
-                        (answers.entry(*id).or_default().error, is_last) =
-                            (Some(read_failure(parts, queue, &error)), true);
+                        answers.entry(*id).or_default().error = Some(read_failure(parts, queue, &error));
+                        is_last = true;
                     }
                 }
             }
@@ -221,7 +224,8 @@ impl Fetch {
                 return;
             }
             // The first attempt registers no waiters, because under load it finds records.
-            if !std::mem::replace(&mut may_wait, true) {
+            if !may_wait {
+                may_wait = true;
                 exchange.flush();
                 continue;
             }
@@ -291,7 +295,9 @@ fn find_queues(
     partitions: &[PartitionId],
     answers: &mut BTreeMap<PartitionId, Answer>,
 ) -> Vec<(PartitionId, Arc<Queue>)> {
-    answers.values_mut().for_each(|answer| answer.error = None);
+    for answer in answers.values_mut() {
+        answer.error = None;
+    }
     let user = &call.context.connection.usage().user;
     let mut queues = Vec::with_capacity(partitions.len());
     for &id in partitions {

@@ -34,7 +34,9 @@ pub(crate) async fn handle(
     };
     for name in request.state_filters {
         match State::from_name(&name) {
-            Some(state) => drop(states.insert(state)),
+            Some(state) => {
+                states.insert(state);
+            }
             None => nothing.unknown_state_filters.push(name),
         }
     }
