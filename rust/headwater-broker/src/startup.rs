@@ -65,7 +65,10 @@ impl Startup {
             let current = self.waiting_for();
             let now = env.now();
             let is_due = current != logged || now - logged_at >= REPEAT_INTERVAL;
-            let Some(wait) = current.as_ref().filter(|_| is_due) else { continue };
+            if !is_due {
+                continue;
+            }
+            let Some(wait) = &current else { continue };
             let waited_s = (now - began).as_secs();
             if now - began < WARN_AFTER {
                 tracing::info!(waited_s, "waiting for {wait}");

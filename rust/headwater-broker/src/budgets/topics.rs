@@ -92,7 +92,9 @@ impl TopicLedger {
             let replicas = || table.topic_by_id(topic.id).into_iter().flat_map(|topic| topic.online());
             let mirror = image.mirrors.get(topic.id);
             if mirror.is_some_and(|mirror| mirror.state == MirrorState::Mirroring) {
-                replicas().for_each(|one| _ = one.log().expire_producers(now_ms, COPIED_EXPIRATION_MS));
+                for replica in replicas() {
+                    replica.log().expire_producers(now_ms, COPIED_EXPIRATION_MS);
+                }
             }
             let producers: usize = replicas().map(|replica| replica.log().producer_count()).sum();
             let configs = image.configs.of(ConfigResourceKind::Topic, &topic.name);

@@ -32,11 +32,14 @@ pub(crate) struct Address {
 impl Address {
     /// Parses `host:port`; an IPv6 address is in brackets.
     pub(crate) fn parse(text: &str) -> Result<Address, JoinFailure> {
-        let parsed = text.rsplit_once(':').and_then(|(host, port)| {
-            let host = host.trim_start_matches('[').trim_end_matches(']');
-            Some(Address { host: host.to_owned(), port: port.parse().ok()? })
-        });
-        parsed.filter(|address| !address.host.is_empty()).ok_or_else(|| JoinFailure::Address(text.to_owned()))
+        let invalid = || JoinFailure::Address(text.to_owned());
+        let (host, port) = text.rsplit_once(':').ok_or_else(invalid)?;
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        let port = port.parse().map_err(|_| invalid())?;
+        if host.is_empty() {
+            return Err(invalid());
+        }
+        Ok(Address { host: host.to_owned(), port })
     }
 }
 
@@ -70,9 +73,9 @@ pub(crate) fn of_others(config: &BrokerConfig, cluster: &Cluster) -> Vec<Address
     let mut addresses = configured(config).unwrap_or_default();
     let image = cluster.controller.image();
     for broker in image.brokers.iter().filter(|broker| broker.node_id != cluster.node_id) {
-        let endpoints = cluster.peers.endpoints(&broker.endpoints).into_iter();
-        addresses
-            .extend(endpoints.map(|Endpoint { host, port, .. }| Address { host: host.clone(), port: *port }));
+        for Endpoint { host, port, .. } in cluster.peers.endpoints(&broker.endpoints) {
+            addresses.push(Address { host: host.clone(), port: *port });
+        }
     }
     addresses.sort();
     addresses.dedup();
@@ -115,11 +118,12 @@ pub(crate) async fn to_register(
     let image = cluster.controller.image();
     let last = image.brokers.get(cluster.node_id);
     for endpoint in endpoints.iter_mut().filter(|endpoint| endpoint.host.is_empty()) {
-        let last =
-            last.and_then(|broker| broker.endpoint(&endpoint.name)).map(|endpoint| endpoint.host.clone());
-        endpoint.host = match own {
-            Some(own) if !own.is_loopback() => own.to_string(),
-            _ => last.filter(|host| !host.is_empty()).or(own.map(|own| own.to_string())).unwrap_or_default(),
+        let last = last.and_then(|broker| broker.endpoint(&endpoint.name));
+        endpoint.host = match (own, last) {
+            (Some(own), _) if !own.is_loopback() => own.to_string(),
+            (_, Some(last)) if !last.host.is_empty() => last.host.clone(),
+            (Some(own), _) => own.to_string(),
+            (None, _) => String::new(),
         };
     }
     endpoints
@@ -128,8 +132,10 @@ pub(crate) async fn to_register(
 /// Returns the local address of a connection to one of `others`, if possible one that other machines can use.
 pub(crate) async fn own_address(env: &Env, others: &[Address]) -> Option<IpAddr> {
     let connect = |Address { host, port }| async move {
-        let connected = tokio::time::timeout(CONNECT_TIMEOUT, env.connect(&host, port)).await;
-        Some(connected.ok()?.ok()?.local_addr()?.ip().to_canonical())
+        let Ok(Ok(connection)) = tokio::time::timeout(CONNECT_TIMEOUT, env.connect(&host, port)).await else {
+            return None;
+        };
+        Some(connection.local_addr()?.ip().to_canonical())
     };
     let mut connecting: FuturesUnordered<_> = others.iter().cloned().map(connect).collect();
     let mut own = None;

@@ -83,7 +83,8 @@ impl SessionExpiry {
         self.leads(topic, index, self.is_isolated())
     }
 
-    /// Find out `is_in_doubt` before this reads the image: sessions and leases are renewed after the metadata.
+    /// The caller must compute `is_in_doubt` before this reads the image. A renewal updates the metadata first, so in the
+    /// other order an outdated image could be combined with a renewed session or lease.
     fn leads(&self, topic: &str, index: i32, is_in_doubt: bool) -> bool {
         // Use the image instead of the replica's role, which is updated later.
         let image = self.cluster.controller.image();

@@ -137,7 +137,9 @@ impl Layers<'_> {
         let mut resolved = self.named_topic_value(key, name, topic);
         if key.name == "min.insync.replicas" && resolved.source == Source::Default {
             let value = min_insync_replicas.to_string();
-            resolved.synonyms.iter_mut().for_each(|synonym| synonym.value.clone_from(&value));
+            for synonym in &mut resolved.synonyms {
+                synonym.value.clone_from(&value);
+            }
             resolved.value = Some(value);
         }
         resolved

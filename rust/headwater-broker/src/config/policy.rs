@@ -130,7 +130,7 @@ impl ConfigPolicy for TablePolicy {
         let key = topic_key(name)?;
         let set = image.configs.of(ConfigResourceKind::Topic, topic);
         let resolved = self.shared_layers(image).named_topic_value(key, topic, set.map(AsRef::as_ref));
-        resolved.value.filter(|_| resolved.source != Source::Default)
+        if resolved.source == Source::Default { None } else { resolved.value }
     }
 
     fn default_value(&self, image: &MetadataImage, resource: &ConfigResource, name: &str) -> Option<String> {

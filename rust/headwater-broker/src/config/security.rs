@@ -189,10 +189,12 @@ impl BrokerConfig {
         for listener in self.listeners().to_vec() {
             let name = listener.name.to_ascii_lowercase();
             let own = format!("{name}.KafkaServer");
-            let has_sasl = self.protocol_of(&listener.name)?.has_sasl();
+            if !self.protocol_of(&listener.name)?.has_sasl() {
+                continue;
+            }
             let found = file.sections().find(|section| *section == own);
             let found = found.or_else(|| file.sections().find(|section| *section == "KafkaServer"));
-            let Some(section) = found.filter(|_| has_sasl) else { continue };
+            let Some(section) = found else { continue };
             for (mechanism, login) in file.logins(section).map_err(invalid)? {
                 let key = format!("{LISTENER_PREFIX}{name}.{mechanism}.sasl.jaas.config");
                 let keys: [&str; 3] =

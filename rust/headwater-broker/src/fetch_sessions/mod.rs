@@ -256,8 +256,11 @@ impl FetchSessions {
         let Some(entry) = entries.get_mut(&session_id) else { return Ok(()) };
         let grows = size > entry.size;
         entry.size = size;
-        let owner = (grows && !entry.is_follower).then(|| entry.owner.clone());
-        if owner.is_some_and(|owner| !self.has_room(&entries, &owner, 0)) {
+        if !grows || entry.is_follower {
+            return Ok(());
+        }
+        let owner = entry.owner.clone();
+        if !self.has_room(&entries, &owner, 0) {
             entries.remove(&session_id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
@@ -335,7 +338,9 @@ impl FetchSessions {
         let mut used = more;
         for entry in entries.values().filter(|entry| !entry.is_follower) {
             used += entry.size;
-            held += if entry.owner == owner { entry.size } else { 0 };
+            if entry.owner == owner {
+                held += entry.size;
+            }
         }
         is_fair(held, used, self.partitions_max)
     }
@@ -349,26 +354,32 @@ impl FetchSessions {
 fn evict_for(entries: &mut HashMap<i32, Entry>, owner: &str) -> bool {
     let consumers = || entries.iter().filter(|(_, entry)| !entry.is_follower);
     let mut counts = BTreeMap::from([(owner, 0)]);
-    consumers().for_each(|(_, entry)| *counts.entry(&entry.owner).or_default() += 1);
+    for (_, entry) in consumers() {
+        *counts.entry(&entry.owner).or_default() += 1;
+    }
     let others = consumers().filter(|(_, entry)| counts[&*entry.owner] > 2 * counts[owner] + 1);
     let victim = others.map(|(id, entry)| (counts[&*entry.owner], -entry.used_ms, *id)).max();
-    victim.is_some_and(|(.., id)| entries.remove(&id).is_some())
+    let Some((.., id)) = victim else { return false };
+    entries.remove(&id);
+    true
 }
 
 /// Evicts a session to make room for a new one with `size` partitions: one that is unused, or an old one that is
 /// smaller. As in Kafka, a follower can replace any consumer, but not the other way round.
 fn make_room(entries: &mut HashMap<i32, Entry>, size: usize, is_follower: bool, now_ms: i64) -> bool {
     let old = |ms: i64| now_ms.saturating_sub(ms) > STALE_AFTER_MS;
-    let stale = entries.iter().min_by_key(|(id, entry)| (entry.used_ms, **id));
-    let victim = stale.filter(|(_, entry)| old(entry.used_ms)).map(|(id, _)| *id).or_else(|| {
-        let is_less_important = |entry: &Entry| match entry.is_follower == is_follower {
-            true => old(entry.created_ms) && entry.size < size,
-            false => is_follower,
-        };
+    let is_less_important = |entry: &Entry| match entry.is_follower == is_follower {
+        true => old(entry.created_ms) && entry.size < size,
+        false => is_follower,
+    };
+    let mut victim = entries.iter().min_by_key(|(id, entry)| (entry.used_ms, **id));
+    if !victim.is_some_and(|(_, entry)| old(entry.used_ms)) {
         let evictable = entries.iter().filter(|(_, entry)| is_less_important(entry));
-        evictable.min_by_key(|(id, entry)| (entry.is_follower, entry.size, **id)).map(|(id, _)| *id)
-    });
-    victim.is_some_and(|id| entries.remove(&id).is_some())
+        victim = evictable.min_by_key(|(id, entry)| (entry.is_follower, entry.size, **id));
+    }
+    let Some((&id, _)) = victim else { return false };
+    entries.remove(&id);
+    true
 }
 
 fn topic_key(uses_ids: bool, name: &Str, id: Uuid) -> TopicKey {
@@ -391,7 +402,7 @@ fn requested_partitions(request: &FetchRequest, uses_ids: bool) -> Vec<Partition
             // Fetch has no field for this: a follower sends a non-zero directory id only if it has flushed
             // everything below the fetch offset. See `replication::session`.
             is_flushed: partition.replica_directory_id != Uuid::ZERO,
-            high_watermark: Some(partition.high_watermark).filter(|offset| *offset != i64::MAX),
+            high_watermark: (partition.high_watermark != i64::MAX).then_some(partition.high_watermark),
         }));
     }
     requested
@@ -481,9 +492,12 @@ impl Session {
             return Vec::new();
         }
         self.checked_at = Some(now);
-        let unchanged = self.queue.iter().filter(|(position, _)| !self.unread.contains(position));
-        let changed = unchanged.filter(|(_, known)| has_changed(&known.requested, known.log_start));
-        let changed: BTreeSet<u64> = changed.map(|(position, _)| *position).collect();
+        let mut changed = BTreeSet::new();
+        for (position, known) in &self.queue {
+            if !self.unread.contains(position) && has_changed(&known.requested, known.log_start) {
+                changed.insert(*position);
+            }
+        }
         self.unread.extend(&changed);
         self.partitions_at(&changed)
     }

@@ -102,7 +102,7 @@ impl Health {
     /// Returns everything that is wrong with this node.
     pub(crate) fn problems(&self) -> Vec<Problem> {
         let mut problems = self.resource_problems();
-        let replicas = self.replica_problem().filter(|_| !rejects_writes(&problems));
+        let replicas = if rejects_writes(&problems) { None } else { self.replica_problem() };
         let metadata = self.cluster.controller.defect().map(|defect| {
             format!("this node can no longer apply metadata: {defect}; fix the cause, then restart the node")
         });
@@ -121,8 +121,9 @@ impl Health {
         let node_id = self.cluster.node_id;
         let is_active = image.brokers.is_active(node_id);
         let mut measured = self.measured.lock();
-        measured.has_caught_up &=
-            is_active && !measured.speed.is_demoted && !image.brokers.is_demoted(node_id);
+        if !is_active || measured.speed.is_demoted || image.brokers.is_demoted(node_id) {
+            measured.has_caught_up = false;
+        }
         if measured.has_caught_up || !is_active {
             return None;
         }
@@ -141,13 +142,15 @@ impl Health {
     /// Returns the names of the partitions whose log cannot be opened.
     pub(crate) fn offline_replicas(&self) -> Vec<String> {
         let table = self.partitions.table();
-        let offline = table.topics().flat_map(|topic| {
-            let slots = topic.slots.iter().enumerate();
-            slots
-                .filter(|(_, slot)| matches!(slot, Slot::Offline))
-                .map(|(index, _)| format!("{}-{index}", topic.name))
-        });
-        offline.collect()
+        let mut offline = Vec::new();
+        for topic in table.topics() {
+            for (index, slot) in topic.slots.iter().enumerate() {
+                if matches!(slot, Slot::Offline) {
+                    offline.push(format!("{}-{index}", topic.name));
+                }
+            }
+        }
+        offline
     }
 
     /// Returns the problems of the disk, the clock, the memory and the network.
@@ -158,7 +161,8 @@ impl Health {
         let speed = conditions::disk_speed(&measured.speed);
         let clock = measured.clock.map(conditions::clock);
         let image = self.cluster.controller.image();
-        // Otherwise, the other node is more likely down, which the status shows anyway.
+        // Only report a link if one of its ends is demoted for it. Otherwise the other node is more likely down, which the
+        // status shows anyway.
         let is_demoted = |id: i32| image.brokers.demoted().contains(&(id, Demotion::BrokenLink));
         let unreached = measured.unreached.iter().copied();
         let unreached =

@@ -81,7 +81,9 @@ impl Health {
             self.log_changes(&mut logged);
             let is_watchful = images.borrow().brokers.len() > 1 || self.measured.lock().speed.is_suspect();
             // A single node leaves an idle disk alone.
-            let has_flushed = std::mem::replace(&mut rounds, flush_rounds()) != rounds;
+            let rounds_before = rounds;
+            rounds = flush_rounds();
+            let has_flushed = rounds != rounds_before;
             if is_watchful || has_flushed {
                 probe = self.await_probe(probe.unwrap_or_else(|| self.start_probe())).await;
             }
@@ -101,9 +103,9 @@ impl Health {
         let ask = |node_id: i32| async move {
             let peer = cluster.peer(node_id)?;
             let question = (Kind::Vitals, Bytes::new());
-            let answer =
-                timeout(INTERVAL, cluster.peers.send_to_peer(&peer, Purpose::Health, question, INTERVAL));
-            Some((node_id, decode::<Vitals>(&answer.await.ok()?.ok()?)?))
+            let call = cluster.peers.send_to_peer(&peer, Purpose::Health, question, INTERVAL);
+            let Ok(Ok(answer)) = timeout(INTERVAL, call).await else { return None };
+            Some((node_id, decode::<Vitals>(&answer)?))
         };
         // The leader of the quorum must know whether it reaches a fenced node, and whether it is reached itself. A node
         // that answers is asked again, or it would look as if it had just returned when it is unfenced.
@@ -137,7 +139,7 @@ impl Health {
             answers.iter().filter(|(_, one)| one.unreached.contains(&cluster.node_id)).map(|(id, _)| *id);
         let mut measured = self.measured.lock();
         measured.unreached = count_in_a_row(&mut streaks.unreached, missed, MISSES_MIN);
-        // A node that has just started was unreached a moment ago.
+        // Wait for several rounds here too, because others report a node that has just started as unreached for a moment.
         measured.unheard = count_in_a_row(&mut streaks.unheard, unheard, MISSES_MIN);
         measured.stalled = stalls.iter().filter(|(id, _)| !measured.unreached.contains(id)).collect();
         answers

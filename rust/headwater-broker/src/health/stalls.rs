@@ -30,6 +30,29 @@ struct StalledLink {
     echo: Option<TaskHandle<bool>>,
 }
 
+impl StalledLink {
+    /// Starts an echo if one is due. Returns `false` if an echo has returned, or the other node was removed.
+    fn check(&mut self, node_id: i32, env: &Env, cluster: &Cluster) -> bool {
+        let Some(peer) = cluster.peer(node_id) else { return false };
+        let is_echo_due = match &mut self.echo {
+            None => env.now() >= self.stalled_at + LISTED_MIN,
+            Some(echo) => match echo.now_or_never() {
+                None => false,
+                Some(Ok(true)) => return false,
+                Some(_) => true,
+            },
+        };
+        if is_echo_due {
+            let peers = cluster.peers.clone();
+            let message = (Kind::Echo, vec![0; ECHO_BYTES].into());
+            let echo =
+                async move { peers.send_to_peer(&peer, Purpose::Echo, message, ECHO_TIMEOUT).await.is_ok() };
+            self.echo = Some(env.spawn("check-stalled-link", echo));
+        }
+        true
+    }
+}
+
 impl Stalls {
     /// Records that replication with a node has stalled, although the node has answered all the time.
     pub(super) fn add(&mut self, node_id: i32, stall: Stall, now: Instant) {
@@ -39,23 +62,7 @@ impl Stalls {
 
     /// Removes the links that work again, and starts echoes on the others.
     pub(super) fn check(&mut self, env: &Env, cluster: &Cluster) {
-        self.0.retain(|node_id, link| {
-            let Some(peer) = cluster.peer(*node_id) else { return false };
-            match link.echo.as_mut().map(FutureExt::now_or_never) {
-                Some(Some(Ok(true))) => return false,
-                Some(None) => {}
-                None if env.now() < link.stalled_at + LISTED_MIN => {}
-                None | Some(Some(_)) => {
-                    let peers = cluster.peers.clone();
-                    let message = (Kind::Echo, vec![0; ECHO_BYTES].into());
-                    let echo = async move {
-                        peers.send_to_peer(&peer, Purpose::Echo, message, ECHO_TIMEOUT).await.is_ok()
-                    };
-                    link.echo = Some(env.spawn("check-stalled-link", echo));
-                }
-            }
-            true
-        });
+        self.0.retain(|node_id, link| link.check(*node_id, env, cluster));
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (i32, Stall)> {

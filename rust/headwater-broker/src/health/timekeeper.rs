@@ -48,9 +48,13 @@ impl Timekeeper {
         let path = health.partitions.log_dir.path().join(FILE_NAME);
         let file = path.clone();
         let stored = health.env.blocking(move || stored::read(env.disk(), &file)).await;
-        let stored =
-            stored.inspect_err(|error| tracing::warn!(%error, "cannot read the time of the last run"));
-        let stored: Option<Stored> = stored.ok().flatten();
+        let stored: Option<Stored> = match stored {
+            Ok(stored) => stored,
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the time of the last run");
+                None
+            }
+        };
         let retention_checked_ms = stored.as_ref().map(|stored| stored.retention_checked_ms);
         let seen = SeenTime::restore(stored.map(|stored| stored.times), health.env.uptime_ms());
         Self { check: ClockCheck::new(seen), path, retention_checked_ms, stored: None, writing: None }
@@ -95,7 +99,11 @@ impl Timekeeper {
 
     /// Writes the file regularly, and after each jump: the next run must not take that for time in which the node was off.
     fn store(&mut self, health: &Health, uptime_ms: i64, clock: i64) {
-        self.writing.take_if(|writing| writing.now_or_never().is_some());
+        if let Some(writing) = &mut self.writing
+            && writing.now_or_never().is_some()
+        {
+            self.writing = None;
+        }
         let is_current = self.stored.is_some_and(|(at_ms, stored_clock)| {
             uptime_ms - at_ms < STORE_INTERVAL_MS && clock.abs_diff(stored_clock) <= CLOCK_TOLERANCE_MS
         });

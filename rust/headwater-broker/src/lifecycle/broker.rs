@@ -129,10 +129,9 @@ impl Broker {
         memory: Option<MemoryNetwork>,
     ) -> Result<BrokerHandle, StartError> {
         config.memory = config.memory_in(&env);
-        config
-            .replaced
-            .iter()
-            .for_each(|problem| tracing::warn!("using the default of a tuning setting: {problem}"));
+        for problem in config.replaced.iter() {
+            tracing::warn!("using the default of a tuning setting: {problem}");
+        }
         let idle = without_effect(broker_keys(), config.values().keys().map(String::as_str));
         if !idle.is_empty() {
             tracing::info!(
@@ -192,10 +191,11 @@ async fn start_behind(
             gate.tasks.spawn("accept-tcp", accept_tcp(gate.clone(), between_nodes.clone(), socket));
         }
     }
-    let local_name = local.map(|(name, listener)| {
+    let mut local_name = None;
+    if let Some((name, listener)) = local {
         gate.tasks.spawn("accept-local", accept_local(gate.clone(), PLAINTEXT.into(), listener));
-        name
-    });
+        local_name = Some(name);
+    }
     let opening = format!("the data directory {} to open", config.data_dir().display());
     gate.startup.wait_for(&opening);
     let identity = membership::find(gate, config, &addresses).await?;
@@ -334,7 +334,7 @@ async fn bring_up(
     if accepts_data_loss {
         report_accepted_loss(cluster);
     }
-    // The metadata is current now, and the broker is not active yet, which may cause an election.
+    // Start to log elections here: the metadata is current now, and the activation of this broker may cause one.
     node.tasks.spawn_until_stop("log-elections", node.elections.clone().watch(&cluster.controller));
     let reconciler = Box::pin(open_logs(node, created, lost_page_cache)).await?;
     node.startup.wait_for("the other replicas of leaderless partitions to report their logs");
@@ -546,9 +546,13 @@ fn bind_local(env: &Env, config: &BrokerConfig) -> Option<(Arc<str>, LocalListen
     let mut unique = [0; 16];
     env.fill_random(&mut unique);
     let name = format!("{LOCAL_NAME_PREFIX}{}", Uuid::from_bytes(unique));
-    let bound =
-        listen_local(&name).inspect_err(|error| tracing::debug!(%error, "cannot bind the local socket"));
-    Some((name.into(), bound.ok()?))
+    match listen_local(&name) {
+        Ok(listener) => Some((name.into(), listener)),
+        Err(error) => {
+            tracing::debug!(%error, "cannot bind the local socket");
+            None
+        }
+    }
 }
 
 /// A handle to a running broker. Clones refer to the same broker. If the last one is dropped without
@@ -646,14 +650,14 @@ impl BrokerHandle {
     /// Returns whether an authenticated user, or the anonymous one, may `describe` the cluster from `address`.
     pub fn may_describe_cluster(&self, user: Option<&str>, address: IpAddr) -> bool {
         let Ok(authorizer) = Authorizer::new(self.config()) else { return false };
-        authorizer.identify(user).requester(Some(address)).is_none_or(|requester| {
-            self.metadata().access.acls.allows(
-                requester,
-                Operation::Describe,
-                ResourceKind::Cluster,
-                CLUSTER_NAME,
-            )
-        })
+        let identity = authorizer.identify(user);
+        let Some(requester) = identity.requester(Some(address)) else { return true };
+        self.metadata().access.acls.allows(
+            requester,
+            Operation::Describe,
+            ResourceKind::Cluster,
+            CLUSTER_NAME,
+        )
     }
 
     /// Returns the certificates of a listener with TLS.
@@ -713,11 +717,9 @@ impl BrokerHandle {
             membership::hand_over(&node.cluster, &node.partitions).await;
         }
         node.tasks.stop.cancel();
-        node.partitions
-            .table()
-            .topics()
-            .flat_map(|topic| topic.online())
-            .for_each(|partition| partition.leave());
+        for partition in node.partitions.table().topics().flat_map(|topic| topic.online()) {
+            partition.leave();
+        }
         node.tasks.join().await;
         node.cluster.controller.shutdown().await;
         node.audit.end_interval();

@@ -28,7 +28,10 @@ const PROBLEM_MS: i64 = 7 * DAY_MS;
 /// Fails if this node is meant for a cluster, but no other node could work with its certificate.
 pub(super) fn check_at_start(security: &Security, config: &BrokerConfig) -> Result<(), ConfigError> {
     let name = &security.between_nodes.listener;
-    let Some(tls) = security.between_nodes.tls.as_ref().filter(|_| joins(config)) else { return Ok(()) };
+    let Some(tls) = &security.between_nodes.tls else { return Ok(()) };
+    if !joins(config) {
+        return Ok(());
+    }
     let checked = tls.current().check(configured_host(config, name).as_deref(), true);
     checked.map(drop).map_err(|why| {
         ConfigError::Contradiction(why.context(&format!("nodes cannot use the listener {name}")))
@@ -63,8 +66,12 @@ impl Watch {
         loop {
             let host = self.host();
             let as_node = self.serves_nodes();
-            if checked.replace((host.clone(), as_node)) != checked {
-                host.iter().for_each(|host| self.tls.add_host(host));
+            let usage = Some((host.clone(), as_node));
+            if checked != usage {
+                checked = usage;
+                if let Some(host) = &host {
+                    self.tls.add_host(host);
+                }
                 let outcome = self.tls.current().check(host.as_deref(), as_node);
                 defect = outcome.err().map(|why| format!("connections to the listener {name} fail: {why}"));
             }
@@ -129,7 +136,8 @@ impl Watch {
         let host = self.host();
         let load = move || set.check(host.as_deref(), true).map(|chain| (chain, set.load_client()));
         let (chain, credentials) = self.gate.tasks.env().blocking(load).await?;
-        let (Some(server), others) = (self.gate.server(), self.others()) else { return Ok(()) };
+        let Some(server) = self.gate.server() else { return Ok(()) };
+        let others = self.others();
         let security = Arc::new(self.gate.security.between_nodes.with_credentials(credentials));
         let trials =
             others.iter().map(|peer| server.cluster.peers.try_certificates(peer, security.clone(), &chain));
@@ -150,11 +158,12 @@ impl Watch {
 
     /// Returns the host that the listener advertises, once it is known.
     fn host(&self) -> Option<String> {
-        configured_host(&self.config, &self.listener.name).or_else(|| {
-            let cluster = &self.gate.server()?.cluster;
-            let image = cluster.controller.image();
-            let host = &image.brokers.get(cluster.node_id)?.endpoint(&self.listener.name)?.host;
-            (!host.is_empty()).then(|| host.clone())
-        })
+        if let Some(host) = configured_host(&self.config, &self.listener.name) {
+            return Some(host);
+        }
+        let cluster = &self.gate.server()?.cluster;
+        let image = cluster.controller.image();
+        let host = &image.brokers.get(cluster.node_id)?.endpoint(&self.listener.name)?.host;
+        (!host.is_empty()).then(|| host.clone())
     }
 }

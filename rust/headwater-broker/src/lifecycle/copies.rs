@@ -28,9 +28,10 @@ pub(super) async fn check_not_running(
 ) -> Result<(), BrokerError> {
     let image = cluster.controller.image();
     // The copy of a single node is a separate cluster.
-    let Some(last) = image.brokers.get(cluster.node_id).filter(|_| image.brokers.len() > 1) else {
+    if image.brokers.len() <= 1 {
         return Ok(());
-    };
+    }
+    let Some(last) = image.brokers.get(cluster.node_id) else { return Ok(()) };
     let endpoints = cluster.peers.endpoints(&last.endpoints).into_iter();
     let checks = endpoints.map(|endpoint| check_endpoint(env, cluster, endpoint, own.contains(endpoint)));
     join_all(checks).await.into_iter().collect()
@@ -57,12 +58,13 @@ async fn check_endpoint(
         match tokio::join!(timeout(ATTEMPT_TIMEOUT, greeting), accepts) {
             (Ok(answer), _) => {
                 let found = answer.ok().and_then(|answer| decode::<Hello>(&answer));
-                return match found
-                    .is_some_and(|found| found.node_id == Some(node_id) && found.incarnation != incarnation)
+                if let Some(found) = found
+                    && found.node_id == Some(node_id)
+                    && found.incarnation != incarnation
                 {
-                    true => Err(BrokerError::Running { node_id, address }),
-                    false => Ok(()),
-                };
+                    return Err(BrokerError::Running { node_id, address });
+                }
+                return Ok(());
             }
             (Err(_), false) => break,
             (Err(_), true) if has_warned => {}

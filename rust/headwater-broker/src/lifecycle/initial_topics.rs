@@ -97,7 +97,8 @@ pub(super) async fn create(node: &Node, is_new: bool) {
     node.startup.wait_for(format!("the cluster to create the topics of `{SETTING}`"));
     let replicas = nodes.min(DEFAULT_REPLICAS);
     for mut topic in topics {
-        // The default would give the topic too few replicas for good. Fail instead: the late node then creates it.
+        // While a node is missing, the default would give the topic too few replicas for good. Ask for the full number, which
+        // fails now. The missing node creates the topic when it starts.
         if topic.replication_factor == -1 && controller.image().brokers.len() < replicas {
             topic.replication_factor = replicas as i16;
         }

@@ -95,9 +95,13 @@ impl Search<'_> {
             }
             for (address, _) in answered.iter().filter(|(_, other)| other.cluster_id.is_some()) {
                 startup.wait_for("the cluster to accept this node");
-                startup.set_obstacle(
-                    obstacle.take().or_else(|| Some(format!("{address} has not accepted it yet, which takes a metadata quorum; if most voters have lost their disks, see `headwater cluster recover`"))),
-                );
+                let reason = obstacle.take().unwrap_or_else(|| {
+                    format!(
+                        "{address} has not accepted it yet, which takes a metadata quorum; if most voters have lost their \
+                         disks, see `headwater cluster recover`"
+                    )
+                });
+                startup.set_obstacle(Some(reason));
                 match self.join(address).await? {
                     Ok(outcome) => return Ok(outcome),
                     Err(reason) => obstacle = Some(reason),
@@ -212,14 +216,14 @@ pub(crate) async fn check_cluster(
 ) -> Result<(), JoinFailure> {
     let hello =
         Hello { incarnation: Uuid::ZERO, cluster_id: Some(own), node_id: None, addresses: Vec::new() };
-    let calls = addresses.iter().map(async |address| {
-        let answer = tokio::time::timeout(CHECK_TIMEOUT, greet(peers, address, &hello)).await;
-        (address, answer.ok().and_then(Result::ok).and_then(|other| other.cluster_id))
-    });
-    match join_all(calls).await.into_iter().find(|(_, other)| other.is_some_and(|other| other != own)) {
-        Some((address, Some(other))) => {
-            Err(JoinFailure::OtherCluster { own, address: address.to_string(), other })
+    let calls =
+        addresses.iter().map(|address| tokio::time::timeout(CHECK_TIMEOUT, greet(peers, address, &hello)));
+    for (address, answer) in addresses.iter().zip(join_all(calls).await) {
+        if let Ok(Ok(Hello { cluster_id: Some(other), .. })) = answer
+            && other != own
+        {
+            return Err(JoinFailure::OtherCluster { own, address: address.to_string(), other });
         }
-        _ => Ok(()),
     }
+    Ok(())
 }

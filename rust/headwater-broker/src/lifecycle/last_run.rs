@@ -32,8 +32,13 @@ pub(super) async fn begin(
 
 /// Records the registration of this process, and how far its metadata has come.
 pub(super) async fn update(env: &Env, config: &BrokerConfig, cluster: &Cluster) -> Result<(), StartError> {
-    let reached = (Some(cluster.broker_epoch()), cluster.controller.image().index);
-    change(env, config, move |last_run| (last_run.epoch, last_run.metadata_index) = reached).await.map(drop)
+    let epoch = cluster.broker_epoch();
+    let metadata_index = cluster.controller.image().index;
+    let record = move |last_run: &mut LastRun| {
+        last_run.epoch = Some(epoch);
+        last_run.metadata_index = metadata_index;
+    };
+    change(env, config, record).await.map(drop)
 }
 
 async fn change(
@@ -44,12 +49,11 @@ async fn change(
     let owned_env = env.clone();
     let path = config.data_dir().join(FILE_NAME);
     env.blocking(move || {
-        let changed = stored::read(owned_env.disk(), &path).and_then(|last_run| {
-            let mut last_run = last_run.unwrap_or_default();
-            change(&mut last_run);
-            write(owned_env.disk(), &path, &last_run).map(|()| last_run)
-        });
-        changed.map_err(|source| StartError::File { path, source })
+        let failed = |source| StartError::File { path: path.clone(), source };
+        let mut last_run = stored::read(owned_env.disk(), &path).map_err(failed)?.unwrap_or_default();
+        change(&mut last_run);
+        write(owned_env.disk(), &path, &last_run).map_err(failed)?;
+        Ok(last_run)
     })
     .await
 }

@@ -75,7 +75,10 @@ pub(crate) async fn find(
         };
         env.blocking(read).await?
     };
-    if let Some(node_id) = owner.map(|owner| owner.node_id).or(node_id).filter(|_| !names_node(&config)) {
+    let stored_id = owner.map(|owner| owner.node_id).or(node_id);
+    if let Some(node_id) = stored_id
+        && !names_node(&config)
+    {
         config.set("node.id", &node_id.to_string())?;
     }
     let cluster_id = owner.map(|owner| owner.cluster_id);

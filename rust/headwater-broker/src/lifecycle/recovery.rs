@@ -148,10 +148,11 @@ impl Recovery {
             others().filter(|broker| standings.iter().all(|standing| standing.node_id != broker.node_id));
         // Without a cluster id, so that nodes with an empty disk or of another cluster answer too.
         let stranger = Asker::new(&self.env, Uuid::ZERO, self.security.clone());
-        join_all(asker.addresses_of(silent).iter().map(|address| stranger.check_accepted(address)))
-            .await
-            .into_iter()
-            .collect::<Result<(), _>>()?;
+        let addresses = asker.addresses_of(silent);
+        let checks = addresses.iter().map(|address| stranger.check_accepted(address));
+        for outcome in join_all(checks).await {
+            outcome?;
+        }
         Ok(standings)
     }
 
@@ -220,11 +221,8 @@ impl Asker {
             node_id: None,
             addresses: Vec::new(),
         };
-        match self
-            .peers
-            .send_to_address((&address.host, address.port), (Kind::Hello, encode(&hello)), ASK_TIMEOUT)
-            .await
-        {
+        let message = (Kind::Hello, encode(&hello));
+        match self.peers.send_to_address((&address.host, address.port), message, ASK_TIMEOUT).await {
             // `Other` means that the node has rejected the connection; network errors have more specific kinds.
             Err(error) if error.kind() == io::ErrorKind::Other => {
                 Err(RecoveryError::Rejected { address: address.to_string(), reason: error.to_string() })

@@ -160,15 +160,20 @@ fn mirrors(node: &Node, out: &mut Exposition) {
     let mut stopped_topics = Vec::new();
     for mirror in image.mirrors.iter().filter(|mirror| mirror.state == MirrorState::Mirroring) {
         for (index, state) in (0..).zip(&mirror.partitions) {
-            let leads = node.session_expiry.still_leads(&mirror.topic, index);
-            let Some(replica) = table.replica(mirror.topic_id, index).filter(|_| leads) else { continue };
+            if !node.session_expiry.still_leads(&mirror.topic, index) {
+                continue;
+            }
+            let Some(replica) = table.replica(mirror.topic_id, index) else { continue };
             stopped.push((replica_labels(replica), u8::from(state.stopped.is_some())));
-            let report = replica.report(state).filter(|_| state.stopped.is_none());
-            let lag = report.map(|report| (report.source_end - replica.log().high_watermark()).max(0));
-            lags.extend(lag.map(|lag| (replica_labels(replica), lag)));
-            if mirror.is_continuous {
-                let age = report.map(|report| now_ms.saturating_sub(report.time_ms).max(0) as f64 / 1000.0);
-                ages.extend(age.map(|age| (replica_labels(replica), age)));
+            if state.stopped.is_none()
+                && let Some(report) = replica.report(state)
+            {
+                let lag = (report.source_end - replica.log().high_watermark()).max(0);
+                lags.push((replica_labels(replica), lag));
+                if mirror.is_continuous {
+                    let age_ms = now_ms.saturating_sub(report.time_ms).max(0);
+                    ages.push((replica_labels(replica), age_ms as f64 / 1000.0));
+                }
             }
             if mirror.is_continuous && index == 0 {
                 let point = mirror.recovery_point.as_ref();
@@ -225,7 +230,7 @@ fn quorum(node: &Node, out: &mut Exposition) {
     let image = controller.image();
     let voters = node.cluster.voters();
     // A node that is cut off still remembers the last leader.
-    let leader = controller.leader().filter(|_| !node.session_expiry.is_isolated());
+    let leader = if node.session_expiry.is_isolated() { None } else { controller.leader() };
     let mut add = |name: &str, help, count: usize| {
         let count = if leader == Some(node_id) { count } else { 0 };
         out.single(&format!("kafka_controller_kafkacontroller_{name}"), help, count);

@@ -84,8 +84,10 @@ impl Newcomers {
                 .by_address
                 .iter()
                 .filter_map(|(address, own)| Some((own.len(), Reverse(*own.keys().next()?), *address)));
-            if let Some((_, Reverse(id), address)) = oldest.max() {
-                state.remove(address, id).inspect(CancellationToken::cancel);
+            if let Some((_, Reverse(id), address)) = oldest.max()
+                && let Some(evicted) = state.remove(address, id)
+            {
+                evicted.cancel();
             }
         }
         let id = state.next_id;

@@ -34,7 +34,8 @@ pub(super) fn handle(server: &Arc<Server>, row: &'static ApiRow, call: Call, bod
     use ApiKey::*;
     let can_fail = matches!(row.key, Produce | Fetch | OffsetCommit | TxnOffsetCommit | EndTxn)
         && !call.context.connection.is_from_node();
-    let Some(owner) = can_fail.then(|| server.faults.owner(&server.env)).flatten() else {
+    let owner = if can_fail { server.faults.owner(&server.env) } else { None };
+    let Some(owner) = owner else {
         return (row.handle)(server.clone(), call, body);
     };
     let header = RequestHeader {
@@ -118,16 +119,20 @@ impl Exchange {
         question.transactional_id = request.transactional_id.as_ref().map(Str::to_string);
         for topic in &request.topic_data {
             let name = self.name(&topic.name, topic.topic_id);
-            question.batches.extend(topic.partition_data.iter().filter_map(|partition| {
-                let header = BatchHeader::parse(partition.records.as_ref()?).ok()?;
-                header.has_producer_id().then(|| Batch {
-                    topic: name.clone(),
-                    partition: partition.index,
-                    producer_id: header.producer_id,
-                    producer_epoch: header.producer_epoch,
-                    sequence: header.base_sequence,
-                })
-            }));
+            for partition in &topic.partition_data {
+                if let Some(records) = &partition.records
+                    && let Ok(header) = BatchHeader::parse(records)
+                    && header.has_producer_id()
+                {
+                    question.batches.push(Batch {
+                        topic: name.clone(),
+                        partition: partition.index,
+                        producer_id: header.producer_id,
+                        producer_epoch: header.producer_epoch,
+                        sequence: header.base_sequence,
+                    });
+                }
+            }
             question.topics.push(name);
         }
         let rejection = self.before(&question).await?;

@@ -187,8 +187,10 @@ fn log_connection_error(metrics: &Metrics, peer: PeerAddress, error: &Connection
             let hint = "`socket.request.max.bytes` and `headwater.memory.bytes` limit the size of requests";
             tracing::warn!(%peer, %error, hint, "connection closed");
         }
-        // It is in the audit log.
-        ConnectionError::Handshake(_) => _ = metrics.connections_failed.inc(),
+        // The audit log already has the failed login.
+        ConnectionError::Handshake(_) => {
+            metrics.connections_failed.inc();
+        }
         ConnectionError::Panic(_) => {
             metrics.connections_failed.inc();
             tracing::error!(%peer, %error, "connection closed");

@@ -148,8 +148,13 @@ fn file_to_pass(range: &FileRange) -> Option<ReadOnlyFile> {
     if range.length < DIRECT_READ_BYTES_MIN {
         return None;
     }
-    let opened = ReadOnlyFile::of(range.file.raw_fd()?);
-    opened.inspect_err(|error| tracing::debug!(%error, "cannot pass a segment file descriptor")).ok()
+    match ReadOnlyFile::of(range.file.raw_fd()?) {
+        Ok(file) => Some(file),
+        Err(error) => {
+            tracing::debug!(%error, "cannot pass a segment file descriptor");
+            None
+        }
+    }
 }
 
 /// Returns whether only the descriptor was rejected and the connection still works: too many descriptors are in flight

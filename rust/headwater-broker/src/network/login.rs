@@ -113,16 +113,9 @@ async fn answer(
             }
             let image = gate.image();
             let node_id = gate.server().map(|server| server.cluster.node_id);
-            Reply::to(
-                &header,
-                &handlers::versions_response(
-                    context,
-                    &request,
-                    header.api_version,
-                    image.as_deref(),
-                    node_id,
-                ),
-            )
+            let response =
+                handlers::versions_response(context, &request, header.api_version, image.as_deref(), node_id);
+            Reply::to(&header, &response)
         }
         ApiKey::SaslHandshake => {
             *is_bare = header.api_version == 0;
@@ -130,13 +123,8 @@ async fn answer(
         }
         ApiKey::SaslAuthenticate => {
             let message = body::<SaslAuthenticateRequest>(frame)?.auth_bytes;
-            Reply::to(
-                &header,
-                &session
-                    .authenticate(env, context.peer, context.peer.ip(), &message, users)
-                    .await
-                    .map_err(HandlerError::Disconnect)?,
-            )
+            let outcome = session.authenticate(env, context.peer, context.peer.ip(), &message, users).await;
+            Reply::to(&header, &outcome.map_err(HandlerError::Disconnect)?)
         }
         _ => Err(HandlerError::Disconnect("the client has not logged in, but this listener requires SASL")),
     }

@@ -87,6 +87,8 @@ fn join(mut chunks: Vec<Bytes>, length: usize) -> Bytes {
         return chunks.swap_remove(0);
     }
     let mut whole = BytesMut::with_capacity(length);
-    chunks.iter().for_each(|chunk| whole.extend_from_slice(chunk));
+    for chunk in &chunks {
+        whole.extend_from_slice(chunk);
+    }
     whole.freeze()
 }

@@ -145,7 +145,9 @@ impl NewConnection {
             return Err(user.connections.reject().into());
         }
         let has_room = self.client.is_some() && self.lease.is_some();
-        self.newcomer.take_if(|_| has_room);
+        if has_room {
+            self.newcomer = None;
+        }
         let Some(Admission { server, mut first }) = gate.admit(&context, &mut transport).await? else {
             return Ok(None);
         };

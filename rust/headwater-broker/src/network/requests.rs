@@ -134,10 +134,12 @@ impl Requests {
             self.bytes_in_flight -= answered.bytes;
             self.queue_reply(answered.outcome)?;
         }
-        match self.deferred.take_if(|_| !self.order.holds_readers()) {
-            Some(frame) => self.start(frame, task),
-            None => Ok(()),
+        if !self.order.holds_readers()
+            && let Some(frame) = self.deferred.take()
+        {
+            self.start(frame, task)?;
         }
+        Ok(())
     }
 
     /// Removes and returns the replies that are ready to be sent.

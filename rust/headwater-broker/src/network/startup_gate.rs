@@ -119,7 +119,9 @@ impl StartupGate {
     /// Passes all connections to the server from now on.
     pub(crate) fn open_to_clients(&self) {
         self.server.send_modify(|server| {
-            server.iter().for_each(|server| server.is_ready.store(true, Ordering::Release));
+            if let Some(server) = server {
+                server.is_ready.store(true, Ordering::Release);
+            }
         });
     }
 
@@ -164,17 +166,16 @@ impl StartupGate {
         user: String,
     ) -> Vec<ScramCredential> {
         let is_starting = self.server().is_none_or(|server| !server.is_ready.load(Ordering::Acquire));
-        if let Some(session) =
-            connection.session.as_ref().filter(|_| is_starting && connection.is_from_monitor())
+        if is_starting
+            && connection.is_from_monitor()
+            && let Some(session) = &connection.session
         {
             let access = self.access();
-            let initial = self
-                .security
-                .initial_users
-                .iter()
-                .filter(|(name, _)| *name == user && access.users.is_empty());
             let mut known = users::credentials(&access, &user);
-            known.extend(initial.map(|(_, credential)| credential.clone()));
+            if access.users.is_empty() {
+                let initial = self.security.initial_users.iter().filter(|(name, _)| *name == user);
+                known.extend(initial.map(|(_, credential)| credential.clone()));
+            }
             if !known.is_empty() {
                 session.make_provisional();
                 return known;
@@ -197,7 +198,7 @@ impl StartupGate {
             let Some(request) = received else { return Ok(None) };
             let is_node = dispatch::has_key(&request.bytes, ApiKey::Peer);
             let is_monitor = dispatch::is_from_monitor(&request.bytes);
-            let hello = self.hello.lock().clone().filter(|_| is_node);
+            let hello = if is_node { self.hello.lock().clone() } else { None };
             let reply = if let Some(hello) = hello {
                 answer_hello(connection, &request, &hello)?
             } else if is_monitor && self.server.borrow().is_none() {

@@ -43,8 +43,8 @@ impl TcpTransport {
                 // Only Linux has `sendfile`.
                 let piece: FileRange = FileRange { file: range.file.clone(), position, length: turn };
                 self.write_bytes(&mut VecDeque::from([piece.read_now()?])).await?;
-                position = position + turn as u64;
-                left = left - turn;
+                position += turn as u64;
+                left -= turn;
                 continue;
             };
             let sent = self.limits.written(sendfile(&self.stream, file, &mut position, turn)).await?;

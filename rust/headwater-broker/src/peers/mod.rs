@@ -259,7 +259,12 @@ impl Peers {
         let slots: Vec<_> = self.0.slots.lock().values().cloned().collect();
         let keeps = &keeps;
         let checks = slots.into_iter().map(|slot| async move {
-            slot.lock().await.link.take_if(|(link, _)| !link.server_chain().is_none_or(keeps));
+            let mut slot = slot.lock().await;
+            if let Some((link, _)) = &slot.link
+                && !link.server_chain().is_none_or(keeps)
+            {
+                slot.link = None;
+            }
         });
         join_all(checks).await;
     }
@@ -289,16 +294,21 @@ impl Peers {
         let slot = self.0.slots.lock().entry((node_id, purpose)).or_default().clone();
         // Held while connecting, so concurrent callers share one attempt.
         let slot = slot.lock_owned().await;
-        // A machine that lost power does not close its connections. It may have returned with another address.
-        let is_usable = |(link, endpoints): &&(Arc<Link>, _)| link.is_open() && *endpoints == peer.endpoints;
-        if let Some((link, _)) = slot.link.as_ref().filter(is_usable) {
+        // Compare the endpoints, too. A machine that lost power does not close its connections, and may have returned with
+        // another address.
+        if let Some((link, endpoints)) = &slot.link
+            && link.is_open()
+            && *endpoints == peer.endpoints
+        {
             return Ok(link.clone());
         }
-        if let Some((until, error)) = slot.failure.as_ref().filter(|(until, _)| *until > self.0.env.now()) {
+        if let Some((until, error)) = &slot.failure
+            && *until > self.0.env.now()
+        {
             tracing::trace!(?until, "waiting before the next attempt to connect");
             return Err(error.clone());
         }
-        // In a task, because callers may give up earlier: openraft cancels heartbeats after 250 ms. The next call then
+        // Connect in a task, because callers may give up earlier: openraft cancels heartbeats after 250 ms. The next call then
         // finds the connection.
         let peers = self.clone();
         let peer = peer.clone();

@@ -84,7 +84,8 @@ impl Session {
 
     /// Returns the user, if it has logged in with a password in the metadata.
     fn stored_user(&self) -> Option<String> {
-        self.user().filter(|_| !self.state.lock().verifiers.is_empty())
+        let user = self.user()?;
+        if self.state.lock().verifiers.is_empty() { None } else { Some(user) }
     }
 
     /// Waits until the password of the login is gone, and ends the session. Returns `None` if that cannot happen.
@@ -198,7 +199,10 @@ impl Session {
         if *state.login.get_or_insert_with(|| login.clone()) != login {
             return None;
         }
-        state.verifiers = Vec::from_iter(state.offered.take().filter(|_| !state.is_provisional));
+        state.verifiers = match state.offered.take() {
+            Some(verifier) if !state.is_provisional => vec![verifier],
+            _ => Vec::new(),
+        };
         let of_token = expires_at_ms
             .map(|at| Duration::from_millis(at.saturating_sub(env.wall_ms()).max(1).unsigned_abs()));
         let limits = [

@@ -97,7 +97,7 @@ impl Sender {
         let mut written = response.responses.iter().flat_map(|topic| &topic.partition_responses);
         if let Some(written) = written.find(|written| written.error_code == 0) {
             self.producer.offset = written.base_offset;
-            self.producer.sequence = self.producer.sequence + 2;
+            self.producer.sequence += 2;
         }
         Some(())
     }
