@@ -168,6 +168,13 @@ impl Job {
         self.add_warning(warning.explain());
     }
 
+    /// Calls `warn` for each warning.
+    pub(crate) fn warn_all(&self, warnings: impl IntoIterator<Item = Explanation>) {
+        for warning in warnings {
+            self.add_warning(warning);
+        }
+    }
+
     fn add_warning(&self, text: Explanation) {
         let mut state = self.0.state.lock();
         if state.warnings.len() >= WARNINGS_MAX {

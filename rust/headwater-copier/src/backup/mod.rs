@@ -148,11 +148,27 @@ struct Run<'a> {
     next: State,
     /// The objects with its new records.
     uploaded: Vec<Object>,
-    /// Whether the current round has skipped nothing so far.
-    is_complete: bool,
-    /// A topic that has grown during the round, and whose copy has holes. Compaction may have removed the value of a key
-    /// in favor of one after the round's end, so that the backup has neither.
+    /// What the current round has covered so far.
+    coverage: Coverage,
+    /// A topic that has grown during the round, and whose copy has holes. Compaction may have replaced the value of a
+    /// key by a newer one beyond the round's end. The backup would then have neither, so the round is repeated.
     overtaken: Option<Arc<str>>,
+}
+
+/// Whether a round or a transfer has done all its work. Each begins as `Full`, and can only change to `Partial`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Coverage {
+    Full,
+    /// It has left something to the next round, for example a partition whose leader did not answer.
+    Partial,
+}
+
+/// How a round has ended.
+enum Outcome {
+    /// The round has skipped nothing of this plan.
+    Complete(RoundPlan),
+    /// The round has skipped something, so the next one starts after [`RETRY_PAUSE`].
+    Incomplete,
 }
 
 /// What a round copies.
@@ -216,7 +232,7 @@ impl<'a> Run<'a> {
             failed_recopies,
             next,
             uploaded: Vec::new(),
-            is_complete: false,
+            coverage: Coverage::Full,
             overtaken: None,
         };
         run.add_damage(audit.damage);
@@ -251,14 +267,14 @@ impl<'a> Run<'a> {
         while !job.stopping().is_cancelled() {
             let goal = job.open_goal();
             let began = job.env().now();
-            let plan = match self.round().await {
+            let outcome = match self.round().await {
                 Err(Error::Bucket(BucketError::Full(_))) if self.free_space().await? => continue,
                 outcome => outcome?,
             };
             self.publish_status();
             let stopped = self.problems();
             job.update(|progress| progress.stopped.clone_from(&stopped));
-            let Some(plan) = plan.filter(|_| self.is_complete) else {
+            let Outcome::Complete(plan) = outcome else {
                 job.pause(RETRY_PAUSE).await;
                 continue;
             };
@@ -268,7 +284,7 @@ impl<'a> Run<'a> {
                     [] => Ok(()),
                     [only] => Err(Error::Incomplete(only.clone())),
                     [first, others @ ..] => {
-                        others.iter().for_each(|reason| job.warn(reason.clone()));
+                        job.warn_all(others.iter().cloned());
                         let count = counted(stopped.len(), "partition");
                         Err(Error::Incomplete(
                             first.clone().between(&format!("{count} lack records, among them "), ""),
@@ -276,8 +292,10 @@ impl<'a> Run<'a> {
                     }
                 };
             }
-            stopped.into_iter().for_each(|reason| job.warn(reason));
-            goal.into_iter().for_each(|goal| job.reach(goal));
+            job.warn_all(stopped);
+            if let Some(goal) = goal {
+                job.reach(goal);
+            }
             job.pause(self.options.interval.saturating_sub(job.env().now() - began)).await;
         }
         Err(Error::Interrupted)
@@ -305,16 +323,19 @@ impl<'a> Run<'a> {
         problems
     }
 
-    /// Returns the plan, unless the cluster has not answered.
-    async fn round(&mut self) -> Result<Option<RoundPlan>> {
-        self.is_complete = true;
-        // After a long pause, this keeps old records out of the segment of the new ones, so that they expire in time.
+    async fn round(&mut self) -> Result<Outcome> {
+        self.coverage = Coverage::Full;
+        // Merge before uploading. After a long pause, old records would otherwise share a segment with the new ones,
+        // and expire too late.
         self.merge().await?;
         let mut repeats = 0;
         let plan = loop {
-            let Some(mut plan) = self.plan().await? else { return Ok(None) };
+            let Some(mut plan) = self.plan().await? else { return Ok(Outcome::Incomplete) };
             self.copy_records(&plan).await?;
-            let Some(topic) = self.overtaken.take().filter(|_| self.is_complete) else { break plan };
+            let Some(topic) = self.overtaken.take() else { break plan };
+            if self.coverage == Coverage::Partial {
+                break plan;
+            }
             if repeats == REPEATS_MAX {
                 self.job.warn(
                     format!(
@@ -323,7 +344,11 @@ impl<'a> Run<'a> {
                     )
                     .with_hint("raise its `min.compaction.lag.ms`"),
                 );
-                plan.point.iter_mut().flatten().for_each(|(_, (_, part))| part.is_exact = false);
+                if let Some(point) = &mut plan.point {
+                    for (_, part) in point.values_mut() {
+                        part.is_exact = false;
+                    }
+                }
                 break plan;
             }
             repeats += 1;
@@ -333,10 +358,13 @@ impl<'a> Run<'a> {
             self.expire(&plan, retention);
         }
         self.commit(Some(&plan)).await?;
-        Ok(Some(plan))
+        match self.coverage {
+            Coverage::Full => Ok(Outcome::Complete(plan)),
+            Coverage::Partial => Ok(Outcome::Incomplete),
+        }
     }
 
-    /// Reads everything but the records and the schemas.
+    /// Reads everything but the records and the schemas. Returns `None` if the cluster does not answer.
     async fn plan(&mut self) -> Result<Option<RoundPlan>> {
         // The point comes first, so that the round covers all its topics and records.
         let point = self.source.recovery_point(&self.options.topics, &Selection::of(&["*"])).await;
@@ -461,11 +489,17 @@ impl<'a> Run<'a> {
             let saved = administration::save_compatibility(&registry, &mut self.next, self.job).await;
             self.unless_unavailable("compatibility", saved)?;
         }
-        // An outage also prevents the point: schemas may be missing, or groups whose coordinator is down.
-        self.next.round = match ended.filter(|_| self.is_complete).map(|plan| self.store_point(plan)) {
-            Some(true) if self.problems().is_empty() => Round::Complete,
-            Some(_) => Round::Degraded,
-            None => Round::Unfinished,
+        self.next.round = match (ended, self.coverage) {
+            (Some(plan), Coverage::Full) => {
+                let has_reached_point = self.store_point(plan);
+                if has_reached_point && self.problems().is_empty() {
+                    Round::Complete
+                } else {
+                    Round::Degraded
+                }
+            }
+            // A partial round stores no point, because it may lack schemas, or the groups of a coordinator that is down.
+            (Some(_), Coverage::Partial) | (None, _) => Round::Unfinished,
         };
         self.writer.commit(self.next.clone(), std::mem::take(&mut self.uploaded)).await?;
         self.commit_to_group(ended.is_some()).await;
@@ -491,7 +525,9 @@ impl<'a> Run<'a> {
     /// Returns `None` after a temporary error, which leaves `part` to the next round.
     fn unless_unavailable<T>(&mut self, part: &str, outcome: Result<T>) -> Result<Option<T>> {
         let value = self.job.attempted(part, outcome)?;
-        self.is_complete &= value.is_some();
+        if value.is_none() {
+            self.coverage = Coverage::Partial;
+        }
         Ok(value)
     }
 }

@@ -16,7 +16,7 @@ use headwater_record::{
     Uuid, without_records,
 };
 
-use super::{RoundPlan, Run, retention};
+use super::{Coverage, RoundPlan, Run, retention};
 use crate::error::{Cause, Error, Result, Stop};
 use crate::reader::{Event, Read, Reader};
 use crate::source::{Position, SourceTopic};
@@ -42,8 +42,8 @@ struct Transfer {
     /// stopped for another reason.
     outdated: BTreeMap<Uuid, Stop>,
     stopped: BTreeSet<Uuid>,
-    /// Whether each partition reaches its end or stops.
-    is_complete: bool,
+    /// `Full` if each partition reaches its end or stops.
+    coverage: Coverage,
 }
 
 struct Upload {
@@ -85,7 +85,7 @@ impl Run<'_> {
     /// Replaces the copy of a topic with what the cluster has now. Returns whether that has succeeded.
     async fn recopy(&mut self, plan: &RoundPlan, id: Uuid) -> Result<bool> {
         if self.job.stopping().is_cancelled() {
-            self.is_complete = false;
+            self.coverage = Coverage::Partial;
             return Ok(false);
         }
         self.commit(None).await?;
@@ -94,15 +94,18 @@ impl Run<'_> {
             .entry(id)
             .or_default()
             .begin_copy(self.writer.state().number, self.next.time_ms.max(plan.time_ms));
-        let Transfer { outdated, stopped, is_complete, .. } = self.transfer(plan, Some(id)).await?;
-        let is_whole = is_complete && outdated.is_empty() && stopped.is_empty();
+        let Transfer { outdated, stopped, coverage, .. } = self.transfer(plan, Some(id)).await?;
+        let is_whole = coverage == Coverage::Full && outdated.is_empty() && stopped.is_empty();
         if is_whole {
             for partition in plan.topics[&id].partition_names() {
                 let stored = self.partition(id, &partition);
                 stored.full_copy_end = stored.end;
             }
         } else {
-            self.failed_recopies.extend(is_complete.then_some((id, self.job.env().now())));
+            // Only a copy that has stopped waits for `RECOPY_PAUSE`. After an outage, the next round tries again.
+            if coverage == Coverage::Full {
+                self.failed_recopies.insert(id, self.job.env().now());
+            }
             self.next = self.writer.state().clone();
             self.writer.discard(std::mem::take(&mut self.uploaded)).await?;
             self.job
@@ -157,8 +160,12 @@ impl Run<'_> {
             self.upload(&mut transfer, false).await?;
         }
         self.upload(&mut transfer, true).await?;
-        transfer.is_complete &= transfer.reader.is_empty();
-        self.is_complete &= transfer.is_complete;
+        if !transfer.reader.is_empty() {
+            transfer.coverage = Coverage::Partial;
+        }
+        if transfer.coverage == Coverage::Partial {
+            self.coverage = Coverage::Partial;
+        }
         Ok(transfer)
     }
 
@@ -172,7 +179,7 @@ impl Run<'_> {
             uploads: VecDeque::new(),
             outdated: BTreeMap::new(),
             stopped: BTreeSet::new(),
-            is_complete: true,
+            coverage: Coverage::Full,
         };
         for (&id, topic) in plan.topics.iter().filter(|(id, _)| recopied.is_none_or(|only| only == **id)) {
             for partition in topic.partition_names() {
@@ -199,7 +206,7 @@ impl Run<'_> {
                         .insert(partition.clone(), (id, position.end.abs_diff(position.offset)));
                     transfer.reader.assign(partition, position);
                 } else if transfer.is_recopy || !self.next.topics[&id].offline {
-                    transfer.is_complete = false;
+                    transfer.coverage = Coverage::Partial;
                 }
             }
         }
@@ -274,7 +281,7 @@ impl Run<'_> {
         match stop.cause {
             // The next round finds out what has become of the topic.
             Cause::Deleted | Cause::Recreated => {
-                transfer.is_complete = false;
+                transfer.coverage = Coverage::Partial;
                 return;
             }
             Cause::Tombstones => _ = transfer.outdated.insert(id, stop),

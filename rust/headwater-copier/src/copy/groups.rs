@@ -37,20 +37,30 @@ struct Group {
     checked_at: Option<Instant>,
     /// Whether a commit has failed, which may still have been applied.
     is_uncertain: bool,
-    is_in_use: bool,
-    /// Whether the target has rejected offsets, or has higher ones.
-    is_incomplete: bool,
+    status: Status,
     is_share: bool,
+}
+
+/// What the last attempt to copy a group's offsets has found. Any status can follow any other.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Status {
+    #[default]
+    Copying,
+    /// The target has rejected offsets, or has higher ones.
+    Incomplete,
+    /// Consumers have used the group in the target, so no offsets are copied.
+    InUse,
 }
 
 impl Groups {
     pub(super) fn copied(&self) -> Vec<String> {
-        let copied = self.0.iter().filter(|(_, group)| !group.written.is_empty() && !group.is_in_use);
+        let copied =
+            self.0.iter().filter(|(_, group)| !group.written.is_empty() && group.status != Status::InUse);
         copied.map(|(name, _)| name.clone()).collect()
     }
 
     pub(super) fn is_stopped(&self, name: &str) -> bool {
-        self.0.get(name).is_some_and(|group| group.is_in_use || group.is_incomplete)
+        self.0.get(name).is_some_and(|group| group.status != Status::Copying)
     }
 
     /// Makes the next copy look at the groups in the target, even if their offsets have not changed.
@@ -95,10 +105,12 @@ impl Groups {
             match group.commit(context, &name, wanted.clone(), reversed).await {
                 Err(error) if error.retriable() => outcome = Err(Error::Target(error)),
                 Err(error) => {
-                    group.is_incomplete = true;
+                    if group.status != Status::InUse {
+                        group.status = Status::Incomplete;
+                    }
                     job.warn(error.context(&format!("the offsets of the group `{name}` are not copied")))
                 }
-                Ok(()) if group.is_in_use => {
+                Ok(()) if group.status == Status::InUse => {
                     let problem = format!(
                         "the group `{name}` has been used in the target, so its offsets are not copied"
                     );
@@ -149,8 +161,9 @@ impl Group {
         // A group that was deleted in the target gets its offsets again.
         let is_stored = |partition: &TopicPartition| stored.get(partition).is_some_and(Option::is_some);
         self.written.retain(|partition, _| is_stored(partition));
-        self.is_in_use =
-            has_members || (self.is_in_use && reversed.is_empty() && wanted.keys().any(is_stored));
+        let was_in_use = self.status == Status::InUse;
+        let mut is_in_use =
+            has_members || (was_in_use && reversed.is_empty() && wanted.keys().any(is_stored));
         let mut ahead = BTreeSet::new();
         for (partition, offset) in &wanted {
             let Some(Some(stored)) = stored.get(partition) else { continue };
@@ -159,7 +172,7 @@ impl Group {
             if is_from_before_the_switch || stored.offset == offset.offset {
                 continue;
             }
-            self.is_in_use |= match self.written.get(partition) {
+            let is_from_consumer = match self.written.get(partition) {
                 Some(written) if !self.is_uncertain => written.offset != stored.offset,
                 // Only a consumer commits a leader epoch. One that assigns its partitions itself is never a member.
                 _ => {
@@ -169,13 +182,17 @@ impl Group {
                     stored.leader_epoch.is_some() || (had_members && reversed.is_empty())
                 }
             };
+            is_in_use |= is_from_consumer;
         }
-        if self.is_in_use {
+        if is_in_use {
+            self.status = Status::InUse;
             return Ok(());
         }
-        // Either a consumer has committed in the target, or the group was reset in the source since the last run.
-        self.is_incomplete = !ahead.is_empty();
-        if self.is_incomplete {
+        if ahead.is_empty() {
+            self.status = Status::Copying;
+        } else {
+            // Either a consumer has committed in the target, or the group was reset in the source since the last run.
+            self.status = Status::Incomplete;
             wanted.retain(|partition, _| !ahead.contains(partition));
             context.job.warn(
                 format!(

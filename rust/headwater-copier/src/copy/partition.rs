@@ -102,6 +102,11 @@ impl Partition {
         self.goal == Goal::Reached || self.is_stopped()
     }
 
+    /// Returns whether the partition waits for a round to find its position or its goal.
+    pub(super) fn needs_round(&self) -> bool {
+        (self.phase == Phase::Detached || self.goal == Goal::Unknown) && !self.is_stopped()
+    }
+
     pub(super) fn lag(&self, follows: bool) -> Option<u64> {
         let end = match self.goal {
             Goal::Offset(end) if !follows => end,
