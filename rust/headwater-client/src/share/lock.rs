@@ -7,8 +7,14 @@ use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use tokio::sync::Notify;
 
-use super::held::WITHDRAW;
 use crate::error::ClientError;
+
+// The acknowledge types that the consumer sends on its own.
+pub(super) const GAP: i8 = 0;
+pub(super) const RELEASE: i8 = Acknowledgement::Release as i8;
+pub(super) const RENEW: i8 = 4;
+/// A release that does not use up a delivery. Only Headwater has this type.
+pub(super) const WITHDRAW: i8 = 92;
 
 /// What a member decides about a record. The discriminant is Kafka's acknowledge type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,13 +46,11 @@ pub(super) struct LockState {
 
 impl LockState {
     pub(super) fn new(env: Env, expires_at_ms: i64, wake_session: Arc<Notify>) -> Self {
-        let decision = OnceLock::new();
-        let outcome = OnceLock::new();
         Self {
-            decision,
+            decision: OnceLock::new(),
             env,
             expires_at_ms: AtomicI64::new(expires_at_ms),
-            outcome,
+            outcome: OnceLock::new(),
             ended: Notify::new(),
             wake_session: Mutex::new(wake_session),
         }
@@ -59,7 +63,11 @@ impl LockState {
     }
 
     pub(super) fn has_expired(&self) -> bool {
-        self.env.uptime_ms() >= self.expires_at_ms.load(Ordering::Relaxed)
+        self.has_expired_at(self.env.uptime_ms())
+    }
+
+    pub(super) fn has_expired_at(&self, uptime_ms: i64) -> bool {
+        uptime_ms >= self.expires_at_ms.load(Ordering::Relaxed)
     }
 
     pub(super) fn extend(&self, expires_at_ms: i64) {

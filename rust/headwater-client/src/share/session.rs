@@ -1,8 +1,9 @@
-//! The share session with one broker, and the locks that were acquired in it.
+//! The share session with one broker: its connection, its requests and its timers. [`HeldLocks`] has the rules of its
+//! locks.
 //!
 //! A session has one request in flight, and ends with its connection. The broker then releases its records.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,15 +17,14 @@ use headwater_protocol::messages::share_acknowledge::{
 use headwater_protocol::messages::share_fetch::{
     FetchPartition, FetchTopic, ForgottenTopic, ShareFetchRequest, ShareFetchResponse,
 };
-use headwater_protocol::{ErrorCode, Request, Str};
+use headwater_protocol::{Request, Str};
 use headwater_record::Uuid;
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::acquired::{Content, Reader};
-use super::held::{Departures, GAP, Held, Key, Place, RELEASE, RENEW, Release};
-use super::lock::LockState;
+use super::held::{Entries, Entry, FollowUp, Held, HeldLocks, Key, Leader, Lease, Place, Release, Time};
+use super::lock::{GAP, LockState, RELEASE, RENEW};
 use super::{PartitionId, Partitions, RecordLock, ShareRecord, Shared};
 use crate::error::ClientError;
 use crate::net::{Connection, LATE_AFTER, Lane};
@@ -33,26 +33,6 @@ use crate::net::{Connection, LATE_AFTER, Lane};
 const VERSION: i16 = 2;
 const RECORD_LIMIT: i8 = 1;
 const CLOSE_EPOCH: i32 = -1;
-const RENEWALS_PER_LOCK: u32 = 3;
-/// Keeps a faulty broker from causing a busy loop of renewals.
-const LOCK_DURATION_MIN: Duration = Duration::from_millis(100);
-/// The longest wait of a fetch while records are held, because their acknowledgements queue behind it.
-const WAIT_WITH_LOCKS_MAX: Duration = Duration::from_millis(50);
-
-/// The times of a lock that a request acquires or renews. They count from when the request was sent, because the
-/// response may be read much later, for example by a process that was suspended.
-#[derive(Clone, Copy)]
-struct Lease {
-    renew_at: Instant,
-    expires_at_ms: i64,
-}
-
-/// When a request was sent, by the clock of timers and by the clock of locks.
-#[derive(Clone, Copy)]
-struct SentAt {
-    instant: Instant,
-    uptime_ms: i64,
-}
 
 /// The request of a poll.
 pub(super) struct Fetch {
@@ -77,9 +57,8 @@ struct Session {
     /// The epoch of the next request.
     epoch: i32,
     partitions: BTreeSet<PartitionId>,
-    held: BTreeMap<Key, Held>,
-    departures: Departures,
-    lock_duration: Duration,
+    locks: HeldLocks,
+    /// Wakes the task when a lock is due before its timer.
     decided: Arc<Notify>,
 }
 
@@ -94,9 +73,6 @@ pub(super) struct Handle {
     /// Cancelled when the task ends.
     pub(super) ended: CancellationToken,
 }
-
-/// The first offset, the last offset and the acknowledge type of each lock in a request.
-type Due = BTreeMap<PartitionId, Vec<(i64, i64, i8)>>;
 
 /// Returns the session with a broker. If there is none, starts its task; it opens with its first request.
 pub(super) fn with(shared: &Arc<Shared>, node: i32) -> Handle {
@@ -114,9 +90,7 @@ fn start(shared: &Arc<Shared>, node: i32) -> Handle {
         connection: None,
         epoch: 0,
         partitions: BTreeSet::new(),
-        held: BTreeMap::new(),
-        departures: Departures::default(),
-        lock_duration: LOCK_DURATION_MIN,
+        locks: HeldLocks::new(subject(shared)),
         decided: Arc::default(),
     };
     shared.client.env().spawn(
@@ -124,6 +98,11 @@ fn start(shared: &Arc<Shared>, node: i32) -> Handle {
         session.run(fetch_receiver, arrival_receiver, announcement_receiver, ended.clone().drop_guard()),
     );
     Handle { fetches, arrivals, announcements, ended }
+}
+
+/// Names the group in errors.
+fn subject(shared: &Shared) -> String {
+    format!("share group {}", shared.config.group_id)
 }
 
 /// Fails if a broker is too old for this consumer.
@@ -149,12 +128,12 @@ impl Session {
             let surplus_due_at = shared.withdraw_surplus();
             self.acknowledge_due().await;
             let connection = self.connection.clone();
-            let due_at = self.held.values().map(Held::due_at).chain(surplus_due_at).min();
+            let due_at = [self.locks.due_at(), surplus_due_at].into_iter().flatten().min();
             tokio::select! {
                 biased;
                 () = shared.leaving.cancelled() => break,
                 Some(error) = OptionFuture::from(connection.as_deref().map(Connection::closed)) => self.end(&error),
-                () = sleep_until_some(self.departures.due_at) => self.departures.send(&shared),
+                () = sleep_until_some(self.locks.move_at()) => self.move_locks(),
                 Some(first) = arrivals.recv() => {
                     self.adopt(first);
                     while let Ok(next) = arrivals.try_recv() {
@@ -162,11 +141,14 @@ impl Session {
                     }
                 }
                 Some(fetch) = fetches.recv() => {
-                    let found = self.fetch(&fetch).await.unwrap_or_else(|error| {
-                        self.end(&error);
-                        shared.report(error);
-                        Found::Error
-                    });
+                    let found = match self.fetch(&fetch).await {
+                        Ok(found) => found,
+                        Err(error) => {
+                            self.end(&error);
+                            shared.report(error);
+                            Found::Error
+                        }
+                    };
                     fetch.done.send(found).ok();
                 }
                 () = decided.notified() => {}
@@ -178,46 +160,31 @@ impl Session {
                 }
             }
         }
-        shared.state.lock().ready.drain(..).for_each(|record| record.lock.withdraw());
-        // Closing the session would not release the records of partitions that have left it.
-        for held in self.held.values_mut() {
-            held.release = Release::AtOnce;
-            held.lock.decision.get_or_init(|| RELEASE);
+        self.close().await;
+    }
+
+    /// Gives back all records, and closes the session.
+    async fn close(&mut self) {
+        for record in self.shared.state.lock().ready.drain(..) {
+            record.lock.withdraw();
         }
-        while !self.held.is_empty() {
+        // Closing the session would not release the records of partitions that have left it.
+        self.locks.release_all();
+        while !self.locks.is_empty() {
             self.acknowledge_due().await;
         }
         self.epoch = CLOSE_EPOCH;
-        self.acknowledge(Due::new()).await.ok();
+        self.acknowledge(Entries::new()).await.ok();
     }
 
-    fn now(&self) -> Instant {
-        self.shared.client.env().now()
+    fn now(&self) -> Time {
+        let env = self.shared.client.env();
+        Time { instant: env.now(), uptime_ms: env.uptime_ms() }
     }
 
-    fn sent_now(&self) -> SentAt {
-        SentAt { instant: self.now(), uptime_ms: self.shared.client.env().uptime_ms() }
-    }
-
-    fn renewal_interval(&self) -> Duration {
-        self.lock_duration / RENEWALS_PER_LOCK
-    }
-
-    fn lease(&self, sent_at: SentAt) -> Lease {
-        Lease {
-            renew_at: sent_at.instant + self.renewal_interval(),
-            expires_at_ms: sent_at.uptime_ms + self.lock_duration.as_millis() as i64,
-        }
-    }
-
-    fn subject(&self) -> String {
-        format!("share group {}", self.shared.config.group_id)
-    }
-
-    fn lost_lock(&self, reason: &str) -> ClientError {
-        let code = ErrorCode::InvalidRecordState;
-        let message = Some(reason.into());
-        ClientError::Rejected { code, subject: self.subject(), message }
+    /// Turns the error code of a response into an error about the group.
+    fn check(&self, code: i16, message: Option<&str>) -> Result<(), ClientError> {
+        ClientError::check_with(code, message, || subject(&self.shared))
     }
 
     /// Gives up the session. The next request opens a new one.
@@ -227,9 +194,7 @@ impl Session {
         }
         self.epoch = 0;
         self.partitions.clear();
-        for (key, held) in std::mem::take(&mut self.held) {
-            self.departures.add(&self.shared, key, held, error.clone());
-        }
+        self.locks.lose_session(error, self.now());
         self.shared.client.request_refresh();
     }
 
@@ -239,12 +204,6 @@ impl Session {
         let response = connection.submit(&request, VERSION, wait + client.config().request_timeout())?;
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
         client.refresh_while_late(wait + LATE_AFTER, response).await
-    }
-
-    fn set_lock_duration(&mut self, duration_ms: i32) {
-        if duration_ms > 0 {
-            self.lock_duration = Duration::from_millis(duration_ms as u64).max(LOCK_DURATION_MIN);
-        }
     }
 
     async fn connect(&mut self) -> Result<(), ClientError> {
@@ -261,7 +220,7 @@ impl Session {
         self.connect().await?;
         let request = self.set_partitions(partitions);
         let response = self.send(request, Duration::ZERO).await?;
-        ClientError::check_with(response.error_code, response.error_message.as_deref(), || self.subject())
+        self.check(response.error_code, response.error_message.as_deref())
     }
 
     /// Replaces the partitions of the session. Returns the request that tells the broker, and asks for no records.
@@ -290,9 +249,7 @@ impl Session {
         if self.shared.demand.load(Ordering::Relaxed) == 0 {
             return Ok(Found::Error);
         }
-        // The wait counts toward the lease of the records, so it must leave time for a renewal.
-        let wait_max = if self.held.is_empty() { self.renewal_interval() } else { WAIT_WITH_LOCKS_MAX };
-        let wait = fetch.wait.min(wait_max);
+        let wait = fetch.wait.min(self.locks.fetch_wait_max());
         let request = ShareFetchRequest {
             max_wait_ms: wait.as_micros().div_ceil(1000) as i32,
             min_bytes: 1,
@@ -303,10 +260,10 @@ impl Session {
             is_busy: self.shared.tasks.is_busy(),
             ..self.set_partitions(&fetch.partitions)
         };
-        let sent_at = self.sent_now();
+        let sent_at = self.now();
         let response = self.send(request, wait).await?;
-        ClientError::check_with(response.error_code, response.error_message.as_deref(), || self.subject())?;
-        self.set_lock_duration(response.acquisition_lock_timeout_ms);
+        self.check(response.error_code, response.error_message.as_deref())?;
+        self.locks.set_duration(response.acquisition_lock_timeout_ms);
         self.update_retries(&response);
         Ok(self.receive(&fetch.partitions, &response, sent_at).await)
     }
@@ -317,8 +274,8 @@ impl Session {
         let retries = response.retries.as_ref();
         let warning = state.setup.update(&self.shared.config.group_id, retries);
         state.warnings.extend(warning);
-        state.needs_idle_consumer =
-            retries.is_some_and(|retries| retries.needs_idle_consumer).then_some(self.node);
+        let needs_idle_consumer = retries.is_some_and(|retries| retries.needs_idle_consumer);
+        state.needs_idle_consumer = needs_idle_consumer.then_some(self.node);
     }
 
     /// Keeps the locks of a response, and passes its records to the polls.
@@ -326,18 +283,19 @@ impl Session {
         &mut self,
         partitions: &Partitions,
         response: &ShareFetchResponse,
-        sent_at: SentAt,
+        sent_at: Time,
     ) -> Found {
         let shared = Arc::clone(&self.shared);
-        let acquired_at = self.now();
-        let lease = self.lease(sent_at);
+        let acquired_at = shared.client.env().now();
+        let lease = self.locks.lease(sent_at);
+        // Only Headwater reports retries, and only its locks survive their session.
         let place = if response.retries.is_some() { Place::Movable } else { Place::Fixed };
         let is_alone = response.retries.as_ref().is_some_and(|retries| retries.is_alone);
         let mut reader = Reader::new(&shared.config);
         let mut records = Vec::new();
         let mut has_acquired = false;
         let mut has_failed = false;
-        let mut late = Due::new();
+        let mut late = Entries::new();
         for topic in &response.responses {
             for data in &topic.partitions {
                 let id = (topic.topic_id, data.partition_index);
@@ -355,7 +313,11 @@ impl Session {
                     let lock = self.hold((id, offset), last_offset, count, is_alone, place, lease);
                     if let Content::Record(header, encoded, delivery_count) = content {
                         if lock.has_expired() {
-                            late.entry(id).or_default().push((offset, last_offset, RENEW));
+                            late.entry(id).or_default().push(Entry {
+                                first_offset: offset,
+                                last_offset,
+                                kind: RENEW,
+                            });
                         }
                         let source = source.clone();
                         let lock = RecordLock(lock);
@@ -371,8 +333,8 @@ impl Session {
                             can_withdraw: place != Place::Fixed,
                         });
                     } else {
-                        lock.decision
-                            .get_or_init(|| if matches!(content, Content::Gap) { GAP } else { RELEASE });
+                        let kind = if matches!(content, Content::Gap) { GAP } else { RELEASE };
+                        lock.decision.get_or_init(|| kind);
                     }
                 }
             }
@@ -394,7 +356,7 @@ impl Session {
     /// Renews the locks of records that have arrived after their lease, and skips the records whose locks are lost.
     /// The locks can still be valid, because a stalled broker acquires the records long after the request was sent.
     /// They get their own request, because an older lock that has expired would make it fail.
-    async fn confirm_late_records(&mut self, renewals: Due, records: &mut Vec<ShareRecord>) {
+    async fn confirm_late_records(&mut self, renewals: Entries, records: &mut Vec<ShareRecord>) {
         if let Err(error) = self.acknowledge(renewals).await {
             self.end(&error);
         }
@@ -425,74 +387,84 @@ impl Session {
         let env = self.shared.client.env().clone();
         let lock = Arc::new(LockState::new(env, expires_at_ms, Arc::clone(&self.decided)));
         let state = self.shared.state.lock();
-        let task = delivery_count.map(|_| self.shared.tasks.start(is_alone));
-        let release = delivery_count
-            .and_then(|count| state.setup.release_delay(count))
-            .map_or(Release::AtOnce, Release::After);
+        let mut task = None;
+        let mut release = Release::AtOnce;
+        if let Some(count) = delivery_count {
+            task = Some(self.shared.tasks.start(is_alone));
+            if let Some(delay) = state.setup.release_delay(count) {
+                release = Release::After(delay);
+            }
+        }
         drop(state);
-        self.insert(
-            key,
-            Held { lock: Arc::clone(&lock), last_offset, renew_at, goes_alone: false, task, release, place },
-        );
+        let held =
+            Held { lock: Arc::clone(&lock), last_offset, renew_at, goes_alone: false, task, release, place };
+        self.locks.insert(key, held);
         lock
     }
 
-    /// Keeps a lock from an earlier session, unless this one has acquired the record since.
+    /// Takes over a lock from an earlier session. From now on, a decision about its record wakes this task.
     fn adopt(&mut self, (key, held): (Key, Held)) {
         *held.lock.wake_session.lock() = Arc::clone(&self.decided);
-        if let Some(newer) = self.held.insert(key, held) {
-            self.insert(key, newer);
-        }
+        self.locks.adopt(key, held);
     }
 
-    fn insert(&mut self, key: Key, held: Held) {
-        if let Some(mut earlier) = self.held.insert(key, held) {
-            earlier.end(Err(self.lost_lock("the record was delivered again")));
+    /// Passes the locks that have left this session to the sessions with their leaders.
+    fn move_locks(&mut self) {
+        let shared = &self.shared;
+        let image = shared.client.metadata();
+        let leader_of = |(topic_id, index): PartitionId| {
+            let has_id = |name: &str| image.topic(name).is_some_and(|topic| topic.id == topic_id);
+            match shared.topics.iter().find(|name| has_id(name)) {
+                Some(name) => image.leader(name, index).map_or(Leader::Unknown, Leader::Broker),
+                None => Leader::TopicGone,
+            }
+        };
+        for (node, key, held) in self.locks.route(&leader_of, self.now()) {
+            with(shared, node).arrivals.send((key, held)).ok();
+        }
+        // The remaining locks have no known leader yet.
+        if self.locks.move_at().is_some() {
+            shared.client.request_refresh();
         }
     }
 
     /// Sends one request with the decisions of the application and the renewals that are due, if there are any.
     async fn acknowledge_due(&mut self) {
-        let now = self.now();
-        let mut due = Due::new();
-        let mut full = None;
-        for (&(id, offset), held) in &mut self.held {
-            let Some(kind) = held.due(now) else {
-                continue;
-            };
-            if full == Some(id) || (held.goes_alone && due.contains_key(&id)) {
-                self.decided.notify_one();
-                continue;
-            }
-            full = held.goes_alone.then_some(id);
-            due.entry(id).or_default().push((offset, held.last_offset, kind));
+        let due = self.locks.due(self.now());
+        if due.has_more {
+            self.decided.notify_one();
         }
-        if !due.is_empty()
-            && let Err(error) = self.acknowledge(due).await
+        if !due.entries.is_empty()
+            && let Err(error) = self.acknowledge(due.entries).await
         {
             self.end(&error);
         }
     }
 
-    async fn acknowledge(&mut self, mut due: Due) -> Result<(), ClientError> {
+    async fn acknowledge(&mut self, mut entries: Entries) -> Result<(), ClientError> {
         if self.epoch == 0 {
             Box::pin(self.fetch_nothing(&Partitions::new())).await?;
         }
-        let request = self.acknowledge_request(&due);
-        let sent_at = self.sent_now();
+        let request = self.acknowledge_request(&entries);
+        let sent_at = self.now();
         let response = self.send(request, Duration::ZERO).await?;
-        ClientError::check_with(response.error_code, response.error_message.as_deref(), || self.subject())?;
-        self.set_lock_duration(response.acquisition_lock_timeout_ms);
+        self.check(response.error_code, response.error_message.as_deref())?;
+        self.locks.set_duration(response.acquisition_lock_timeout_ms);
+        let lease = self.locks.lease(sent_at);
+        let now = self.now();
         for topic in &response.responses {
             for data in &topic.partitions {
                 let id = (topic.topic_id, data.partition_index);
-                let outcome = ClientError::check_with(data.error_code, data.error_message.as_deref(), || {
-                    self.subject()
-                });
-                self.apply_result(id, &due.remove(&id).unwrap_or_default(), &outcome, self.lease(sent_at));
+                let sent = entries.remove(&id).unwrap_or_default();
+                let result = self.check(data.error_code, data.error_message.as_deref());
+                match self.locks.apply_result(id, &sent, &result, lease, now) {
+                    FollowUp::Nothing => {}
+                    FollowUp::AcknowledgeAgain => self.decided.notify_one(),
+                    FollowUp::RefreshMetadata => self.shared.client.request_refresh(),
+                }
             }
         }
-        if due.is_empty() {
+        if entries.is_empty() {
             return Ok(());
         }
         let node = format!("broker {}", self.node);
@@ -500,79 +472,33 @@ impl Session {
         Err(ClientError::Malformed { node, api: "ShareAcknowledge", reason })
     }
 
-    fn acknowledge_request(&self, due: &Due) -> ShareAcknowledgeRequest {
-        let partitions = due.iter().map(|(&(topic_id, partition_index), locks)| {
-            let runs = locks
-                .chunk_by(|(_, last, kind), (first, _, next_kind)| last + 1 == *first && kind == next_kind);
-            let batches = runs.map(|run| {
-                let (first_offset, _, kind) = run[0];
-                let (_, last_offset, _) = run[run.len() - 1];
-                AcknowledgementBatch { first_offset, last_offset, acknowledge_types: vec![kind] }
-            });
-            (topic_id, AcknowledgePartition { partition_index, acknowledgement_batches: batches.collect() })
+    fn acknowledge_request(&self, entries: &Entries) -> ShareAcknowledgeRequest {
+        let partitions = entries.iter().map(|(&(topic_id, partition_index), entries)| {
+            (topic_id, AcknowledgePartition { partition_index, acknowledgement_batches: batches(entries) })
         });
         ShareAcknowledgeRequest {
             group_id: Some(Str::from(&self.shared.config.group_id)),
             member_id: Some(self.shared.member_id.clone()),
             share_session_epoch: self.epoch,
-            is_renew_ack: due.values().flatten().any(|(_, _, kind)| *kind == RENEW),
+            is_renew_ack: entries.values().flatten().any(|entry| entry.kind == RENEW),
             topics: by_topic(partitions, |topic_id, partitions| AcknowledgeTopic { topic_id, partitions }),
-        }
-    }
-
-    /// Applies the result of one partition to the locks that were sent for it.
-    fn apply_result(
-        &mut self,
-        id: PartitionId,
-        sent: &[(i64, i64, i8)],
-        outcome: &Result<(), ClientError>,
-        lease: Lease,
-    ) {
-        let code = outcome.as_ref().err().and_then(ClientError::code);
-        let has_moved = matches!(
-            code,
-            Some(
-                ErrorCode::NotLeaderOrFollower
-                    | ErrorCode::FencedLeaderEpoch
-                    | ErrorCode::UnknownTopicOrPartition
-            )
-        );
-        for &(offset, _, kind) in sent {
-            let Some(held) = self.held.get_mut(&(id, offset)) else { continue };
-            held.goes_alone = code == Some(ErrorCode::InvalidRecordState) && sent.len() > 1;
-            if held.goes_alone {
-                self.decided.notify_one();
-                continue;
-            }
-            // Apache Kafka confirms anything for a record that another member has finished. So its confirmation only
-            // counts while the lock lasts.
-            if outcome.is_ok() && held.place == Place::Fixed && held.lock.has_expired() {
-                if let Some(mut held) = self.held.remove(&(id, offset)) {
-                    held.end(Err(self.lost_lock("the broker's confirmation came too late")));
-                }
-                continue;
-            }
-            if kind == RENEW && outcome.is_ok() {
-                held.lock.extend(lease.expires_at_ms);
-                held.place = if held.place == Place::Moving { Place::Movable } else { held.place };
-            }
-            let is_leaving = has_moved || held.place == Place::Moving;
-            // A lock can outlast a failed renewal, for example if the group does not allow renewals.
-            let may_be_held = outcome.is_ok() || !held.lock.has_expired();
-            if kind == RENEW && !is_leaving && may_be_held {
-                held.renew_at = lease.renew_at;
-            } else if let Some(mut held) = self.held.remove(&(id, offset)) {
-                match outcome {
-                    Err(error) if is_leaving => {
-                        self.departures.add(&self.shared, (id, offset), held, error.clone())
-                    }
-                    _ => held.end(outcome.clone()),
-                }
-            }
         }
     }
 }
 
+/// Combines consecutive entries of the same type.
+fn batches(entries: &[Entry]) -> Vec<AcknowledgementBatch> {
+    let runs =
+        entries.chunk_by(|entry, next| entry.last_offset + 1 == next.first_offset && entry.kind == next.kind);
+    let batch = |run: &[Entry]| AcknowledgementBatch {
+        first_offset: run[0].first_offset,
+        last_offset: run[run.len() - 1].last_offset,
+        acknowledge_types: vec![run[0].kind],
+    };
+    runs.map(batch).collect()
+}
+
+/// Groups partitions, which must be sorted by topic, into the topics of a request.
 fn by_topic<P, T>(partitions: impl Iterator<Item = (Uuid, P)>, topic: fn(Uuid, Vec<P>) -> T) -> Vec<T> {
     let mut topics: Vec<(Uuid, Vec<P>)> = Vec::new();
     for (id, partition) in partitions {
