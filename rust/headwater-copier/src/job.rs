@@ -215,7 +215,10 @@ impl Job {
                 self.unblocked(activity);
                 Ok(Some(value))
             }
-            Err(error) => self.blocked(activity, error).map(|()| None),
+            Err(error) => {
+                self.blocked(activity, error)?;
+                Ok(None)
+            }
         }
     }
 }

@@ -132,7 +132,10 @@ impl Reader {
             self.assign(name.clone(), position);
         }
         let retry_at = self.job.env().now() + READ_WAIT;
-        self.slots.entry(name).and_modify(|slot| (slot.position, slot.retry_at) = (position, retry_at));
+        if let Some(slot) = self.slots.get_mut(&name) {
+            slot.position = position;
+            slot.retry_at = retry_at;
+        }
     }
 
     pub(crate) fn remove(&mut self, name: &TopicPartition) {
@@ -160,15 +163,23 @@ impl Reader {
         for Response { request, during_ms, mut outcomes } in responses.unwrap_or(Ok(Vec::new()))? {
             self.turn += 1;
             for (name, position) in request.positions {
-                let outcome =
-                    outcomes.as_mut().map_or_else(|error| Some(Err(error.clone())), |all| all.remove(&name));
+                let outcome = match &mut outcomes {
+                    Ok(all) => all.remove(&name),
+                    Err(error) => Some(Err(error.clone())),
+                };
+                // The caller may have moved or removed the partition while the request was in flight.
                 let is_current = self.slots.get(&name).is_some_and(|slot| slot.position == position);
-                let event = match outcome.filter(|_| is_current && !events.contains_key(&name)) {
+                if !is_current || events.contains_key(&name) {
+                    continue;
+                }
+                let event = match outcome {
                     Some(Ok(fetched)) => self.received(&name, position, &fetched, &during_ms)?,
                     Some(Err(error)) => self.failed(&name, error)?,
                     None => None,
                 };
-                events.extend(event.map(|event| (name, event)));
+                if let Some(event) = event {
+                    events.insert(name, event);
+                }
             }
         }
         self.send_requests();
@@ -186,14 +197,14 @@ impl Reader {
         queues.retain(|queue, _| self.in_flight.iter().all(|(busy, _)| busy != queue));
         for (queue, mut slots) in queues {
             slots.sort_by_key(|(_, slot)| slot.served);
-            let request = ReadRequest {
-                queue,
-                wait: if slots[0].1.served == 0 { Duration::ZERO } else { READ_WAIT },
-                positions: slots.into_iter().map(|(name, slot)| (name.clone(), slot.position)).collect(),
-                bytes_max: self
-                    .rate
-                    .map_or(READ_BYTES_MAX, |rate| (rate as usize / 4).clamp(1, READ_BYTES_MAX)),
+            let (_, first) = slots[0];
+            let wait = if first.served == 0 { Duration::ZERO } else { READ_WAIT };
+            let positions = slots.into_iter().map(|(name, slot)| (name.clone(), slot.position)).collect();
+            let bytes_max = match self.rate {
+                Some(rate) => (rate as usize / 4).clamp(1, READ_BYTES_MAX),
+                None => READ_BYTES_MAX,
             };
+            let request = ReadRequest { queue, positions, wait, bytes_max };
             let source = Arc::clone(&self.source);
             let clock = env.clone();
             let task = env.spawn("copier-read", async move {
@@ -211,15 +222,19 @@ impl Reader {
     fn poll_responses(&mut self, context: &mut Context<'_>) -> Poll<Result<Vec<Response>>> {
         let mut responses = Vec::new();
         let mut bytes = 0;
-        self.in_flight.retain_mut(|(_, task)| {
-            let polled = if bytes < READ_BYTES_MAX { Pin::new(task).poll(context) } else { Poll::Pending };
-            let Poll::Ready(response) = polled else { return true };
+        let mut index = 0;
+        while index < self.in_flight.len() && bytes < READ_BYTES_MAX {
+            let (_, task) = &mut self.in_flight[index];
+            let Poll::Ready(response) = Pin::new(task).poll(context) else {
+                index += 1;
+                continue;
+            };
+            self.in_flight.remove(index);
             if let Ok(Response { outcomes: Ok(outcomes), .. }) = &response {
                 bytes += outcomes.values().flatten().map(|fetched| fetched.bytes.len()).sum::<usize>();
             }
             responses.push(response.map_err(|error| Error::Conflict(error.to_string().into())));
-            false
-        });
+        }
         if responses.is_empty() { Poll::Pending } else { Poll::Ready(responses.into_iter().collect()) }
     }
 
@@ -238,7 +253,8 @@ impl Reader {
             slot.initial_end = fetched.log.end;
         }
         let is_late = during_ms.end.saturating_sub(from.caught_up_ms) > from.delete_retention_ms;
-        // A tombstone outlives the records that it deletes by `delete.retention.ms`. A younger copy never had them.
+        // Compaction removes a tombstone `delete.retention.ms` after the records that it deletes. A copy that is younger
+        // than that never had those records, so it does not need the tombstone.
         if !is_late && restarted.forgotten <= slot.initial_end {
             from.forgotten = from.forgotten.max(restarted.forgotten);
         }
@@ -251,7 +267,10 @@ impl Reader {
             None if is_late => fetched.log.end,
             _ => 0,
         };
-        if let Some(first) = first_missing.filter(|first| *first < unsafe_end && !from.is_new) {
+        if let Some(first) = first_missing
+            && first < unsafe_end
+            && !from.is_new
+        {
             self.remove(name);
             let stop = Stop { partition: name.clone(), offsets: first..unsafe_end, cause: Cause::Tombstones };
             // A time in the future lets the next read pass, however short `delete.retention.ms` is.
@@ -264,11 +283,10 @@ impl Reader {
             return Ok(None);
         }
         let current = (fetched.log.end, during_ms.start);
-        let reached = [current, *slot.milestone.get_or_insert(current)]
-            .into_iter()
-            .find(|(end, _)| read.next.offset >= *end);
+        let milestone = *slot.milestone.get_or_insert(current);
+        let reached = [current, milestone].into_iter().find(|(end, _)| read.next.offset >= *end);
         if let Some((_, time_ms)) = reached {
-            // A time that is far ahead is from a wrong clock.
+            // The time does not go back, unless the stored one is so far ahead that it must be from a wrong clock.
             let earlier = from.caught_up_ms.min(during_ms.end.saturating_add_unsigned(CLOCK_TOLERANCE_MS));
             read.next.caught_up_ms = time_ms.max(earlier);
             slot.milestone = None;
@@ -288,13 +306,14 @@ impl Reader {
         if let Some(rate) = self.rate {
             // Time that was not used counts for a moment, so that the duration of a request does not lower the rate.
             let now = self.job.env().now();
-            self.allowed = self.allowed.max(now.checked_sub(RETRY_PAUSE).unwrap_or(now))
-                + Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64);
+            let start = self.allowed.max(now.checked_sub(RETRY_PAUSE).unwrap_or(now));
+            self.allowed = start + Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64);
         }
     }
 
     fn failed(&mut self, name: &TopicPartition, error: Error) -> Result<Option<Event>> {
-        let (now, Some(slot)) = (self.job.env().now(), self.slots.get_mut(name)) else { return Ok(None) };
+        let now = self.job.env().now();
+        let Some(slot) = self.slots.get_mut(name) else { return Ok(None) };
         if self.awaits_permission && matches!(&error, Error::Source(error) if error.is_authorization()) {
             slot.retry_at = now + DENIED_PAUSE;
             let reason = format!("the source denies reading `{}`, so its copy waits", name.topic)
@@ -305,7 +324,8 @@ impl Reader {
         }
         slot.retry_at = now + RETRY_PAUSE;
         let Error::Stopped(stop) = error else {
-            return self.job.blocked(&activity(name), error).map(|()| None);
+            self.job.blocked(&activity(name), error)?;
+            return Ok(None);
         };
         let after = Position { offset: stop.offsets.end, epoch: None, ..slot.position };
         if stop.cause == Cause::Removed && after.is_new {
@@ -314,8 +334,11 @@ impl Reader {
             slot.retry_at = now;
             return Ok(None);
         }
-        if !stop.is_gap() && now - *slot.suspected_since.get_or_insert(now) < CONFIRMATION_TIME {
-            return Ok(None);
+        if !stop.is_gap() {
+            let suspected_since = *slot.suspected_since.get_or_insert(now);
+            if now - suspected_since < CONFIRMATION_TIME {
+                return Ok(None);
+            }
         }
         self.remove(name);
         Ok(Some(Event::Stopped { resume: stop.is_gap().then_some(after), stop }))
@@ -324,8 +347,12 @@ impl Reader {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        self.in_flight.iter().for_each(|(_, task)| task.abort());
-        self.slots.keys().for_each(|name| self.job.unblocked(&activity(name)));
+        for (_, task) in &self.in_flight {
+            task.abort();
+        }
+        for name in self.slots.keys() {
+            self.job.unblocked(&activity(name));
+        }
     }
 }
 
@@ -343,8 +370,11 @@ fn verified(name: &TopicPartition, from: Position, fetched: &Fetched) -> Result<
     let mut first_missing = None;
     let mut gap_end = if fetched.is_exhausted { fetched.log.end.min(from.end) } else { 0 };
     for batch in batches(&bytes) {
-        let header = match batch.and_then(|batch| batch.verify_crc().map(|()| *batch.header())) {
-            _ if next.offset >= from.end => break,
+        if next.offset >= from.end {
+            break;
+        }
+        let checked = batch.and_then(|batch| batch.verify_crc().map(|()| *batch.header()));
+        let header = match checked {
             Ok(header) => header,
             // The next read begins at the damage, and reports it.
             Err(_) if !kept.is_empty() => break,
@@ -364,10 +394,12 @@ fn verified(name: &TopicPartition, from: Position, fetched: &Fetched) -> Result<
         if header.leader_epoch() != next.epoch {
             epochs.push((header.partition_leader_epoch, header.base_offset));
         }
-        records += if header.is_control() { 0 } else { header.record_count.max(0) as u64 };
+        if !header.is_control() {
+            records += header.record_count.max(0) as u64;
+        }
         next.offset = header.next_offset();
         next.epoch = header.leader_epoch();
-        kept.end = kept.end + header.size();
+        kept.end += header.size();
     }
     if gap_end > next.offset {
         first_missing.get_or_insert(next.offset);

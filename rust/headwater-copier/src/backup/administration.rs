@@ -126,8 +126,10 @@ pub(crate) async fn restore(admin: &Admin, state: &State, job: &Job) -> Result<A
         let what = format!("`{name}` of {resource}");
         let reply =
             admin.alter_configs(&[(resource, vec![ConfigChange::Set(name, value)])].into(), false).await;
-        applied.settings +=
-            usize::from(is_applied(&what, reply.and_then(|all| all.into_values().collect()), job)?);
+        let reply = reply.and_then(|all| all.into_values().collect());
+        if is_applied(&what, reply, job)? {
+            applied.settings += 1;
+        }
     }
     for Quotas { entity, quotas } in state.cluster.quotas.clone() {
         let entity = QuotaEntity(entity);
@@ -136,9 +138,14 @@ pub(crate) async fn restore(admin: &Admin, state: &State, job: &Job) -> Result<A
             let what = format!("`{name}` of {entity}");
             let reply =
                 admin.alter_client_quotas(&[(entity.clone(), [(name, value)].into())].into(), false).await;
-            has_any |= is_applied(&what, reply.and_then(|all| all.into_values().collect()), job)?;
+            let reply = reply.and_then(|all| all.into_values().collect());
+            if is_applied(&what, reply, job)? {
+                has_any = true;
+            }
         }
-        applied.quotas += usize::from(has_any);
+        if has_any {
+            applied.quotas += 1;
+        }
     }
     warn_of_users(admin, state, job).await;
     applied.acls = restore_acls(admin, state, job).await?;
@@ -166,7 +173,9 @@ async fn restore_acls(admin: &Admin, state: &State, job: &Job) -> Result<usize> 
                 );
                 return Ok(0);
             }
-            count += usize::from(is_applied(&format!("the ACL `{acl}`"), reply, job)?);
+            if is_applied(&format!("the ACL `{acl}`"), reply, job)? {
+                count += 1;
+            }
         }
     }
     Ok(count)
@@ -190,9 +199,11 @@ async fn warn_of_users(admin: &Admin, state: &State, job: &Job) {
 fn is_applied(what: &str, reply: Reply<()>, job: &Job) -> Result<bool> {
     match reply {
         Err(error) if error.retriable() || error.is_authorization() => Err(Error::Target(error)),
-        reply => {
-            Ok(reply.inspect_err(|error| job.warn(error.context(&format!("cannot restore {what}")))).is_ok())
+        Err(error) => {
+            job.warn(error.context(&format!("cannot restore {what}")));
+            Ok(false)
         }
+        Ok(()) => Ok(true),
     }
 }
 

@@ -38,8 +38,8 @@ pub(super) async fn compare(
         for (name, partition) in topic.partition_names().zip(&stored.partitions) {
             if source.queue(&name) < 0 {
                 job.warn(format!("{name} has no leader, so it was not compared"));
-            } else if let Some(position) =
-                position_after(&topic, partition).filter(|_| partition.stopped.is_none())
+            } else if partition.stopped.is_none()
+                && let Some(position) = position_after(&topic, partition)
             {
                 reader.assign(name, Position { end: position.offset, ..position });
             }

@@ -18,7 +18,9 @@ pub(crate) fn stopped(state: &State, selection: &Selection) -> Vec<Explanation> 
     let mut reasons = Vec::new();
     for (_, topic) in topics {
         reasons.extend(topic.partitions.iter().flat_map(|one| &one.stopped).map(stop_reason));
-        reasons.extend(topic.offline.then(|| offline_reason(&topic.name)));
+        if topic.offline {
+            reasons.push(offline_reason(&topic.name));
+        }
     }
     reasons
 }
@@ -39,7 +41,9 @@ pub(crate) fn schemas(state: &State) -> Schemas {
 /// Stores the schemas. Versions that the registry no longer has stay as deleted ones, because records may use them.
 pub(crate) fn set_schemas(state: &mut State, schemas: &Schemas) {
     state.schemas.retain(|_, value| value.get("id").is_some());
-    state.schemas.values_mut().for_each(|version| version["deleted"] = true.into());
+    for version in state.schemas.values_mut() {
+        version["deleted"] = true.into();
+    }
     for ((subject, number), value) in &schemas.versions {
         set_aside(state, subject, *number, &value["id"]);
     }
@@ -72,7 +76,10 @@ fn set_aside(state: &mut State, subject: &str, number: i32, id: &Value) {
     };
     rename(&mut old);
     for version in state.schemas.values_mut() {
-        version.get_mut("references").and_then(Value::as_array_mut).into_iter().flatten().for_each(rename);
+        let Some(Value::Array(references)) = version.get_mut("references") else { continue };
+        for reference in references {
+            rename(reference);
+        }
     }
     state.schemas.insert(version_key(&aside, &old_id), old);
 }

@@ -41,7 +41,10 @@ fn normalized(location: &str) -> String {
 
 impl Run<'_> {
     pub(super) async fn hold_retention(&self, topics: &[SourceTopic]) {
-        let Some(group) = self.group.as_ref().filter(|_| self.options.holds_retention) else { return };
+        let Some(group) = &self.group else { return };
+        if !self.options.holds_retention {
+            return;
+        }
         let ids = BTreeMap::from_iter(topics.iter().map(|topic| (topic.name.clone(), topic.id)));
         for warning in group.hold_retention(&ids, self.options.topics.has_patterns()).await {
             self.job.warn(warning);

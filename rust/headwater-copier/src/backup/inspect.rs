@@ -257,7 +257,9 @@ impl BackupCheck {
         audit: &Audit,
         is_full: bool,
     ) -> Result<()> {
-        state.skipped.iter().for_each(|damage| self.report(damage));
+        if let Some(damage) = &state.skipped {
+            self.report(damage);
+        }
         let numbers = backup.manifests().await?;
         for pair in numbers.windows(2).filter(|pair| pair[0] + 1 != pair[1]) {
             self.problems
@@ -269,8 +271,11 @@ impl BackupCheck {
                     .into(),
             );
         }
+        if !is_full {
+            return Ok(());
+        }
         let mut known = state.clone();
-        for number in numbers.into_iter().filter(|number| is_full && *number < state.number) {
+        for number in numbers.into_iter().filter(|number| *number < state.number) {
             match backup.other_state(&known, number).await {
                 // It has expired since the listing.
                 Err(Error::Missing { .. }) if !backup.manifests().await?.contains(&number) => {}

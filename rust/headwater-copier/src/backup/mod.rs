@@ -216,9 +216,9 @@ impl<'a> Run<'a> {
             job.warn(damage.context("continuing from an earlier manifest"));
         }
         let audit = writer.delete_strays().await?;
-        audit.copies.iter().for_each(|damage| job.warn(inspect::lost_copy(damage)));
+        job.warn_all(audit.copies.iter().map(inspect::lost_copy));
         let schemas = entries::schemas(&next);
-        let failed_recopies = BTreeMap::new();
+
         let mut run = Self {
             admin,
             source,
@@ -229,7 +229,7 @@ impl<'a> Run<'a> {
             group,
             schemas,
             damaged: BTreeMap::new(),
-            failed_recopies,
+            failed_recopies: BTreeMap::new(),
             next,
             uploaded: Vec::new(),
             coverage: Coverage::Full,
@@ -376,17 +376,21 @@ impl<'a> Run<'a> {
         let Some(Times { now_ms: time_ms, expiry_ms }) = self.unless_unavailable("time", times)? else {
             return Ok(None);
         };
-        point.iter_mut().flatten().for_each(|(_, (_, part))| {
-            part.time_ms = part.time_ms.saturating_add(self.writer.clock_correction_ms).min(time_ms);
-        });
+        if let Some(point) = &mut point {
+            for (_, part) in point.values_mut() {
+                part.time_ms = part.time_ms.saturating_add(self.writer.clock_correction_ms).min(time_ms);
+            }
+        }
         let topics = self.update_topics(found, time_ms);
         let ranges = self.ranges(&topics).await?;
         // After the ranges, so that the origins cover all records of the round.
         self.update_origins(&topics).await?;
         let saved = administration::save(self.admin, &mut self.next.cluster, self.job).await;
         self.unless_unavailable("administration", saved)?;
-        // With the time of its point, the last manifest before any time has the last point before it.
-        self.next.time_ms = self.next.time_ms.max(point.as_ref().and_then(point::time_of).unwrap_or(time_ms));
+        // The manifest gets the time of its point. A restore that picks the last manifest before a time then also gets
+        // the last point before that time.
+        let point_ms = point.as_ref().and_then(point::time_of).unwrap_or(time_ms);
+        self.next.time_ms = self.next.time_ms.max(point_ms);
         Ok(Some(RoundPlan { time_ms, expiry_ms, topics, point, ranges }))
     }
 
@@ -408,7 +412,14 @@ impl<'a> Run<'a> {
         let mut ranges = BTreeMap::new();
         let mut outcome = Ok(());
         for answers in join_all(calls).await {
-            for (partition, range) in answers.map_err(|error| outcome = Err(error)).unwrap_or_default() {
+            let answers = match answers {
+                Ok(answers) => answers,
+                Err(error) => {
+                    outcome = Err(error);
+                    continue;
+                }
+            };
+            for (partition, range) in answers {
                 match range {
                     Ok(range) => _ = ranges.insert(partition, range),
                     Err(error) => outcome = Err(error),
@@ -465,7 +476,7 @@ impl<'a> Run<'a> {
                 continue;
             }
             if self.options.topics.matches(name) {
-                // With a clock that is behind, it would expire early.
+                // Use no time before the last manifest. With a clock that is behind, the topic would expire early.
                 stored.deleted_ms = Some(now_ms.max(self.next.time_ms));
                 self.job.warn(format!(
                     "the cluster no longer lists topic `{name}` with the id {id}: \

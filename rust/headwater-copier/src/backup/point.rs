@@ -26,8 +26,10 @@ impl Run<'_> {
         let mut parts = BTreeMap::new();
         for (id, topic) in plan.topics.iter().filter(|(id, _)| !self.next.topics[id].offline) {
             // A topic that is newer than the point was empty.
-            let part =
-                taken.get(&topic.name).filter(|(id, _)| *id == topic.id).cloned().unwrap_or_default().1;
+            let part = match taken.get(&topic.name) {
+                Some((topic_id, part)) if *topic_id == topic.id => part.clone(),
+                _ => RecoveryPoint::default(),
+            };
             let point = RecoveryPoint { time_ms, is_exact: exact, ..part };
             parts.insert(*id, TopicPoint { copy: self.next.topics[id].copy, point });
         }

@@ -38,9 +38,9 @@ struct Transfer {
     read_bytes: usize,
     builder: ObjectBuilder,
     uploads: VecDeque<Upload>,
-    /// The topics with a partition that may have missed tombstones. `stopped` has the topics with a partition that has
-    /// stopped for another reason.
+    /// The topics with a partition that may have missed tombstones.
     outdated: BTreeMap<Uuid, Stop>,
+    /// The topics with a partition that has stopped for another reason.
     stopped: BTreeSet<Uuid>,
     /// `Full` if each partition reaches its end or stops.
     coverage: Coverage,
@@ -59,7 +59,9 @@ impl Drop for Upload {
 impl Run<'_> {
     pub(super) async fn copy_records(&mut self, plan: &RoundPlan) -> Result<()> {
         let Transfer { outdated, mut stopped, .. } = self.transfer(plan, None).await?;
-        stopped.extend(self.damaged.keys().map(|log| log.topic).filter(|_| self.options.recopies));
+        if self.options.recopies {
+            stopped.extend(self.damaged.keys().map(|log| log.topic));
+        }
         let now = self.job.env().now();
         self.failed_recopies.retain(|_, failed| now - *failed < RECOPY_PAUSE);
         for id in plan.topics.keys() {
@@ -68,7 +70,10 @@ impl Run<'_> {
             } else {
                 outdated.contains_key(id) || self.has_old_copy(plan, *id)
             };
-            if is_due && !self.failed_recopies.contains_key(id) && self.recopy(plan, *id).await? {
+            if !is_due || self.failed_recopies.contains_key(id) {
+                continue;
+            }
+            if self.recopy(plan, *id).await? {
                 let name = &plan.topics[id].name;
                 if let Some(stop) = outdated.get(id) {
                     self.job.warn(format!("copied topic `{name}` again: {stop}"));
@@ -89,11 +94,8 @@ impl Run<'_> {
             return Ok(false);
         }
         self.commit(None).await?;
-        self.next
-            .topics
-            .entry(id)
-            .or_default()
-            .begin_copy(self.writer.state().number, self.next.time_ms.max(plan.time_ms));
+        let time_ms = self.next.time_ms.max(plan.time_ms);
+        self.next.topics.entry(id).or_default().begin_copy(self.writer.state().number, time_ms);
         let Transfer { outdated, stopped, coverage, .. } = self.transfer(plan, Some(id)).await?;
         let is_whole = coverage == Coverage::Full && outdated.is_empty() && stopped.is_empty();
         if is_whole {
@@ -123,7 +125,10 @@ impl Run<'_> {
         let mut checkpoint = job.env().now() + interval;
         loop {
             let lag = transfer.partitions.values().map(|(_, lag)| lag).sum();
-            job.update(|progress| (progress.state, progress.lag) = ("running", Some(lag)));
+            job.update(|progress| {
+                progress.state = "running";
+                progress.lag = Some(lag);
+            });
             if transfer.reader.is_empty() {
                 break;
             }
@@ -220,7 +225,11 @@ impl Run<'_> {
         let job = self.job;
         let Read { from, next, batches, records, log, .. } = read;
         let part = plan.point.as_ref().and_then(|point| point.get(&*partition.topic));
-        if log.end > part.map_or(next.end, |(_, part)| part.partition(partition.partition as usize).end)
+        let round_end = match part {
+            Some((_, part)) => part.partition(partition.partition as usize).end,
+            None => next.end,
+        };
+        if log.end > round_end
             && has_holes
             && self.next.topics.get(&id).is_some_and(retention::may_be_compacted)
         {
@@ -264,7 +273,7 @@ impl Run<'_> {
         // A new copy is exact, so missed tombstones are only accepted if the new copy misses some as well.
         let is_accepted =
             self.options.accepts_loss && (stop.cause != Cause::Tombstones || transfer.is_recopy);
-        if let Some(position) = resume.filter(|_| is_accepted) {
+        if is_accepted && let Some(position) = resume {
             let now_ms = self.writer.now_ms();
             let stored = self.partition(id, &stop.partition);
             if stored.copied_ms == 0 {

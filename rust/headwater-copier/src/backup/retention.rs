@@ -37,10 +37,10 @@ impl Run<'_> {
     pub(super) fn expire(&mut self, plan: &RoundPlan, retention: Duration) {
         // The time of the round, so that a long round does not expire its own objects.
         let limit_ms = before(plan.expiry_ms, retention);
-        self.next.topics.retain(|_, topic| {
+        self.next.topics.retain(|_, topic| topic.deleted_ms.is_none_or(|deleted_ms| deleted_ms >= limit_ms));
+        for topic in self.next.topics.values_mut() {
             topic.replaced.retain(|old| old.time_ms >= limit_ms);
-            topic.deleted_ms.is_none_or(|deleted_ms| deleted_ms >= limit_ms)
-        });
+        }
         // For each partition that may expire, the later one of its starts in the backup and in the cluster.
         let mut starts = BTreeMap::new();
         for (id, source) in &plan.topics {
@@ -49,7 +49,9 @@ impl Run<'_> {
             };
             for (name, stored) in source.partition_names().zip(&topic.partitions) {
                 // While a partition is offline or has stopped, its backup may be all that is left of it.
-                if let Some(range) = plan.ranges.get(&name).filter(|_| stored.stopped.is_none()) {
+                if stored.stopped.is_none()
+                    && let Some(range) = plan.ranges.get(&name)
+                {
                     let log = LogId { topic: *id, copy: topic.copy, partition: name.partition };
                     starts.insert(log, range.start.max(stored.start));
                 }
@@ -88,9 +90,10 @@ impl Run<'_> {
     pub(super) async fn delete_manifests(&self, plan: &RoundPlan, last: &mut Option<u64>) {
         let Some(retention) = self.options.retention else { return };
         let turn = self.writer.state().number / MANIFESTS_PER_DELETION;
-        if turn == 0 || last.replace(turn) == Some(turn) {
+        if turn == 0 || *last == Some(turn) {
             return;
         }
+        *last = Some(turn);
         let now_ms = self.next.time_ms.min(plan.expiry_ms);
         let limit_ms = before(before(now_ms, retention), READER_DELAY.min(retention));
         if let Err(error) = self.writer.delete_history_before(limit_ms).await {

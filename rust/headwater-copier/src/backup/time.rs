@@ -1,4 +1,4 @@
-//! Compares the clock of this machine with a second opinion, so that one wrong clock deletes nothing.
+//! Compares the clock of this machine with the time of the cluster, so that one wrong clock deletes nothing.
 
 use headwater_client::IsolationLevel;
 use headwater_client::admin::OffsetSpec;
@@ -17,7 +17,7 @@ const DIFFERENCE_MS_MAX: i64 = 3_600_000;
 pub(super) struct Times {
     /// What is stored as the time of the round.
     pub(super) now_ms: i64,
-    /// The time on which both opinions agree that it has passed.
+    /// The latest time that has passed according to both this machine and the cluster.
     pub(super) expiry_ms: i64,
 }
 

@@ -44,9 +44,12 @@ pub(super) struct Doubts {
 }
 
 impl Doubts {
+    /// Returns the offsets of a partition that are in doubt, if another one has shown a rollback at about that time.
     fn of(&self, name: &TopicPartition) -> Option<Range<i64>> {
-        let (rollback, (since, offsets)) = self.rollback.zip(self.partitions.get(name))?;
-        (rollback.max(*since) - rollback.min(*since) < DOUBT_TIME).then(|| offsets.clone())
+        let rollback = self.rollback?;
+        let (since, offsets) = self.partitions.get(name)?;
+        let distance = rollback.max(*since) - rollback.min(*since);
+        (distance < DOUBT_TIME).then(|| offsets.clone())
     }
 }
 
@@ -65,10 +68,11 @@ impl ClusterSource {
         // The first partition that is behind always gets a batch (KIP-74), unless it has none.
         let first_behind = request.positions.iter().find_map(|(name, position)| {
             let fetched = outcomes.get(name)?.as_ref().ok()?;
-            (position.offset < fetched.log.end)
-                .then(|| (name, *position, batches(&fetched.bytes).next().is_none()))
+            (position.offset < fetched.log.end).then_some((name, *position, fetched))
         });
-        if let Some((name, position, true)) = first_behind {
+        if let Some((name, position, fetched)) = first_behind
+            && batches(&fetched.bytes).next().is_none()
+        {
             let alone =
                 ReadRequest { positions: vec![(name.clone(), position)], wait: EMPTY_FETCH_WAIT, ..*request };
             if let Some(outcome) = self.fetch_alone(&alone, name, position.offset).await.transpose() {
@@ -118,16 +122,17 @@ impl ClusterSource {
                 continue;
             }
             self.doubts.lock().partitions.remove(name);
-            match position
-                .last_record
-                .filter(|last| (fetched.log.start..position.offset).contains(&last.offset))
+            if let Some(last) = position.last_record
+                && (fetched.log.start..position.offset).contains(&last.offset)
             {
-                Some(last) => unchecked.push((name.clone(), *position, last)),
-                None => _ = self.checked.lock().insert(name.clone(), connection.clone()),
+                unchecked.push((name.clone(), *position, last));
+            } else {
+                self.checked.lock().insert(name.clone(), connection.clone());
             }
         }
         while !unchecked.is_empty() {
-            outcomes.extend(Box::pin(self.compare_last_records(request, &mut unchecked, &connection)).await?);
+            let errors = Box::pin(self.compare_last_records(request, &mut unchecked, &connection)).await?;
+            outcomes.extend(errors);
         }
         let doubts = self.doubts.lock();
         for (name, outcome) in &mut outcomes {
@@ -153,26 +158,26 @@ impl ClusterSource {
         let (found, answering) = self.send_fetch(&request, COMPARED_BYTES).await?;
         let mut errors = Each::new();
         let mut missing = Vec::new();
-        let mut is_first = true;
-        unchecked.retain(|(name, position, last)| {
-            let may_be_cut_off = !std::mem::take(&mut is_first);
-            let Fetched { bytes, log, .. } = match found.get(name) {
+        for (index, (name, position, last)) in std::mem::take(unchecked).into_iter().enumerate() {
+            let Fetched { bytes, log, .. } = match found.get(&name) {
                 Some(Ok(fetched)) if answering == *connection => fetched,
                 // The next fetch finds out what has happened.
                 _ => {
-                    errors.insert(name.clone(), Err(rejected(ErrorCode::OffsetNotAvailable, name)));
-                    return false;
+                    errors.insert(name.clone(), Err(rejected(ErrorCode::OffsetNotAvailable, &name)));
+                    continue;
                 }
             };
-            if batches(bytes).next().is_none() && may_be_cut_off {
-                return true;
+            // Only the first partition of a fetch gets a batch that exceeds the limit, so the others are asked again.
+            if index > 0 && batches(bytes).next().is_none() {
+                unchecked.push((name, position, last));
+                continue;
             }
             let now = self.job.env().now();
             let mut doubts = self.doubts.lock();
             let offsets = last.offset..position.offset;
             match RecordId::last_before(bytes, last.offset + 1) {
                 Some(found) if last.is_replaced_by(found) => {
-                    errors.insert(name.clone(), Err(Error::stopped(name, offsets, Cause::Replaced)));
+                    errors.insert(name.clone(), Err(Error::stopped(&name, offsets, Cause::Replaced)));
                     doubts.rollback = Some(now);
                 }
                 Some(found) if found.offset == last.offset => {
@@ -180,11 +185,10 @@ impl ClusterSource {
                 }
                 _ => {
                     doubts.partitions.insert(name.clone(), (now, offsets));
-                    missing.push((name.clone(), *position, Search::new(*last, log.start), log.end));
+                    missing.push((name, position, Search::new(last, log.start), log.end));
                 }
             }
-            false
-        });
+        }
         for (name, position, search, log_end) in missing {
             if self.warn_of_rollback(&request, (&name, position), search, log_end).await? {
                 self.checked.lock().insert(name, connection.clone());
@@ -245,8 +249,10 @@ impl ClusterSource {
             BTreeMap::from_iter(positions.iter().map(|(name, position)| (position.topic_id, &name.topic)));
         let mut outcomes = Each::new();
         for topic in response.responses {
-            let by_id = names.get(&topic.topic_id).filter(|_| version >= TOPIC_IDS_SINCE);
-            let topic_name = by_id.map_or_else(|| (&*topic.topic).into(), |name| (*name).clone());
+            let topic_name = match names.get(&topic.topic_id) {
+                Some(&name) if version >= TOPIC_IDS_SINCE => name.clone(),
+                _ => (&*topic.topic).into(),
+            };
             for data in topic.partitions {
                 let name = TopicPartition { topic: topic_name.clone(), partition: data.partition_index };
                 if let Some(position) = positions.get(&name) {
@@ -271,19 +277,19 @@ impl ClusterSource {
         let max_bytes = request.bytes_max as i32;
         let mut topics: Vec<FetchTopic> = Vec::new();
         for (name, position) in &request.positions {
+            let known = image.partition(&name.topic, name.partition);
+            let last_fetched_epoch = if version >= EPOCHS_SINCE { position.epoch } else { None };
             let partition = FetchPartition {
                 partition: name.partition,
-                current_leader_epoch: image
-                    .partition(&name.topic, name.partition)
-                    .map_or(-1, |one| one.leader_epoch),
+                current_leader_epoch: known.map_or(-1, |known| known.leader_epoch),
                 fetch_offset: position.offset,
-                last_fetched_epoch: position.epoch.filter(|_| version >= EPOCHS_SINCE).unwrap_or(-1),
+                last_fetched_epoch: last_fetched_epoch.unwrap_or(-1),
                 partition_max_bytes: partition_bytes as i32,
                 ..Default::default()
             };
-            match topics.last_mut().filter(|last| *last.topic == *name.topic) {
-                Some(last) => last.partitions.push(partition),
-                None => topics.push(FetchTopic {
+            match topics.last_mut() {
+                Some(last) if *last.topic == *name.topic => last.partitions.push(partition),
+                _ => topics.push(FetchTopic {
                     topic: (&*name.topic).into(),
                     topic_id: position.topic_id,
                     partitions: vec![partition],

@@ -56,16 +56,16 @@ impl ClusterSource {
     /// Without a `registry`, the schemas come from the cluster's topic `_schemas`.
     pub(crate) fn new(admin: Admin, registry: Option<Registry>, job: &Job) -> Self {
         let registry = registry.unwrap_or_else(|| Registry::in_cluster(admin.clone()));
-        let (is_headwater, early, checked, doubts, offline) = Default::default();
+
         Self {
             admin,
             registry,
             job: job.clone(),
-            is_headwater,
-            early,
-            checked,
-            doubts,
-            offline,
+            is_headwater: OnceCell::new(),
+            early: Mutex::default(),
+            checked: Mutex::default(),
+            doubts: Mutex::default(),
+            offline: Mutex::default(),
             skips_offline: job.follows(),
         }
     }
@@ -157,7 +157,7 @@ impl ClusterSource {
                             offsets.into_iter().filter_map(|(partition, one)| Some((partition, one?)));
                         let mut group = SourceGroup { is_share: *is_share, offsets: committed.collect() };
                         if group.is_share {
-                            // Without the lag, the group only gets more records again.
+                            // A failure is harmless: the group then gets some finished records again.
                             Box::pin(self.skip_finished(name, &mut group.offsets)).await.ok();
                         }
                         found.insert(name.clone(), group);
@@ -182,8 +182,10 @@ impl ClusterSource {
         let specs = offsets.keys().map(|name| (name.clone(), OffsetSpec::Latest)).collect();
         let ends = self.admin.list_offsets(&specs, IsolationLevel::ReadCommitted).await?;
         for (name, position) in self.admin.group_positions(group.to_owned()).await?.partitions {
-            if let (Some(0), Some(Ok(Some(end))), Some(start)) =
-                (position.share.and_then(|share| share.unfinished), ends.get(&name), offsets.get_mut(&name))
+            let unfinished = position.share.and_then(|share| share.unfinished);
+            if unfinished == Some(0)
+                && let Some(Ok(Some(end))) = ends.get(&name)
+                && let Some(start) = offsets.get_mut(&name)
             {
                 start.offset = start.offset.max(end.offset);
             }

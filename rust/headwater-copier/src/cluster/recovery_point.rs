@@ -1,4 +1,4 @@
-//! Takes recovery points of a cluster. `docs/explanations/recovery-points.md` has the argument.
+//! Takes recovery points of a cluster. `docs/explanations/recovery-points.md` explains why they are safe.
 //!
 //! Headwater takes an exact point itself. Any other cluster is read in an order that keeps groups behind their results:
 //!
@@ -91,7 +91,9 @@ impl ClusterSource {
         {
             let mut offline = self.offline.lock();
             offline.retain(|name, _| found.contains(name.as_str()));
-            found.iter().for_each(|name| _ = offline.entry((*name).to_owned()).or_insert(now));
+            for &name in &found {
+                offline.entry(name.to_owned()).or_insert(now);
+            }
         }
         let left_out = self.offline_topics();
         if let Some(name) = found.iter().find(|name| !left_out.contains(**name)) {
@@ -116,13 +118,16 @@ impl ClusterSource {
         let topic_names = self.topic_names(topics).await?;
         let group_names = self.group_names(groups).await?;
         // Share groups take no part in transactions, so it is enough to read them first.
-        let (shared, others): (BTreeMap<_, _>, _) = group_names.clone().into_iter().partition(|one| one.1);
+        let (shared, others): (BTreeMap<_, _>, _) =
+            group_names.clone().into_iter().partition(|(_, is_share)| *is_share);
         let shared = self.read_groups(shared).await?;
         let names = Vec::from_iter(topic_names.iter().map(String::as_str));
         let others = Vec::from_iter(others.keys().map(String::as_str));
         let (mut point, denied) =
             self.admin.take_recovery_point(&names, &others).await.map_err(Error::Source)?;
-        denied.iter().for_each(|name| self.warn_of_denied(name));
+        for name in &denied {
+            self.warn_of_denied(name);
+        }
         // A new topic or group may have a part of a transaction in the point.
         if !self.topic_names(topics).await?.is_subset(&topic_names)
             || self.group_names(groups).await?.keys().any(|name| !group_names.contains_key(name))
@@ -133,8 +138,10 @@ impl ClusterSource {
                 message: Some("a topic or a group was created meanwhile".into()),
             }));
         }
-        // The age of a point is read at the target's site, where the copier runs.
-        point.values_mut().for_each(|(_, part)| part.time_ms = time_ms);
+        // Use the copier's clock. The age of a point is later computed at the target's site, where the copier runs.
+        for (_, part) in point.values_mut() {
+            part.time_ms = time_ms;
+        }
         add_groups(&mut point, shared);
         Ok(point)
     }
@@ -147,9 +154,10 @@ impl ClusterSource {
             Some(early) => early,
             None => {
                 let time_ms = self.job.env().wall_ms();
-                let groups = self.read_groups(self.group_names(groups).await?).await?;
-                let ends =
-                    self.ends(&self.blank_point(topics).await?, IsolationLevel::ReadUncommitted).await?;
+                let names = self.group_names(groups).await?;
+                let groups = self.read_groups(names).await?;
+                let point = self.blank_point(topics).await?;
+                let ends = self.ends(&point, IsolationLevel::ReadUncommitted).await?;
                 EarlyGroups { time_ms, groups, ends }
             }
         };
@@ -158,9 +166,12 @@ impl ClusterSource {
         let (stable, ends) = loop {
             let stable = self.ends(&point, IsolationLevel::ReadCommitted).await?;
             let ends = self.ends(&point, IsolationLevel::ReadUncommitted).await?;
-            // The minimum matters if the log was truncated or recreated.
+            if !has_offsets {
+                break (stable, ends);
+            }
+            // The current end is below the earlier one if the log was truncated or recreated since.
             let open = stable.iter().find(|(name, at)| Some(*at) < early.ends.get(name).min(ends.get(name)));
-            let Some((name, offset)) = open.filter(|_| has_offsets) else { break (stable, ends) };
+            let Some((name, offset)) = open else { break (stable, ends) };
             if self.job.env().now() - began < self.point_wait() {
                 backoff.sleep().await;
             } else if self.job.follows() {

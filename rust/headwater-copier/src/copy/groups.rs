@@ -65,7 +65,9 @@ impl Groups {
 
     /// Makes the next copy look at the groups in the target, even if their offsets have not changed.
     pub(super) fn check_again(&mut self) {
-        self.0.values_mut().for_each(|group| group.checked_at = None);
+        for group in self.0.values_mut() {
+            group.checked_at = None;
+        }
     }
 
     pub(super) async fn copy(
@@ -76,7 +78,8 @@ impl Groups {
     ) -> Result<()> {
         let Context { source, options, job, .. } = context;
         let found = by_name(&mut parts.iter().map(|(name, part)| (topics[name].mirror.topic.as_str(), part)));
-        // The groups of a topic that was the source before have had members, but have moved.
+        // A reversed topic was the source before. Its groups have had members in the target, but these have moved to
+        // the other cluster, so they do not count as a use.
         let reversed = topics.values().filter(|topic| topic.notes.is_reversed);
         let reversed = &reversed.map(|topic| topic.mirror.topic.clone()).collect();
         // A cluster does not list the groups that the user may not describe.
@@ -115,10 +118,12 @@ impl Groups {
                         "the group `{name}` has been used in the target, so its offsets are not copied"
                     );
                     // A writable topic gets no more offsets, even if the command runs again.
-                    job.warn(match context.promotes() || context.role == Role::Promoter {
-                        true => problem.with_hint(&reset_hint(&name, &wanted)),
-                        false => problem.with_hint("to copy them, delete it there"),
-                    });
+                    let has_last_offsets = context.promotes() || context.role == Role::Promoter;
+                    if has_last_offsets {
+                        job.warn(problem.with_hint(&reset_hint(&name, &wanted)));
+                    } else {
+                        job.warn(problem.with_hint("to copy them, delete it there"));
+                    }
                 }
                 Ok(()) => {}
             }
@@ -250,9 +255,10 @@ pub(crate) async fn write_offsets(
     is_share: bool,
     offsets: &GroupOffsets,
 ) -> std::result::Result<(), ClientError> {
-    let outcomes = match is_share {
-        true => target.alter_share_group_offsets(group, offsets).await?,
-        false => target.alter_group_offsets(group, offsets).await?,
+    let outcomes = if is_share {
+        target.alter_share_group_offsets(group, offsets).await?
+    } else {
+        target.alter_group_offsets(group, offsets).await?
     };
     outcomes.into_values().collect()
 }
@@ -264,15 +270,16 @@ pub(crate) fn by_name(
     let mut groups = BTreeMap::<String, SourceGroup>::new();
     for (topic, part) in parts {
         for PointGroup { name, is_share, offsets, .. } in part.groups.iter().cloned() {
-            let Some(name) = name.filter(|_| !offsets.is_empty()) else { continue };
+            let Some(name) = name else { continue };
+            if offsets.is_empty() {
+                continue;
+            }
             let group = groups.entry(name).or_default();
             group.is_share = is_share;
-            group.offsets.extend(offsets.into_iter().map(|(index, offset, metadata)| {
-                (
-                    TopicPartition::new(topic, index),
-                    OffsetAndMetadata { offset, leader_epoch: None, metadata },
-                )
-            }));
+            for (index, offset, metadata) in offsets {
+                let at = OffsetAndMetadata { offset, leader_epoch: None, metadata };
+                group.offsets.insert(TopicPartition::new(topic, index), at);
+            }
         }
     }
     groups

@@ -73,7 +73,8 @@ impl Partition {
     pub(super) fn new(context: &Context<'_>, mirror: &Arc<Mirror>, index: i32) -> Self {
         let phase = match mirror.partition(index).and_then(|stored| stored.stopped.as_ref()) {
             Some(_) if context.options.recopies => Phase::ToClear,
-            // Other causes are found again if they still apply. New records in the source can hide this one.
+            // A truncation stays a stop, because new records in the source can hide it. The reader finds any other cause
+            // again if it still applies.
             Some(stop) if stop.kind == StopKind::Truncated => Phase::Stopped(stop_reason(stop)),
             _ => Phase::Detached,
         };
@@ -168,15 +169,19 @@ pub(super) async fn set_goals(
         let Some((start, end, log)) = job.attempted(&name.to_string(), bounds)? else { continue };
         let Some(topic) = topics.get(&*name.topic) else { continue };
         let has_begun = topic.mirror.partition(name.partition).is_some_and(|stored| stored.start.is_some());
-        let start = match start
-            .filter(|_| topic.is_initial && name.partition < topic.notes.partitions && !has_begun)
-        {
-            Some(start) if context.partition(&name).is_some_and(|one| one.start.is_none()) => {
+        // The start option only applies to partitions that existed when the run began, and have no copy yet.
+        let takes_start = topic.is_initial && name.partition < topic.notes.partitions && !has_begun;
+        let start = match start {
+            Some(start) if takes_start && context.partition(&name).is_some_and(|one| one.start.is_none()) => {
                 checked_start(context, &name, start, &log)?
             }
             _ => log.start,
         };
-        let end = end.or(points.end_of(&name).filter(|_| !job.follows()).map(|end| end.max(start)));
+        // Without an end option, a job that does not follow its source ends at its recovery point.
+        let end = match end {
+            None if !job.follows() => points.end_of(&name).map(|end| end.max(start)),
+            end => end,
+        };
         context.change(&name, &mut |partition| {
             partition.source_start = log.start;
             partition.goal = Goal::Offset(end.unwrap_or(log.end).min(log.end));
@@ -194,9 +199,10 @@ fn offsets(
     log: &Range<i64>,
     at_time: &mut Each<Option<i64>>,
 ) -> Result<[Option<i64>; 2]> {
-    let at_time =
-        at_time.remove(name).transpose()?.map(|offset| offset.unwrap_or(log.end).min(log.end).max(log.start));
-    Ok([bound.offset.as_ref().and_then(|offset_in| offset_in(name.partition, log)), at_time])
+    let found = at_time.remove(name).transpose()?;
+    let by_time = found.map(|offset| offset.unwrap_or(log.end).min(log.end).max(log.start));
+    let by_offset = bound.offset.as_ref().and_then(|offset_in| offset_in(name.partition, log));
+    Ok([by_offset, by_time])
 }
 
 fn checked_start(context: &Context<'_>, name: &TopicPartition, start: i64, log: &Range<i64>) -> Result<i64> {
@@ -221,12 +227,9 @@ impl Topic {
         let mirror = Arc::new(self.mirror.clone());
         for name in self.source.partition_names() {
             let index = name.partition;
-            context
-                .partitions
-                .lock()
-                .entry(name)
-                .or_insert_with(|| Partition::new(context, &mirror, index))
-                .delete_retention_ms = self.source.delete_retention_ms();
+            let mut partitions = context.partitions.lock();
+            let partition = partitions.entry(name).or_insert_with(|| Partition::new(context, &mirror, index));
+            partition.delete_retention_ms = self.source.delete_retention_ms();
         }
         let cleared = context.partitions_where(Some(&self.source.name), &|one| one.phase == Phase::ToClear);
         for name in cleared.keys() {
@@ -274,7 +277,9 @@ impl Topic {
         let stored = self.mirror.partition(index).cloned().unwrap_or_default();
         let mut position = Position::new(&self.source, partition.start.unwrap_or(0));
         position.delete_retention_ms = partition.delete_retention_ms;
-        if let (Goal::Offset(end), false) = (partition.goal, context.job.follows()) {
+        if let Goal::Offset(end) = partition.goal
+            && !context.job.follows()
+        {
             position.end = end;
         }
         // All records of a partition that was added during the copy belong to it.
@@ -297,11 +302,12 @@ impl Topic {
     /// Stores when the partitions last caught up, which a later run compares with `delete.retention.ms`.
     pub(super) async fn store_progress(&mut self, context: &Context<'_>) -> Result<()> {
         let copying = context.partitions_where(Some(&self.source.name), &|one| one.phase == Phase::Copying);
-        let changes = Vec::from_iter(
-            copying
-                .into_iter()
-                .filter_map(|(name, one)| Some((name.partition, progress(&one.copied?, one.source_end)))),
-        );
+        let mut changes = Vec::new();
+        for (name, partition) in copying {
+            if let Some(copied) = &partition.copied {
+                changes.push((name.partition, progress(copied, partition.source_end)));
+            }
+        }
         if !changes.is_empty() {
             self.alter(context, Change::Partitions(changes)).await?;
         }

@@ -77,7 +77,8 @@ impl Points {
 
     /// Returns where a partition ends at the newest point that waits for its records.
     pub(super) fn end_of(&self, name: &TopicPartition) -> Option<i64> {
-        Some(self.pending.last()?.point.get(&*name.topic)?.1.partition(name.partition as usize).end)
+        let (_, part) = self.pending.last()?.point.get(&*name.topic)?;
+        Some(part.partition(name.partition as usize).end)
     }
 
     /// Takes a point if one is due. A job that does not follow its source takes only one.
@@ -103,7 +104,8 @@ impl Points {
         self.newest = point.iter().map(|(name, (id, _))| (name.clone(), *id)).collect();
         self.pending.push(Pending { taken, needed: needed_offsets(&point, &starts), point });
         if self.pending.len() > PENDING_MAX {
-            // A copy that is far behind should pass points at even distances.
+            // Drop the point whose neighbors are closest, so that a copy that is far behind passes points at even
+            // distances.
             let gap = |index: &usize| self.pending[index + 1].taken - self.pending[index - 1].taken;
             let spare = (1..PENDING_MAX).filter(|index| Some(self.pending[*index].taken) != self.goal);
             self.pending.remove(spare.min_by_key(gap).unwrap_or(1));
@@ -122,7 +124,8 @@ impl Points {
         }
         self.stored.retain(|name, _| topics.contains_key(name));
         if let Some(index) = self.pending.iter().rposition(|one| self.is_copied(context, topics, one)) {
-            self.write(context, topics, parts_of(context, topics, &self.pending[index].point)).await?;
+            let parts = parts_of(context, topics, &self.pending[index].point);
+            self.write(context, topics, parts).await?;
             let needed = &self.pending[index].needed;
             let until = env.now() + KEEP_MAX;
             for (name, partition) in context.partitions.lock().iter_mut() {
@@ -160,22 +163,23 @@ impl Points {
         for group in parts.values_mut().flat_map(|part| &mut part.groups) {
             group.is_stopped = group.name.as_ref().is_some_and(|name| self.groups.is_stopped(name));
         }
-        let Some(first) = parts.keys().next().filter(|_| parts != self.stored) else { return Ok(()) };
+        if parts == self.stored {
+            return Ok(());
+        }
+        let Some(first) = parts.keys().next() else { return Ok(()) };
         let change = parts.iter().map(|(name, part)| {
             let mirror = &topics[name].mirror;
             (mirror.topic_id, mirror.generation, part.clone())
         });
-        match context
-            .target
-            .alter_mirror(&topics[first].mirror, Change::RecoveryPoint(change.collect()))
-            .await
-        {
+        let change = Change::RecoveryPoint(change.collect());
+        match context.target.alter_mirror(&topics[first].mirror, change).await {
             // A point that exceeds a limit of the target must not end the copy of records and groups.
             Err(error) if error.is(ErrorCode::InvalidRequest) || error.is(ErrorCode::PolicyViolation) => {
                 let reason = error.context("the target cannot store the recovery point");
                 context.job.warn(reason.with_hint("select fewer groups or topics"));
             }
-            outcome => drop(outcome.map_err(Error::Target)?),
+            Err(error) => return Err(Error::Target(error)),
+            Ok(_) => {}
         }
         self.stored = parts;
         Ok(())
@@ -206,7 +210,9 @@ fn parts_of(context: &Context<'_>, topics: &Topics, point: &PointTopics) -> Part
         groups::limit(context, topic, &starts, &mut part);
         parts.insert(name.clone(), part);
     }
-    parts.values_mut().for_each(|part| part.is_exact = is_exact);
+    for part in parts.values_mut() {
+        part.is_exact = is_exact;
+    }
     parts
 }
 

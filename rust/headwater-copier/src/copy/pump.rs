@@ -174,9 +174,10 @@ impl Pump<'_> {
     fn checked(&self, name: &TopicPartition, partition: &Partition, event: Event) -> Event {
         let end = partition.log.map_or(0, |log| log.end);
         match event {
-            Event::Stopped { stop, resume } => {
-                Event::Stopped { stop, resume: resume.filter(|_| self.context.options.accepts_loss) }
+            Event::Stopped { stop, .. } if !self.context.options.accepts_loss => {
+                Event::Stopped { stop, resume: None }
             }
+            Event::Stopped { .. } => event,
             Event::Read(read) => match BatchHeader::parse(&read.batches) {
                 Ok(first) if first.base_offset < end => {
                     let stop = Stop {
@@ -267,9 +268,11 @@ impl Pump<'_> {
         self.reader.remove(name);
         self.context.change(name, &mut |partition| partition.phase = Phase::Detached);
         self.context.job.wake();
-        match error.filter(|_| self.context.partition(name).is_some()) {
-            Some(error) => self.context.blocked(&name.to_string(), Error::Target(error)),
-            None => Ok(()),
+        match error {
+            Some(error) if self.context.partition(name).is_some() => {
+                self.context.blocked(&name.to_string(), Error::Target(error))
+            }
+            _ => Ok(()),
         }
     }
 
@@ -315,12 +318,13 @@ fn changes(Step { name, partition, event }: &Step) -> Vec<PartitionChange> {
             return vec![PartitionChange::AcceptGap(gap), progress(position, None)];
         }
     };
-    let mut changes =
-        Vec::from_iter(read.from.is_new.then_some(PartitionChange::Begin { start: read.from.offset }));
-    changes.extend(
-        (read.from.is_new || partition.copied.is_none_or(|copied| copied.forgotten != read.from.forgotten))
-            .then(|| progress(&read.from, Some(read.log.end))),
-    );
+    let mut changes = Vec::new();
+    if read.from.is_new {
+        changes.push(PartitionChange::Begin { start: read.from.offset });
+    }
+    if read.from.is_new || partition.copied.is_none_or(|copied| copied.forgotten != read.from.forgotten) {
+        changes.push(progress(&read.from, Some(read.log.end)));
+    }
     // Storing an epoch again would remove the later ones, which a delayed append may still need.
     let stored = partition.mirror.partition(name.partition).map_or(&[][..], |stored| &stored.epochs);
     let epochs = read.epochs.iter().skip_while(|epoch| stored.contains(epoch));
@@ -331,12 +335,16 @@ fn changes(Step { name, partition, event }: &Step) -> Vec<PartitionChange> {
 fn append(partition: &Partition, read: &Read, now: Instant) -> Append {
     let expected_end = partition.log.map_or(0, |log| log.end);
     // Stream processors delete records as soon as they have committed them, which may be after the recovery point.
-    let kept = partition.kept.filter(|(_, until)| now < *until && read.log.start <= expected_end);
+    // So the target keeps the records that groups still need at that point.
+    let source_start = match partition.kept {
+        Some((kept, until)) if now < until && read.log.start <= expected_end => kept.min(read.log.start),
+        _ => read.log.start,
+    };
     Append {
         expected_end,
         batches: read.batches.clone(),
         next_offset: read.next.offset,
-        source_start: kept.map_or(i64::MAX, |(offset, _)| offset).min(read.log.start),
+        source_start,
         source_end: read.log.end,
         ..partition.probe()
     }

@@ -55,18 +55,16 @@ impl Topic {
         let mirror = match existing {
             Some(existing) if context.role == Role::Promoter => existing.mirror.clone(),
             _ => {
+                let mut configs = source.settings.clone();
+                // `update` copies the first once it knows the number of replicas, and never copies the second.
+                configs.remove(MIN_ISR);
+                configs.remove(RETENTION_GROUPS);
+                configs.extend(options.topic_config.clone());
                 let new = NewTopic {
                     name,
                     partitions: Some(source.partitions),
                     replication_factor: options.replication_factor,
-                    // The remaining settings follow in `update`, which knows the number of replicas.
-                    configs: source
-                        .settings
-                        .clone()
-                        .into_iter()
-                        .filter(|(key, _)| key != MIN_ISR && key != RETENTION_GROUPS)
-                        .chain(options.topic_config.clone())
-                        .collect(),
+                    configs,
                     ..NewTopic::default()
                 };
                 let start = Start { source: origin, is_continuous: job.follows(), reverses: is_reversed };
@@ -177,9 +175,10 @@ pub(super) async fn circular(
     let prefix = context.options.prefix.as_str();
     let matched = topics.iter().filter(|topic| !selection.include.contains(&topic.name));
     let names = Vec::from_iter(matched.map(|topic| topic.name.as_str()));
-    let Some(source) = context.source.admin().filter(|_| !names.is_empty()) else {
+    if names.is_empty() {
         return Ok(BTreeSet::new());
-    };
+    }
+    let Some(source) = context.source.admin() else { return Ok(BTreeSet::new()) };
     let mut described = source.describe_mirrors(Some(&names)).await.map_err(Error::Source)?;
     described.retain(|name, one| {
         let has_prefix = !prefix.is_empty() && name.contains(prefix);
@@ -198,7 +197,7 @@ fn check_existing(context: &Context<'_>, origin: &Source, existing: &MirrorDescr
         .iter()
         .enumerate()
         .filter_map(|(index, log)| Some(format!("{index}:{}", log.as_ref()?.end)));
-    Err(Error::Conflict(if (&source.cluster_id, &source.topic) != (&origin.cluster_id, &origin.topic) {
+    let conflict = if (&source.cluster_id, &source.topic) != (&origin.cluster_id, &origin.topic) {
         format!(
             "`{topic}` is a copy of `{}` in the cluster {}, not of `{}` in {}",
             source.topic, source.cluster_id, origin.topic, origin.cluster_id
@@ -215,7 +214,8 @@ fn check_existing(context: &Context<'_>, origin: &Source, existing: &MirrorDescr
             .with_hint("promote it, or choose another name")
     } else {
         return Ok(());
-    }))
+    };
+    Err(Error::Conflict(conflict))
 }
 
 /// Returns whether the source is a promoted copy of the existing topic, and began with exactly its records.

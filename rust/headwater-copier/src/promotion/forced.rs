@@ -52,7 +52,8 @@ fn beyond(mirrors: &Mirrors) -> Option<String> {
         let MirrorDescription { mirror, logs } = &mirrors[name];
         for (index, (state, log)) in mirror.partitions.iter().zip(logs).enumerate() {
             let from = point.partition(index).end;
-            match state.promotion.as_ref().map(|promotion| promotion.end).or(log.map(|log| log.end)) {
+            let promoted_at = state.promotion.as_ref().map(|promotion| promotion.end);
+            match promoted_at.or(log.map(|log| log.end)) {
                 Some(end) if end <= from => {}
                 Some(end) => ranges.push(format!("{} of {name}-{index}", offsets_text(&(from..end)))),
                 None => ranges.push(format!("any from offset {from} of {name}-{index}, which has no leader")),
@@ -124,18 +125,25 @@ pub(super) async fn rewind_groups(target: &Admin, mirrors: &Mirrors, job: &Job) 
         job.warn(error.context("cannot find all groups that have read discarded records"))
     };
     let ends = BTreeMap::from_iter(points(mirrors));
+    let listed = match target.list_groups().await {
+        Ok(listed) => listed,
+        Err(error) => return unknown(error),
+    };
     // A share group follows a truncation by itself.
-    for group in
-        target.list_groups().await.map_err(unknown).into_iter().flatten().filter(|one| !one.is_share())
-    {
+    for group in listed.iter().filter(|group| !group.is_share()) {
         let name = &group.group_id;
+        let committed = match target.list_group_offsets(name, None).await {
+            Ok(committed) => committed,
+            Err(error) => {
+                unknown(error);
+                continue;
+            }
+        };
         let mut offsets = GroupOffsets::new();
-        for (partition, stored) in
-            target.list_group_offsets(name, None).await.map_err(unknown).unwrap_or_default()
-        {
-            let end =
-                ends.get(&*partition.topic).map(|point| point.partition(partition.partition as usize).end);
-            if let Some(end) = end.filter(|end| stored.is_some_and(|at| at.offset > *end)) {
+        for (partition, stored) in committed {
+            let Some(point) = ends.get(&*partition.topic) else { continue };
+            let end = point.partition(partition.partition as usize).end;
+            if stored.is_some_and(|at| at.offset > end) {
                 offsets.insert(partition, end.into());
             }
         }
@@ -236,15 +244,18 @@ fn warn_of_deleted(MirrorStatus { topic, partitions, .. }: &MirrorStatus, point:
 }
 
 fn warn_of_missing(MirrorStatus { topic, partitions, schema_problems, .. }: &MirrorStatus, job: &Job) {
-    schema_problems.iter().for_each(|problem| job.warn(problem.clone()));
+    for problem in schema_problems {
+        job.warn(problem.clone());
+    }
     for partition in partitions {
         if let Some(reason) = &partition.stopped {
             job.warn(format!(
                 "groups may be ahead of their results in a partition that had stopped: {reason}"
             ));
         }
-        if let Some((end, source_end)) =
-            partition.end.zip(partition.source_end).filter(|(own, other)| own < other)
+        if let Some(end) = partition.end
+            && let Some(source_end) = partition.source_end
+            && end < source_end
         {
             job.warn(format!(
                 "{topic}-{} lacks {} of the source",

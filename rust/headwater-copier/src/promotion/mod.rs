@@ -92,12 +92,13 @@ pub async fn promote(
                 report.groups = Box::pin(forced::complete_groups(target, &promoted, job)).await?;
             }
         } else {
-            // The earlier run may have ended before that step, and before its report.
+            // An earlier run has promoted all topics. It may have ended before it moved the groups, or reported them.
             promoted.retain(|_, one| !one.mirror.is_planned);
             Box::pin(forced::warn_of_groups_behind(target, &promoted, job)).await?;
         }
         forced::report(&pending, &promoted, job);
-        forced::warn_of_other_mirrors(&promoted, &select(target, &Selection::of(&["*"])).await?, job);
+        let all = select(target, &Selection::of(&["*"])).await?;
+        forced::warn_of_other_mirrors(&promoted, &all, job);
     }
     Ok(report)
 }
@@ -150,7 +151,8 @@ pub(crate) async fn make_writable(
     }
     let registry = Registry::in_cluster(target.clone());
     for (name, description) in mirrors {
-        warn_of_aborted(&target.wait_for_promotion(name).await.map_err(Error::Target)?, job);
+        let promoted = target.wait_for_promotion(name).await.map_err(Error::Target)?;
+        warn_of_aborted(&promoted, job);
         if !description.mirror.notes.as_ref().is_some_and(|notes| notes.skips_schemas) {
             schemas::release(&registry, name, job).await?;
         }

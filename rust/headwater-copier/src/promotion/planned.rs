@@ -148,11 +148,11 @@ async fn lock(source: &Admin, topics: &[&str], locked: &mut Vec<String>, job: &J
         return Ok(false);
     }
     let described = source.describe_mirrors(Some(topics)).await.map_err(Error::Source)?;
-    let mut is_complete = true;
+    let mut are_all_locked = true;
     for &topic in topics {
         match described.get(topic).map(|one| one.mirror.state) {
             Some(MirrorState::Mirroring | MirrorState::Promoting) => {
-                is_complete = false;
+                are_all_locked = false;
                 continue;
             }
             Some(MirrorState::ReadOnly) => {}
@@ -166,11 +166,11 @@ async fn lock(source: &Admin, topics: &[&str], locked: &mut Vec<String>, job: &J
                     "`{topic}` stays writable in the source, and the mirror cannot be reversed"
                 )));
                 locked.retain(|other| other != topic);
-                is_complete = false;
+                are_all_locked = false;
             }
         }
     }
-    Ok(is_complete)
+    Ok(are_all_locked)
 }
 
 type Ends = BTreeMap<TopicPartition, i64>;
@@ -187,7 +187,9 @@ async fn stable_ends(source: &Admin, topics: &[&str]) -> Result<Ends> {
     for isolation in [IsolationLevel::ReadUncommitted, IsolationLevel::ReadCommitted] {
         for (name, found) in source.list_offsets(&specs, isolation).await.map_err(Error::Source)? {
             let offset = found.map_err(Error::Source)?.map_or(0, |found| found.offset);
-            if offset < *ends.entry(name.clone()).or_insert(offset) {
+            // The first pass stores the log end, and the second compares the last stable offset with it.
+            let end = *ends.entry(name.clone()).or_insert(offset);
+            if offset < end {
                 return Err(Error::Conflict(
                     format!("{name} has an open transaction at offset {offset} in the source")
                         .with_hint("stop its producer, and wait until the transaction has ended"),
@@ -216,13 +218,13 @@ async fn wait_for_copier(target: &Admin, mirrors: &Mirrors, job: &Job) -> Result
     let names = Vec::from_iter(mirrors.keys().cloned());
     let mut before = u64::MAX;
     loop {
-        let lag =
-            describe(target, &names).await?.values().filter_map(|one| one.lag()).fold(0, i64::saturating_add)
-                as u64;
+        let current = describe(target, &names).await?;
+        let lag = current.values().filter_map(|one| one.lag()).fold(0, i64::saturating_add) as u64;
         job.update(|progress| progress.lag = Some(lag));
-        if lag == 0 || lag == std::mem::replace(&mut before, lag) {
+        if lag == 0 || lag == before {
             return Ok(());
         }
+        before = lag;
         tokio::time::sleep(COPIER_WAIT).await;
     }
 }

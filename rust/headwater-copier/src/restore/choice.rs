@@ -29,7 +29,13 @@ pub(super) fn choose(
     for (name, mut ids) in named {
         ids.sort_by_key(|id| topics[id].deleted_ms.unwrap_or(i64::MAX));
         let begun = mirrors.get(&options.target_name(name)).map(|one| one.mirror.source.topic_id);
-        let by_id = ids.iter().copied().find(|id| given.remove(&id.to_string()));
+        let mut by_id = None;
+        for &id in &ids {
+            if given.remove(&id.to_string()) {
+                by_id = Some(id);
+                break;
+            }
+        }
         let newest = ids.last().map(|id| &topics[id]).filter(|topic| topic.deleted_ms.is_none());
         let being_restored =
             newest.and_then(|topic| topic.origins.first()).filter(|origin| origin.is_growing);

@@ -66,7 +66,9 @@ impl Cut {
         }
         let ids = choose(&state.topics, mirrors, options, job)?;
         let (point, parts) = shared_point(&state, &ids);
-        keeps |= point.is_none();
+        if point.is_none() {
+            keeps = true;
+        }
         if keeps && !state.ends_round() {
             job.warn(format!(
                 "the round at manifest {} is still running or was interrupted, so the backup lacks records",
@@ -107,7 +109,11 @@ impl Cut {
                 }
                 if let At::Time(time_ms) = at {
                     let is_own = part.is_some_and(|part| part.point.time_ms == state.time_ms);
-                    let from = before.filter(|_| !is_own).map_or(0, |before| before.end).max(point_end);
+                    let earlier_end = match before {
+                        Some(before) if !is_own => before.end,
+                        _ => 0,
+                    };
+                    let from = earlier_end.max(point_end);
                     cut_at_time(backup, log, from, time_ms, job).await?;
                 }
                 beyond.push((log.clone(), point_end));

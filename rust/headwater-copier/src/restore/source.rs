@@ -114,6 +114,7 @@ impl Source for BackupSource {
         Box::pin(async move {
             let mut current = self.readers.lock().remove(&request.queue);
             let mut positions = Vec::from_iter(&request.positions);
+            // The partition of the current reader comes first.
             positions.sort_by_key(|(partition, _)| {
                 current.as_ref().is_none_or(|reader| reader.log().partition != *partition)
             });
@@ -134,7 +135,9 @@ impl Source for BackupSource {
                     break;
                 }
             }
-            self.readers.lock().extend(current.map(|reader| (request.queue, reader)));
+            if let Some(reader) = current {
+                self.readers.lock().insert(request.queue, reader);
+            }
             Ok(results)
         })
     }
@@ -193,7 +196,7 @@ async fn read(reader: &mut LogReader, position: &Position, room: &mut usize) -> 
         };
         let mut size = 0_usize;
         for batch in batches(&piece).flatten() {
-            size = size + batch.bytes().len();
+            size += batch.bytes().len();
             offset = batch.header().next_offset();
             if offset >= end || (size >= *room && parts.is_empty()) {
                 break;

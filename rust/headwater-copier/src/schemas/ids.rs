@@ -20,10 +20,11 @@ pub(super) fn named_in(bytes: &[u8]) -> Option<BTreeSet<SchemaId>> {
             let record = record.ok()?;
             ids.extend([record.key, record.value].into_iter().flatten().filter_map(number));
             for header in record.headers.iter().filter(|header| HEADERS.contains(&header.key)) {
-                ids.extend(match header.value.unwrap_or_default() {
+                let id = match header.value.unwrap_or_default() {
                     [1, rest @ ..] => rest.first_chunk().copied().map(SchemaId::Guid),
                     other => number(other),
-                });
+                };
+                ids.extend(id);
             }
         }
     }

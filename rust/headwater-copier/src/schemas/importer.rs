@@ -103,8 +103,8 @@ impl Importer<'_> {
         if source.versions.is_empty() {
             return Ok(self.outcome);
         }
-        let existing =
-            lasting(self.target.export(&Export::default()).await)?.ok().flatten().unwrap_or_default();
+        let exported = lasting(self.target.export(&Export::default()).await)?;
+        let existing = exported.ok().flatten().unwrap_or_default();
         let kept = existing.versions.iter().filter_map(|one| one.subject.strip_suffix(REPLACED_SUFFIX));
         self.outcome.replaced.extend(kept.map(str::to_owned));
         let names = self.names().await?;
@@ -135,9 +135,10 @@ impl Importer<'_> {
     async fn separate_ids(&self) -> Result<Option<Explanation>> {
         // Both sides of a mirror may register their first schema later.
         let is_needed = self.scope.is_mirror || !self.source.versions.is_empty();
-        let Some(cluster_id) = self.scope.other_cluster_id.as_ref().filter(|_| is_needed) else {
+        if !is_needed {
             return Ok(None);
-        };
+        }
+        let Some(cluster_id) = &self.scope.other_cluster_id else { return Ok(None) };
         let outcome = lasting(self.target.separate_ids(cluster_id, &self.source.numbering).await)?;
         Ok(outcome.err().map(|reason| reason.context("the target rejects the import of schemas")))
     }
@@ -171,7 +172,7 @@ impl Importer<'_> {
             let subject = &versions[0].subject;
             let name = names.in_target(subject);
             let precedence = names.precedence(subject, name);
-            // Otherwise, the version may come from another source.
+            // In any other subject, a version that this source lacks may come from another source.
             let is_outdated = precedence == Precedence::Source
                 || versions
                     .iter()
@@ -262,18 +263,23 @@ impl Importer<'_> {
             let mut outcome = Ok(());
             if is_own && !self.locked.contains(name) {
                 outcome = lasting(self.target.set_importing(name, true).await)?;
-                self.locked.extend(outcome.is_ok().then(|| name.clone()));
+                if outcome.is_ok() {
+                    self.locked.insert(name.clone());
+                }
             }
             // Only changes are applied, so an operator's own changes last.
             let old = self.previous.configs.get(subject);
             let current = existing.configs.get(name);
-            if let Some(new) = self.source.configs.get(subject).filter(|new| Some(*new) != current)
+            if let Some(new) = self.source.configs.get(subject)
+                && Some(new) != current
                 && (current.is_none() || (Some(new) != old && (is_own || old.is_some())))
             {
                 outcome = outcome.and(lasting(self.target.configure(name, new).await)?);
             }
-            let context = format!("the settings of the subject `{name}` are not copied");
-            self.outcome.problems.extend(outcome.err().map(|reason| reason.context(&context)));
+            if let Err(reason) = outcome {
+                let context = format!("the settings of the subject `{name}` are not copied");
+                self.outcome.problems.push(reason.context(&context));
+            }
         }
         Ok(())
     }

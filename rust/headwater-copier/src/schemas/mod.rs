@@ -56,7 +56,7 @@ impl Schemas {
             }
             read => read?.unwrap_or(known),
         };
-        failures(&read).for_each(|failure| job.warn(failure));
+        job.warn_all(failures(&read));
         *self = Self { versions: BTreeMap::new(), configs: read.configs };
         self.configs.retain(|subject, _| subjects.matches(subject));
         for version in read.versions.into_iter().filter(|one| subjects.matches(&one.subject)) {

@@ -77,8 +77,15 @@ impl Subjects {
     pub(crate) fn new(source: Registry, target: &Admin, job: &Job) -> Self {
         let admin = target.clone();
         let job = job.clone();
-        let (last, state) = Default::default();
-        Self { source, target: Registry::in_cluster(admin.clone()), admin, job, last, state }
+
+        Self {
+            source,
+            target: Registry::in_cluster(admin.clone()),
+            admin,
+            job,
+            last: tokio::sync::Mutex::default(),
+            state: Mutex::default(),
+        }
     }
 
     /// Returns the number of copied versions.
@@ -89,10 +96,15 @@ impl Subjects {
     /// Returns what the status of a mirror shows.
     pub(crate) fn problems(&self) -> Vec<String> {
         let state = self.state.lock();
-        let waiting = state.outage.iter().filter(|_| state.is_awaited);
-        let waiting = waiting.map(|reason| reason.context("records wait for their schemas"));
-        let replaced = state.outcome.replaced.iter().map(|subject| replacement_notice(subject));
-        let lines = summary(waiting.chain(state.outcome.problems.iter().cloned()).chain(replaced).collect());
+        let mut problems = Vec::new();
+        if state.is_awaited
+            && let Some(reason) = &state.outage
+        {
+            problems.push(reason.context("records wait for their schemas"));
+        }
+        problems.extend(state.outcome.problems.iter().cloned());
+        problems.extend(state.outcome.replaced.iter().map(|subject| replacement_notice(subject)));
+        let lines = summary(problems);
         let line =
             |problem: &Explanation| format!("{:.PROBLEM_CHARS_MAX$}", problem.to_string().replace('\n', " "));
         lines.iter().map(line).collect()
@@ -157,10 +169,12 @@ impl Subjects {
             let outcome = Outcome { problems: Vec::from_iter(denial), ..Outcome::default() };
             let importer = Importer { target, admin, job, scope: &scope, source, previous, locked, outcome };
             let outcome = Box::pin(importer.run()).await?;
-            summary(outcome.problems.clone()).into_iter().for_each(|problem| job.warn(problem));
+            job.warn_all(summary(outcome.problems.clone()));
             self.state.lock().outcome = outcome;
             last.scope = Some(scope);
-            read.into_iter().for_each(|read| last.source = read);
+            if let Some(read) = read {
+                last.source = read;
+            }
         }
         let now = self.job.env().now();
         let mut state = self.state.lock();
@@ -185,12 +199,16 @@ impl Subjects {
             }
             _ => None,
         }));
+        // `None` means that a batch cannot be decoded, so it may name any id.
         let mut unknown = Some(BTreeSet::new());
         let mut held = BTreeMap::new();
         for &(name, read) in &reads {
             let ids = self.unknown_ids(name, read);
             if ids.as_ref().is_none_or(|ids| !ids.is_empty()) {
-                unknown = unknown.zip(ids).map(|(all, ids)| &all | &ids);
+                unknown = match (unknown, ids) {
+                    (Some(all), Some(ids)) => Some(&all | &ids),
+                    _ => None,
+                };
                 held.insert(name.clone(), Admission::Wait);
             }
         }
@@ -198,7 +216,9 @@ impl Subjects {
             held.clear();
         }
         for (name, read) in reads {
-            held.extend(self.obstacle(name, read).map(|reason| (name.clone(), Admission::Stop(reason))));
+            if let Some(reason) = self.obstacle(name, read) {
+                held.insert(name.clone(), Admission::Stop(reason));
+            }
         }
         held
     }
@@ -236,7 +256,7 @@ impl Subjects {
         };
         let reason = match outage {
             Some(reason) => reason,
-            // A round may be reading the source, and this attempt comes after it.
+            // The limit allows for more than one read, because this attempt may have to wait for that of a round.
             None => match timeout(WAIT_MAX + 3 * duration, attempt).await {
                 Ok(Ok(())) => return true,
                 Ok(Err(error)) => error.explain(),
@@ -246,7 +266,8 @@ impl Subjects {
         self.job.retrying(ACTIVITY, reason.clone());
         let mut state = self.state.lock();
         state.outage = Some(reason);
-        if !std::mem::replace(&mut state.is_awaited, true) {
+        if !state.is_awaited {
+            state.is_awaited = true;
             self.job.wake();
         }
         false
@@ -275,8 +296,12 @@ impl Subjects {
         let Outcome { copied, failed, problems, .. } = &mut self.state.lock().outcome;
         for id in ids {
             // It then counts as copied, so that the registry is not read again for each of its records.
-            if !failed.contains_key(&id) && copied.insert(id) && problems.is_empty() {
-                self.job.warn(format!("records seem to use the schema {id}, which is not copied because the source lists no subject for it").with_hint("allow reading all subjects"));
+            let is_new = !failed.contains_key(&id) && copied.insert(id);
+            if is_new && problems.is_empty() {
+                let problem = format!(
+                    "records seem to use the schema {id}, which is not copied because the source lists no subject for it"
+                );
+                self.job.warn(problem.with_hint("allow reading all subjects"));
             }
         }
     }
