@@ -82,10 +82,14 @@ impl Client {
             return Err(ConfigError::Conflict(conflict).into());
         }
         let pool = Pool::new(env.clone(), config.clone(), &bootstrap, closed.clone())?;
-        pool.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+        for warning in pool.warnings() {
+            tracing::warn!("{warning}");
+        }
         let metadata = Arc::new(MetadataCache::new());
         if let Bootstrap::Known(known) = &bootstrap {
-            known.nodes.iter().for_each(|node| metadata.add_node(node));
+            for node in &known.nodes {
+                metadata.add_node(node);
+            }
         }
         Ok(Self {
             inner: Arc::new(Inner {
@@ -505,7 +509,8 @@ impl Client {
         // Prefer a rejection to the last error, so that a broker that is down does not hide a failed login at the
         // others.
         let outcome = outcome.map_err(|last| rejection.get().cloned().unwrap_or(last));
-        self.inner.connect_error.store(outcome.as_ref().err().cloned().map(Arc::new));
+        let error = outcome.as_ref().err().cloned();
+        self.inner.connect_error.store(error.map(Arc::new));
         outcome
     }
 
@@ -612,10 +617,9 @@ async fn refresh(client: Weak<Inner>, cache: Arc<MetadataCache>, closed: Cancell
     let mut failures: Option<Backoff> = None;
     let Some(mut not_before) = client.upgrade().map(|inner| inner.env.now()) else { return };
     loop {
-        let Some(max_age) =
-            client.upgrade().map(|inner| Duration::from_millis(inner.config.metadata_max_age_ms))
-        else {
-            return;
+        let max_age = match client.upgrade() {
+            Some(inner) => Duration::from_millis(inner.config.metadata_max_age_ms),
+            None => return,
         };
         let wait = async {
             if failures.is_some() {

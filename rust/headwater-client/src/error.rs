@@ -193,7 +193,7 @@ const TOPIC_NAME_RULES: &str = "a topic name has up to 249 ASCII letters, digits
     of an internal topic; it must differ from other names in more than `.` and `_`, and on Windows and macOS in more \
     than case";
 
-/// Nor can it say why a topic was not created automatically.
+/// For the same reason, a Metadata response cannot say why a topic was not created automatically.
 const AUTOMATIC_CREATION: &str = "create the topic explicitly to see the reason, such as a limit on topics, or a folder \
     with the name of a partition in the data directory";
 
@@ -248,7 +248,9 @@ impl ClientError {
     pub fn in_fetch_of(mut self, partitions: &mut dyn Iterator<Item = &TopicPartition>) -> Self {
         if let Self::FetchTooLarge { request, .. } = &mut self {
             let mut names = Vec::from_iter(partitions.take(NAMED_PARTITIONS_MAX).map(ToString::to_string));
-            names.extend(partitions.next().map(|_| "…".to_owned()));
+            if partitions.next().is_some() {
+                names.push("…".to_owned());
+            }
             *request = format!("a fetch of {}", names.join(", "));
         }
         self

@@ -86,14 +86,15 @@ async fn ask_once<T, A: Future<Output = Outcomes<T>>>(
         .filter(|key| image.topic(&key.topic).is_none())
         .map(|key| Arc::clone(&key.topic))
         .collect();
-    let image = match unknown.is_empty() {
-        true => image,
-        false => match client.fetch_metadata(Scope::Topics(unknown), left).await {
+    let image = if unknown.is_empty() {
+        image
+    } else {
+        match client.fetch_metadata(Scope::Topics(unknown), left).await {
             Ok(image) => image,
             Err(error) => {
                 return specs.keys().map(|partition| (partition.clone(), Err(error.clone()))).collect();
             }
-        },
+        }
     };
     let mut by_leader: BTreeMap<i32, Vec<(TopicPartition, i64)>> = BTreeMap::new();
     for (partition, spec) in specs {
@@ -119,6 +120,9 @@ async fn ask_once<T, A: Future<Output = Outcomes<T>>>(
     let calls = by_leader
         .into_iter()
         .map(|(leader, requested)| tokio::time::timeout_at(deadline, ask(leader, requested)));
-    outcomes.extend(join_all(calls).await.into_iter().flatten().flatten());
+    // A leader that has not answered in time adds nothing.
+    for answered in join_all(calls).await.into_iter().flatten() {
+        outcomes.extend(answered);
+    }
     outcomes
 }

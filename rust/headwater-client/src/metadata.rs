@@ -284,9 +284,11 @@ fn next_image(old: &ClusterMetadata, answer: &MetadataResponse, replace: bool) -
     for topic in &answer.topics {
         let Some(name) = topic.name.as_deref() else { continue };
         let before = old.topics.get(name);
-        let name: Arc<str> = before
-            .and(old.topics.get_key_value(name))
-            .map_or_else(|| name.into(), |(key, _)| Arc::clone(key));
+        // Share the name with the old image.
+        let name: Arc<str> = match old.topics.get_key_value(name) {
+            Some((key, _)) => Arc::clone(key),
+            None => name.into(),
+        };
         let known = before.and_then(|topic| topic.as_ref().ok());
         topics.insert(Arc::clone(&name), read_topic(name, topic, known));
     }
@@ -316,28 +318,25 @@ pub(crate) fn read_topic(
         return Err(ClientError::rejected(code, format!("topic {name}")));
     }
     let known = known.filter(|known| known.id == topic.topic_id);
-    let mut partitions: Vec<PartitionMetadata> = topic
-        .partitions
-        .iter()
-        .map(|partition| {
-            let read = PartitionMetadata {
-                partition: partition.partition_index,
-                leader: Some(partition.leader_id).filter(|id| *id >= 0),
-                leader_epoch: partition.leader_epoch,
-                replicas: partition.replica_nodes.clone(),
-                isr: partition.isr_nodes.clone(),
-                offline: partition.offline_replicas.clone(),
-            };
-            // A lagging broker may still report an older leader; the newer epoch wins (KIP-320).
-            let before = known.and_then(|known| known.partitions.get(usize::try_from(read.partition).ok()?));
-            match before {
-                Some(before) if before.leader_epoch > read.leader_epoch && read.leader_epoch >= 0 => {
-                    before.clone()
-                }
-                _ => read,
+    let mut partitions = Vec::with_capacity(topic.partitions.len());
+    for partition in &topic.partitions {
+        let read = PartitionMetadata {
+            partition: partition.partition_index,
+            leader: Some(partition.leader_id).filter(|id| *id >= 0),
+            leader_epoch: partition.leader_epoch,
+            replicas: partition.replica_nodes.clone(),
+            isr: partition.isr_nodes.clone(),
+            offline: partition.offline_replicas.clone(),
+        };
+        // A lagging broker may still report an older leader; the newer epoch wins (KIP-320).
+        let before = known.and_then(|known| known.partitions.get(usize::try_from(read.partition).ok()?));
+        match before {
+            Some(before) if before.leader_epoch > read.leader_epoch && read.leader_epoch >= 0 => {
+                partitions.push(before.clone());
             }
-        })
-        .collect();
+            _ => partitions.push(read),
+        }
+    }
     partitions.sort_by_key(|partition| partition.partition);
     if partitions.iter().enumerate().any(|(index, partition)| partition.partition != index as i32) {
         return Err(ClientError::Malformed {

@@ -71,17 +71,21 @@ impl MirrorDescription {
                 log.and_then(|log| log.source_end).or(state.report.map(|report| report.source_end));
             let gap =
                 |Gap { offsets, reason }: Gap| GapStatus { start: offsets.start, end: offsets.end, reason };
+            // A stopped partition gets no more reports, so its last one could show a lag of 0 although records
+            // are missing.
+            let lag = match (source_end, end) {
+                (Some(source_end), Some(end)) if state.stopped.is_none() => {
+                    Some(source_end.saturating_sub(end).max(0))
+                }
+                _ => None,
+            };
             PartitionStatus {
                 partition,
                 start: log.map(|log| log.start),
                 end,
                 source_end,
                 recovery_point: point.map(|point| point.partition(partition as usize).end),
-                // The reports end with a stop, and the last one may say that nothing is missing.
-                lag: source_end
-                    .zip(end)
-                    .filter(|_| state.stopped.is_none())
-                    .map(|(source_end, end)| source_end.saturating_sub(end).max(0)),
+                lag,
                 report_age_ms: log.and_then(|log| log.report_age_ms),
                 stopped: state.stopped.as_ref().map(|stop| stop.reason().into()),
                 gaps: state.gaps.iter().cloned().map(gap).collect(),
@@ -90,6 +94,17 @@ impl MirrorDescription {
             }
         };
         let partitions: Vec<_> = (0..).zip(partitions.iter().zip(&self.logs)).map(status).collect();
+        let notes = self.mirror.notes.as_ref();
+        let mut stopped_groups = Vec::new();
+        let mut stopped_topics = Vec::new();
+        if state.is_copy() {
+            for group in point.into_iter().flat_map(RecoveryPoint::stopped_groups) {
+                stopped_groups.push(group.name.clone().unwrap_or_else(|| "(hidden)".into()));
+            }
+            if let Some(notes) = notes {
+                stopped_topics.clone_from(&notes.stopped_topics);
+            }
+        }
         MirrorStatus {
             topic: topic.clone(),
             source_topic: source.topic.clone(),
@@ -105,20 +120,10 @@ impl MirrorDescription {
                     .iter()
                     .try_fold(0, |sum: i64, one| Some(sum.saturating_add(one.beyond()?))),
             }),
-            stopped_groups: (point.into_iter().flat_map(RecoveryPoint::stopped_groups))
-                .filter(|_| state.is_copy())
-                .map(|group| group.name.clone().unwrap_or_else(|| "(hidden)".into()))
-                .collect(),
-            stopped_topics: (self.mirror.notes.iter().filter(|_| state.is_copy()))
-                .flat_map(|notes| notes.stopped_topics.clone())
-                .collect(),
+            stopped_groups,
+            stopped_topics,
             partitions,
-            schema_problems: self
-                .mirror
-                .notes
-                .iter()
-                .flat_map(|notes| notes.schema_problems.clone())
-                .collect(),
+            schema_problems: notes.map(|notes| notes.schema_problems.clone()).unwrap_or_default(),
         }
     }
 

@@ -154,9 +154,9 @@ pub(crate) fn by_topic<'a, P, T>(
 ) -> Vec<T> {
     let mut topics: Vec<(&str, Vec<P>)> = Vec::new();
     for (partition, value) in partitions {
-        match topics.last_mut().filter(|(name, _)| *name == &*partition.topic) {
-            Some((_, of_topic)) => of_topic.push(value),
-            None => topics.push((&partition.topic, vec![value])),
+        match topics.last_mut() {
+            Some((name, of_topic)) if *name == &*partition.topic => of_topic.push(value),
+            _ => topics.push((&partition.topic, vec![value])),
         }
     }
     topics.into_iter().map(|(name, partitions)| topic(Str::from(name), partitions)).collect()
@@ -256,7 +256,10 @@ pub(crate) async fn commit(
             let outcomes = commit_once(client, group, committer, &commit).await?;
             outcomes.into_values().collect::<Result<(), _>>().inspect_err(|error| guard.failed(error))?;
         }
-        commit.error.filter(|_| !is_automatic).map_or(Ok(()), Err)
+        match commit.error {
+            Some(error) if !is_automatic => Err(error),
+            _ => Ok(()),
+        }
     };
     client.retrying_group(group, timeout, &operation, attempt).await
 }

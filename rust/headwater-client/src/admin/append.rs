@@ -44,7 +44,9 @@ impl Admin {
         let to = Destination::Node(leader);
         let timeout = self.client.config().request_timeout();
         let reply = self.client.call(&to, Lane::General, VERSION_MAX, timeout, |_| request).await?;
-        let mut outcomes = reply.body.responses.iter().flat_map(|topic| &topic.partition_responses);
-        outcomes.try_for_each(|outcome| ClientError::check(outcome.error_code, || name.to_string()))
+        for outcome in reply.body.responses.iter().flat_map(|topic| &topic.partition_responses) {
+            ClientError::check(outcome.error_code, || name.to_string())?;
+        }
+        Ok(())
     }
 }

@@ -100,7 +100,7 @@ fn verified(
     for batch in batches(&bytes) {
         match batch.and_then(|batch| batch.verify_crc().map(|()| *batch.header())) {
             Ok(header) => {
-                size = size + header.size();
+                size += header.size();
                 end = end.max(header.next_offset());
             }
             // Return the intact batches first. The next fetch, at `end`, reports the damage.

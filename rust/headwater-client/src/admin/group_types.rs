@@ -65,12 +65,12 @@ impl Admin {
         let group = answer.groups.first().ok_or_else(|| no_result("DescribeGroups", id))?;
         check(id, group.error_code, group.error_message.as_deref())?;
         let has_consumers = &*group.protocol_type == "consumer";
-        // The leader of a group can assign any number of partitions, whether they exist or not.
-        let consumers = group.members.iter().filter(|_| has_consumers);
-        self.check_size(
-            id,
-            consumers.map(|one| assignment_bytes(&one.member_assignment, &one.member_id)).sum(),
-        )?;
+        if has_consumers {
+            // The leader of a group can assign any number of partitions, whether they exist or not.
+            let sizes =
+                group.members.iter().map(|one| assignment_bytes(&one.member_assignment, &one.member_id));
+            self.check_size(id, sizes.sum())?;
+        }
         let members = group.members.iter().map(|member| MemberDescription {
             member_id: member.member_id.to_string(),
             group_instance_id: member.group_instance_id.as_deref().map(str::to_owned),

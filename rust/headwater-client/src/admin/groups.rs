@@ -76,10 +76,10 @@ impl Admin {
             let attempt = || async {
                 let request = DeleteGroupsRequest { groups_names: vec![Str::from(*group)] };
                 let answer = self.client.send(&Destination::Group((*group).to_owned()), request).await?;
-                answer
-                    .results
-                    .iter()
-                    .try_for_each(|result| check(group, result.error_code, result.error_message.as_deref()))
+                for result in &answer.results {
+                    check(group, result.error_code, result.error_message.as_deref())?;
+                }
+                Ok(())
             };
             ((*group).to_owned(), self.client.retrying_group(group, self.limit(), &operation, attempt).await)
         });
@@ -153,8 +153,10 @@ impl Admin {
         let mut found = self.committed(group, requested.as_ref()).await?;
         if found.is_empty() {
             for (name, offset) in self.share_offsets(group).await? {
-                if requested.as_ref().is_none_or(|requested| requested.contains(&name)) {
-                    found.extend(offset.start.map(|start| (name, OffsetAndMetadata::from(start))));
+                if let Some(start) = offset.start
+                    && requested.as_ref().is_none_or(|requested| requested.contains(&name))
+                {
+                    found.insert(name, OffsetAndMetadata::from(start));
                 }
             }
         }

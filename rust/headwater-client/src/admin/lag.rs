@@ -117,8 +117,13 @@ impl PartitionLag {
     /// Returns the number of offsets that the group has not finished, if it is known.
     pub fn lag(&self) -> Option<i64> {
         let log = self.log.as_ref()?;
+        let committed = match self.committed {
+            Some(committed) => committed,
+            None if log.is_empty() => log.end,
+            None => return None,
+        };
         // A committed offset can be beyond the end if the topic was deleted and created again.
-        let distance = log.end.saturating_sub(self.committed.or(log.is_empty().then_some(log.end))?).max(0);
+        let distance = log.end.saturating_sub(committed).max(0);
         match self.share {
             // Apache Kafka also counts records that were deleted.
             Some(share) if distance > 0 => share.unfinished.map(|count| count.min(log.end - log.start)),
@@ -261,8 +266,9 @@ impl Admin {
             for (name, one) in &mut group.partitions {
                 one.log = logs.get(name).and_then(|log| log.as_ref().ok()).cloned();
                 let count = measured.entry(&name.topic).or_default();
-                *count +=
-                    usize::from(one.lag().is_some() && one.log.as_ref().is_some_and(|log| !log.is_empty()));
+                if one.lag().is_some() && one.log.as_ref().is_some_and(|log| !log.is_empty()) {
+                    *count += 1;
+                }
                 let total = group.topics.entry(Arc::clone(&name.topic)).or_default();
                 total.lag = total.lag.saturating_add(one.lag().unwrap_or(0));
                 total.is_exact = filled.get(&name.topic) == Some(count);

@@ -41,10 +41,12 @@ impl Admin {
     /// partitions. Any other topic with this name causes TOPIC_ALREADY_EXISTS.
     #[boxed]
     pub async fn start_mirror(&self, topic: &NewTopic, start: Start) -> Result<Mirror, ClientError> {
-        let Some(partitions) = topic.partitions.filter(|_| topic.assignment.is_empty()) else {
-            return Err(ClientError::Misuse(
-                "a mirror needs a number of partitions, and no assignment".into(),
-            ));
+        let partitions = match topic.partitions {
+            Some(partitions) if topic.assignment.is_empty() => partitions,
+            _ => {
+                let problem = "a mirror needs a number of partitions, and no assignment";
+                return Err(ClientError::Misuse(problem.into()));
+            }
         };
         let change = Change::Start {
             start,
@@ -88,8 +90,8 @@ impl Admin {
         topics: &[&str],
         groups: &[&str],
     ) -> Result<(PointTopics, Vec<String>), ClientError> {
-        let [topics, groups] =
-            [topics, groups].map(|names| names.iter().map(|name| Str::from(*name)).collect());
+        let topics = topics.iter().map(|name| Str::from(*name)).collect();
+        let groups = groups.iter().map(|name| Str::from(*name)).collect();
         // Any node could answer, but two nodes would end each other's pauses.
         let answer =
             self.client.send(&Destination::Controller, TakeRecoveryPointRequest { topics, groups }).await?;
@@ -207,29 +209,24 @@ impl Admin {
             found.mirror.state == MirrorState::ReadOnly
                 && found.logs.iter().all(|log| log.is_some_and(|log| log.last_stable == log.end))
         };
-        Ok(self
-            .wait_for_mirror(topic, waiting, is_done)
-            .await?
-            .logs
-            .iter()
-            .flatten()
-            .map(|log| log.end)
-            .collect())
+        let found = self.wait_for_mirror(topic, waiting, is_done).await?;
+        Ok(found.logs.iter().flatten().map(|log| log.end).collect())
     }
 
     /// Undoes [`make_read_only`](Self::make_read_only).
     #[boxed]
     pub async fn make_writable(&self, topic: &str) -> Result<(), ClientError> {
         self.send_change(&named(topic), Change::MakeWritable).await?;
-        // Producers do not retry, so all brokers should know the change. One that does not answer cannot reject them.
+        // Producers do not retry a write to a read-only topic, so wait until all brokers know the change. A broker
+        // that does not answer is ignored, because it cannot reject a write either.
         let request = DescribeMirrorsRequest { topics: Some(vec![topic.into()]), only_logs: true };
         let operation = || format!("making {topic} writable");
         let attempt = || async {
             let found = self.ask_all_brokers(&request).await?;
-            match found.iter().any(|found| &*found.state == MirrorState::ReadOnly.name()) {
-                true => Err(ClientError::TimedOut { operation: operation(), after: self.limit() }),
-                false => Ok(()),
+            if found.iter().any(|found| &*found.state == MirrorState::ReadOnly.name()) {
+                return Err(ClientError::TimedOut { operation: operation(), after: self.limit() });
             }
+            Ok(())
         };
         self.client.retrying(self.limit(), &operation, attempt).await
     }
@@ -249,7 +246,13 @@ impl Admin {
                 async move { self.client.send(&to, request.clone()).await },
             ));
         }
-        Ok(join_all(calls).await.into_iter().flatten().flatten().flat_map(|answer| answer.mirrors).collect())
+        let mut mirrors = Vec::new();
+        for outcome in join_all(calls).await {
+            if let Ok(Ok(answer)) = outcome {
+                mirrors.extend(answer.mirrors);
+            }
+        }
+        Ok(mirrors)
     }
 
     async fn wait_for_mirror(

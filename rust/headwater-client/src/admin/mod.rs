@@ -124,6 +124,12 @@ impl Admin {
 fn fail_if_controller_moved<'a, T: 'a>(
     outcomes: impl IntoIterator<Item = &'a Result<T, ClientError>>,
 ) -> Result<(), ClientError> {
-    let mut errors = outcomes.into_iter().filter_map(|outcome| outcome.as_ref().err());
-    errors.find(|error| error.is(ErrorCode::NotController)).cloned().map_or(Ok(()), Err)
+    for outcome in outcomes {
+        if let Err(error) = outcome
+            && error.is(ErrorCode::NotController)
+        {
+            return Err(error.clone());
+        }
+    }
+    Ok(())
 }

@@ -44,9 +44,12 @@ struct Outcomes {
 }
 
 impl Outcomes {
+    /// Ends the pending transaction of a producer. A `state` of `None` means that it was committed.
     fn resolve(&mut self, producer_id: i64, state: Option<Uncommitted>) {
-        let batches = self.pending.remove(&producer_id).into_iter().flatten();
-        self.found.extend(batches.filter_map(|offsets| Some((offsets, state?))));
+        let Some(batches) = self.pending.remove(&producer_id) else { return };
+        if let Some(state) = state {
+            self.found.extend(batches.into_iter().map(|offsets| (offsets, state)));
+        }
     }
 
     /// Applies the markers in `bytes`, and adds the batches that begin before `end`.
@@ -55,9 +58,12 @@ impl Outcomes {
             let header = batch.header();
             self.next = header.next_offset();
             if header.is_control() {
-                let state =
-                    marker(&batch).map(|kind| (kind == ControlType::Abort).then_some(Uncommitted::Aborted));
-                self.resolve(header.producer_id, state.unwrap_or(Some(Uncommitted::Unknown)));
+                let state = match marker(&batch) {
+                    Some(ControlType::Abort) => Some(Uncommitted::Aborted),
+                    Some(_) => None,
+                    None => Some(Uncommitted::Unknown),
+                };
+                self.resolve(header.producer_id, state);
             } else if header.is_transactional() && header.base_offset < end {
                 self.pending.entry(header.producer_id).or_default().push(header.base_offset..self.next);
             }
@@ -67,7 +73,9 @@ impl Outcomes {
 
 fn marker(batch: &BatchView<'_>) -> Option<ControlType> {
     let mut buffer = DecompressBuffer::new();
-    ControlType::from_key(batch.records(&mut buffer, MARKER_BYTES_MAX).ok()?.next()?.ok()?.key?).ok()
+    let mut records = batch.records(&mut buffer, MARKER_BYTES_MAX).ok()?;
+    let record = records.next()?.ok()?;
+    ControlType::from_key(record.key?).ok()
 }
 
 impl Admin {
@@ -86,12 +94,10 @@ impl Admin {
 
     async fn ask_for_outcomes(&self, fetched: &FetchedPartition, outcomes: &mut Outcomes) -> Option<()> {
         let fetch = |offset, bytes, isolation| async move {
-            self.fetch(&[(fetched.topic_partition(), offset)].into(), bytes, isolation)
-                .await
-                .ok()?
-                .pop_first()?
-                .1
-                .ok()
+            let offsets = [(fetched.topic_partition(), offset)].into();
+            let mut results = self.fetch(&offsets, bytes, isolation).await.ok()?;
+            let (_, result) = results.pop_first()?;
+            result.ok()
         };
         let leader = Destination::Node(self.client.metadata().leader(&fetched.topic, fetched.partition)?);
         let topics =

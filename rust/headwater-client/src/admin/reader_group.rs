@@ -90,8 +90,10 @@ impl ReaderGroup {
             return Some("must not be empty");
         }
         let fits_list = !name.contains(',') && name.trim() == name;
-        (holds_retention && !fits_list)
-            .then_some("cannot hold the retention if it has a comma, or begins or ends with a space")
+        if holds_retention && !fits_list {
+            return Some("cannot hold the retention if it has a comma, or begins or ends with a space");
+        }
+        None
     }
 
     /// Commits the offsets that have changed. Returns a warning for the first of several failures in a row.
@@ -115,9 +117,12 @@ impl ReaderGroup {
             return None;
         };
         let was_failing = commits.retry_at.replace(self.env.now() + RETRY_PAUSE).is_some();
+        if was_failing {
+            return None;
+        }
         let context = format!("continuing without committing offsets to the group `{}`", self.name);
         let hint = "use a group that has no consumers, and allow Read on it";
-        (!was_failing).then(|| error.context(&context).and_hint((!error.retriable()).then_some(hint)))
+        Some(error.context(&context).and_hint((!error.retriable()).then_some(hint)))
     }
 
     async fn send(&self, stored: &BTreeMap<String, StoredOffsets>) -> Result<(), ClientError> {

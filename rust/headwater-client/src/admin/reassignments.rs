@@ -23,10 +23,8 @@ impl Admin {
         &self,
         targets: &BTreeMap<TopicPartition, Vec<i32>>,
     ) -> Result<ItemResults<TopicPartition, ()>, ClientError> {
-        self.reassign(by_topic(
-            targets.iter().map(|(partition, replicas)| (partition, Some(replicas.clone()))),
-        ))
-        .await
+        let targets = targets.iter().map(|(partition, replicas)| (partition, Some(replicas.clone())));
+        self.reassign(by_topic(targets)).await
     }
 
     /// Cancels the reassignments of partitions, which keep their previous replicas.
@@ -120,9 +118,9 @@ fn by_topic<'a>(
     let mut topics: Vec<ReassignableTopic> = Vec::new();
     for (partition, replicas) in targets {
         let reassigned = ReassignablePartition { partition_index: partition.partition, replicas };
-        match topics.last_mut().filter(|topic| *topic.name == *partition.topic) {
-            Some(topic) => topic.partitions.push(reassigned),
-            None => topics
+        match topics.last_mut() {
+            Some(topic) if *topic.name == *partition.topic => topic.partitions.push(reassigned),
+            _ => topics
                 .push(ReassignableTopic { name: Str::from(&*partition.topic), partitions: vec![reassigned] }),
         }
     }

@@ -54,11 +54,16 @@ impl Admin {
         let isolation = IsolationLevel::ReadUncommitted;
         let (starts, ends) =
             tokio::try_join!(self.list_offsets(&starts, isolation), self.list_offsets(&ends, isolation))?;
-        let ranges = starts.into_iter().zip(ends.into_values()).filter_map(|((partition, start), end)| {
-            let both = start.and_then(|start| Ok(start.zip(end?))).transpose()?;
-            Some((partition, both.map(|(start, end)| start.offset.min(end.offset)..end.offset)))
-        });
-        Ok(ranges.collect())
+        let mut ranges = ItemResults::new();
+        for ((partition, start), end) in starts.into_iter().zip(ends.into_values()) {
+            let range = match (start, end) {
+                (Err(error), _) | (_, Err(error)) => Err(error),
+                (Ok(Some(start)), Ok(Some(end))) => Ok(start.offset.min(end.offset)..end.offset),
+                _ => continue,
+            };
+            ranges.insert(partition, range);
+        }
+        Ok(ranges)
     }
 
     /// Deletes all records before these offsets (-1: up to the high watermark). Returns the new log start offsets.

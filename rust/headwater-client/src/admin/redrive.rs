@@ -116,12 +116,16 @@ impl Admin {
         let mut outcome = Redriven::default();
         // The ends are fixed first, so a record that fails again is not sent back again.
         for (letters, offsets) in self.log_ranges(&partitions).await? {
-            let letter_topic_id = topic.id;
-            let full = BTreeSet::new();
-            let outcome = &mut outcome;
-            Redrive { admin: self, group, consumed, letters, letter_topic_id, full, outcome }
-                .run(offsets?)
-                .await?;
+            let mut redrive = Redrive {
+                admin: self,
+                group,
+                consumed,
+                letters,
+                letter_topic_id: topic.id,
+                full: BTreeSet::new(),
+                outcome: &mut outcome,
+            };
+            redrive.run(offsets?).await?;
         }
         Ok(outcome)
     }
@@ -159,7 +163,7 @@ impl Redrive<'_> {
         let offsets = &BTreeMap::from([(name.clone(), offset)]);
         let attempt = || async move {
             let fetched = only(admin.fetch(offsets, bytes, IsolationLevel::ReadUncommitted).await?, name)?;
-            (fetched.end_offset > offset).then_some(fetched).ok_or_else(|| unavailable(name))
+            if fetched.end_offset > offset { Ok(fetched) } else { Err(unavailable(name)) }
         };
         admin.client.retrying(admin.limit(), &|| format!("reading {name}"), attempt).await
     }
@@ -178,7 +182,9 @@ impl Redrive<'_> {
             self.outcome.records += response.records;
             self.outcome.missing += response.missing;
             self.outcome.remaining += response.remaining;
-            self.full.extend((response.remaining > 0).then(|| source.clone()));
+            if response.remaining > 0 {
+                self.full.insert(source.clone());
+            }
         }
         Ok(())
     }
@@ -192,9 +198,9 @@ impl Redrive<'_> {
             let fetched = self.fetch(source, offset, RECORD_FETCH_BYTES).await?;
             let mut cursor = fetched.records();
             while let Some(record) = cursor.next_record()? {
-                records.extend(
-                    wanted.contains(&record.offset).then(|| (record.offset, Fingerprint::of(&record))),
-                );
+                if wanted.contains(&record.offset) {
+                    records.insert(record.offset, Fingerprint::of(&record));
+                }
             }
             log.start = fetched.end_offset;
         }

@@ -113,10 +113,11 @@ impl Admin {
         for request in &requests {
             let attempt = || async {
                 let answer = self.client.send(&Destination::Controller, request.clone()).await?;
-                answer.results.iter().try_for_each(|result| {
+                for result in &answer.results {
                     let message = result.error_message.as_deref();
-                    ClientError::check_with(result.error_code, message, || format!("user {user}"))
-                })
+                    ClientError::check_with(result.error_code, message, || format!("user {user}"))?;
+                }
+                Ok(())
             };
             self.client.retrying(self.limit(), &operation, attempt).await?;
         }
@@ -139,7 +140,8 @@ impl Admin {
             return Err(unacceptable("the password is empty".into()));
         }
         let allowed = ScramPassword::ITERATIONS;
-        let Some(rounds) = NonZeroU32::new(iterations).filter(|_| allowed.contains(&iterations)) else {
+        let Some(rounds) = NonZeroU32::new(iterations).filter(|rounds| allowed.contains(&rounds.get()))
+        else {
             let (min, max) = allowed.into_inner();
             return Err(unacceptable(format!("expected {min} to {max} iterations, got {iterations}")));
         };

@@ -1,4 +1,4 @@
-//! The time of a cluster, as a second opinion for clients that delete old data.
+//! The time of a cluster, with which clients check their own clock before they delete old data.
 
 use headwater_env::TimeRange;
 use headwater_macros::boxed;

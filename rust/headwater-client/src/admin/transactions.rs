@@ -53,7 +53,9 @@ impl Admin {
         for state in &described.transaction_states {
             if state.error_code != ErrorCode::TransactionalIdNotFound.code() {
                 ClientError::check(state.error_code, || format!("transaction {}", state.transactional_id))?;
-                open.extend(OPEN_STATES.contains(&&*state.transaction_state).then(|| description(state)));
+                if OPEN_STATES.contains(&&*state.transaction_state) {
+                    open.push(description(state));
+                }
             }
         }
         open.sort_by(|one, other| one.transactional_id.cmp(&other.transactional_id));

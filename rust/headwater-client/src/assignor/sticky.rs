@@ -88,10 +88,9 @@ fn balance(
             let candidates = &subscribers[&partition.topic];
             let own = before.get(partition).copied().filter(|index| candidates.contains(index));
             // Prefer the former owner if that improves the balance, otherwise the smallest share.
-            let target = own
-                .filter(|index| sizes[*index] + 1 < sizes[*holder])
-                .or_else(|| smallest(candidates, sizes));
-            let Some(target) = target.filter(|index| sizes[*index] + 1 < sizes[*holder]) else { continue };
+            let improves = |index: &usize| sizes[*index] + 1 < sizes[*holder];
+            let target = own.filter(improves).or_else(|| smallest(candidates, sizes));
+            let Some(target) = target.filter(improves) else { continue };
             sizes[*holder] -= 1;
             sizes[target] += 1;
             *holder = target;

@@ -162,31 +162,37 @@ impl Checkpoint {
 pub fn resume(checkpoint: &Checkpoint, topic: &TopicState) -> Result<Resumed, NotReached> {
     let is_foreign = checkpoint.is_of_other_topic(topic.id);
     let origin = topic.origins.iter().find(|origin| is_foreign && origin.topic_id == checkpoint.topic_id);
-    if let Some(loss) = origin.is_none().then(|| recreation(checkpoint, topic)).flatten() {
-        let offsets = topic.partitions.iter().map(|(partition, held)| (*partition, held.start));
-        // The reader has seen no record of another topic, so it also lacks those that were deleted there.
-        let deleted = (offsets.clone().filter(|(_, start)| is_foreign && *start > 0))
-            .map(|(partition, start)| Loss::deleted(&topic.name, partition, 0..start));
-        return Ok(Resumed {
-            offsets: offsets.collect(),
-            last_records: LastRecords::new(),
-            losses: std::iter::once(loss).chain(deleted).collect(),
-        });
+    if origin.is_none()
+        && let Some(loss) = recreation(checkpoint, topic)
+    {
+        let mut resumed = Resumed { losses: vec![loss], ..Resumed::default() };
+        for (&partition, held) in &topic.partitions {
+            resumed.offsets.insert(partition, held.start);
+            // The reader has seen no record of another topic, so it also lacks those that were deleted there.
+            if is_foreign && held.start > 0 {
+                resumed.losses.push(Loss::deleted(&topic.name, partition, 0..held.start));
+            }
+        }
+        return Ok(resumed);
     }
     let mut resumed = Resumed::default();
     let mut partitions = checkpoint.offsets.clone();
     partitions.extend(topic.partitions.keys().map(|partition| (*partition, checkpoint.offset(*partition))));
     for (partition, offset) in partitions {
         let mut cursor = Cursor { topic, partition, offset, losses: &mut resumed.losses };
-        origin.map(|origin| cursor.enter_copy(origin)).transpose()?;
+        if let Some(origin) = origin {
+            cursor.enter_copy(origin)?;
+        }
         match topic.partitions.get(&partition) {
             Some(held) => {
                 cursor.check_compaction();
                 cursor.enter_log(held)?;
-                let last = checkpoint.last_records.get(&partition);
-                let kept =
-                    last.filter(|last| cursor.offset >= offset && cursor.check_history(**last, offset));
-                resumed.last_records.extend(kept.map(|last| (partition, *last)));
+                if let Some(&last) = checkpoint.last_records.get(&partition)
+                    && cursor.offset >= offset
+                    && cursor.check_history(last, offset)
+                {
+                    resumed.last_records.insert(partition, last);
+                }
                 resumed.offsets.insert(partition, cursor.offset);
             }
             None if cursor.offset == 0 => {}

@@ -21,7 +21,7 @@ const REACH_MIN: i64 = 64;
 const REACH_FACTOR: i64 = 4;
 /// How many later records may show that the timestamps are out of order anyway.
 const LATER_RECORDS_MAX: usize = 10_000;
-/// By how much producers overtake each other in any log.
+/// Timestamps can be out of order by this much in any log, because producers overtake each other.
 const DISORDER_MS_MIN: i64 = 100;
 
 /// The result of a search.
@@ -48,7 +48,7 @@ pub struct Search {
     newest_ms: i64,
     /// By how much the missing record is older than one before it.
     lateness_ms: i64,
-    /// The most by which any other record is.
+    /// The most by which any other record is older than one before it.
     disorder_ms: i64,
 }
 
@@ -80,7 +80,9 @@ impl Search {
             let unseen = self.next..i64::MAX;
             let is_marker = batch.header().is_control();
             let mut note = |record| self.note(missing, record, is_marker);
-            is_intact &= RecordId::for_each(&batch, unseen, &mut note).is_some();
+            if RecordId::for_each(&batch, unseen, &mut note).is_none() {
+                is_intact = false;
+            }
             self.next = self.next.max(batch.header().next_offset());
         }
         self.next = self.next.max(read_to.unwrap_or(from));

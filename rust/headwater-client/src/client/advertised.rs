@@ -33,7 +33,7 @@ impl Client {
         reason: String,
     ) -> ClientError {
         let pool = &self.inner.pool;
-        let own = pool.own_cluster().filter(|_| !self.is_bootstrap(address));
+        let own = if self.is_bootstrap(address) { None } else { pool.own_cluster() };
         let Some((own, since)) = own.zip(pool.never_reached_since(address, began)) else {
             return ClientError::Unreachable { node: address.to_string(), reason };
         };
@@ -57,7 +57,7 @@ impl Client {
         let pool = &self.inner.pool;
         let advertised =
             || BTreeSet::from_iter(self.metadata().nodes.values().filter_map(|node| self.address_of(node)));
-        // The user knows that a bootstrap address is right.
+        // The user has given the bootstrap addresses, so one that fails is an outage and not a wrong address.
         let is_right = |address: &Address| pool.has_reached(address) || self.is_bootstrap(address);
         if advertised().iter().any(is_right) {
             return false;
@@ -68,8 +68,10 @@ impl Client {
         };
         self.inner.metadata.publish(&answer, false);
         let all = advertised();
-        all.contains(address)
-            && !all.iter().any(is_right)
-            && !join_all(all.iter().map(|address| pool.probe(address, PATIENCE))).await.contains(&true)
+        if !all.contains(address) || all.iter().any(is_right) {
+            return false;
+        }
+        let reached = join_all(all.iter().map(|address| pool.probe(address, PATIENCE))).await;
+        !reached.contains(&true)
     }
 }

@@ -41,9 +41,11 @@ impl AddressMap {
 /// Parses `HOST`, `HOST:PORT`, or the same with an IPv6 address in brackets.
 fn endpoint(text: &str) -> Option<Endpoint> {
     let text = text.trim();
-    let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
-        Some((host, port)) => (host, Some(port.parse().ok().filter(|port| *port != 0)?)),
-        None => (text, None),
+    let (host, port) = match text.rsplit_once(':') {
+        Some((host, port)) if !text.ends_with(']') => {
+            (host, Some(port.parse().ok().filter(|port| *port != 0)?))
+        }
+        _ => (text, None),
     };
     let in_brackets = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     let (host, punctuation) = in_brackets.map_or((host, ".-_"), |host| (host, ".:%"));

@@ -77,8 +77,9 @@ impl ConfigFile {
             }
         }
         ignored.dedup();
-        file.warning = (!ignored.is_empty())
-            .then(|| format!("ignoring in `{}`: {}", path.display(), ignored.join(", ")));
+        if !ignored.is_empty() {
+            file.warning = Some(format!("ignoring in `{}`: {}", path.display(), ignored.join(", ")));
+        }
         Ok(file)
     }
 

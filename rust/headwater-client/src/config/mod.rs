@@ -97,11 +97,8 @@ fn canonical(key: &str) -> String {
 
 /// Returns the known key closest to `key`, if it is similar enough for a typo.
 pub(crate) fn nearest<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Option<String> {
-    known
-        .map(|name| (edit_distance(key, name), name))
-        .min()
-        .filter(|(distance, name)| *distance <= name.len() / 3)
-        .map(|(_, name)| name.to_owned())
+    let (distance, name) = known.map(|name| (edit_distance(key, name), name)).min()?;
+    (distance <= name.len() / 3).then(|| name.to_owned())
 }
 
 fn edit_distance(a: &str, b: &str) -> usize {

@@ -14,8 +14,8 @@ pub(super) const ENCODING_HINT: &str = "save the whole file as UTF-8";
 /// What to do about a name for which [`is_name`] does not hold.
 pub const NAME_HINT: &str =
     "write `name=value`, with nothing before the name: no other word, quote or invisible character";
-/// Besides the usual ones, those that copied text can have. Editors on Windows may start a file with a byte order mark,
-/// and two such files may have been joined.
+/// The usual line breaks, and those that copied text can have. Editors on Windows may start a file with a byte order
+/// mark, and two such files may have been joined.
 const LINE_BREAKS: [char; 5] = ['\n', '\r', '\u{2028}', '\u{2029}', '\u{feff}'];
 
 /// Returns the text of a file in UTF-16, as PowerShell writes it, in UTF-8, or else in ISO 8859-1, as Java reads it.
@@ -25,8 +25,10 @@ const LINE_BREAKS: [char; 5] = ['\n', '\r', '\u{2028}', '\u{2029}', '\u{feff}'];
 pub fn decode(bytes: &[u8]) -> Result<String, Explanation> {
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks::<2>();
-        let text = String::from_utf16(&Vec::from_iter(pairs.iter().copied().map(unit)));
-        text.ok().filter(|_| rest.is_empty() && !has_ascii_setting(bytes))
+        if !rest.is_empty() || has_ascii_setting(bytes) {
+            return None;
+        }
+        String::from_utf16(&Vec::from_iter(pairs.iter().copied().map(unit))).ok()
     };
     let text = match bytes {
         // Without a byte order mark, the zero byte of the first character shows the order.
@@ -123,14 +125,14 @@ fn is_continued(line: &str) -> bool {
 
 fn split(entry: &str) -> (&str, &str) {
     let mut escaped = false;
-    let end = entry.find(|character: char| {
-        let found = !escaped && (character == '=' || character == ':' || character.is_whitespace());
+    for (index, character) in entry.char_indices() {
+        if !escaped && (character == '=' || character == ':' || character.is_whitespace()) {
+            let value = entry[index..].trim_start();
+            return (&entry[..index], value.strip_prefix(['=', ':']).unwrap_or(value).trim());
+        }
         escaped = character == '\\' && !escaped;
-        found
-    });
-    let Some(end) = end else { return (entry, "") };
-    let value = entry[end..].trim_start();
-    (&entry[..end], value.strip_prefix(['=', ':']).unwrap_or(value).trim())
+    }
+    (entry, "")
 }
 
 fn unescape(text: &str) -> Result<String, String> {

@@ -160,7 +160,9 @@ impl FetchBuffer {
         }
         taken.last_batch = last_batch.map(|range| bytes.slice(range));
         taken.finished = BatchView::new(&bytes[self.position..]).is_err();
-        if let Some(start) = start.filter(|_| taken.records > 0) {
+        if taken.records > 0
+            && let Some(start) = start
+        {
             aborted.retain(|transaction| transaction.first_offset < taken.next_offset);
             taken.fetched = Some(FetchedPartition {
                 topic: Arc::clone(&partition.topic),

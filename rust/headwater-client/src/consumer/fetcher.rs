@@ -245,7 +245,9 @@ impl Fetcher {
             state.fail(ClientError::NoOffset { topic: name.topic, partition: name.partition });
             self.shared.changed.notify_waiters();
         }
-        if let (false, Some(group)) = (committed.is_empty(), self.shared.config.group_id.clone()) {
+        if !committed.is_empty()
+            && let Some(group) = self.shared.config.group_id.clone()
+        {
             let shared = Arc::clone(&self.shared);
             self.pending.push(Box::pin(async move {
                 let partitions = committed.keys().cloned().collect();
@@ -276,7 +278,8 @@ impl Fetcher {
         let queued = state.queued_bytes();
         let share = config.headwater_queued_bytes_max / state.partitions.len().max(1);
         let mut by_node: BTreeMap<i32, BTreeMap<TopicPartition, (FetchParameters, u64)>> = BTreeMap::new();
-        let mut left_out: BTreeMap<i32, ()> = BTreeMap::new();
+        // Brokers with a partition that is left out of the fetch, because too much is queued.
+        let mut left_out: BTreeSet<i32> = BTreeSet::new();
         // Brokers with unread records, according to their last responses.
         let mut have_records: BTreeSet<i32> = BTreeSet::new();
         let mut stale = false;
@@ -301,7 +304,7 @@ impl Fetcher {
             let full = partition.queued_bytes > 0
                 && (partition.queued_bytes >= share || queued >= config.headwater_queued_bytes_max);
             if full || (config.headwater_queued_bytes_strict && queued >= config.headwater_queued_bytes_max) {
-                left_out.insert(node, ());
+                left_out.insert(node);
                 continue;
             }
             if partition.end.is_some_and(|end| partition.fetch_offset < end) {
@@ -319,10 +322,10 @@ impl Fetcher {
         }
         let room = config.headwater_queued_bytes_max.saturating_sub(queued).max(1);
         for (node, fetches) in by_node {
-            let wait = match left_out.contains_key(&node) {
-                true => SHORT_WAIT.min(Duration::from_millis(config.fetch_max_wait_ms)),
-                false => Duration::from_millis(config.fetch_max_wait_ms),
-            };
+            let mut wait = Duration::from_millis(config.fetch_max_wait_ms);
+            if left_out.contains(&node) {
+                wait = wait.min(SHORT_WAIT);
+            }
             let node_state = self.nodes.entry(node).or_default();
             if let Some(former) = node_state.in_flight.take_if(|fetch| fetch.is_outdated(&fetches)) {
                 former.abort.abort();
@@ -425,7 +428,9 @@ fn strip(mut request: FetchRequest, version: i16) -> FetchRequest {
     }
     if version < 12 {
         let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-        partitions.for_each(|partition| partition.last_fetched_epoch = -1);
+        for partition in partitions {
+            partition.last_fetched_epoch = -1;
+        }
     }
     request
 }

@@ -227,9 +227,10 @@ impl Consumer {
     #[boxed]
     pub async fn unsubscribe(&self) -> Result<(), ClientError> {
         let shared = self.shared();
-        let committed = match shared.config.auto_commit() {
-            true => shared.commit_positions(true, self.limit()).await,
-            false => Ok(()),
+        let committed = if shared.config.auto_commit() {
+            shared.commit_positions(true, self.limit()).await
+        } else {
+            Ok(())
         };
         self.replace(Subscription::None, &BTreeSet::new(), BTreeSet::new());
         let gone = self.shared().until(|| shared.membership().is_none().then_some(()));
@@ -373,11 +374,10 @@ impl Consumer {
                 Some(Ok(_)) => state.partitions.keys().any(|partition| partition.topic == *topic),
                 failed => failed.is_some(),
             };
-            topics
-                .iter()
-                .all(is_found)
-                .then_some(Ok(()))
-                .or_else(|| image.authentication_error.clone().map(Err))
+            if topics.iter().all(is_found) {
+                return Some(Ok(()));
+            }
+            image.authentication_error.clone().map(Err)
         });
         let after = self.limit();
         let timed_out =
@@ -428,15 +428,16 @@ impl Consumer {
     pub fn take_last_records(&self) -> BTreeMap<TopicPartition, RecordId> {
         let mut state = self.shared().state();
         state.keeps_last_batches = true;
-        let kept = state
-            .partitions
-            .iter_mut()
-            .filter_map(|(name, one)| Some((one.last_batch.take()?, name.clone())));
-        let kept = Vec::from_iter(kept);
+        let mut kept = Vec::new();
+        for (name, partition) in &mut state.partitions {
+            if let Some((batch, end)) = partition.last_batch.take() {
+                kept.push((name.clone(), batch, end));
+            }
+        }
         drop(state);
-        let identified =
-            kept.into_iter().map(|((batch, end), name)| Some((name, RecordId::last_before(&batch, end)?)));
-        identified.flatten().collect()
+        kept.into_iter()
+            .filter_map(|(name, batch, end)| Some((name, RecordId::last_before(&batch, end)?)))
+            .collect()
     }
 
     fn on(
@@ -499,21 +500,24 @@ impl Consumer {
     }
 
     fn not_assigned(&self, partition: &TopicPartition) -> ClientError {
-        let hint = match self.shared().state().subscription.is_membership() {
-            true => "poll until the group assigns it",
-            false => "assign it first",
-        };
+        let hint =
+            if self.is_assigned_by_group() { "poll until the group assigns it" } else { "assign it first" };
         ClientError::Misuse(format!("{partition} is not assigned to this consumer: {hint}").into())
     }
 
     /// Returns no records of these partitions until they are resumed. Does not affect the group membership.
     pub fn pause(&self, partitions: &[TopicPartition]) -> Result<(), ClientError> {
-        partitions.iter().try_for_each(|partition| self.on(partition, |state| state.paused = true))
+        for partition in partitions {
+            self.on(partition, |state| state.paused = true)?;
+        }
+        Ok(())
     }
 
     /// Resumes paused partitions.
     pub fn resume(&self, partitions: &[TopicPartition]) -> Result<(), ClientError> {
-        partitions.iter().try_for_each(|partition| self.on(partition, |state| state.paused = false))?;
+        for partition in partitions {
+            self.on(partition, |state| state.paused = false)?;
+        }
         self.shared().wake_fetcher.notify_one();
         self.shared().changed.notify_waiters();
         Ok(())

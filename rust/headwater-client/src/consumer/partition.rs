@@ -246,7 +246,7 @@ impl PartitionState {
             self.position = Position::At(part.next_offset);
             if part.next_offset > offset {
                 self.leader_epoch = part.leader_epoch;
-                if let Some(batch) = part.last_batch.filter(|_| keeps_last_batch) {
+                if keeps_last_batch && let Some(batch) = part.last_batch {
                     self.last_batch = Some((batch, part.next_offset));
                 }
             }
@@ -262,7 +262,9 @@ impl PartitionState {
                 break;
             }
         }
-        self.deleted_topic_id.take_if(|_| !taken.is_empty());
+        if !taken.is_empty() {
+            self.deleted_topic_id = None;
+        }
         Ok(taken)
     }
 }

@@ -40,11 +40,8 @@ impl Consumer {
                 format!("{partition}: a timestamp cannot be negative, got {time}").into(),
             ));
         }
-        self.list(
-            times.iter().map(|(partition, time)| (partition.clone(), *time)).collect(),
-            self.config().isolation_level,
-        )
-        .await
+        let specs = times.iter().map(|(partition, time)| (partition.clone(), *time)).collect();
+        self.list(specs, self.config().isolation_level).await
     }
 
     /// Returns the first retained offset of each partition.
@@ -81,9 +78,8 @@ impl Consumer {
         spec: i64,
         isolation: IsolationLevel,
     ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
-        let found = self
-            .list(partitions.iter().map(|partition| (partition.clone(), spec)).collect(), isolation)
-            .await?;
+        let specs = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
+        let found = self.list(specs, isolation).await?;
         Ok(found
             .into_iter()
             .map(|(partition, found)| (partition, found.map_or(0, |found| found.offset)))

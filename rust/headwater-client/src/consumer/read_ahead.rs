@@ -107,7 +107,9 @@ impl<F: RecordFormat> State<F> {
     /// Returns where the records begin that were polled but not returned.
     fn first_unread(&self) -> FirstOffsets {
         let mut first = FirstOffsets::of_records::<F>(self.buffer.unread());
-        self.decoding.iter().for_each(|poll| first.include(poll));
+        for poll in &self.decoding {
+            first.include(poll);
+        }
         first
     }
 }
@@ -235,7 +237,8 @@ impl<F: RecordFormat> ReadAhead<F> {
         first: Arc<FirstOffsets>,
         decoded: Result<T, E>,
     ) -> Result<Result<Option<T>, E>, ClientError> {
-        let is_current = self.state().decoding.extract_if(.., |other| Arc::ptr_eq(other, &first)).count() > 0;
+        let removed = self.state().decoding.extract_if(.., |other| Arc::ptr_eq(other, &first)).count();
+        let is_current = removed > 0;
         if is_current && decoded.is_err() {
             self.rewind(&first)?;
         }
@@ -317,7 +320,8 @@ impl<F: RecordFormat> ReadAhead<F> {
         let state = self.state();
         let last = state.buffer.records[..state.buffer.returned].last();
         for (partition, offset) in state.first_unread().0 {
-            if let Some(position) = positions.get_mut(&partition).filter(|position| offset < position.offset)
+            if let Some(position) = positions.get_mut(&partition)
+                && offset < position.offset
             {
                 let leader_epoch =
                     last.filter(|last| *F::partition(last) == partition).and_then(F::leader_epoch);
@@ -360,8 +364,10 @@ impl<F: RecordFormat> ReadAhead<F> {
             return Ok(());
         }
         for (partition, position) in self.consumer.positions() {
-            if let Some(offset) = to.0.get(&partition).filter(|offset| **offset < position.offset) {
-                self.consumer.seek(&partition, *offset)?;
+            if let Some(&offset) = to.0.get(&partition)
+                && offset < position.offset
+            {
+                self.consumer.seek(&partition, offset)?;
             }
         }
         Ok(())
@@ -395,10 +401,11 @@ impl<F: RecordFormat> ReadAhead<F> {
             let mut unprocessed = std::mem::take(&mut state.last_returned);
             for (partition, offset) in &mut unprocessed.0 {
                 // Ignore a commit beyond the current position: it was made before a seek back.
-                let is_current =
-                    |committed: &&i64| positions.get(partition).is_some_and(|at| **committed <= at.offset);
-                let committed = state.committed.get(partition).filter(is_current);
-                *offset = committed.map_or(*offset, |committed| (*offset).max(*committed));
+                if let Some(&committed) = state.committed.get(partition)
+                    && positions.get(partition).is_some_and(|at| committed <= at.offset)
+                {
+                    *offset = committed.max(*offset);
+                }
             }
             unprocessed
         };

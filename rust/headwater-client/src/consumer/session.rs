@@ -46,9 +46,9 @@ impl Session {
                 partition_max_bytes: fetches.max_bytes,
                 ..Default::default()
             };
-            match topics.last_mut().filter(|topic| *topic.topic == *partition.topic) {
-                Some(topic) => topic.partitions.push(entry),
-                None => topics.push(FetchTopic {
+            match topics.last_mut() {
+                Some(topic) if *topic.topic == *partition.topic => topic.partitions.push(entry),
+                _ => topics.push(FetchTopic {
                     topic: Str::from(&*partition.topic),
                     partitions: vec![entry],
                     ..Default::default()

@@ -222,8 +222,14 @@ impl Shared {
                     let since = state.partitions.get(name).and_then(|partition| partition.assignment_epoch);
                     since.is_some_and(|epoch| epoch <= committer.generation)
                 };
-                let current = self.membership().filter(|_| offsets.keys().all(is_kept));
-                (current.as_ref() != Some(&committer)).then_some(current)
+                match self.membership() {
+                    Some(current) if offsets.keys().all(is_kept) => {
+                        // Keep waiting until a heartbeat has brought the new epoch.
+                        if current == committer { None } else { Some(Some(current)) }
+                    }
+                    // Another member may have owned a partition, so the commit is not repeated.
+                    _ => Some(None),
+                }
             });
             // A consumer that is closing sends no more heartbeats.
             let next = tokio::select! {

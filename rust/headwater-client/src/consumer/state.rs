@@ -132,7 +132,9 @@ impl State {
             // A rebalance in progress no longer applies, also to partitions that stay assigned.
             self.events.clear();
             self.acknowledge.clear();
-            self.partitions.values_mut().for_each(|partition| partition.revoking = false);
+            for partition in self.partitions.values_mut() {
+                partition.revoking = false;
+            }
         }
         // Drop queued authorization errors. They are reported again if they also apply to the new subscription.
         self.errors.retain(|error| !error.is_authorization());
@@ -162,9 +164,10 @@ impl State {
         for (name, partition) in &mut self.partitions {
             let id = image.topic(&name.topic).map(|topic| topic.id).filter(|id| !id.is_zero());
             let Some(id) = id else { continue };
-            let Some(former) = partition.topic_id.replace(id).filter(|former| *former != id) else {
+            let Some(former) = partition.topic_id.replace(id) else { continue };
+            if former == id {
                 continue;
-            };
+            }
             partition.deleted_topic_id.get_or_insert(former);
             tracing::debug!(%name, "the topic was recreated");
             if policy == AutoOffsetReset::None {
@@ -248,7 +251,8 @@ impl State {
             // offsets of the new owners.
             let former = || self.former.as_ref().map(|former| former.member.clone());
             let committer = member.or_else(former).unwrap_or_else(Committer::standalone);
-            // Any other position in a new topic would be taken for an offset of the deleted one.
+            // After a topic was recreated, commits still name the deleted one. So only offset 0 is committed, which
+            // means the same in both topics.
             let positions = self.reached(|partition| {
                 partition.reached().filter(|at| at.offset == 0 || partition.deleted_topic_id.is_none())
             });
@@ -320,7 +324,8 @@ impl State {
 
     /// Removes and returns a queued error about a refused connection or a permission.
     pub(super) fn take_denial(&mut self) -> Option<ClientError> {
-        self.errors.remove(self.errors.iter().position(ClientError::is_denial)?)
+        let index = self.errors.iter().position(ClientError::is_denial)?;
+        self.errors.remove(index)
     }
 
     /// Sets the position of a partition, and drops queued errors about its old position. Returns false if it is not
@@ -329,13 +334,16 @@ impl State {
     /// Both happen under one lock: in between, the fetch task could queue an error about the new position, which must
     /// be kept.
     pub(super) fn seek(&mut self, name: &TopicPartition, position: Position, fetch_end: Option<i64>) -> bool {
-        if let Some(former) = self.former.as_mut().filter(|former| former.notice != LossEventState::Handled)
+        if let Some(former) = &mut self.former
+            && former.notice != LossEventState::Handled
             && let Some(lost) = former.partitions.get_mut(name)
         {
             // The partition is lost, so only its former position changes. If it is assigned again, it starts at the
             // committed offset.
-            let offset = if let Position::At(offset) = position { Some(offset) } else { None };
-            *lost = offset.map(|offset| OffsetAndEpoch { offset, leader_epoch: None });
+            *lost = match position {
+                Position::At(offset) => Some(OffsetAndEpoch { offset, leader_epoch: None }),
+                Position::Unknown | Position::Reset(_) => None,
+            };
             return true;
         }
         let Some(partition) = self.partitions.get_mut(name) else { return false };
@@ -427,7 +435,9 @@ impl State {
             }
             // Without a loss event in the queue, an earlier poll has delivered it.
             let notice = if first.is_some() { LossEventState::Delivered } else { LossEventState::Handled };
-            self.former.iter_mut().for_each(|former| former.notice = notice);
+            if let Some(former) = &mut self.former {
+                former.notice = notice;
+            }
         }
         self.acknowledge_returned.extend(self.acknowledge.drain(..count));
         self.events.drain(..count).collect()
@@ -471,9 +481,11 @@ impl State {
         checksums: Checksums,
     ) -> Result<Vec<FetchedPartition>, ClientError> {
         let mut left = PollBudget::of(limits);
-        match self.partitions.get_mut(name).filter(|partition| partition.should_fetch()) {
-            Some(partition) => partition.take(name, &mut left, checksums, self.keeps_last_batches),
-            None => Ok(Vec::new()),
+        match self.partitions.get_mut(name) {
+            Some(partition) if partition.should_fetch() => {
+                partition.take(name, &mut left, checksums, self.keeps_last_batches)
+            }
+            _ => Ok(Vec::new()),
         }
     }
 

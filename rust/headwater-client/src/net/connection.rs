@@ -219,9 +219,9 @@ impl Shared {
                 return outcome.ok_or_else(|| self.disconnected(api));
             }
             let now = self.env.now();
-            match self.throttle_end().map(|end| end + timeout).filter(|deadline| *deadline > now) {
-                Some(deadline) => left = deadline - now,
-                None => break,
+            match self.throttle_end() {
+                Some(end) if end + timeout > now => left = end + timeout - now,
+                _ => break,
             }
         }
         self.close(|| format!("{api} took longer than {timeout:?}"));
@@ -299,8 +299,10 @@ impl Connection {
 
     /// Makes the writer task renew `session` before it expires.
     pub(super) fn keep_alive(&mut self, session: Session) {
-        // Fails only if the connection is closed.
-        drop(self.session.take().map(|writer| writer.send(session)));
+        if let Some(writer) = self.session.take() {
+            // Fails only if the connection is closed.
+            writer.send(session).ok();
+        }
     }
 
     /// Returns the error that has ended the reader task.

@@ -92,17 +92,15 @@ impl Connector {
             match connection.negotiate_followed_by(timeout, is_monitor, &mut after_versions).await {
                 Ok(status) => status,
                 Err(error) => {
-                    return Err(connection
-                        .read_error()
-                        .and_then(|why| self.explain(address, why))
-                        .unwrap_or(error));
+                    let explained = connection.read_error().and_then(|why| self.explain(address, why));
+                    return Err(explained.unwrap_or(error));
                 }
             };
         let metadata_version = connection.version_of::<MetadataRequest>(i16::MAX).ok();
         match &self.security.sasl {
             Some(sasl) => {
                 let mut after_login = || {
-                    if let Some(version) = metadata_version.filter(|_| asks_early) {
+                    if asks_early && let Some(version) = metadata_version {
                         queued = self.queue_metadata(&connection, version).ok();
                     }
                 };
@@ -116,10 +114,12 @@ impl Connector {
             None if purpose == Purpose::Requests => {}
             None => login::check_not_required(&connection, timeout).await?,
         }
-        let cluster_id = match (queued, metadata_version.filter(|_| asks_cluster_id)) {
+        let cluster_id = match (queued, metadata_version) {
             (Some(queued), _) => read_cluster_id(queued).await?,
-            (None, Some(version)) => read_cluster_id(self.queue_metadata(&connection, version)?).await?,
-            (None, None) => None,
+            (None, Some(version)) if asks_cluster_id => {
+                read_cluster_id(self.queue_metadata(&connection, version)?).await?
+            }
+            (None, _) => None,
         };
         let may_be_local = local_ip.is_some() && self.config.security.is_plaintext();
         Ok(Opened { connection, status, cluster_id, local_ip, may_be_local })
@@ -157,14 +157,12 @@ impl Connector {
     async fn streams(&self, address: &Address) -> Result<(FrameStreams, Option<IpAddr>), ClientError> {
         let unreachable = |error| unreachable(address, &error);
         match (address, &self.memory) {
-            (Address::Memory(id), Some(network)) => Ok((
-                over_memory(
-                    network.connect(*id).await.map_err(unreachable)?,
-                    self.config.headwater_receive_bytes_max,
-                    self.recycler.clone(),
-                ),
-                None,
-            )),
+            (Address::Memory(id), Some(network)) => {
+                let connection = network.connect(*id).await.map_err(unreachable)?;
+                let streams =
+                    over_memory(connection, self.config.headwater_receive_bytes_max, self.recycler.clone());
+                Ok((streams, None))
+            }
             (Address::Memory(_), None) => Err(unreachable(io::ErrorKind::Unsupported.into())),
             (Address::Tcp { host, port }, _) => {
                 let connection = self.socket(host, *port).await.map_err(unreachable)?;

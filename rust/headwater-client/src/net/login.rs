@@ -103,8 +103,13 @@ impl Session {
             let request = SaslAuthenticateRequest { auth_bytes: message.into() };
             let sent_at = route.now();
             // `join` polls in order, so the message is queued first.
-            let follow = async { conversation.has_sent_last_message().then(&mut *after_last) };
-            let answer = join(route.call(&request, self.version, self.timeout), follow).await.0?;
+            let follow = async {
+                if conversation.has_sent_last_message() {
+                    after_last();
+                }
+            };
+            let (answer, ()) = join(route.call(&request, self.version, self.timeout), follow).await;
+            let answer = answer?;
             let code = ErrorCode::from_wire(answer.error_code);
             if code != ErrorCode::None {
                 let why = answer.error_message.as_deref().unwrap_or(code.message());

@@ -42,8 +42,8 @@ pub enum Bootstrap {
     Known(KnownCluster),
 }
 
-/// What a client has learned about its cluster. The brokers are no bootstrap servers, because their addresses may lead
-/// to another cluster.
+/// What a client has learned about its cluster. The brokers do not count as bootstrap servers, because their
+/// addresses may lead to another cluster.
 #[derive(Clone, Debug)]
 pub struct KnownCluster {
     pub(crate) servers: Vec<String>,

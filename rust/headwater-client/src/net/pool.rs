@@ -267,7 +267,9 @@ impl Pool {
         let _own_cluster = self.lock_cluster_of(&broker)?;
         let connection = Arc::new(connection);
         let earlier = slot.current().replace((address.clone(), Arc::clone(&connection)));
-        self.reconnects.fetch_add(earlier.is_some().into(), Ordering::Relaxed);
+        if earlier.is_some() {
+            self.reconnects.fetch_add(1, Ordering::Relaxed);
+        }
         Ok(connection)
     }
 
@@ -313,11 +315,13 @@ impl Pool {
             outcome = tokio::time::timeout(LOCAL_SETUP_MAX, opening) =>
                 outcome.unwrap_or_else(|_| Err(format!("no answer within {LOCAL_SETUP_MAX:?}"))),
         };
-        opened
-            .inspect_err(
-                |error| tracing::debug!(node = %address, error, "local socket unusable, reading over TCP"),
-            )
-            .ok()
+        match opened {
+            Ok(local) => Some(local),
+            Err(error) => {
+                tracing::debug!(node = %address, error, "local socket unusable, reading over TCP");
+                None
+            }
+        }
     }
 
     /// Closes a connection, if there is one. The next request reconnects without a backoff.
@@ -336,7 +340,8 @@ impl Pool {
     pub(crate) fn close_late(&self, members: &BTreeMap<i32, Node>) {
         for ((target, _), slot) in self.slots().iter() {
             let has_left = matches!(target, Target::Node(id) if !members.contains_key(id));
-            if let Some((_, connection)) = slot.current().as_ref().filter(|_| has_left)
+            if has_left
+                && let Some((_, connection)) = slot.current().as_ref()
                 && connection.is_late()
             {
                 connection.close("the broker has left the cluster");

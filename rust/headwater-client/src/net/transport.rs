@@ -208,7 +208,9 @@ fn join(mut frame: Frame, recycler: &Recycler) -> Bytes {
         return frame.swap_remove(0);
     }
     let mut whole = recycler.take(frame.iter().map(Bytes::len).sum());
-    frame.iter().for_each(|chunk| whole.extend_from_slice(chunk));
+    for chunk in &frame {
+        whole.extend_from_slice(chunk);
+    }
     recycler.share(whole)
 }
 
@@ -235,8 +237,14 @@ pub(crate) struct TcpReader {
 
 impl TcpReader {
     fn new(source: Source, bytes_max: usize, recycler: Recycler) -> Self {
-        let (ahead, arrivals) = Default::default();
-        Self { source, is_first_frame: true, ahead, arrivals, bytes_max, recycler }
+        Self {
+            source,
+            is_first_frame: true,
+            ahead: BytesMut::new(),
+            arrivals: Arrivals::default(),
+            bytes_max,
+            recycler,
+        }
     }
 
     async fn frame(&mut self) -> io::Result<Option<Bytes>> {

@@ -66,7 +66,9 @@ impl<'a> CommitGuard<'a> {
 
     /// Records why an attempt has failed.
     pub(crate) fn failed(&self, error: &ClientError) {
-        self.was_rejected.fetch_or(error.is(ErrorCode::UnknownTopicId), Ordering::Relaxed);
+        if error.is(ErrorCode::UnknownTopicId) {
+            self.was_rejected.store(true, Ordering::Relaxed);
+        }
     }
 
     fn one_id_per_topic(&self) -> Option<BTreeMap<Arc<str>, Uuid>> {
@@ -129,6 +131,9 @@ impl Commit {
 
     /// Returns the name of a topic in the response, which has either its name or its id.
     pub(crate) fn name_of(&self, name: &str, id: Uuid) -> Arc<str> {
-        self.ids.iter().find(|(_, own)| **own == id).map_or_else(|| name.into(), |(name, _)| Arc::clone(name))
+        match self.ids.iter().find(|(_, own)| **own == id) {
+            Some((name, _)) => Arc::clone(name),
+            None => name.into(),
+        }
     }
 }

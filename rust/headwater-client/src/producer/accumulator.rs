@@ -269,9 +269,11 @@ impl Accumulator {
             }
             (None, _) => (self.sticky(topic, queues.len(), available), true),
         };
-        let queue = usize::try_from(partition).ok().and_then(|index| queues.get(index)).ok_or_else(|| {
-            ProduceError::NoSuchPartition { topic: Arc::clone(&topic.name), partition, count: queues.len() }
-        })?;
+        let queue = usize::try_from(partition).ok().and_then(|index| queues.get(index));
+        let Some(queue) = queue else {
+            let topic = Arc::clone(&topic.name);
+            return Err(ProduceError::NoSuchPartition { topic, partition, count: queues.len() });
+        };
         let timestamp = record.timestamp.unwrap_or_else(|| self.env.wall_ms());
         let handle = self.append_to(queue, record, timestamp, size, tracked)?;
         if sticky {
@@ -308,10 +310,12 @@ impl Accumulator {
         if let Some(token) = record.token {
             batch.tokens.push(Token { index, timestamp, token });
         }
-        let handle = tracked.then(|| {
+        let handle = if tracked {
             batch.handles += 1;
-            DeliveryHandle { completion: Arc::clone(&batch.completion), index, timestamp }
-        });
+            Some(DeliveryHandle { completion: Arc::clone(&batch.completion), index, timestamp })
+        } else {
+            None
+        };
         if batch.builder.uncompressed_size() >= self.config.batch_size && state.closed.is_empty() {
             state.close_open();
             self.announce(queue, &mut state, true);
@@ -437,7 +441,9 @@ impl Accumulator {
         // A caller may have passed the gate just before it was shut. Locking each partition once waits for its append.
         for topic in self.topics() {
             if let Partitions::Known { queues, .. } = &**topic.partitions.load() {
-                queues.iter().for_each(|queue| drop(queue.state.lock()));
+                for queue in queues {
+                    drop(queue.state.lock());
+                }
             }
         }
         self.wake_sender.notify_one();
@@ -491,10 +497,10 @@ impl Accumulator {
 
     #[cold]
     fn next_sticky(&self, topic: &Topic, before: i32, available: &[i32]) -> i32 {
-        let others = available.len() - usize::from(available.len() > 1 && available.contains(&before));
-        let choice = self.env.random_below(others as u64) as usize;
-        let mut candidates =
-            available.iter().filter(|partition| others == available.len() || **partition != before);
+        let skips_before = available.len() > 1 && available.contains(&before);
+        let count = available.len() - usize::from(skips_before);
+        let choice = self.env.random_below(count as u64) as usize;
+        let mut candidates = available.iter().filter(|partition| !skips_before || **partition != before);
         let next = candidates.nth(choice).copied().unwrap_or(0);
         topic.sticky_partition.store(next, Ordering::Relaxed);
         next

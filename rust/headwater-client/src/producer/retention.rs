@@ -59,8 +59,13 @@ impl RetentionCheck {
         // A closed tracker still accepts tasks, and its `wait` returns whenever it has none.
         let checks = TaskTracker::new();
         checks.close();
-        let (topics, warnings, has_warnings) = Default::default();
-        Self { admin, topics, checks, warnings, has_warnings }
+        Self {
+            admin,
+            topics: Mutex::default(),
+            checks,
+            warnings: Mutex::default(),
+            has_warnings: AtomicBool::new(false),
+        }
     }
 
     /// Starts a check if a delivered batch may have expired.
@@ -115,8 +120,12 @@ impl RetentionCheck {
         let deletes = configs.value("cleanup.policy").is_some_and(|policy| policy.contains("delete"));
         let keeps_timestamps = configs.value("message.timestamp.type") != Some("LogAppendTime");
         let retention_ms = configs.value("retention.ms").and_then(|text| text.parse::<i64>().ok());
+        let ms = match retention_ms {
+            Some(ms @ 0..) if deletes && keeps_timestamps => ms,
+            _ => i64::MAX,
+        };
         Ok(Retention {
-            ms: retention_ms.filter(|ms| deletes && keeps_timestamps && *ms >= 0).unwrap_or(i64::MAX),
+            ms,
             waits_for_groups: configs.value(RETENTION_GROUPS).is_some_and(|groups| !groups.is_empty()),
         })
     }

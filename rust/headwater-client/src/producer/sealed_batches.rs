@@ -130,9 +130,10 @@ impl PartitionState {
     /// Returns whether the broker would still recognize the oldest outstanding batch as a duplicate after one more
     /// batch.
     fn would_recognize_oldest(&self) -> bool {
-        let Some(oldest) = self.outstanding.first().filter(|_| self.identity != Identity::NONE) else {
+        if self.identity == Identity::NONE {
             return true;
-        };
+        }
+        let Some(oldest) = self.outstanding.first() else { return true };
         self.outstanding.len() + self.acknowledged_early.range(oldest..).count() < RECOGNIZED_BATCHES
     }
 

@@ -79,7 +79,8 @@ impl Unclaimed {
     fn add(&self, count: u64, error: &ClientError) {
         if count > 0 {
             let mut failures = self.0.lock();
-            failures.get_or_insert_with(|| (0, error.clone())).0 += count;
+            let (total, _) = failures.get_or_insert_with(|| (0, error.clone()));
+            *total += count;
         }
     }
 }
@@ -255,7 +256,10 @@ impl Sender {
     fn refresh_if_late(&mut self, now: Instant) -> Option<Instant> {
         if self.requests.is_empty() {
             self.next_late_check = None;
-        } else if *self.next_late_check.get_or_insert(now + LATE_AFTER) <= now {
+            return None;
+        }
+        let due = *self.next_late_check.get_or_insert(now + LATE_AFTER);
+        if due <= now {
             self.next_late_check = Some(now + LATE_REFRESH);
             if self.requests.values().any(|(node, _)| self.is_late(*node)) {
                 self.client.request_refresh();
@@ -304,14 +308,18 @@ impl Sender {
         if !indexes.is_empty() {
             indexes.rotate_left(1);
         }
-        indexes.retain(|&index| {
-            let readiness = self.readiness(index, now, skip_linger);
-            match readiness {
+        // The partitions that stay active move to the front of the list.
+        let mut kept = 0;
+        for position in 0..indexes.len() {
+            let index = indexes[position];
+            match self.readiness(index, now, skip_linger) {
                 Readiness::NoIdentity => {}
                 Readiness::Nothing => {
                     let partition = &mut self.partitions[index];
                     partition.active = !partition.outstanding.is_empty();
-                    return partition.active;
+                    if !partition.active {
+                        continue;
+                    }
                 }
                 Readiness::At(at) => next.add(Some(at)),
                 Readiness::Now => match self.leader(index) {
@@ -319,8 +327,10 @@ impl Sender {
                     None => self.refresh_later(),
                 },
             }
-            true
-        });
+            indexes[kept] = index;
+            kept += 1;
+        }
+        indexes.truncate(kept);
         indexes.append(&mut self.active);
         self.active = indexes;
         next.add(self.metadata_not_before);
@@ -339,7 +349,8 @@ impl Sender {
     }
 
     fn readiness(&mut self, index: usize, now: Instant, skip_linger: bool) -> Readiness {
-        // `expire` only runs periodically. A late retry would time out at once, although the broker may store it.
+        // `expire` only runs periodically, so check here too. An overdue retry would be reported as timed out right
+        // after it is sent, although the broker may store it.
         self.expire_retries(index, now);
         let partition = &mut self.partitions[index];
         partition.resolve();
@@ -390,7 +401,7 @@ impl Sender {
         if let Some(connection) = self.client.existing_connection(node, Lane::General) {
             let throttled_until = connection.throttled_until();
             next.add(throttled_until);
-            return throttled_until.is_none().then_some(connection);
+            return if throttled_until.is_some() { None } else { Some(connection) };
         }
         state.connecting = true;
         let client = self.client.clone();

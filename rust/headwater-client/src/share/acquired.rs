@@ -78,14 +78,19 @@ impl<'a> Reader<'a> {
         let mut end = 0;
         let mut size_read = 0;
         for batch in batches(&data.records).map_while(Result::ok) {
-            let outcome = match self.config.check_crcs.then(|| batch.verify_crc()) {
-                Some(Err(error)) => Err(corrupt(source, batch.header().base_offset, error.to_string())),
-                _ => self.read_batch(source, data.records.slice_ref(batch.bytes()), &ranges, &mut records),
+            let outcome = if self.config.check_crcs
+                && let Err(error) = batch.verify_crc()
+            {
+                Err(corrupt(source, batch.header().base_offset, error.to_string()))
+            } else {
+                self.read_batch(source, data.records.slice_ref(batch.bytes()), &ranges, &mut records)
             };
             if outcome.is_err() || self.bytes_left == 0 {
                 unread_from = unread_from.min(end);
             }
-            self.error = self.error.take().or(outcome.err());
+            if let Err(error) = outcome {
+                self.error.get_or_insert(error);
+            }
             end = batch.header().next_offset();
             size_read += batch.bytes().len();
         }
@@ -93,11 +98,8 @@ impl<'a> Reader<'a> {
             unread_from = unread_from.min(end);
         }
         let empty = |first: i64, last: i64| {
-            (first <= last).then_some((
-                first,
-                last,
-                if last < unread_from { Content::Gap } else { Content::Unread },
-            ))
+            let content = if last < unread_from { Content::Gap } else { Content::Unread };
+            (first <= last).then_some((first, last, content))
         };
         let mut parts = Vec::new();
         let mut next = 0;

@@ -56,7 +56,8 @@ pub(super) struct Entry {
     pub(super) kind: i8,
 }
 
-/// A moment on two clocks. Timers use `instant`. Locks expire by `uptime_ms`, which also counts while the machine sleeps.
+/// A moment on two clocks. Timers use `instant`. Locks expire by `uptime_ms`, which also counts while the
+/// computer sleeps.
 #[derive(Clone, Copy)]
 pub(super) struct Time {
     pub(super) instant: Instant,

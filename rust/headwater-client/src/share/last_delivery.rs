@@ -73,7 +73,9 @@ impl Pause {
     }
 
     pub(super) fn allows_fetch(&mut self, tasks: &Tasks, now: Instant) -> bool {
-        self.0.take_if(|_| !tasks.is_busy());
+        if !tasks.is_busy() {
+            self.0 = None;
+        }
         tasks.alone.load(Ordering::SeqCst) == 0 && self.0.is_none_or(|(end, _)| now >= end)
     }
 }

@@ -50,7 +50,8 @@ use crate::net::Bootstrap;
 
 /// How long a surplus record is kept for the next poll. Short polls of a slow broker only get records in this way.
 const SURPLUS_WAIT_MAX: Duration = Duration::from_secs(30);
-/// The same if its poll has returned other records instead, and giving it back does not use up a delivery.
+/// The shorter wait of a surplus record whose poll has returned other records instead. It only applies if giving the
+/// record back does not use up a delivery.
 const SURPLUS_WAIT_MIN: Duration = Duration::from_secs(1);
 
 /// A topic id and a partition number.
@@ -165,7 +166,10 @@ impl ShareConsumer {
     /// Returns the subscribed topics that do not exist according to the latest metadata.
     pub fn missing_topics(&self) -> Vec<Arc<str>> {
         let image = self.client().metadata();
-        let is_missing = |topic: &Arc<str>| matches!(image.topics.get(topic), Some(Err(error)) if error.is(ErrorCode::UnknownTopicOrPartition));
+        let is_missing = |topic: &Arc<str>| match image.topics.get(topic) {
+            Some(Err(error)) => error.is(ErrorCode::UnknownTopicOrPartition),
+            _ => false,
+        };
         self.subscription().into_iter().filter(is_missing).collect()
     }
 
@@ -208,7 +212,9 @@ impl ShareConsumer {
     /// Keeps polled records for the next poll. Unlike a release, this does not use up a delivery.
     pub fn put_back(&self, records: Vec<ShareRecord>) {
         let mut state = self.shared.state.lock();
-        records.into_iter().rev().for_each(|record| state.ready.push_front(record));
+        for record in records.into_iter().rev() {
+            state.ready.push_front(record);
+        }
     }
 
     /// Sends the pending acknowledgements, releases all other records and leaves the group. This continues if the call
@@ -227,12 +233,20 @@ impl Shared {
     /// Returns acquired records, or else the error that is waiting.
     fn take(&self, records_max: usize) -> Result<Vec<ShareRecord>, ClientError> {
         let mut state = self.state.lock();
-        let ready = std::iter::from_fn(|| state.ready.pop_front());
-        let records: Vec<_> = ready.filter(|record| record.lock.is_held()).take(records_max).collect();
+        let mut records = Vec::new();
+        while records.len() < records_max
+            && let Some(record) = state.ready.pop_front()
+        {
+            if record.lock.is_held() {
+                records.push(record);
+            }
+        }
         if !records.is_empty() {
             state.returned_at = Some(self.client.env().now());
+        } else if let Some(error) = state.error.take() {
+            return Err(error);
         }
-        state.error.take_if(|_| records.is_empty()).map_or(Ok(records), Err)
+        Ok(records)
     }
 
     /// Gives back the records that have waited too long for a poll. Returns when to call this again.

@@ -57,7 +57,8 @@ impl Rotation {
             }
             let now = shared.client.env().now();
             let may_fetch = self.may_fetch(shared, now);
-            let next = self.next_broker(shared, &leaders, now).filter(|_| may_fetch);
+            self.add_brokers(shared, &leaders, now);
+            let next = if may_fetch { self.next_broker(&leaders, now) } else { None };
             if now >= deadline && next.is_none_or(|node| self.brokers[&node].last_turn > turn_before) {
                 let mut brokers = leaders.keys().map(|node| &self.brokers[node]);
                 shared.state.lock().is_drained = is_complete
@@ -109,15 +110,10 @@ impl Rotation {
         }
     }
 
-    /// Starts a session task for each new leader, and returns the usable leader that has waited longest for its turn.
-    fn next_broker(
-        &mut self,
-        shared: &Arc<Shared>,
-        leaders: &BTreeMap<i32, Partitions>,
-        now: Instant,
-    ) -> Option<i32> {
-        let usable = leaders.keys().filter_map(|&node| {
-            let broker = self.brokers.entry(node).or_insert_with(|| Broker {
+    /// Starts a session task for each new leader.
+    fn add_brokers(&mut self, shared: &Arc<Shared>, leaders: &BTreeMap<i32, Partitions>, now: Instant) {
+        for &node in leaders.keys() {
+            self.brokers.entry(node).or_insert_with(|| Broker {
                 session: session::with(shared, node).fetches,
                 running: None,
                 last_turn: 0,
@@ -125,9 +121,15 @@ impl Rotation {
                 backoff: shared.client.backoff(),
                 not_before: now,
             });
-            (broker.running.is_none() && broker.not_before <= now).then_some((broker.last_turn, node))
-        });
-        usable.min().map(|(_, node)| node)
+        }
+    }
+
+    /// Returns the usable leader that has waited longest for its turn.
+    fn next_broker(&self, leaders: &BTreeMap<i32, Partitions>, now: Instant) -> Option<i32> {
+        let brokers = leaders.keys().map(|node| (*node, &self.brokers[node]));
+        let usable = brokers.filter(|(_, broker)| broker.running.is_none() && broker.not_before <= now);
+        let (node, _) = usable.min_by_key(|(node, broker)| (broker.last_turn, *node))?;
+        Some(node)
     }
 
     fn start_fetch(&mut self, shared: &Shared, node: i32, partitions: Partitions, wait: Duration) {

@@ -56,9 +56,13 @@ impl Setup {
     pub(super) fn update(&mut self, group: &str, reported: Option<&Retries>) -> Option<Explanation> {
         if let Some(retries) = reported {
             self.delivery_limit = Some(retries.delivery_count_limit);
-            self.lacks_backoff &= !retries.has_backoff;
+            if retries.has_backoff {
+                self.lacks_backoff = false;
+            }
             self.saves_last_deliveries = retries.has_backoff;
-            self.lacks_dead_letters.take_if(|_| retries.has_dead_letters);
+            if retries.has_dead_letters {
+                self.lacks_dead_letters = None;
+            }
         }
         let is_new = std::mem::take(&mut self.is_new);
         if let Some(reason) = self.lacks_dead_letters.take() {
@@ -132,16 +136,17 @@ pub(super) async fn prepare(shared: &Shared) -> Result<(), ClientError> {
     }
     let mut state = shared.state.lock();
     state.setup = setup;
-    state.warnings.extend(missing_start.map(|start| {
-        format!(
+    if let Some(start) = missing_start {
+        let warning = format!(
             "the new share group `{group}` skips the waiting records unless its config `{START}` is set, \
              which this user may not do"
         )
         .with_hint(&format!(
             "an administrator can run `headwater config alter --group {group} -c {START}={start}` \
              before the first worker starts, or `headwater group reset` later"
-        ))
-    }));
+        ));
+        state.warnings.insert(warning);
+    }
     Ok(())
 }
 
@@ -157,14 +162,24 @@ async fn configure(
     let configs = Configs::read(admin, Destination::Any, resource).await?;
     setup.delivery_limit = configs.value(DELIVERY_LIMIT).and_then(|limit| limit.parse().ok());
     setup.lacks_backoff = !configs.is_set(BACKOFF);
-    setup.lacks_dead_letters.take_if(|_| configs.is_set(DEAD_LETTER_TOPIC));
-    let mut awaited = Vec::from_iter(start.is_some().then_some(START));
-    start.take_if(|_| configs.is_set(START));
+    if configs.is_set(DEAD_LETTER_TOPIC) {
+        setup.lacks_dead_letters = None;
+    }
+    let mut awaited = Vec::new();
+    if start.is_some() {
+        awaited.push(START);
+    }
+    if configs.is_set(START) {
+        *start = None;
+    }
     if start.is_some() || setup.lacks_backoff || setup.lacks_dead_letters.is_some() {
         // Checks the permission, so that no topic is created in vain.
         alter(admin, resource, &[(START, "latest".into())], true).await?;
     }
-    let mut changes = Vec::from_iter(start.clone().map(|start| (START, start)));
+    let mut changes = Vec::new();
+    if let Some(start) = start {
+        changes.push((START, start.clone()));
+    }
     changes.push((BACKOFF, BACKOFF_FIRST.as_millis().to_string()));
     let lacks_dead_letters = match configs.find(DEAD_LETTER_TOPIC) {
         None => Some("Apache Kafka supports that since 4.4".to_owned()),

@@ -157,11 +157,9 @@ impl ClusterHealth {
         for node in cluster.iter().flat_map(|cluster| &cluster.nodes) {
             let answer = answer_of(survey, node, self.cluster_id.as_deref());
             let is_fenced = cluster.is_some_and(|cluster| cluster.fenced.contains(&node.id));
-            let rejects_writes =
-                answer.iter().flat_map(|answer| &answer.status).any(|status| status.rejects_writes);
-            for partition in
-                answer.iter().flat_map(|answer| &answer.status).flat_map(|status| &status.offline)
-            {
+            let reported = answer.as_ref().ok().and_then(|answer| answer.status.as_ref());
+            let rejects_writes = reported.is_some_and(|status| status.rejects_writes);
+            for partition in reported.iter().flat_map(|status| &status.offline) {
                 working.offline.entry(partition.to_string()).or_default().push(node.id);
             }
             let state = match &answer {
@@ -181,7 +179,9 @@ impl ClusterHealth {
             let keeps_serving = health.state == NodeState::Isolated && !working.has_quorum && !is_fenced;
             if health.state == NodeState::Active || keeps_serving {
                 working.serving.insert(node.id);
-                working.writing.extend((!rejects_writes).then_some(node.id));
+                if !rejects_writes {
+                    working.writing.insert(node.id);
+                }
             }
             self.nodes.push(health);
         }
@@ -191,7 +191,8 @@ impl ClusterHealth {
     /// Adds the bootstrap servers that run, but do not belong to the cluster.
     fn add_unregistered_nodes(&mut self, survey: &Survey<'_>) {
         for (address, outcome) in &survey.outcomes {
-            let (address, Ok(answer)) = (address.to_string(), outcome) else { continue };
+            let Ok(answer) = outcome else { continue };
+            let address = address.to_string();
             let other_cluster = answer.cluster_id().filter(|id| Some(*id) != self.cluster_id.as_deref());
             let is_listed = |node: &NodeHealth| {
                 node.address == address
@@ -224,23 +225,29 @@ impl ClusterHealth {
                 let condition = Condition::of(name, partition, adding.unwrap_or_default(), min_isr, working);
                 let is_unwritable =
                     |id: &i32| working.serving.contains(id) && !working.can_write(*id, name, partition);
-                let add = |holds: bool, count: &mut usize, list: &mut Vec<PartitionHealth>| {
-                    *count += usize::from(holds);
-                    list.extend(holds.then(|| PartitionHealth {
+                let add = |count: &mut usize, list: &mut Vec<PartitionHealth>| {
+                    *count += 1;
+                    list.push(PartitionHealth {
                         topic: name.to_owned(),
                         partition: partition.partition_index,
                         leader: Some(partition.leader_id).filter(|id| *id >= 0),
                         replicas: partition.replica_nodes.clone(),
                         isr: partition.isr_nodes.clone(),
                         unwritable: partition.replica_nodes.iter().copied().filter(is_unwritable).collect(),
-                    }));
+                    });
                 };
-                add(condition == Condition::Leaderless, &mut sum.leaderless, &mut self.leaderless);
-                add(condition == Condition::BelowMinIsr, &mut sum.below_min_isr, &mut self.below_min_isr);
-                let is_under_replicated =
-                    matches!(condition, Condition::BelowMinIsr | Condition::UnderReplicated);
-                add(is_under_replicated, &mut sum.under_replicated, &mut self.under_replicated);
-                sum.moving += usize::from(adding.is_some());
+                match condition {
+                    Condition::InSync => {}
+                    Condition::Leaderless => add(&mut sum.leaderless, &mut self.leaderless),
+                    Condition::UnderReplicated => add(&mut sum.under_replicated, &mut self.under_replicated),
+                    Condition::BelowMinIsr => {
+                        add(&mut sum.below_min_isr, &mut self.below_min_isr);
+                        add(&mut sum.under_replicated, &mut self.under_replicated);
+                    }
+                }
+                if adding.is_some() {
+                    sum.moving += 1;
+                }
             }
             self.partitions += sum.partitions;
             self.topics.push(sum);
@@ -272,14 +279,12 @@ impl ClusterHealth {
         minor.extend(
             self.partition_reason("under-replicated", |topic| topic.under_replicated - topic.below_min_isr),
         );
-        minor.extend(
-            details.failure.iter().map(|error| format!("the state of the partitions is unknown: {error}")),
-        );
-        minor.extend(
-            details
-                .denied
-                .map(|permission| format!("the check is incomplete without the permission `{permission}`")),
-        );
+        if let Some(error) = &details.failure {
+            minor.push(format!("the state of the partitions is unknown: {error}"));
+        }
+        if let Some(permission) = details.denied {
+            minor.push(format!("the check is incomplete without the permission `{permission}`"));
+        }
         self.verdict = match (fatal.is_empty(), minor.is_empty()) {
             (false, _) => Verdict::Unavailable,
             (true, false) => Verdict::Degraded,

@@ -39,14 +39,15 @@ impl Answer {
         let mut answer = Answer { connection, status, cluster: None, response_micros: None };
         if answer.status.as_ref().is_none_or(|status| status.node_id >= 0) {
             let started = client.env().now();
-            answer.cluster =
-                Some(match answer.call(client, deadline, |version| describe_request(true, version)).await {
-                    Err(ClientError::Unsupported { .. }) => {
-                        let request = |version| Scope::Topics(BTreeSet::new()).request(version, false);
-                        description_of_metadata(&answer.call(client, deadline, request).await?)
-                    }
-                    described => description_of_cluster(&described?)?,
-                });
+            let cluster = match answer.call(client, deadline, |version| describe_request(true, version)).await
+            {
+                Err(ClientError::Unsupported { .. }) => {
+                    let request = |version| Scope::Topics(BTreeSet::new()).request(version, false);
+                    description_of_metadata(&answer.call(client, deadline, request).await?)
+                }
+                described => description_of_cluster(&described?)?,
+            };
+            answer.cluster = Some(cluster);
             answer.response_micros = u64::try_from((client.env().now() - started).as_micros()).ok();
         }
         Ok(answer)
@@ -145,11 +146,16 @@ impl<'a> Survey<'a> {
         let mut asked: BTreeSet<Address> = self.outcomes.keys().chain(&addresses).cloned().collect();
         let mut asking: FuturesUnordered<_> = addresses.into_iter().map(ask_one).collect();
         while let Some((address, outcome)) = asking.next().await {
-            let is_own = |answer: &&Answer| client.is_bootstrap(&address) || self.is_own(answer);
-            let clusters = outcome.iter().filter(is_own).flat_map(|answer| &answer.cluster);
-            let named = clusters.flat_map(|cluster| &cluster.nodes);
-            let addresses = named.filter_map(|node| client.address_of(node));
-            asking.extend(addresses.filter(|address| asked.insert(address.clone())).map(ask_one));
+            if let Ok(answer) = &outcome
+                && (client.is_bootstrap(&address) || self.is_own(answer))
+                && let Some(cluster) = &answer.cluster
+            {
+                for named in cluster.nodes.iter().filter_map(|node| client.address_of(node)) {
+                    if asked.insert(named.clone()) {
+                        asking.push(ask_one(named));
+                    }
+                }
+            }
             // Keep the first answer if a repeated request fails, because the repetition had a shorter timeout.
             if outcome.is_ok() || !self.outcomes.contains_key(&address) {
                 self.outcomes.insert(address, outcome);

@@ -122,10 +122,11 @@ impl Fetcher {
         let now = self.now();
         let state = self.nodes.entry(node).or_default();
         state.in_flight = None;
-        let answer = match outcome.and_then(|answer| {
+        let checked = outcome.and_then(|answer| {
             ClientError::check(answer.error_code, || format!("fetch from broker {node}"))?;
             Ok(answer)
-        }) {
+        });
+        let answer = match checked {
             Ok(answer) => answer,
             Err(error) => {
                 tracing::debug!(node, %error, "fetch failed");

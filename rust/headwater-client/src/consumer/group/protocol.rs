@@ -42,7 +42,7 @@ pub(super) fn subscription(strategy: AssignmentStrategy, info: &JoinInfo<'_>) ->
         user_data,
         owned_partitions: by_topic(info.owned),
         generation_id: info.generation,
-        rack_id: Some(info.rack).filter(|rack| !rack.is_empty()).map(Str::from),
+        rack_id: (!info.rack.is_empty()).then(|| Str::from(info.rack)),
     };
     encode_versioned(&message, VERSION)
 }
@@ -85,7 +85,7 @@ pub(super) fn member(
 
 /// Encodes the assignment of a member for SyncGroup, in a version that all members support.
 pub(super) fn assignment(partitions: &BTreeSet<TopicPartition>, version: i16) -> Result<Bytes, EncodeError> {
-    let message = ConsumerProtocolAssignment { assigned_partitions: assigned(partitions), user_data: None };
+    let message = ConsumerProtocolAssignment { assigned_partitions: by_topic(partitions), user_data: None };
     encode_versioned(&message, version.clamp(0, VERSION))
 }
 
@@ -133,10 +133,6 @@ fn by_topic(partitions: &BTreeSet<TopicPartition>) -> Vec<WirePartitions> {
     topics.into_iter().map(wire).collect()
 }
 
-fn assigned(partitions: &BTreeSet<TopicPartition>) -> Vec<WirePartitions> {
-    by_topic(partitions)
-}
-
 fn flat(topics: &[WirePartitions]) -> BTreeSet<TopicPartition> {
     let mut all = BTreeSet::new();
     for topic in topics {
@@ -156,7 +152,9 @@ fn sticky_user_data(previous: &BTreeSet<TopicPartition>, generation: i32) -> Res
     for topic in &topics {
         writer.put_string(false, &topic.topic)?;
         writer.put_int32(topic.partitions.len() as i32);
-        topic.partitions.iter().for_each(|partition| writer.put_int32(*partition));
+        for partition in &topic.partitions {
+            writer.put_int32(*partition);
+        }
     }
     writer.put_int32(generation);
     Ok(writer.into_bytes())

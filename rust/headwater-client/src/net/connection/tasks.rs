@@ -56,7 +56,8 @@ impl Route<'_> {
                 }
             }
         }
-        shared.decode::<R>(shared.wait_for(answered, R::API_KEY.name(), timeout).await??, version)
+        let frame = shared.wait_for(answered, R::API_KEY.name(), timeout).await??;
+        shared.decode::<R>(frame, version)
     }
 }
 

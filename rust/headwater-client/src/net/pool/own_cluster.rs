@@ -78,10 +78,8 @@ impl Pool {
     async fn ask_bootstrap_servers(&self, own: &Member, broker: &Member) -> Option<Member> {
         let first_other = &Mutex::new(None);
         let ask = |address: Address| async move {
-            let mut server = match address == broker.address {
-                true => broker.clone(),
-                false => self.ask(&address).await?,
-            };
+            let mut server =
+                if address == broker.address { broker.clone() } else { self.ask(&address).await? };
             if let (Address::Tcp { host, port }, Some(former_ip)) = (&address, own.local_ip)
                 && matches!(&own.address, Address::Tcp { host: own_host, .. } if own_host == host)
                 && server.cluster_id != own.cluster_id
@@ -121,7 +119,7 @@ impl Pool {
                 connection.close("the bootstrap address leads to another cluster now");
             }
         }
-        // A subscriber of the log can take other locks, such as Python's.
+        // Unlock before logging. A subscriber of the log can take other locks, such as Python's, and could deadlock.
         drop(guard);
         tracing::warn!(
             bootstrap = %current.address,

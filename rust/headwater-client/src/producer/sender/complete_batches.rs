@@ -36,10 +36,16 @@ impl Sender {
                 state.in_flight = state.in_flight.saturating_sub(1);
                 match outcome {
                     Ok(Some(answer)) => self.answered(batches, &answer),
-                    Ok(None) => batches.into_iter().for_each(|(index, batch)| {
-                        self.partitions[index].on_wire -= 1;
-                        self.delivered(index, batch, Delivered { base_offset: -1, log_append_time: None });
-                    }),
+                    Ok(None) => {
+                        for (index, batch) in batches {
+                            self.partitions[index].on_wire -= 1;
+                            self.delivered(
+                                index,
+                                batch,
+                                Delivered { base_offset: -1, log_append_time: None },
+                            );
+                        }
+                    }
                     Err(error) => self.request_failed_on_wire(batches, &error),
                 }
             }
@@ -122,8 +128,11 @@ impl Sender {
             return self.fail_with_possible_gap(index, batch, error);
         }
         let mut backoff = self.client.backoff();
-        let pauses = (1..batch.attempts.min(16)).map(|_| backoff.next(self.client.env())).last();
-        let pause = pauses.unwrap_or_else(|| backoff.next(self.client.env()));
+        // A batch stores no backoff, so advance a new one to this attempt.
+        let mut pause = backoff.next(self.client.env());
+        for _ in 2..batch.attempts.min(16) {
+            pause = backoff.next(self.client.env());
+        }
         let partition = &mut self.partitions[index];
         partition.not_before = Some(now + pause);
         partition.last_error = Some(error.clone());
@@ -161,7 +170,9 @@ impl Sender {
     pub(super) fn fail_with_possible_gap(&mut self, index: usize, batch: Sealed, error: ClientError) {
         let bumps_epochs = self.bumps_epochs();
         let partition = &mut self.partitions[index];
-        partition.unresolved |= bumps_epochs && !partition.bump;
+        if bumps_epochs && !partition.bump {
+            partition.unresolved = true;
+        }
         self.failed(index, batch, error);
     }
 
@@ -182,7 +193,9 @@ impl Sender {
         result: Result<Delivered, ClientError>,
         tokens: Vec<Token>,
     ) {
-        if let Some(sink) = self.sink.as_ref().filter(|_| !tokens.is_empty()) {
+        if let Some(sink) = &self.sink
+            && !tokens.is_empty()
+        {
             sink.on_delivery(BatchReport { completion: Arc::clone(completion), result, tokens });
         }
     }
@@ -238,10 +251,8 @@ impl Sender {
     fn expired_unsent(&self, index: usize) -> ClientError {
         let connection =
             self.leader(index).and_then(|node| self.client.existing_connection(node, Lane::General));
-        let why = match (
-            connection.and_then(|connection| connection.throttled_until()),
-            &self.partitions[index].last_error,
-        ) {
+        let throttled_until = connection.and_then(|connection| connection.throttled_until());
+        let why = match (throttled_until, &self.partitions[index].last_error) {
             (Some(_), _) => "whose leader throttles this client for exceeding its quota".to_owned(),
             (None, Some(error)) => format!("where earlier records were not delivered (last: {error})"),
             (None, None) => "which had no reachable leader".to_owned(),

@@ -147,10 +147,12 @@ impl Transactions {
             sent.inspect_err(|error| client.coordinator_failed(kind, key, error))
         };
         let outcome = client.retrying_after(backoff, left, &|| limit.operation.to_owned(), attempt).await;
-        outcome.map_err(|error| match error.retriable() && !error.is(ErrorCode::UnknownTopicOrPartition) {
-            true => limit.passed(Some(&error)),
-            false => error,
-        })
+        match outcome {
+            Err(error) if error.retriable() && !error.is(ErrorCode::UnknownTopicOrPartition) => {
+                Err(limit.passed(Some(&error)))
+            }
+            outcome => outcome,
+        }
     }
 
     fn coordinator(&self) -> (Kind, &str) {

@@ -141,7 +141,8 @@ impl State {
     pub(super) fn initialize(&mut self) -> Result<bool, ClientError> {
         match self.phase {
             Phase::Uninitialized | Phase::Initializing | Phase::FatalError => {
-                self.enter(Phase::Initializing, "initialize transactions").map(|()| true)
+                self.enter(Phase::Initializing, "initialize transactions")?;
+                Ok(true)
             }
             _ => Ok(false),
         }
@@ -250,7 +251,10 @@ impl State {
     /// Marks the transaction as ended, and stores the identity that the coordinator assigned for the next one.
     pub(super) fn ended(&mut self, next: Identity) {
         self.registered = Registered::No;
-        self.needs_new_epoch &= next == self.identity;
+        if next != self.identity {
+            // The coordinator has already started a new epoch.
+            self.needs_new_epoch = false;
+        }
         self.identity = next;
     }
 

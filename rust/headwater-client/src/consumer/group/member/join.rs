@@ -98,10 +98,12 @@ impl Member {
                 biased;
                 () = self.shared.leaving.cancelled() => return,
                 _ = &mut acknowledged => return,
-                () = self.shared.wake_member.notified() => match self.wants_membership() {
-                    true => continue,
-                    false => return,
-                },
+                () = self.shared.wake_member.notified() => {
+                    if !self.wants_membership() {
+                        return;
+                    }
+                    continue;
+                }
                 () = tokio::time::sleep_until(late.unwrap_or(next)) => {}
             }
             if late.is_some() && self.poll_deadline().is_some_and(|late| late <= self.now()) {

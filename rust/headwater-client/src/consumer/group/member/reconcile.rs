@@ -92,7 +92,8 @@ impl Member {
             self.reconcile(&mut session);
             self.commit_if_due();
             let is_due = std::mem::take(&mut shared.state().is_heartbeat_due);
-            if std::mem::take(&mut session.has_news) || is_due || next_heartbeat <= self.now() {
+            let has_news = std::mem::take(&mut session.has_news);
+            if has_news || is_due || next_heartbeat <= self.now() {
                 let pause = match self.send_heartbeat(&mut session).await {
                     Ok(interval) => {
                         backoff.reset();
@@ -150,9 +151,13 @@ impl Member {
 
     /// Takes the next step towards the target assignment, unless a revocation is running.
     fn reconcile(&self, session: &mut Session) {
-        let is_due = session.is_reconciling && session.revocation.is_none();
-        let Some(target) = session.target.as_ref().filter(|_| is_due) else { return };
-        let given_up: BTreeSet<TopicPartition> = (session.held.iter())
+        if !session.is_reconciling || session.revocation.is_some() {
+            return;
+        }
+        let Some(target) = &session.target else { return };
+        let given_up: BTreeSet<TopicPartition> = session
+            .held
+            .iter()
             .filter(|(id, partition)| !target.contains(id) || !session.topics.contains(&partition.topic))
             .map(|(_, partition)| partition.clone())
             .collect();
@@ -194,9 +199,12 @@ impl Member {
     async fn send_heartbeat(&mut self, session: &mut Session) -> Result<Duration, ClientError> {
         let config = &self.shared.config;
         let mut request = self.heartbeat_request(&self.member_id, self.generation);
-        // After a failure, the next request is complete too, because only then is the assignment sent again.
+        // The flag stays cleared after a failure, so the next request is complete too. A lost response may have had
+        // an assignment, and the coordinator only repeats it for a complete request.
         if !std::mem::take(&mut session.is_reported) {
-            request.rack_id = Some(&config.client_rack).filter(|rack| !rack.is_empty()).map(Str::from);
+            if !config.client_rack.is_empty() {
+                request.rack_id = Some(Str::from(&config.client_rack));
+            }
             request.rebalance_timeout_ms = config.max_poll_interval_ms as i32;
             request.subscribed_topic_names =
                 Some(session.topics.iter().map(|name| Str::from(&**name)).collect());
