@@ -83,9 +83,11 @@ impl Backup {
                 }
             }
             let lost = auditor.lost(&index.recent.sizes);
-            index.roots.iter().for_each(|(log, root)| auditor.report(*log, root, &lost));
+            for (log, root) in &index.roots {
+                auditor.report(*log, root, &lost);
+            }
             let Auditor { mut listed, audit, .. } = auditor;
-            // Earlier manifests have other catalogs.
+            // A catalog is never a stray, because an earlier manifest may need it.
             listed.retain(|_, (id, _)| {
                 is_whole && id.folder != Folder::Catalogs && !index.unused.contains_key(id)
             });
@@ -137,7 +139,13 @@ impl Auditor<'_> {
     }
 
     fn lost(&mut self, sizes: &Sizes) -> BTreeMap<ObjectId, Error> {
-        sizes.iter().filter_map(|(id, size)| Some((*id, self.check_size(&id.key(), *size).err()?))).collect()
+        let mut lost = BTreeMap::new();
+        for (id, size) in sizes {
+            if let Err(error) = self.check_size(&id.key(), *size) {
+                lost.insert(*id, error);
+            }
+        }
+        lost
     }
 
     fn check_size(&mut self, key: &str, expected: u64) -> Result<()> {
@@ -149,9 +157,10 @@ impl Auditor<'_> {
     }
 
     fn report(&mut self, log: LogId, pieces: &[Extent], lost: &BTreeMap<ObjectId, Error>) {
-        let damage = pieces
-            .iter()
-            .filter_map(|piece| Damage::of(self.state, log, piece, lost.get(&piece.place.object)?));
-        self.audit.damage.extend(damage);
+        for piece in pieces {
+            if let Some(cause) = lost.get(&piece.place.object) {
+                self.audit.damage.extend(Damage::of(self.state, log, piece, cause));
+            }
+        }
     }
 }

@@ -101,7 +101,8 @@ impl Backup {
     /// Returns the numbers of all manifests, in order.
     pub fn manifests(&self) -> Answer<'_, Vec<u64>> {
         Box::pin(async move {
-            // In this order, a manifest that is being moved is listed at least once.
+            // A manifest is copied to the history before it is deleted. So in this order, one that is being moved is
+            // listed at least once.
             let mut numbers = BTreeSet::from_iter(self.numbers_in(NEWEST).await?);
             numbers.extend(self.numbers_in(HISTORY).await?);
             Ok(numbers.into_iter().collect())
@@ -282,7 +283,8 @@ impl Backup {
     }
 
     pub(crate) async fn read_copy(&self, key: String, place: &Place) -> Result<Bytes> {
-        self.verified(&key, place, self.read_range(key.clone(), place.range()).await?)
+        let bytes = self.read_range(key.clone(), place.range()).await?;
+        self.verified(&key, place, bytes)
     }
 
     pub(crate) async fn read_range(&self, key: String, range: Range<u64>) -> Result<Bytes> {
@@ -348,7 +350,8 @@ impl Backup {
                 answer => return answer,
             };
             let now = self.env.now();
-            if now - *first_failure.get_or_insert(now) >= self.retry_for {
+            let failing_since = *first_failure.get_or_insert(now);
+            if now - failing_since >= self.retry_for {
                 return Err(error);
             }
             if backoff.is_at_max() {

@@ -178,7 +178,8 @@ impl ObjectId {
     }
 
     pub(crate) fn parse(folder: Folder, key: &str) -> Option<ObjectId> {
-        let (number, random) = key.split_once('/')?.1.trim_end_matches(SPARE_SUFFIX).split_once('-')?;
+        let (_, name) = key.split_once('/')?;
+        let (number, random) = name.trim_end_matches(SPARE_SUFFIX).split_once('-')?;
         let id =
             ObjectId { folder, number: number.parse().ok()?, random: u64::from_str_radix(random, 16).ok()? };
         id.keys().any(|own| own == key).then_some(id)
@@ -263,10 +264,14 @@ impl Extent {
 }
 
 pub(crate) fn are_ordered(extents: &[Extent]) -> bool {
-    let follows = |end, Extent { offsets, .. }: &Extent| {
-        (end <= offsets.start && !offsets.is_empty()).then_some(offsets.end)
-    };
-    extents.iter().try_fold(0, follows).is_some()
+    let mut end = 0;
+    for Extent { offsets, .. } in extents {
+        if offsets.start < end || offsets.is_empty() {
+            return false;
+        }
+        end = offsets.end;
+    }
+    true
 }
 
 pub(crate) fn encode(value: &(impl Serialize + ?Sized)) -> Vec<u8> {
@@ -300,7 +305,9 @@ impl IndexBuilder {
         };
         let mut node =
             Extent { offsets: first.offsets.clone(), place: self.add(&encode(children)), content, ..*first };
-        others.iter().for_each(|child| node.cover(child));
+        for child in others {
+            node.cover(child);
+        }
         Some(node)
     }
 }

@@ -33,8 +33,9 @@ pub(crate) fn key(folder: &str, number: u64) -> String {
 
 pub(crate) fn number_in(name: &str) -> Option<u64> {
     let (folder, number) = name.split_once('/')?;
-    // The range of `i64` leaves room to count on.
-    u64::try_from(number.parse::<i64>().ok()?).ok().filter(|number| key(folder, *number) == name)
+    // Only the range of `i64` is accepted, so that adding to a forged number cannot overflow.
+    let number = u64::try_from(number.parse::<i64>().ok()?).ok()?;
+    (key(folder, number) == name).then_some(number)
 }
 
 /// Fails unless this version of Headwater reads the format. `subject` is what has it.
@@ -54,7 +55,9 @@ pub(crate) fn encode(state: &State) -> Result<Bytes> {
     if let Some(defect) = defect(state) {
         return Err(Error::Invalid(format!("cannot write manifest {}: {defect}", state.number).into()));
     }
-    Ok(join(&to_json(state)?, &compress(&index::encode(&*state.index))?))
+    let json = to_json(state)?;
+    let index = compress(&index::encode(&*state.index))?;
+    Ok(join(&json, &index))
 }
 
 /// Returns the state without its catalog. One from the history has an empty index.
@@ -69,12 +72,18 @@ pub(crate) fn decode(key: &str, bytes: &[u8]) -> Result<State> {
             postcard::from_bytes(&decompress(key, index)?).map_err(|error| Error::damaged(key, error))?;
         state.index = Arc::new(Index { number: state.number, ..index });
     }
-    defect(&state).map_or(Ok(state), |defect| Err(Error::damaged(key, defect)))
+    match defect(&state) {
+        Some(defect) => Err(Error::damaged(key, defect)),
+        None => Ok(state),
+    }
 }
 
 /// Returns the form for the history. A damaged manifest stays as it is.
 pub(crate) fn without_index(key: &str, bytes: &Bytes) -> Bytes {
-    split(key, bytes).map_or_else(|_| bytes.clone(), |(json, _)| join(json, &[]))
+    match split(key, bytes) {
+        Ok((json, _)) => join(json, &[]),
+        Err(_) => bytes.clone(),
+    }
 }
 
 fn join(json: &[u8], index: &[u8]) -> Bytes {

@@ -58,7 +58,8 @@ impl Writer {
     pub fn expire(&self, next: &mut State, limit_ms: i64, is_selected: &dyn Fn(LogId) -> bool) {
         for segment in self.state.index.segments.iter().take_while(|one| one.period.last_ms < limit_ms) {
             for (log, node) in self.nodes_of(segment).iter().filter(|(log, _)| is_selected(*log)) {
-                if let Some(topic) = next.topics.get_mut(&log.topic).filter(|topic| topic.copy == log.copy)
+                if let Some(topic) = next.topics.get_mut(&log.topic)
+                    && topic.copy == log.copy
                     && let Some(partition) = topic.partitions.get_mut(log.partition as usize)
                 {
                     partition.expire(node);
@@ -113,7 +114,7 @@ impl Writer {
             let merged = self.merge(Some(retention), damage).await;
             self.lacks_space = false;
             merged?;
-            // The newest manifests keep their objects.
+            // The newest manifests keep their objects, so publish more manifests until the unused objects are deleted.
             while self.state.index.unused.values().any(|since| *since + NEWEST_COUNT > self.state.number + 1)
             {
                 self.publish(self.state.clone(), Index::clone(&self.state.index), &[]).await?;
@@ -211,9 +212,11 @@ impl Merge<'_> {
         let mut segment = None;
         for (log, mut pieces) in std::mem::take(&mut self.pieces) {
             pieces.sort_unstable_by_key(|piece| piece.offsets.start);
-            nodes.extend(
-                pieces.chunks(NODE_PIECES_MAX).filter_map(|some| Some((log, builder.add_node(some)?))),
-            );
+            for some in pieces.chunks(NODE_PIECES_MAX) {
+                if let Some(node) = builder.add_node(some) {
+                    nodes.push((log, node));
+                }
+            }
         }
         let sizes = builder.add(&index::encode(&self.sizes));
         if !nodes.is_empty() {
@@ -236,7 +239,7 @@ impl Merge<'_> {
         let mut usage = BTreeMap::<_, (u64, u64)>::new();
         for piece in self.pieces.values().flatten() {
             let (count, size) = usage.entry(piece.place.object).or_default();
-            *count = *count + 1;
+            *count += 1;
             *size = size.saturating_add(piece.place.size);
         }
         usage
@@ -287,10 +290,11 @@ impl Merge<'_> {
         let mut ranges =
             Vec::from_iter(pieces.iter().map(|(_, piece)| (piece.place.object, piece.place.range())));
         ranges.sort_unstable_by_key(|(id, range)| (*id, range.start));
-        ranges.dedup_by(|next, last| {
-            let continues = next.0 == last.0 && next.1.start == last.1.end;
+        // Join adjacent ranges of an object, so that one request reads them.
+        ranges.dedup_by(|(next_id, next), (last_id, last)| {
+            let continues = next_id == last_id && next.start == last.end;
             if continues {
-                last.1.end = next.1.end;
+                last.end = next.end;
             }
             continues
         });
@@ -321,10 +325,9 @@ impl Merge<'_> {
             self.created.push(object.id);
             backup.create(&object.id.key(), &parts).await?;
             self.sizes.insert(object.id, object.size);
-            object
-                .pieces
-                .into_iter()
-                .for_each(|(log, piece)| self.pieces.entry(log).or_default().push(piece));
+            for (log, piece) in object.pieces {
+                self.pieces.entry(log).or_default().push(piece);
+            }
         }
         Ok(())
     }
@@ -338,15 +341,17 @@ impl Merge<'_> {
                 directories.entry(*log).or_default().push(node);
             }
         }
-        self.index.roots.retain(|_, root| {
+        for root in self.index.roots.values_mut() {
             root.retain(|extent| !extent.is_node());
-            !root.is_empty()
-        });
+        }
+        self.index.roots.retain(|_, root| !root.is_empty());
         for (log, nodes) in directories {
             let directory = builder.add_node(&Vec::from_iter(nodes.into_iter().cloned()));
             self.index.roots.entry(log).or_default().splice(..0, directory);
         }
-        self.unused.extend(self.index.directories.take().map(|place| place.object));
+        if let Some(replaced) = self.index.directories.take() {
+            self.unused.push(replaced.object);
+        }
         if !builder.bytes.is_empty() {
             self.index.directories = Some(self.store(builder).await?);
         }

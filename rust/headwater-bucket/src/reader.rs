@@ -238,7 +238,7 @@ impl LogReader {
         while let Some(extent) = self.extent_from(offset) {
             let all = &extent.offsets;
             let wanted = extent.offsets.start.max(offset)..extent.offsets.end.min(end);
-            count = count.saturating_add(if wanted == *all {
+            let records = if wanted == *all {
                 extent.records
             } else if extent.records == all.end.abs_diff(all.start) {
                 wanted.end.abs_diff(wanted.start)
@@ -247,7 +247,8 @@ impl LogReader {
                 let headers = batches(&bytes).flatten().map(|batch| *batch.header());
                 let data = headers.filter(|header| !header.is_control() && header.base_offset < end);
                 data.map(|header| header.record_count.max(0) as u64).sum()
-            });
+            };
+            count = count.saturating_add(records);
             offset = all.end;
         }
         Ok(count)
@@ -286,10 +287,13 @@ impl LogReader {
     }
 
     fn skips(&self, extent: &Extent) -> bool {
-        // The timestamps in a gap are unknown, so the caller must meet it.
-        extent.timestamp_min > self.timestamp_max
-            && !(extent.is_node()
-                && self.log.state.gaps.iter().any(|gap| extent.offsets.contains(&gap.offsets.start)))
+        if extent.timestamp_min <= self.timestamp_max {
+            return false;
+        }
+        // A node that spans a gap is never skipped. The timestamps in the gap are unknown, so the caller must get its
+        // error.
+        let has_gap = || self.log.state.gaps.iter().any(|gap| extent.offsets.contains(&gap.offsets.start));
+        !(extent.is_node() && has_gap())
     }
 
     fn position(&self, offset: i64) -> usize {

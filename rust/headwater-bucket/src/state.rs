@@ -204,26 +204,34 @@ impl State {
     pub(crate) fn limit_times(&mut self, now_ms: i64) {
         let limit = |time_ms: &mut i64| *time_ms = now_ms.min(*time_ms);
         limit(&mut self.time_ms);
-        self.point.iter_mut().for_each(|point| limit(&mut point.time_ms));
+        if let Some(point) = &mut self.point {
+            limit(&mut point.time_ms);
+        }
         for topic in self.topics.values_mut() {
-            topic.deleted_ms.iter_mut().for_each(limit);
-            topic.replaced.iter_mut().for_each(|old| limit(&mut old.time_ms));
-            topic
-                .point
-                .iter_mut()
-                .chain(&mut topic.partial_point)
-                .for_each(|one| limit(&mut one.point.time_ms));
-            topic
-                .partitions
-                .iter_mut()
-                .flat_map(|one| [&mut one.caught_up_ms, &mut one.copied_ms])
-                .for_each(limit);
+            if let Some(deleted_ms) = &mut topic.deleted_ms {
+                limit(deleted_ms);
+            }
+            for old in &mut topic.replaced {
+                limit(&mut old.time_ms);
+            }
+            for part in topic.point.iter_mut().chain(&mut topic.partial_point) {
+                limit(&mut part.point.time_ms);
+            }
+            for partition in &mut topic.partitions {
+                limit(&mut partition.caught_up_ms);
+                limit(&mut partition.copied_ms);
+            }
         }
         let Index { segments, recent, .. } = Arc::make_mut(&mut self.index);
-        segments.iter_mut().flat_map(|segment| &mut segment.expired_ms).for_each(limit);
-        for period in segments.iter_mut().map(|segment| &mut segment.period).chain([&mut recent.period]) {
-            [&mut period.first_ms, &mut period.last_ms].into_iter().for_each(limit);
+        for segment in segments {
+            if let Some(expired_ms) = &mut segment.expired_ms {
+                limit(expired_ms);
+            }
+            limit(&mut segment.period.first_ms);
+            limit(&mut segment.period.last_ms);
         }
+        limit(&mut recent.period.first_ms);
+        limit(&mut recent.period.last_ms);
     }
 
     /// Returns whether the manifest ends a round that reached all parts of the cluster.
@@ -241,8 +249,10 @@ impl State {
             Some("the topic was offline in the last round of the backup")
         } else if self.skipped.is_some() {
             Some("the next manifest of the backup is damaged")
+        } else if !self.ends_round() {
+            Some("this round of the backup was not finished")
         } else {
-            (!self.ends_round()).then_some("this round of the backup was not finished")
+            None
         }
     }
 }
@@ -256,7 +266,8 @@ impl Topic {
     /// Sets its records aside, and begins another copy with empty partitions.
     pub fn begin_copy(&mut self, copy: u64, time_ms: i64) {
         let starts = self.partitions.iter().map(|partition| partition.start).collect();
-        self.replaced.push(Replaced { copy: std::mem::replace(&mut self.copy, copy), time_ms, starts });
+        self.replaced.push(Replaced { copy: self.copy, time_ms, starts });
+        self.copy = copy;
         self.partitions.fill(Partition::default());
     }
 }
@@ -277,9 +288,12 @@ impl Partition {
         if extent.offsets.end <= self.start {
             return;
         }
-        let start = self.gaps.iter().fold(extent.offsets.end, |start, gap| {
-            if gap.offsets.start == start { gap.offsets.end } else { start }
-        });
+        let mut start = extent.offsets.end;
+        for gap in &self.gaps {
+            if gap.offsets.start == start {
+                start = gap.offsets.end;
+            }
+        }
         self.start = start;
         self.records = self.records.saturating_sub(extent.records);
         self.size = self.size.saturating_sub(extent.size());

@@ -65,13 +65,13 @@ impl Writer {
                         check_last(&backup, number).await?;
                     }
                     let nodes = nodes?;
-                    let unreadable = BTreeSet::new();
+
                     return Ok(Writer {
                         backup,
                         state,
                         generation: number,
                         nodes,
-                        unreadable,
+                        unreadable: BTreeSet::new(),
                         deleted_until: 0,
                         lacks_space: false,
                         clock_correction_ms: 0,
@@ -128,9 +128,11 @@ impl Writer {
     pub fn commit(&mut self, mut next: State, objects: Vec<Object>) -> Answer<'_, ()> {
         Box::pin(async move {
             let mut index = Index::clone(&self.state.index);
-            index.recent.commits = index.recent.commits.saturating_add(u64::from(!objects.is_empty()));
+            if !objects.is_empty() {
+                index.recent.commits = index.recent.commits.saturating_add(1);
+            }
             for Object { id, size, created_ms, pieces } in objects {
-                // With a clock that is behind, the object would expire early.
+                // Use no time before the manifests. With a clock that is behind, the object would expire early.
                 let created_ms = created_ms.max(next.time_ms).max(self.state.time_ms);
                 let period = Period {
                     first_ms: created_ms,
@@ -140,7 +142,9 @@ impl Writer {
                 };
                 index.recent.period = index.recent.period.and(period);
                 index.recent.sizes.insert(id, size);
-                pieces.into_iter().for_each(|(log, piece)| index.roots.entry(log).or_default().push(piece));
+                for (log, piece) in pieces {
+                    index.roots.entry(log).or_default().push(piece);
+                }
             }
             for segment in index.segments.iter_mut().filter(|segment| segment.expired_ms.is_none()) {
                 if self.nodes_of(segment).iter().any(|(log, node)| !next.holds(*log, &node.offsets)) {
@@ -186,7 +190,7 @@ impl Writer {
     pub fn delete_strays(&self) -> Answer<'_, Audit> {
         Box::pin(async move {
             let audit = self.backup.audit(&self.state, false).await;
-            // The merges of a later writer would look like damage.
+            // If a later writer has taken over, its merges look like damage. So report the takeover first.
             check_last(&self.backup, self.state.number).await?;
             let audit = audit?;
             for (key, number) in &audit.strays {
@@ -212,7 +216,8 @@ impl Writer {
                 }
             }
             // The newest manifests stay in any case, and may have earlier catalogs.
-            let kept = oldest.catalog.filter(|_| oldest.number + NEWEST_COUNT <= self.state.number);
+            let is_among_newest = oldest.number + NEWEST_COUNT > self.state.number;
+            let kept = if is_among_newest { None } else { oldest.catalog };
             for (key, (id, _)) in self.backup.objects(Folder::Catalogs).await? {
                 if kept.is_some_and(|kept| id.number < kept.object.number) {
                     self.backup.delete(&key).await?;
@@ -289,7 +294,7 @@ async fn starting_state(backup: &Backup) -> Result<(State, u64)> {
     if is_empty || !backup.numbers_in(NEWEST).await?.is_empty() {
         return Ok((State { time_ms: backup.env.wall_ms(), ..State::default() }, 0));
     }
-    // A new history would delete all objects as strays.
+    // Do not start an empty backup here. Its writer would delete all existing objects as strays.
     Err(Error::Invalid(
         format!("the backup in `{}` has lost its manifests", backup.location())
             .with_hint("bring them back, or choose another location"),

@@ -89,10 +89,9 @@ fn resolve(host: Option<&str>, settings: &mut Settings) -> Result<String> {
         }
         settings.fill("account_name", Some(account));
     }
-    if settings
-        .get("account_name")
-        .zip(variables.get("account_name"))
-        .is_some_and(|(own, other)| own != other)
+    if let Some(own) = settings.get("account_name")
+        && let Some(other) = variables.get("account_name")
+        && own != other
     {
         // These belong to the other account.
         variables.remove(&["account_key", "sas_token", "endpoint"]);

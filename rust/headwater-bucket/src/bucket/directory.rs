@@ -164,12 +164,16 @@ impl Files {
 
     fn create_with_reserve(&self, key: &str, parts: &[Bytes]) -> io::Result<bool> {
         if key.split('/').next() == Some(Folder::Data.name()) {
-            return self.fill_reserve().and_then(|()| self.create(key, parts));
+            self.fill_reserve()?;
+            return self.create(key, parts);
         }
         self.largest_bytes.fetch_max(parts.iter().map(Bytes::len).sum(), Relaxed);
         match self.create(key, parts) {
             Err(error) if is_full(&error) => {
-                if_found(self.env.disk().remove_file(&self.work_path(RESERVE_FILE)))?.ok_or(error)?;
+                let removed = if_found(self.env.disk().remove_file(&self.work_path(RESERVE_FILE)))?;
+                if removed.is_none() {
+                    return Err(error);
+                }
                 self.create(key, parts)
             }
             outcome => outcome,
@@ -281,7 +285,7 @@ impl Files {
         if size > READ_BYTES_MAX {
             return Err(io::Error::other(format!("it has more than {READ_BYTES_MAX} bytes")));
         }
-        // `resize` is slow without optimization.
+        // The buffer is filled from this block, because `resize` is slow in unoptimized builds.
         static ZEROS: [u8; 4096] = [0; 4096];
         let mut buffer = self.buffers.take(size);
         while buffer.len() < size {

@@ -178,7 +178,8 @@ impl RemoteBucket {
         })
     }
 
-    /// Azure may finish a copy after its answer. Until then the blob is empty, and it needs the source.
+    /// Copies an object through this process. Azure may finish a copy of its own only after it has answered. Until then,
+    /// the new blob is empty and the source must stay.
     async fn download_and_upload(&self, from: &str, to: &str) -> Result<()> {
         let first = &self.download(from, Part::Range(0..PART_BYTES)).await?;
         let read = |index: usize| -> Answer<'_, Bytes> {

@@ -39,7 +39,9 @@ pub(super) fn open(
     if let (None, Some(server)) = (settings.get("base_url"), variable("STORAGE_EMULATOR_HOST")) {
         let scheme = if server.contains("://") { "" } else { "http://" };
         settings.fill("base_url", Some(format!("{scheme}{server}")));
-        settings.fill("skip_signature", (!is_given).then_some("true"));
+        if !is_given {
+            settings.fill("skip_signature", Some("true"));
+        }
     }
     let endpoint = settings.take("base_url");
     settings.fill("base_url", endpoint.as_deref().map(|url| url.trim_end_matches('/')));
@@ -73,11 +75,12 @@ fn log_in(env: &Env, settings: &mut Settings, is_given: bool) -> Result<Option<V
     let is_inline = source.trim_start().starts_with('{');
     let hint = Cloud::Google.login_hint();
     // The messages quote neither the file nor its name, which may be a key in the wrong form.
-    let content = match is_inline {
-        true => source.clone().into_bytes(),
-        false => crashsafe::read_file(env.disk(), source.as_ref(), FILE_BYTES_MAX).map_err(|error| {
+    let content = if is_inline {
+        source.clone().into_bytes()
+    } else {
+        crashsafe::read_file(env.disk(), source.as_ref(), FILE_BYTES_MAX).map_err(|error| {
             invalid(&format!("cannot read the file with the credentials: {}", error.kind()), hint)
-        })?,
+        })?
     };
     let json: Value =
         serde_json::from_slice(&content).map_err(|_| invalid("the credentials are not valid JSON", hint))?;

@@ -55,8 +55,13 @@ impl Connector {
     }
 
     pub(super) fn client(&self, allows_http: bool) -> HttpClient {
-        let (tls, idle, has_succeeded) = Default::default();
-        HttpClient::new(Client { connector: self.clone(), allows_http, tls, idle, has_succeeded })
+        HttpClient::new(Client {
+            connector: self.clone(),
+            allows_http,
+            tls: OnceLock::new(),
+            idle: Mutex::default(),
+            has_succeeded: AtomicBool::new(false),
+        })
     }
 }
 
@@ -265,7 +270,7 @@ fn no_credentials(cloud: Cloud) -> Error {
 }
 
 fn rejected(cloud: Cloud, url: &Url, error: &io::Error) -> Error {
-    // Its hint names the settings of a Kafka client.
+    // The hint of `error` is dropped, because it names the settings of a Kafka client.
     let problem = error.explain().message().replace("ssl.ca.location", cloud.ca_variable());
     Error::Failed(format!("TLS with {} failed: {problem}", url.authority).with_hint(&format!(
         "check {} and {}",
@@ -276,5 +281,7 @@ fn rejected(cloud: Cloud, url: &Url, error: &io::Error) -> Error {
 
 /// Returns the text of an element in an error document.
 pub(super) fn element<'a>(document: &'a str, name: &str) -> Option<&'a str> {
-    Some(document.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
+    let (_, rest) = document.split_once(&format!("<{name}>"))?;
+    let (text, _) = rest.split_once('<')?;
+    Some(text)
 }

@@ -53,9 +53,10 @@ impl RemoteBucket {
             Cloud::of_url(url).ok_or(Error::Invalid("expected the URL of a bucket".into()))?;
         let path = path.trim_end_matches('/');
         let (authority, prefix) = path.split_once('/').unwrap_or((path, ""));
-        let in_account = authority.split_once('@').filter(|_| cloud == Cloud::Azure);
-        let (bucket, host) =
-            in_account.map_or((authority, None), |(container, host)| (container, Some(host)));
+        let (bucket, host) = match authority.split_once('@') {
+            Some((container, host)) if cloud == Cloud::Azure => (container, Some(host)),
+            _ => (authority, None),
+        };
         let is_name = |name: &str| name.chars().all(|of| of.is_ascii_alphanumeric() || ".-_".contains(of));
         let is_host = |host: &str| is_name(host) && (host.contains(".dfs.") || host.contains(".blob."));
         let has_signature = prefix.contains('?') && prefix.to_ascii_lowercase().contains("sig");
@@ -73,10 +74,13 @@ impl RemoteBucket {
         let store = match cloud {
             Cloud::Aws => aws::open(env, bucket, &mut settings)?.map(boxed),
             Cloud::Google => google::open(env, bucket, &mut settings)?.map(boxed),
-            Cloud::Azure => azure::open(env, bucket, host, &mut settings)?.map(|(store, single)| {
-                deleter = Some(single);
-                boxed(store)
-            }),
+            Cloud::Azure => match azure::open(env, bucket, host, &mut settings)? {
+                Ok((store, single)) => {
+                    deleter = Some(single);
+                    Ok(boxed(store))
+                }
+                Err(error) => Err(error),
+            },
         };
         let location = url.trim_end_matches('/').to_owned();
         let store = store.map_err(|error| {
@@ -185,9 +189,11 @@ impl Bucket for RemoteBucket {
                     Err(error) if entries.is_empty() && self.is_absent_folder(&error) => break,
                     other => other?,
                 };
-                let key =
-                    object.location.as_ref().strip_prefix(self.prefix.as_str()).filter(|key| *key > after);
-                entries.extend(key.map(|key| Entry { key: key.to_owned(), size: object.size }));
+                if let Some(key) = object.location.as_ref().strip_prefix(self.prefix.as_str())
+                    && key > after
+                {
+                    entries.push(Entry { key: key.to_owned(), size: object.size });
+                }
             }
             entries.sort_unstable();
             Ok(entries)

@@ -76,8 +76,9 @@ impl Settings {
             }
             if name == "aws_s3_addressing_style" {
                 // deltalake has this option.
-                let flag = canonical(cloud, "virtual_hosted_style_request");
-                values.extend(flag.map(|flag| (flag, (value == "virtual").to_string())));
+                if let Some(flag) = canonical(cloud, "virtual_hosted_style_request") {
+                    values.insert(flag, (value == "virtual").to_string());
+                }
                 continue;
             }
             let problem = match canonical(cloud, &name) {
@@ -89,7 +90,8 @@ impl Settings {
                     }
                 },
                 None => {
-                    // A key of Azure without its name looks like `NAME=`.
+                    // Only quote what looks like a name. A secret key of Azure ends with `=`, so it can be
+                    // mistaken for one.
                     let is_name = name.len() < 40
                         && name.chars().all(|of| of.is_ascii_alphanumeric() || "._-".contains(of));
                     format!("`storage_options` has the unknown name `{}`", if is_name { &name } else { "…" })

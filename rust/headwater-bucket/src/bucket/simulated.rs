@@ -58,8 +58,10 @@ impl SimulatedBucket {
     /// Overwrites an object, or removes it with `None`.
     pub fn replace(&self, key: &str, content: Option<Bytes>) {
         let mut store = self.0.lock();
-        store.objects.remove(key);
-        store.objects.extend(content.map(|content| (key.to_owned(), content)));
+        match content {
+            Some(content) => store.objects.insert(key.to_owned(), content),
+            None => store.objects.remove(key),
+        };
     }
 
     /// Returns the key and the size of each read since the last call.

@@ -107,8 +107,8 @@ impl<C: Send + Sync> CredentialProvider for VendorLogin<C> {
     {
         Box::pin(async move {
             let mut cached = self.cached.lock().await;
-            if let Some((credential, _)) =
-                cached.as_ref().filter(|(_, until_ms)| self.env.wall_ms() < *until_ms)
+            if let Some((credential, until_ms)) = cached.as_ref()
+                && self.env.wall_ms() < *until_ms
             {
                 return Ok(Arc::clone(credential));
             }
@@ -119,7 +119,8 @@ impl<C: Send + Sync> CredentialProvider for VendorLogin<C> {
                 source: kind(reason.context(&self.failure)).into(),
             };
             let fresh = self.renew().await.map_err(failed)?;
-            Ok(Arc::clone(&cached.insert(fresh).0))
+            let (credential, _) = cached.insert(fresh);
+            Ok(Arc::clone(credential))
         })
     }
 }

@@ -72,12 +72,14 @@ impl State {
         let last =
             Vec::from_iter(active.map(|(_, topic)| topic.last_point().map(|part| part.point.summary())));
         let is_shared = last.windows(2).all(|pair| pair[0] == pair[1]);
-        let parts = topics().filter_map(|(id, topic)| {
-            Some((
-                id,
-                if is_shared || !topic.is_active() { topic.last_point()? } else { topic.point.as_ref()? },
-            ))
-        });
-        parts.collect()
+        let mut parts = BTreeMap::new();
+        for (id, topic) in topics() {
+            let part =
+                if is_shared || !topic.is_active() { topic.last_point() } else { topic.point.as_ref() };
+            if let Some(part) = part {
+                parts.insert(id, part);
+            }
+        }
+        parts
     }
 }
