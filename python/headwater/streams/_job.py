@@ -264,7 +264,8 @@ class Job(Runnable[Instance, Progress]):
         self._nodes.append(node)
 
     def _next_name(self, kind: str) -> str:
-        return f"{kind}-{1 + sum(node.name.startswith(kind) for node in self._nodes)}"
+        count = sum(node.name.startswith(kind) for node in self._nodes)
+        return f"{kind}-{count + 1}"
 
     def _fields(self, topic: str, key: Sequence[str], read: ReadOptions) -> tuple[pl.Schema, dict[str, Any]]:
         """Returns the types of the fields, and the arguments with which the client decodes them."""
@@ -276,7 +277,7 @@ class Job(Runnable[Instance, Progress]):
         if isinstance(schema, InferredSchema) and len(schema.record_types) > 1 and "__type" not in schema.names:
             schema = f"{schema}, __type string"
         has_changes = read.envelope in ("debezium", CHANGES)
-        if isinstance(schema, InferredSchema) and has_changes and not {*EVENT_FIELDS} <= {*schema.names}:
+        if isinstance(schema, InferredSchema) and has_changes and not set(EVENT_FIELDS).issubset(schema.names):
             # The decoder adds these fields only to a schema of the user's own.
             schema = str(schema)
         decodes_keys = read.key_format not in (None, "bytes")
@@ -304,14 +305,14 @@ class Job(Runnable[Instance, Progress]):
 
 
 def _check_types(topic: str, schema: Any) -> None:
-    """Polars 1 would turn maps into lists and JSON into text, which changes the values that a job writes."""
+    """Requires Polars 2 for maps and variants. Polars 1 turns them into lists and text, which changes the output."""
     for path, kind in TableColumns(schema).types().items():
         if kind in ("map", "variant"):
             require_version(pl, "polars>=2", f"a job that reads the {kind} `{'.'.join(path)}` of `{topic}`")
 
 
 def _check_changes(topic: str, changes: str | None, envelope: str | None) -> None:
-    """Makes the user choose, because either default would give wrong totals for a table whose rows change."""
+    """Requires `changes` for change events. No default is safe, because both give wrong totals if rows change."""
     if changes not in (None, "inserts", "all"):
         raise MisuseError(f"`changes` expects `inserts` or `all`, got {changes!r}")
     if changes and envelope != "debezium":

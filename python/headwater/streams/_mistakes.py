@@ -16,14 +16,14 @@ from headwater.streams._operators.windows import BOUNDS
 
 # How long after the first record an optional field has to show a value.
 _SAMPLE_SECONDS = 10
-# The years 2001 to 2096 as seconds, and five weeks of 1970 as milliseconds.
+# Event times in this range are probably seconds (2001 to 2096). As milliseconds, they would all be in early 1970.
 _LIKELY_SECONDS = 10**9, 4 * 10**9
 
 
 def warn_of_second_output(job: str, sink: Sink, nodes: Iterable[Node]) -> None:
     """Warns if another sink writes rows of the same input to the same topic, as after a notebook cell ran twice."""
     others = [node for node in nodes if isinstance(node, Sink) and node is not sink and node.topics == sink.topics]
-    written = {node for other in others for node in other.lineage()}
+    written = _lineage_of(others)
     for node in sink.lineage():
         if node in written and isinstance(node, Source) and not isinstance(node, TableSource):
             log.warning(
@@ -50,7 +50,10 @@ def warn_of_key_without_window(job: str, sink: Sink, key: Sequence[str]) -> None
 def warn_of_key_without_rank(job: str, sink: Sink, key: Sequence[str]) -> None:
     """Warns if the user's key is the same for several rows of a `top`."""
     groupings = [node for node in sink.lineage() if isinstance(node, Grouping)]
-    if key and groupings and groupings[-1].has_several_results and set(key) <= {*groupings[-1].key, *BOUNDS}:
+    if not key or not groupings:
+        return
+    last = groupings[-1]
+    if last.has_several_results and set(key) <= {*last.key, *BOUNDS}:
         log.warning(
             "job %s: the key of `%s` lacks the rank, so compaction and upserts keep only one row of each `top`; "
             "omit `key` to keep them all",
@@ -61,7 +64,7 @@ def warn_of_key_without_rank(job: str, sink: Sink, key: Sequence[str]) -> None:
 
 def warn_of_unwritten_input(job: str, nodes: Sequence[Node]) -> None:
     """Warns of streams that reach no output. The job still commits their offsets."""
-    written = {node for sink in nodes if isinstance(sink, Sink) for node in sink.lineage()}
+    written = _lineage_of(node for node in nodes if isinstance(node, Sink))
     for node in nodes:
         if isinstance(node, Source) and not isinstance(node, TableSource) and node not in written:
             log.warning(
@@ -129,6 +132,14 @@ class Sample:
                 self._source.time_name,
                 self._source.topic,
             )
+
+
+def _lineage_of(sinks: Iterable[Node]) -> set[Node]:
+    """Returns the sinks and all nodes that feed them."""
+    nodes: set[Node] = set()
+    for sink in sinks:
+        nodes.update(sink.lineage())
+    return nodes
 
 
 def _leaves(rows: pl.DataFrame, prefix: str = "") -> Iterator[tuple[str, pl.Series]]:

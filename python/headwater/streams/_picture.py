@@ -28,10 +28,11 @@ def draw(name: str, nodes: Sequence[Node]) -> str:
             x = places[node.parents[0]][0]
         else:
             x = right
-            right = right + width + _GAP
+            right += width + _GAP
         continued.update(node.parents)
         places[node] = x, y
-        for from_x, from_y in (places[parent] for parent in node.parents):
+        for parent in node.parents:
+            from_x, from_y = places[parent]
             start = f"M{from_x + width // 2} {from_y + _HEIGHT}"
             if any(at == from_x and from_y < below < y for at, below in places.values()):
                 # Other boxes are in the way, so the line passes beside them.
@@ -39,9 +40,15 @@ def draw(name: str, nodes: Sequence[Node]) -> str:
             line = f"{start}V{y - 14}H{x + width // 2}V{y}m-4 -6l4 6l4 -6"
             shapes.append(f'<path d="{line}" fill="none" stroke="gray"/>')
         is_topic = isinstance(node, Source | Repartition | Sink)
-        color = "steelblue" if is_topic else "darkorange" if node.stores else "gray"
+        if is_topic:
+            color = "steelblue"
+        elif node.stores:
+            color = "darkorange"
+        else:
+            color = "gray"
+        radius = 14 if is_topic else 3
         shapes.append(
-            f'<rect x="{x}" y="{y}" width="{width}" height="{_HEIGHT}" rx="{14 if is_topic else 3}" stroke="{color}" '
+            f'<rect x="{x}" y="{y}" width="{width}" height="{_HEIGHT}" rx="{radius}" stroke="{color}" '
             f'fill="{color}" fill-opacity=".15"/><text x="{x + width // 2}" y="{y + 19}">{escape(node.label)}</text>'
         )
     height = max((y for _, y in places.values()), default=0) + _HEIGHT + 1

@@ -63,7 +63,8 @@ class Stream:
         job._add(node)
 
     def __repr__(self) -> str:
-        return f"{'Table' if isinstance(self, Table) else 'Stream'}({dict(self.schema)}, key={self.key})"
+        kind = "Table" if isinstance(self, Table) else "Stream"
+        return f"{kind}({dict(self.schema)}, key={self.key})"
 
     @property
     def schema(self) -> pl.Schema:
@@ -118,8 +119,12 @@ class Stream:
     def branch(self, *conditions: pl.Expr) -> tuple[Self, ...]:
         """Returns a stream for each condition and one for the other rows. A row goes to the first that fits."""
         tests = [condition.fill_null(False) for condition in conditions]
-        branches = [self.filter(test, *(~earlier for earlier in tests[:n])) for n, test in enumerate(tests)]
-        return (*branches, self.filter(*(~test for test in tests)))
+        branches = []
+        earlier_fail: list[pl.Expr] = []
+        for test in tests:
+            branches.append(self.filter(test, *earlier_fail))
+            earlier_fail.append(~test)
+        return (*branches, self.filter(*earlier_fail))
 
     def merge(self, *others: Stream) -> Self:
         """Combines streams with the same columns. The result has a key if they all have the same one."""
@@ -139,7 +144,7 @@ class Stream:
         for each in key:
             if self.schema[each].is_nested() or self.schema[each] in (pl.Binary, pl.Duration):
                 raise MisuseError(f"the key `{each}` cannot have the type {self.schema[each]}", hint="make it a string")
-        # The first use of a table's node adds a repartition too.
+        # Get the node before the next name, because the first use of a table's node adds a repartition too.
         parent = self._node
         return self._then(Repartition(*self._next_repartition(), parent, key))
 
@@ -223,7 +228,7 @@ class Stream:
             size_ms,
             every_ms,
             _offset_ms(offset) % every_ms,
-            label=f"window {size}" + (f" every {every}" if every else ""),
+            label=f"window {size} every {every}" if every else f"window {size}",
             is_final=_is_final(emit),
             grace_ms=milliseconds("grace", grace),
             time_zone=time_zone,
@@ -390,7 +395,8 @@ class Stream:
             raise MisuseError(f"the job already writes `{topic}` with another format or registry")
         parent = self._node
         if needs_repartition(parent, names):
-            self._job._add(parent := OutputRepartition(*self._next_repartition(), parent, names))
+            parent = OutputRepartition(*self._next_repartition(), parent, names)
+            self._job._add(parent)
         sink = Sink(self._job._next_name("output"), parent, topic, key=names, timestamp=timestamp, encoding=encoding)
         self._job._add(sink)
         warn_of_second_output(self._job.name, sink, self._job._nodes)
@@ -448,15 +454,15 @@ class Stream:
 
     def _then(self, node: Node) -> Self:
         # Only `merge`, `agg` and `top` can turn a stream into a table, which is a stream too.
-        return cast(Self, (Table if node.updaters else Stream)(self._job, node))
+        kind = Table if node.updaters else Stream
+        return cast(Self, kind(self._job, node))
 
     def _transform(
         self, label: str, function: BatchFunction, computed: Sequence[str] | None = None, *, code: Sequence[object]
     ) -> Self:
         """Adds a function that either keeps all rows and changes the `computed` columns, or may drop rows."""
-        # The `repr` of an expression has its address, which a list would show.
-        parts = (part for each in code for part in (each if isinstance(each, list | tuple) else [each]))
-        text = ", ".join(map(str, parts))
+        # Flatten lists, because their text has the `repr` of each expression, whose address changes with each run.
+        text = ", ".join(str(part) for part in _flattened(code))
         return self._then(Transform(label, self._node, function, computed or (), text, drops_rows=computed is None))
 
     def _next_repartition(self) -> tuple[str, str]:
@@ -466,7 +472,7 @@ class Stream:
 
     def _computed(self, columns: Sequence[_Columns], named: Mapping[str, pl.Expr | str]) -> list[str]:
         """Checks expressions, and returns the names of those that do more than select a column."""
-        flat = [each for column in columns for each in (column if isinstance(column, list | tuple) else [column])]
+        flat = _flattened(columns)
         if not all(isinstance(each, str | pl.Expr) for each in flat):
             raise MisuseError("expected names of columns, Polars expressions, or lists of them")
         computed = [each for each in flat if isinstance(each, pl.Expr) and not each.meta.is_column_selection()]
@@ -552,6 +558,17 @@ class Stream:
         self._require_events(method)
         if not self.key:
             raise MisuseError(f"`{method}` needs a stream with a key", hint="call `key_by` with a column first")
+
+
+def _flattened(items: Sequence[Any]) -> list[Any]:
+    """Replaces each list or tuple with its elements."""
+    flat: list[Any] = []
+    for item in items:
+        if isinstance(item, list | tuple):
+            flat += item
+        else:
+            flat.append(item)
+    return flat
 
 
 def _is_final(emit: str) -> bool:

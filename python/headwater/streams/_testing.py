@@ -75,8 +75,11 @@ def run(
 def _records(source: Source, frames: Mapping[str, pl.DataFrame], plan: JobPlan) -> pl.DataFrame:
     rows = pl.DataFrame(frames[source.topic])
     needs_timestamp = source in plan.peers and not (source.time_name or isinstance(source, ChangeSource))
-    require_columns(rows.schema, [*source.key, *source.fields, *(["__timestamp"] if needs_timestamp else [])])
-    has_timestamp = "__timestamp" in rows
+    require_columns(rows.schema, [*source.key, *source.fields])
+    if needs_timestamp:
+        require_columns(rows.schema, ["__timestamp"])
+    default_timestamp = None if source.time_name else 0
+    timestamp = pl.col("__timestamp") if "__timestamp" in rows else pl.lit(default_timestamp, pl.Int64)
     if source.has_changes and OPERATION not in rows:
         rows = rows.with_columns(pl.lit("c").alias(OPERATION))
     if source.has_changes and SOURCE_TIME not in rows:
@@ -85,7 +88,7 @@ def _records(source: Source, frames: Mapping[str, pl.DataFrame], plan: JobPlan) 
     return rows.select(
         *(pl.col(name).cast(source.fields.get(name, pl.String)) for name in source.decoded_columns),
         record_key(rows.schema, source.key) if source.key else pl.lit(None, pl.Binary).alias(KEY),
-        (pl.col("__timestamp") if has_timestamp else pl.lit(None if source.time_name else 0, pl.Int64)).alias(TIME),
+        timestamp.alias(TIME),
         pl.lit(0, pl.Int32).alias("@@partition"),
         pl.int_range(pl.len()).alias("@@offset"),
         pl.lit(None, pl.String).alias(REASON),

@@ -28,7 +28,8 @@ class Aggregate:
 
     def __repr__(self) -> str:
         # Jobs store this text, so it omits the expression, whose text may change with Polars.
-        call = f"{self.function}({', '.join(name for name in (self.column, self.by) if name)})"
+        arguments = ", ".join(name for name in (self.column, self.by) if name)
+        call = f"{self.function}({arguments})"
         return call if self.condition is None else f"{call}.filter(...)"
 
 
@@ -75,11 +76,13 @@ def recipe(aggregate: Aggregate, name: str, schema: pl.Schema, *, has_fixed_grou
     own = pl.col(name)
     included = is_included(aggregate, name)
     counts_rows = function == "count" and column is None
-    require_columns(schema, [] if counts_rows else [cast(str, column)])
+    if not counts_rows:
+        require_columns(schema, [cast(str, column)])
     if function == "count" or column is None:
         counted = included if column is None else included & pl.col(column).is_not_null()
         return Recipe([counted.cast(pl.Int64).alias(name)], [own.sum()], own)
-    value = (pl.col(column) if aggregate.condition is None else pl.when(included).then(column)).alias(name)
+    value = pl.col(column) if aggregate.condition is None else pl.when(included).then(column)
+    value = value.alias(name)
     dtype = schema[column]
     present = value.is_not_null().cast(pl.Int64)
     is_number = dtype.is_numeric() or dtype == pl.Boolean
@@ -114,7 +117,7 @@ def _value_of_one_row(aggregate: Aggregate, name: str, schema: pl.Schema, value:
         row = pl.struct(TIME, *ORIGIN, value, pl.col(by).alias("@@by"))
         included = included & pl.col(by).is_not_null()
         descending = [aggregate.function == "max_by", False]
-        # Polars 1 sorts a struct only on its own, so its rank stands for it.
+        # Polars 1 cannot sort by a struct together with another column, so break ties by the rank of the struct.
         ties = own.arg_sort().arg_sort()
         order = pl.arg_sort_by(own.struct.field("@@by"), ties, descending=descending, nulls_last=True)
     return Recipe(

@@ -25,7 +25,7 @@ class Deduplication(Node):
 
     def __init__(self, name: str, parent: Node, columns: Sequence[str], within_ms: int | None) -> None:
         super().__init__("deduplicate", [parent], parent.schema, parent.key)
-        self._columns = [*dict.fromkeys([*parent.key, *columns])]
+        self._columns = list(dict.fromkeys([*parent.key, *columns]))
         self.name = name
         self.span_ms = within_ms or 0
         self.stores = {name: self._periods(self._identified(parent.empty)).schema}
@@ -40,7 +40,8 @@ class Deduplication(Node):
             kept = kept.join(store.find(kept[ID]).select(ID), on=ID, how="anti", maintain_order="left")
             if self.span_ms:
                 kept = self._without_neighbours(kept, copies, store)
-                store.add(self._periods(pl.concat([store.take(copies), copies], how="diagonal")))
+                stored = store.take(copies)
+                store.add(self._periods(pl.concat([stored, copies], how="diagonal")))
                 # If the clock has jumped ahead, these rows may be dropped although their event times are far apart.
                 behind = copies.filter(pl.col(TIME) + self.span_ms < pl.col(CLOCK))
                 step.output.late(behind.join(kept, on=_ARRIVAL, how="anti"), None)

@@ -46,10 +46,15 @@ class Grouping(Node, ABC):
     def __init__(self, name: str, parent: Node, summary: Summary, window: Window | None) -> None:
         self._summary = summary
         self._window = window
-        self._groups = [*parent.key, *BOUNDS.values()] if window else [*parent.key] or [_ALL]
-        self._until = (pl.col(WINDOW_END) + window.delay_ms if window else pl.lit(END + 1)).alias(UNTIL)
         shown = {column: pl.col(column) for column in parent.key}
-        if window:
+        if window is None:
+            self._groups = list(parent.key) or [_ALL]
+            self._until = pl.lit(END + 1).alias(UNTIL)
+            label = summary.label
+        else:
+            self._groups = [*parent.key, *BOUNDS.values()]
+            self._until = (pl.col(WINDOW_END) + window.delay_ms).alias(UNTIL)
+            label = f"{window.label}, {summary.label}" if summary.key else window.label
             instant = pl.Datetime("ms", window.time_zone)
             shown |= {column: pl.col(bound).cast(instant).alias(column) for column, bound in BOUNDS.items()}
         self._columns = [*shown.values(), *summary.columns]
@@ -60,7 +65,6 @@ class Grouping(Node, ABC):
         marks = (pl.lit(False).alias(is_new_column(column)) for column in summary.distinct)
         self._no_rows = self._assign(parent.empty, Output()).with_columns(marks)
         self._no_groups = self._merge(self._partials(self._no_rows))
-        label = (f"{window.label}, {summary.label}" if summary.key else window.label) if window else summary.label
         super().__init__(label, [parent], self._visible(self._no_groups).schema, parent.key)
         self.name = name
         self.definition = f"{summary.definition} by {self.key} in {window or 'no window'}"
@@ -94,9 +98,12 @@ class Grouping(Node, ABC):
                 f"cannot compute `{self.name}`: {str(error).splitlines()[0]}",
                 hint="if a sum overflows, cast its column to a wider decimal or a float, and reset the job",
             ) from error
-        closed, *_ = [step.stores[name].expire(step.watermark) for name in self.stores]
+        expired = []
+        for name in self.stores:
+            expired.append(step.stores[name].expire(step.watermark))
         if not self.updaters:
-            return self._results(closed)
+            # The first store has the groups, which expire when their window closes.
+            return self._results(expired[0])
         return self._updates(step, *change) if change else self.empty
 
     def state(self, stores: Mapping[str, Store]) -> pl.DataFrame:
@@ -161,15 +168,18 @@ class Aggregation(Grouping):
         for part in rows.iter_slices(COPIES_MAX // copies):
             marked = self._mark_new_values(step, self._assign(part, step.output))
             after = self._stored(self._merge(self._partials(marked)))
-            if len(before := store.take(after)):
+            before = store.take(after)
+            if len(before):
                 after = self._summary.merge(pl.concat([before, after]), [*self._groups, ID, UNTIL])[before.columns]
             store.add(after)
             if copies > 1:
                 size_bytes = sum(step.stores[name].size_bytes for name in self.stores)
                 step.require_memory(size_bytes, f"the windows of `{self.name}`", "use a longer `every`")
             if change and self.updaters:
-                before = pl.concat([change[0], before.join(change[1], on=ID, how="anti")])
-                after = pl.concat([change[1].join(after, on=ID, how="anti"), after])
+                # Combine the changes of all parts: keep the oldest `before` and the newest `after` of each group.
+                earlier_before, earlier_after = change
+                before = pl.concat([earlier_before, before.join(earlier_after, on=ID, how="anti")])
+                after = pl.concat([earlier_after.join(after, on=ID, how="anti"), after])
             change = before, after
         return change
 
@@ -182,7 +192,7 @@ class Aggregation(Grouping):
             store = step.stores[f"{self.name}-distinct"]
             column = str(aggregate.column)
             values = rows.with_row_index(_ROW).filter(is_included(aggregate, name), pl.col(column).is_not_null())
-            columns = [*dict.fromkeys([*self._groups, column])]
+            columns = list(dict.fromkeys([*self._groups, column]))
             values = values.select(_ROW, *columns).cast({column: storable(rows.schema[column])}).unique(columns)
             values = values.select(_ROW, identity(values.schema, columns, pl.lit(name)).alias(ID), self._until)
             values = values.join(store.find(values[ID]), on=ID, how="anti")
@@ -207,9 +217,11 @@ class Sessions(Grouping):
         new = self._partials(self._assign(rows, step.output), self._bucket())
         parts = pl.concat([store.find(new[BUCKET]), new], how="diagonal").sort(BUCKET, start)
         begins = (start > end.cum_max().over(BUCKET).shift()) | pl.col(BUCKET).is_first_distinct()
+        parts = parts.with_columns(begins.cum_sum().alias(_SESSION))
         # New rows have no id. Sessions without one of them stay as they are.
-        parts = parts.with_columns(begins.cum_sum().alias(_SESSION)).filter(pl.col(ID).is_null().any().over(_SESSION))
-        after = self._stored(self._merge(parts.with_columns(start.min().over(_SESSION), end.max().over(_SESSION))))
+        parts = parts.filter(pl.col(ID).is_null().any().over(_SESSION))
+        widened = parts.with_columns(start.min().over(_SESSION), end.max().over(_SESSION))
+        after = self._stored(self._merge(widened))
         before = parts.drop_nulls(ID)
         store.replace(before, after)
         return before, after
@@ -236,7 +248,7 @@ class Subtraction(Grouping):
         totals, added = (step.stores[name] for name in self.stores)
         old = added.get(replaced)
         new = self._stored(self._assign(rows, step.output))
-        # A merged stream can also have events, which nothing takes back.
+        # After a `merge`, some rows can be events, which have no bucket. No update replaces them, so do not store them.
         added.replace(old, new.drop_nulls(BUCKET))
         terms = pl.concat([self._signed(old, -1), self._signed(new, 1)])
         before = totals.find(terms[ID]).join(terms, on=ID, how="semi")
@@ -249,7 +261,7 @@ class Subtraction(Grouping):
 
     def _signed(self, stored: pl.DataFrame, sign: int) -> pl.DataFrame:
         """Returns what rows add to their groups, or take from them, with the id of the group."""
-        # The lowest 64-bit integer has no negation of the same width.
+        # Widen the integers first, because negating the lowest 64-bit integer would overflow.
         values = stored.drop(*self._groups, BUCKET, ID, UNTIL).cast({pl.Int64: pl.Int128})
         group = identity(stored.schema, self._groups).alias(ID)
         terms = stored.select(*self._groups, group, pl.lit(sign, pl.Int64).alias(_SIZE))
@@ -277,9 +289,11 @@ class Reaggregation(Grouping):
             return None
         store = step.stores[self.name]
         new = self._stored(self._assign(rows, step.output))
-        old = store.find(pl.concat([new[BUCKET], replaced.with_columns(self._bucket())[BUCKET]]))
+        replaced_buckets = replaced.with_columns(self._bucket())[BUCKET]
+        old = store.find(pl.concat([new[BUCKET], replaced_buckets]))
         store.replace(old.join(replaced, on=RESULT, how="semi"), new)
-        return self._merge(old), self._merge(pl.concat([old.join(replaced, on=RESULT, how="anti"), new]))
+        kept = old.join(replaced, on=RESULT, how="anti")
+        return self._merge(old), self._merge(pl.concat([kept, new]))
 
     def _stored(self, rows: pl.DataFrame) -> pl.DataFrame:
         return with_new_ids(self._partials(rows, RESULT, self._bucket(), self._until))

@@ -73,12 +73,14 @@ def _event_time(schema: pl.Schema, time: str | pl.Expr) -> tuple[pl.Expr, str]:
     if isinstance(time, pl.Expr):
         require_row_wise(schema, [time])
         value = time
-        name = f"expression of {', '.join(sorted(set(time.meta.root_names())))}"
+        columns = sorted(set(time.meta.root_names()))
+        name = f"expression of {', '.join(columns)}"
     else:
         value = _field(schema, time)
         name = time
     value = value.alias(_EVENT_TIME)
-    if (dtype := pl.DataFrame(schema=schema).select(value).dtypes[0]) not in (pl.Datetime, pl.Date, pl.Int64):
+    dtype = pl.DataFrame(schema=schema).select(value).dtypes[0]
+    if dtype not in (pl.Datetime, pl.Date, pl.Int64):
         raise MisuseError(
             f"the event time `{name}` has the type {dtype}",
             hint="declare the field as `timestamp` in the schema, or convert it with an expression",
@@ -137,7 +139,8 @@ class Source(Node):
         only_inserts: bool = False,
         may_have_changes: bool = False,
     ) -> None:
-        schema = pl.Schema({**{name: pl.String() for name in key if name not in fields}, **fields})
+        only_in_key = {name: pl.String() for name in key if name not in fields}
+        schema = pl.Schema({**only_in_key, **fields})
         super().__init__(topic, [], schema, key)
         # Without `time`, the event time is the record's timestamp.
         self.time: pl.Expr | None = None
@@ -153,7 +156,8 @@ class Source(Node):
         self._only_inserts = only_inserts
         self.has_changes = decoding.get("envelope") in ("debezium", CHANGES)
         # A job always decodes the operation of a change, but only shows it if the schema has it.
-        self.decoded_columns = list(dict.fromkeys([*fields, *EVENT_FIELDS] if self.has_changes else fields))
+        event_fields = EVENT_FIELDS if self.has_changes else ()
+        self.decoded_columns = list(dict.fromkeys([*fields, *event_fields]))
         # Whether the user has neither ruled out change events, nor said how to read them.
         self.may_have_changes = may_have_changes
         self.definition = f"key {key}, time {self.time_name}"
@@ -171,14 +175,16 @@ class Source(Node):
         """Returns the valid rows of one partition. The record at `clock_offset` had moved its clock to `clock`."""
         events = self._events(records, output)
         output.counts.update(records=len(records), skipped=len(records) - len(events))
-        events = self._with_event_time(self._valid(self._with_keys(events), output), output)
+        events = self._valid(self._with_keys(events), output)
+        events = self._with_event_time(events, output)
         if self.has_changes and (marks := unchanged_fields(events[list(self.fields)])):
             output.warnings.add(
                 f"the stream of `{self.topic}` has placeholders for unchanged large values of "
                 f"`{pl.DataFrame(marks).columns[0]}`; use REPLICA IDENTITY FULL, or `job.table`"
             )
         name = self.time_name or "__timestamp"
-        time, written = (_epoch_ms(events.schema, column) for column in (_EVENT_TIME, TIME))
+        time = _epoch_ms(events.schema, _EVENT_TIME)
+        written = _epoch_ms(events.schema, TIME)
         problems = {"is null": time.is_null() & ~self.is_operation("d", "t")}
         if is_timed:
             problems["is not in the years 1 to 9999"] = ~time.is_between(*_YEARS_1_TO_9999_MS)
@@ -190,7 +196,7 @@ class Source(Node):
         rows = rows.with_columns(time.fill_null(clock).cum_max().clip(clock).alias(CLOCK))
         now = pl.col(CLOCK)
         mover = pl.when(now > now.shift(fill_value=clock)).then("@@offset").forward_fill()
-        # A deletion usually has only the key of its row. With the time of the clock, it makes no other row late.
+        # A deletion usually has only the key, and so no event time. Use the clock, so that it makes no other row late.
         time = pl.coalesce(time, pl.when(now > START).then(now), written, 0)
         mover = mover.fill_null(pl.lit(clock_offset, pl.Int64))
         no_result = pl.lit(None, pl.String).alias(RESULT)
@@ -220,7 +226,8 @@ class Source(Node):
 
         Accepting any partitioner would require the partition of every key that any instance has ever read.
         """
-        if len(wrong := rows.filter(partitions_of(rows, self.key, count) != rows["@@partition"])):
+        wrong = rows.filter(partitions_of(rows, self.key, count) != rows["@@partition"])
+        if len(wrong):
             *key, topic, partition, offset = wrong.select(*self.key, *ORIGIN).row(0)
             raise MisuseError(
                 f"the input and the state are not partitioned alike: the key {_listed(key)} in topic `{topic}`, "
@@ -233,10 +240,13 @@ class Source(Node):
         columns = [pl.lit(self.topic).alias("@@topic")]
         checks = []
         rules = {"is_exact": self._HAS_EXACT_KEY, "is_text": self.decoding.get("key_format") == "string"}
-        for text in pl.DataFrame(key_columns(records[[KEY]], list(self.key), **rules)) if self.key else ():
+        texts = pl.DataFrame(key_columns(records[[KEY]], list(self.key), **rules)) if self.key else ()
+        for text in texts:
             name = text.name
-            key = _from_text(text, self.schema[text.name])
-            is_wrong = key.is_null() | (key != pl.col(name)) if name in self.fields else key.is_null()
+            key = _from_text(text, self.schema[name])
+            is_wrong = key.is_null()
+            if name in self.fields:
+                is_wrong |= key != pl.col(name)
             reason = f"the record's key is missing or is not its `{name}`; {self._KEY_ADVICE}"
             # Avro and big-endian numbers are often valid UTF-8, but would never equal the same key as text.
             is_binary = pl.col(KEY).bin.starts_with(b"\0")
@@ -259,7 +269,7 @@ class TableSource(Source):
     """
 
     _KEY_ADVICE = "the `key` of a table must list all fields of the record's key"
-    # Otherwise rows with different keys would replace each other.
+    # A table must use all fields of the record's key. Otherwise rows with different keys would replace each other.
     _HAS_EXACT_KEY = True
     keeps_table = True
 
@@ -320,7 +330,8 @@ class TableSource(Source):
 
         events = batch.filter(action == TRUNCATE).filter(pl.col("@@partition").is_last_distinct())
         new = [Truncation(*row) for row in events[["@@partition", "@@offset", CHANGED, WRITTEN]].rows()]
-        changes = after_truncations(changes, [*(removals.truncations() if has_partitions else ()), *new], order)
+        known = removals.truncations() if has_partitions else []
+        changes = after_truncations(changes, [*known, *new], order)
         rows = store.rows() if new else pl.DataFrame(schema=store.schema)
         truncated = rows.join(after_truncations(rows, new, order), on=ID, how="anti")
 
@@ -329,7 +340,8 @@ class TableSource(Source):
 
         if has_partitions:
             changes = removals.in_order(changes, stored(changes[ID]))
-        if found := unchanged_fields(changes[[name for name in self.fields if name not in self.key]]):
+        value_fields = [name for name in self.fields if name not in self.key]
+        if found := unchanged_fields(changes[value_fields]):
             marks = pl.DataFrame(found)
             earlier = stored(changes.filter(marks.max_horizontal())[ID])
             changes = self._with_unchanged_values(changes, marks, earlier, output)
@@ -346,12 +358,13 @@ class TableSource(Source):
             name = is_marked.name
             history = pl.concat(rows[[ID, UNTIL, name]] for rows in (stored, changes)).with_row_index(_ROW)
             is_known = pl.concat([pl.repeat(True, len(stored), eager=True), ~is_marked | changes[UNTIL].is_null()])
-            # A deletion is known too, and has no value for the rows after it.
+            # A deletion counts as known, so that the rows after it do not get a value from before it.
             history = history.with_columns(pl.when(is_known).then(_ROW))
             last = history.select(pl.col(_ROW).forward_fill().over(ID)).to_series().tail(len(changes))
             has_value = history[UNTIL].gather(last).is_not_null()
             changes = changes.with_columns(pl.when(has_value).then(history[name].gather(last)).alias(name))
-            if len(changes.filter(~has_value, pl.col(UNTIL).is_not_null(), pl.col(ID).is_last_distinct())):
+            lacking = changes.filter(~has_value, pl.col(UNTIL).is_not_null(), pl.col(ID).is_last_distinct())
+            if len(lacking):
                 output.warnings.add(
                     f"the table `{self.topic}` lacks large values of `{name}`; use REPLICA IDENTITY FULL"
                 )
@@ -401,7 +414,8 @@ class Repartition(Node):
 
     def rows(self, step: Step, chunks: pl.Series) -> pl.DataFrame:
         """Decodes chunks. Puts their removals into `step.replaced`, and omits rows that a later removal cancels."""
-        rows = pl.concat([pl.read_ipc_stream(io.BytesIO(chunk)) for chunk in chunks if chunk] or [self.empty])
+        frames = [pl.read_ipc_stream(io.BytesIO(chunk)) for chunk in chunks if chunk]
+        rows = pl.concat(frames or [self.empty])
         if _IS_REMOVAL not in rows:
             return rows
         step.replaced[self] = rows.filter(_IS_REMOVAL)[[RESULT, *self.key]]

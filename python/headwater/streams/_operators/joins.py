@@ -18,6 +18,10 @@ _RIGHT_CLOCK = {name: f"{name} of right" for name in (CLOCK, CLOCK_OFFSET, *ORIG
 _CELL_BYTES = 8
 
 
+def _can_match(left: pl.DataType, right: pl.DataType) -> bool:
+    return left == right or (left.is_integer() and right.is_integer())
+
+
 def check_join(
     left: Node, right: Node, on: Sequence[str], how: str, suffix: str, *, right_on: Sequence[str] | None = None
 ) -> list[pl.Expr]:
@@ -27,9 +31,7 @@ def check_join(
     right_on = right_on or right.key
     ours = [left.schema[name] for name in on]
     theirs = [right.schema[name] for name in right_on]
-    if len(ours) != len(theirs) or not all(
-        a == b or (a.is_integer() and b.is_integer()) for a, b in zip(ours, theirs, strict=True)
-    ):
+    if len(ours) != len(theirs) or not all(map(_can_match, ours, theirs)):
         raise MisuseError(
             f"cannot join {list(on)} of the types {ours} with {list(right_on)} of the types {theirs}",
             hint="give the keys the same types in the schemas, or cast one with `with_columns`",
@@ -82,7 +84,8 @@ class StatefulJoin(_Join):
     def _require_memory(self, step: Step, lefts: pl.DataFrame, rights: pl.DataFrame) -> None:
         pair_bytes = (lefts.width + rights.width) * _CELL_BYTES
         if len(lefts) * len(rights) * pair_bytes > step.state_bytes_max:
-            sizes = lefts.group_by(BUCKET).agg(pl.len(), pl.first(KEY)).join(rights.group_by(BUCKET).len(), on=BUCKET)
+            left_sizes = lefts.group_by(BUCKET).agg(pl.len(), pl.first(KEY))
+            sizes = left_sizes.join(rights.group_by(BUCKET).len(), on=BUCKET)
             sizes = sizes.select(pl.col("len").cast(pl.Int64) * pl.col("len_right"), KEY)
             if len(sizes):
                 most, key = sizes.top_k(1, by="len").row(0)
@@ -125,7 +128,8 @@ class UnlimitedJoin(StatefulJoin):
         left_store.add(lefts)
         is_right_later = pl.col(_RIGHT_CLOCK[CLOCK]) > pl.col(CLOCK)
         clock = {ours: pl.when(is_right_later).then(theirs).otherwise(ours) for ours, theirs in _RIGHT_CLOCK.items()}
-        return pairs.with_columns(pl.max_horizontal(TIME, _RIGHT_TIME), **clock)[self.empty.columns].sort(TIME, *ORIGIN)
+        joined = pairs.with_columns(pl.max_horizontal(TIME, _RIGHT_TIME), **clock)
+        return joined[self.empty.columns].sort(TIME, *ORIGIN)
 
     def _stored(self, rows: pl.DataFrame, side: Node) -> pl.DataFrame:
         bucket = identity(side.schema, side.key).alias(BUCKET)
@@ -173,21 +177,25 @@ class WindowJoin(StatefulJoin):
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
         left_store, right_store = (step.stores[name] for name in self.stores)
         results = []
-        if len(rights := step.output.on_time(batches[1], self._grace_ms, self._late)):
+        rights = step.output.on_time(batches[1], self._grace_ms, self._late)
+        if len(rights):
             rights = rights.drop_nulls(self.parents[1].key)
             probes = self._probes(rights, self.parents[1], self._after_ms)
             pairs = self._pairs(step, left_store.find(probes[BUCKET]), self._as_right(probes))
-            left_store.add(left_store.take(pairs.filter(_UNMATCHED)).with_columns(pl.lit(False).alias(_UNMATCHED)))
+            matched = left_store.take(pairs.filter(_UNMATCHED))
+            left_store.add(matched.with_columns(pl.lit(False).alias(_UNMATCHED)))
             right_store.add(self._rights(rights))
             results.append(pairs)
-        if len(lefts := step.output.on_time(batches[0], self._grace_ms, self._late)):
+        lefts = step.output.on_time(batches[0], self._grace_ms, self._late)
+        if len(lefts):
             lefts = self._lefts(lefts)
             probes = self._probes(lefts, self.parents[0], self._before_ms)
             pairs = self._pairs(step, probes, right_store.find(probes[BUCKET]).drop(ID, UNTIL, *self.key))
             left_store.add(lefts.with_columns(pl.col(_UNMATCHED) & ~pl.col(ID).is_in(pairs[ID].implode())))
             results.append(pairs)
         right_store.expire(step.watermark)
-        if len(expired := left_store.expire(step.watermark)):
+        expired = left_store.expire(step.watermark)
+        if len(expired):
             results.append(expired.filter(_UNMATCHED))
         if not results:
             return self.empty

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 
 import polars as pl
 
@@ -146,7 +147,7 @@ class Node:
         self.schema = schema
         self.key = key
         self.is_gathered: bool = bool(parents) and all(parent.is_gathered for parent in parents)
-        self.updaters: list[Node] = [*dict.fromkeys(node for parent in parents for node in parent.updaters)]
+        self.updaters: list[Node] = _distinct(parent.updaters for parent in parents)
         self.has_deletions: bool = any(parent.has_deletions for parent in parents)
         self.result_key: tuple[str, ...] = ()
         self.is_windowed: bool = bool(parents) and all(parent.is_windowed for parent in parents)
@@ -169,8 +170,13 @@ class Node:
 
     def lineage(self) -> list[Node]:
         """Returns this node and all that feed it, parents first."""
-        return [*dict.fromkeys(node for parent in self.parents for node in parent.lineage()), self]
+        return [*_distinct(parent.lineage() for parent in self.parents), self]
 
     def inputs(self) -> list[Node]:
         """Returns the nearest nodes in its lineage that read a topic."""
-        return [*dict.fromkeys(node for parent in self.parents for node in parent.inputs())]
+        return _distinct(parent.inputs() for parent in self.parents)
+
+
+def _distinct(groups: Iterable[list[Node]]) -> list[Node]:
+    """Returns the nodes of all groups in order, each only once."""
+    return list(dict.fromkeys(chain.from_iterable(groups)))

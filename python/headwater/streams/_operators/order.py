@@ -2,8 +2,9 @@
 
 Partitions are read at different speeds, so a change can arrive after a later one. A stored row has the times of its
 change. A deletion or a truncation leaves no row, so a second store remembers it. A deletion stays there until every
-partition has been read past its time, which a marker tells now and then. A partition that is read to its end has passed
-the time of every earlier marker, so an idle one does not keep deletions there.
+partition has been read past its time. Markers, which a source adds at regular offsets, report how far each partition
+has been read. An idle partition sends no markers. So once it is read to its end, it counts as having passed the time of
+every earlier marker.
 """
 
 from __future__ import annotations
@@ -22,8 +23,8 @@ WRITTEN = "__timestamp on table"
 PARTITION = "@@partition"
 PLACE = pl.Schema({CHANGED: pl.Int64(), WRITTEN: pl.Int64(), PARTITION: pl.Int32()})
 REMOVALS = pl.Schema({**PLACE, ID: pl.String(), UNTIL: pl.Int64()})
-# The action of a marker, and how many offsets lie between two. This is a prime, so that no pattern of transactions
-# takes all these offsets.
+# The action of a marker, and the number of offsets between two markers. An offset that ends a transaction has no row,
+# and so gets no marker. The number is a prime, so that transactions of a fixed size cannot end at all these offsets.
 PROGRESS = "progress"
 PROGRESS_OFFSETS = 4099
 
@@ -58,7 +59,7 @@ class Removals:
         self._has_record_keys = has_record_keys
 
     def truncations(self) -> list[Truncation]:
-        """Returns the stored ones. All changes that still arrive from their own partitions follow them."""
+        """Returns the stored truncations. Their offset is -1, because all new changes of their partition are later."""
         rows = self._notes("truncation")[PLACE.names()].rows()
         return [Truncation(partition, -1, time, timestamp) for time, timestamp, partition in rows]
 
@@ -67,7 +68,7 @@ class Removals:
         removed = self._store.find(changes[ID]).join(changes, on=ID, how="semi")
         parts = [changes[[ID, *PLACE, UNTIL, _OFFSET, KEY]], stored[[ID, *PLACE, UNTIL]], removed[[ID, *PLACE]]]
         history = pl.concat(parts, how="diagonal", rechunk=True)
-        # The index of its first change is the number of a key.
+        # Number each key by the index of its first row in `history`.
         key_numbers = history.with_row_index("key").select(pl.col("key").first().over(ID).cast(pl.Int64))
         keys = history[KEY if self._has_record_keys else ID]
         keyed = _order_columns(history).with_columns(key=key_numbers.to_series(), sent_key=keys)
@@ -82,7 +83,8 @@ class Removals:
         self._store.replace(old, pl.concat([deletions[REMOVALS.names()], notes]))
         if len(markers):
             times = self._notes(PROGRESS)[WRITTEN].to_list()
-            self._store.expire(min(times) if len(times) == self._order.partition_count else START)
+            has_all_partitions = len(times) == self._order.partition_count
+            self._store.expire(min(times) if has_all_partitions else START)
 
     def _notes(self, kind: str) -> pl.DataFrame:
         ids = pl.Series([f"{kind} {partition}" for partition in range(self._order.partition_count)])

@@ -84,7 +84,8 @@ class Sink(Node):
         timestamp: str | None,
         encoding: Mapping[str, Any],
     ) -> None:
-        results = self.results = parent.parents[0] if isinstance(parent, OutputRepartition) else parent
+        results = parent.parents[0] if isinstance(parent, OutputRepartition) else parent
+        self.results = results
         super().__init__(topic, [parent], results.schema, results.key)
         self.topic = topic
         self.topics = [topic]
@@ -153,7 +154,8 @@ class Sink(Node):
             )
 
     def _write_tombstones(self, step: Step, rows: pl.DataFrame, old: pl.DataFrame) -> None:
-        if len(gone := old[_PLACE].join(rows, on=_PLACE, how="anti", nulls_equal=True).unique()):
+        gone = old[_PLACE].join(rows, on=_PLACE, how="anti", nulls_equal=True).unique()
+        if len(gone):
             gone = gone.with_columns(pl.lit(None, HIDDEN[name]).alias(name) for name in ORIGIN)
             step.output.write(self.topic, gone, value=pl.lit(None, pl.Binary), partition=pl.col(_PARTITION))
             step.output.counts["written"] += len(gone)

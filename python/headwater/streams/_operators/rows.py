@@ -28,11 +28,16 @@ KEY = "@@key"
 RESULT = "@@result"
 ORIGIN = ("@@topic", "@@partition", "@@offset")
 HIDDEN = pl.Schema(
-    zip(
-        (TIME, CLOCK, CLOCK_OFFSET, KEY, RESULT, *ORIGIN),
-        (pl.Int64, pl.Int64, pl.Int64, pl.Binary, pl.String, pl.String, pl.Int32, pl.Int64),
-        strict=True,
-    )
+    {
+        TIME: pl.Int64,
+        CLOCK: pl.Int64,
+        CLOCK_OFFSET: pl.Int64,
+        KEY: pl.Binary,
+        RESULT: pl.String,
+        "@@topic": pl.String,
+        "@@partition": pl.Int32,
+        "@@offset": pl.Int64,
+    }
 )
 # Before and after all times in milliseconds, with room to add durations.
 START = -(2**62)
@@ -58,7 +63,7 @@ def describe_columns(schema: Mapping[str, Any]) -> str:
 
 
 def is_map(dtype: Any) -> bool:
-    """Polars 1 has no such type, and reads maps as lists of structs."""
+    """Returns whether a type is a map. Polars 1 has no such type, and reads maps as lists of structs."""
     return isinstance(dtype, getattr(pl, "Map", ()))
 
 
@@ -151,7 +156,7 @@ def _encodable(value: pl.Expr, dtype: Any) -> pl.Expr:
     if dtype == pl.Binary:
         return value.bin.encode("hex")
     if dtype.is_float():
-        # Many bit patterns mean NaN.
+        # NaN has many bit patterns, so replace them all with one.
         return unsigned_zero(value.cast(pl.Float64)).fill_nan(float("nan")).reinterpret(dtype=pl.Int64)
     return value
 
@@ -173,7 +178,8 @@ def _key_part(name: str, dtype: Any) -> pl.Expr:
         return pl.col(name).dt.to_string("%T%.f")
     if not isinstance(dtype, pl.Datetime):
         return unsigned_zero(pl.col(name)) if dtype.is_float() else pl.col(name)
-    return pl.col(name).cast(pl.Datetime(dtype.time_unit)).dt.to_string("%FT%T%.fZ" if dtype.time_zone else "%FT%T%.f")
+    form = "%FT%T%.fZ" if dtype.time_zone else "%FT%T%.f"
+    return pl.col(name).cast(pl.Datetime(dtype.time_unit)).dt.to_string(form)
 
 
 def record_key(schema: pl.Schema, columns: Sequence[str], *, is_result: bool = False) -> pl.Expr:
@@ -188,12 +194,12 @@ def record_key(schema: pl.Schema, columns: Sequence[str], *, is_result: bool = F
     if len(parts) == 1:
         text = parts[0].cast(pl.String)
         if storable(schema[columns[0]]) == pl.String:
-            # Readers would take these quotes for those of a JSON string.
+            # Readers decode a key in quotes as a JSON string. Encode such a key as JSON, so that it keeps its quotes.
             in_quotes = pl.when(text.str.starts_with('"')).then(text).str.extract(r'^("[^\x00-\x1f]*")$')
-            text = pl.coalesce(
-                pl.concat_str(pl.lit('"'), in_quotes.str.replace_all(r'["\\]', r"\$0"), pl.lit('"')), text
-            )
-        text = text.fill_null(json.dumps({columns[0]: None}, separators=(",", ":"))) if is_result else text
+            escaped = in_quotes.str.replace_all(r'["\\]', r"\$0")
+            text = pl.coalesce(pl.concat_str(pl.lit('"'), escaped, pl.lit('"')), text)
+        if is_result:
+            text = text.fill_null(json.dumps({columns[0]: None}, separators=(",", ":")))
     elif floats := [name for name in columns if schema[name].is_float()]:
         # As numbers, NaN and the infinities would all become null.
         quoted = pl.struct(part.cast(pl.String) if part.meta.output_name() in floats else part for part in parts)

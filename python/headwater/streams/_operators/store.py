@@ -116,7 +116,8 @@ class Store:
 
     def where(self, column: str, values: pl.Series) -> pl.DataFrame:
         """Returns the rows with one of these values in another column. A null matches nothing."""
-        if (values := values.drop_nulls()).is_empty():
+        values = values.drop_nulls()
+        if values.is_empty():
             return self._empty
         hashes = values.hash().unique().sort()
         found = pl.concat([self._empty, *(run.rows[run.positions_by(column, hashes)] for run in self._runs)])
@@ -128,8 +129,10 @@ class Store:
         ids = rows[ID].implode()
         taken = [self._empty]
         for run in self._runs:
-            if len(found := run.positions(hashes)):
-                taken.append(run.remove(found.filter(run.rows[ID].gather(found).is_in(ids))))
+            found = run.positions(hashes)
+            if len(found):
+                has_id = run.rows[ID].gather(found).is_in(ids)
+                taken.append(run.remove(found.filter(has_id)))
         return pl.concat(taken)
 
     def add(self, rows: pl.DataFrame) -> None:
@@ -150,7 +153,8 @@ class Store:
         expired = []
         for run in self._runs:
             if run.until_min <= watermark:
-                expired.append(run.remove((run.live & (run.rows[UNTIL] <= watermark)).arg_true()))
+                is_expired = run.live & (run.rows[UNTIL] <= watermark)
+                expired.append(run.remove(is_expired.arg_true()))
                 run.until_min = cast(int, run.rows[UNTIL].filter(run.live).min())
         self._expired += expired
         self._release()
@@ -186,8 +190,10 @@ class Store:
 
     def _release(self) -> None:
         """Frees the memory of runs that consist mostly of removed rows."""
-        self._runs = [
-            run if 2 * run.count >= len(run.rows) else _Run(run.rows.filter(run.live), self._index)
-            for run in self._runs
-            if run.count
-        ]
+        runs = []
+        for run in self._runs:
+            if 2 * run.count >= len(run.rows):
+                runs.append(run)
+            elif run.count:
+                runs.append(_Run(run.rows.filter(run.live), self._index))
+        self._runs = runs

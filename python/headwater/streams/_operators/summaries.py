@@ -50,19 +50,23 @@ class Aggregates(Summary):
     """One row of aggregates. See `recipe` for `has_fixed_groups`."""
 
     def __init__(self, aggregates: Mapping[str, Aggregate], schema: pl.Schema, *, has_fixed_groups: bool) -> None:
-        self._recipes = [
-            recipe(each, name, schema, has_fixed_groups=has_fixed_groups) for name, each in aggregates.items()
-        ]
+        self._prepare: list[pl.Expr] = []
+        self._merge: list[pl.Expr] = []
+        self.partials = []
+        self.columns = []
+        for name, aggregate in aggregates.items():
+            steps = recipe(aggregate, name, schema, has_fixed_groups=has_fixed_groups)
+            self._prepare += steps.prepare
+            self._merge += steps.merge
+            self.partials += steps.partials
+            self.columns.append(steps.result)
         self.label = "agg"
         self.definition = str(dict(aggregates))
-        self.partials = [part for each in self._recipes for part in each.partials]
-        self.columns = [each.result for each in self._recipes]
         if has_fixed_groups:
             self.distinct = {name: each for name, each in aggregates.items() if each.function == "count_distinct"}
 
     def merge(self, partials: pl.DataFrame, groups: Sequence[str]) -> pl.DataFrame:
-        prepared = partials.with_columns(part for each in self._recipes for part in each.prepare)
-        return prepared.group_by(groups).agg(part for each in self._recipes for part in each.merge)
+        return partials.with_columns(self._prepare).group_by(groups).agg(self._merge)
 
 
 class Top(Summary):
@@ -80,7 +84,8 @@ class Top(Summary):
         self.can_shrink = ties
         self.has_several_results = ties or count > 1
         self.definition = f"top {count} as `{rank}`, descending {dict(order)}, ties {ties}"
-        self.partials = [pl.concat_list(pl.struct(TIME, *ORIGIN, *dict.fromkeys([*shown, *order]))).alias(_ROWS)]
+        row = pl.struct(TIME, *ORIGIN, *dict.fromkeys([*shown, *order]))
+        self.partials = [pl.concat_list(row).alias(_ROWS)]
         self.columns = [pl.col(rank), *(pl.col(_ROWS).struct.field(name) for name in shown)]
 
     def merge(self, partials: pl.DataFrame, groups: Sequence[str]) -> pl.DataFrame:

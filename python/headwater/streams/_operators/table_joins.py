@@ -81,7 +81,8 @@ class TableJoin(StatefulJoin):
         return START
 
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
-        if not any(map(len, batches)) and not any(len(step.replaced_in(parent)) for parent in self.parents):
+        has_rows = any(len(batch) for batch in batches)
+        if not has_rows and not any(len(step.replaced_in(parent)) for parent in self.parents):
             return self.empty
         left_store, right_store = (step.stores[name] for name in self.stores)
         changed_links = self._update_rights(step, right_store, batches[1])
@@ -104,8 +105,8 @@ class TableJoin(StatefulJoin):
         new = self._rights(rows)
         if replaced.is_empty() and new.is_empty():
             return new[BUCKET]
-        old = store.find(replaced.select(_link(right.schema, self._right_on)).to_series().drop_nulls())
-        old = old.join(replaced, on=RESULT, how="semi")
+        links = replaced.select(_link(right.schema, self._right_on)).to_series().drop_nulls()
+        old = store.find(links).join(replaced, on=RESULT, how="semi")
         store.replace(old, new)
         shown = [BUCKET, *(name for name in self.schema if name not in self.parents[0].schema)]
         signed = (

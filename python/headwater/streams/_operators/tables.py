@@ -81,7 +81,8 @@ class TableRows(Node):
         latest, truncated = self._source.table.latest(
             batches[0], store, step.stores[self._removals], step.output, count
         )
-        if (time := self._source.table.awaited_time(batches[0], step.stores[self._removals])) is not None:
+        time = self._source.table.awaited_time(batches[0], step.stores[self._removals])
+        if time is not None:
             step.awaited_times[self._source] = time
         replaced = store.find(latest[ID]).join(latest, on=ID, how="semi")
         old = pl.concat([truncated, replaced.join(truncated, on=ID, how="anti")])

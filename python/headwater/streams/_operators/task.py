@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 
 import polars as pl
 
@@ -52,30 +53,30 @@ class JobPlan:
             node: partitions.get(node.topic, self.count) for node in (*self.inputs, *self.tables)
         }
         self.partitions |= {node: partitions.get(node.topic, self.count) for node in self.sinks if node.is_windowed}
-        self.stores = {name: schema for node in nodes for name, schema in node.stores.items()}
+        self.stores: dict[str, pl.Schema] = {}
+        for node in nodes:
+            self.stores |= node.stores
         by_key = [node for node in nodes if node.stores and node not in self.sinks]
-        self.keyed = {each for node in by_key for each in node.inputs() if self.partitions[each] > 1}
+        self.keyed: set[Node] = set()
         for node in by_key:
             self._require_equal_counts(node)
+            self.keyed.update(each for each in node.inputs() if self.partitions[each] > 1)
         windows = [node.lineage() for node in nodes if node.span_ms]
-        self.timed = {node for lineage in windows for node in lineage}
+        self.timed = set(chain.from_iterable(windows))
         # An output needs the watermark to forget the results of closed windows.
         self.timed |= {node for node in nodes if isinstance(node, OutputRepartition) and node.is_windowed}
-        self.peers = {
-            source: [peer for peer in self.sources if any(source in each and peer in each for each in windows)]
-            for source in self.sources
-            if source in self.timed
-        }
-        self.span_ms = max((sum(node.span_ms for node in lineage) for lineage in windows), default=0)
-        self.definition = {"format": _FORMAT} | {
-            each.name: self._describe(each)
-            for node in nodes
-            if node.stores or node in self.repartitions
-            for each in node.lineage()
-            if each.name and each not in self.tables
-        }
-        if self.stores or self.repartitions:
-            self.definition["tasks"] = f"{self.count} partitions"
+        self.peers = {source: self._peers_of(source, windows) for source in self.sources if source in self.timed}
+        self.span_ms = 0
+        for lineage in windows:
+            self.span_ms = max(self.span_ms, sum(node.span_ms for node in lineage))
+        self.definition = self._define()
+
+    def written_topics(self) -> list[str]:
+        """Returns the user's topics that the nodes write."""
+        topics: list[str] = []
+        for node in self.nodes:
+            topics += [topic for topic in node.topics if topic]
+        return topics
 
     def require_definition(self, stored: Mapping[str, str]) -> None:
         """Raises a `StateError` unless this graph can continue the state of a job with the `stored` definition."""
@@ -87,8 +88,31 @@ class JobPlan:
                 message = f"the job no longer fits its state: `{name}` has changed\n  stored: {before}\n  now: {now}"
                 raise StateError(message, hint=RESET_HINT)
 
+    def _peers_of(self, source: Source, windows: Sequence[list[Node]]) -> list[Source]:
+        """Returns the sources that share a window with `source`. `windows` has the lineage of each window."""
+        shared: set[Node] = set()
+        for lineage in windows:
+            if source in lineage:
+                shared.update(lineage)
+        return [peer for peer in self.sources if peer in shared]
+
+    def _define(self) -> dict[str, str]:
+        """Describes the nodes that store or repartition rows, and the named nodes that feed them."""
+        definition = {"format": _FORMAT}
+        for node in self.nodes:
+            if not node.stores and node not in self.repartitions:
+                continue
+            for each in node.lineage():
+                if each.name and each not in self.tables:
+                    definition[each.name] = self._describe(each)
+        if self.stores or self.repartitions:
+            definition["tasks"] = f"{self.count} partitions"
+        return definition
+
     def _describe(self, node: Node) -> str:
-        parts = [node.definition, *(each.name for parent in node.parents for each in parent.inputs())]
+        parts = [node.definition]
+        for parent in node.parents:
+            parts += [each.name for each in parent.inputs()]
         parts += [describe_columns(schema) for schema in node.stores.values()]
         if node in self.inputs:
             parts.append(f"{self.partitions[node]} partitions")
@@ -186,7 +210,9 @@ class Task:
                 rows[node] = self._receive(node, records[node], step) if node in records else node.empty
                 watermarks[node] = min(self.checkpoint.received.get(node.name, [START]))
             else:
-                rows[node] = node.process(step, batches) if node.stores or any(map(len, batches)) else node.empty
+                # A node with state also runs without new rows, because the watermark may expire some of its own.
+                must_run = node.stores or any(len(batch) for batch in batches)
+                rows[node] = node.process(step, batches) if must_run else node.empty
                 watermarks[node] = node.watermark(step.watermark)
         return step
 
@@ -206,7 +232,9 @@ class Task:
     def _send(self, node: Repartition, rows: pl.DataFrame, step: Step) -> None:
         """Writes the rows, and after them the watermark, which also goes to the partitions that get no rows."""
         chunks = node.chunks(step, rows, self.plan.count)
-        records = [(partition, "", chunk) for partition, each in chunks.items() for chunk in each]
+        records = []
+        for partition, encoded in chunks.items():
+            records += [(partition, "", chunk) for chunk in encoded]
         if node in self.plan.timed and (records or step.watermark > self.clock(node)):
             self.checkpoint.clocks[node.name] = step.watermark
             note = json.dumps([self.partition, step.watermark, self.checkpoint.newest])
@@ -217,7 +245,8 @@ class Task:
     def _receive(self, node: Repartition, records: pl.DataFrame, step: Step) -> pl.DataFrame:
         for note in filter(None, records[KEY]):
             sender, watermark, newest = json.loads(note)
-            self.checkpoint.received.setdefault(node.name, [START] * self.plan.count)[sender] = watermark
+            watermarks = self.checkpoint.received.setdefault(node.name, [START] * self.plan.count)
+            watermarks[sender] = watermark
             self._hear(newest)
         return node.rows(step, records["value"])
 

@@ -133,7 +133,8 @@ class Transform(Node):
         schema = function(parent.empty).drop(*HIDDEN).schema
 
         def kept(key: tuple[str, ...]) -> tuple[str, ...]:
-            return key if all(name not in computed and schema.get(name) == parent.schema[name] for name in key) else ()
+            is_unchanged = all(name not in computed and schema.get(name) == parent.schema[name] for name in key)
+            return key if is_unchanged else ()
 
         super().__init__(label, [parent], schema, kept(parent.key))
         self.result_key = kept(parent.result_key)

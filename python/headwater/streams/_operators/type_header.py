@@ -40,5 +40,12 @@ def _type(dtype: Any) -> str:
         return f"struct<{_fields(dict(dtype.to_schema()))}>"
     if is_map(dtype):
         return f"map<string, {_type(dtype.value)}>"
-    other = "long" if dtype.is_integer() else "double" if dtype.is_float() else "string"
-    return _NAMES.get(dtype.base_type(), other)
+    return _scalar_type(dtype)
+
+
+def _scalar_type(dtype: Any) -> str:
+    if dtype.is_integer():
+        return "long"
+    if dtype.is_float():
+        return "double"
+    return _NAMES.get(dtype.base_type(), "string")

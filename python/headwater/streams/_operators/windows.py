@@ -115,7 +115,7 @@ class TimeWindow(Window):
 
     @property
     def reach_ms(self) -> int:
-        return self.size_ms + (_CLOCK_CHANGE_MS_MAX if self._follows_clocks else 0)
+        return self.size_ms + _CLOCK_CHANGE_MS_MAX if self._follows_clocks else self.size_ms
 
     def __post_init__(self) -> None:
         if self._follows_clocks and not find_zone(self.time_zone):
@@ -132,7 +132,10 @@ class TimeWindow(Window):
         return self._assign_by_clocks(rows, output) if self._follows_clocks else self._assign_fixed(rows, output)
 
     def _start_after(self, local: pl.Expr) -> pl.Expr:
-        origin = self.offset_ms + (0 if self.every_ms % (7 * DAY_MS) else _FIRST_MONDAY_MS)
+        origin = self.offset_ms
+        if self.every_ms % (7 * DAY_MS) == 0:
+            # Weeks start on Monday, but 1 January 1970 was a Thursday.
+            origin += _FIRST_MONDAY_MS
         return ((local - origin) // self.every_ms + 1) * self.every_ms + origin
 
     def _assign_fixed(self, rows: pl.DataFrame, output: Output) -> pl.DataFrame:
@@ -163,7 +166,8 @@ class TimeWindow(Window):
         copies = copies.join(pl.DataFrame(bounds), on=_LOCAL, maintain_order="left")
         copies = copies.filter(time.is_between(WINDOW_START, WINDOW_END, closed="left"))
         is_closed = pl.col(WINDOW_END) + self.grace_ms <= pl.col(CLOCK)
-        output.late(rows[copies.filter(is_closed)[_ROW].unique(maintain_order=True)], self.late)
+        late_rows = copies.filter(is_closed)[_ROW].unique(maintain_order=True)
+        output.late(rows[late_rows], self.late)
         return copies.filter(~is_closed).drop(_ROW, _LOCAL)
 
     def _zoned(self, time: pl.Expr) -> pl.Expr:

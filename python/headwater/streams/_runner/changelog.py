@@ -70,7 +70,8 @@ class Restoration:
 
     def poll(self, note_wait: Callable[[Obstacle], None]) -> bool:
         """Applies a batch, and returns whether all tasks are complete."""
-        if (found := next(self._batches, None)) is None:
+        found = next(self._batches, None)
+        if found is None:
             return True
         batch, ends = found
         self._ends = dict(ends)

@@ -55,9 +55,11 @@ class DeadLetters:
             if original and number in still_too_large:
                 original = None
             missing = ["value"] if number in too_large and not is_encoded else []
-            missing += ["headers"] if original is None else []
+            if original is None:
+                missing.append("headers")
             record = BadRecord(topic, partition, offset, key, value, original or (), reason)
-            letter = dead_letter(record, 0 if number in too_large else RECORD_BYTES_MAX - OVERHEAD_BYTES, missing)
+            size_max = 0 if number in too_large else RECORD_BYTES_MAX - OVERHEAD_BYTES
+            letter = dead_letter(record, size_max, missing)
             keys.append(letter.key)
             values.append(letter.value)
             headers += [(number, *header) for header in letter.headers]
@@ -72,9 +74,12 @@ class DeadLetters:
 
     def _headers(self, rows: pl.DataFrame) -> Iterator[tuple[tuple[str, int, int], Headers]]:
         """Yields the origin and the headers of each record that its topic still has."""
-        # The next partition must wait for the last fetch of the previous one.
-        consumer = self._consumer = self._consumer or self._settings.consumer(fetch_max_wait_ms=1)
-        for topic, partition, offsets in rows.select(ORIGIN).drop_nulls().group_by(ORIGIN[:2]).all().iter_rows():
+        if self._consumer is None:
+            # Keep fetches short, because the next partition must wait for the last fetch of the previous one.
+            self._consumer = self._settings.consumer(fetch_max_wait_ms=1)
+        consumer = self._consumer
+        by_partition = rows.select(ORIGIN).drop_nulls().group_by("@@topic", "@@partition").all()
+        for topic, partition, offsets in by_partition.iter_rows():
             for offset, headers in _read_headers(consumer, (topic, partition), sorted(offsets)):
                 yield (topic, partition, offset), headers
         consumer.assign([])
@@ -82,7 +87,8 @@ class DeadLetters:
 
 def _read_headers(consumer: Consumer, partition: tuple[str, int], offsets: list[int]) -> Iterator[tuple[int, Headers]]:
     consumer.assign([partition])
-    consumer.seek(partition, position := offsets[0])
+    position = offsets[0]
+    consumer.seek(partition, position)
     (end,) = consumer.end_offsets([partition]).values()
     for offset in offsets:
         if offset > position + _GAP_OFFSETS_MAX:

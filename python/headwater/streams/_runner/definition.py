@@ -60,7 +60,8 @@ class _Definition:
 
     @property
     def route(self) -> str:
-        inputs, outputs = (", ".join(f"`{topic}`" for topic in each) for each in (self.inputs, self.outputs))
+        inputs = ", ".join(f"`{topic}`" for topic in self.inputs)
+        outputs = ", ".join(f"`{topic}`" for topic in self.outputs)
         return f"reads {inputs} and writes {outputs or 'no topic'}"
 
 
@@ -69,8 +70,7 @@ def claim_name(admin: Admin, settings: Settings, plan: JobPlan) -> dict[str, Sta
     inputs = sorted({node.topic for node in (*plan.sources, *plan.tables)})
     outputs = sorted({node.topic for node in plan.sinks})
     ours = _Definition(1, inputs, outputs, plan.definition, {}, _code_of_tables(plan))
-    if not (stored := _read(admin, settings)):
-        stored = _require_unused_topics(admin, settings, plan)
+    stored = _read(admin, settings) or _require_unused_topics(admin, settings, plan)
     if settings.changelog in admin.list_topics():
         check_changelog(admin, settings)
     while True:
@@ -107,8 +107,10 @@ def _require_unused_topics(admin: Admin, settings: Settings, plan: JobPlan) -> _
     """Fails if another program uses an internal topic. Returns the definition if an instance has just stored one."""
     existing = {settings.definition, *settings.internal_topics(plan.definition)} & set(admin.list_topics())
     used = [topic for topic in existing if has_had_records(admin, topic)]
-    # An instance stores the definition before it writes anything else, so read it afterwards.
-    if (stored := _read(admin, settings) if used else None) or not used:
+    if not used:
+        return None
+    # Another instance of this job may have written the records. It stores the definition first, so look for that again.
+    if stored := _read(admin, settings):
         return stored
     raise StateError(
         f"the job `{settings.name}` needs the topic `{min(used)}`, which has records of another program",
@@ -129,7 +131,8 @@ def _check(settings: Settings, plan: JobPlan, stored: _Definition, ours: _Defini
     if stored.route != ours.route:
         log.warning("job %s: %s; the change only applies to new records", settings.name, difference)
     for versions, digest in ours.code.items():
-        if digest not in ([stored.code[versions]] if versions in stored.code else stored.code.values()):
+        known = [stored.code[versions]] if versions in stored.code else list(stored.code.values())
+        if digest not in known:
             log.warning(
                 "job %s: a filter, an expression or a function of a table %s, but applies to a row only at the row's "
                 "next change; to apply it to all rows, call `job.reset()` and delete the output",
@@ -144,7 +147,7 @@ def _check(settings: Settings, plan: JobPlan, stored: _Definition, ours: _Defini
 
 def _resolve(admin: Admin, settings: Settings, source: Source) -> Start:
     first, losses = resume(settings.clients, source.topic, source.start)
-    # A stream starts at the earliest record that is left, but the results of a table need all its rows.
+    # Expired records are only a loss for a table, which needs all its rows. A stream starts with what is left.
     if isinstance(source, ChangeSource) and has_expired_records(admin, source.topic):
         losses.append(Loss("deleted", describe_expired_keys(source.topic)))
     settings.accept(losses)

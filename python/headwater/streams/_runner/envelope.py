@@ -26,7 +26,10 @@ class EnvelopeCheck:
 
     def add(self, records: pl.DataFrame) -> None:
         """Checks decoded records."""
-        if self._is_done or (values := records.filter(~records[TOMBSTONE])).is_empty():
+        if self._is_done:
+            return
+        values = records.filter(~records[TOMBSTONE])
+        if values.is_empty():
             return
         self._is_done = True
         fields = self._source.fields

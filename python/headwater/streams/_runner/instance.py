@@ -96,7 +96,8 @@ class Instance(Worker):
         if time.monotonic() > self._polled_at + self._settings.batch_timeout_ms / 1000:
             # The consumer has left the group, and its next poll would fail this attempt too.
             self._leave()
-        self._group = self._group or self._join()
+        if self._group is None:
+            self._group = self._join()
         self._session = Session(self._settings, self._plan, self._admin, self._transactional_id, self._starts)
         with closing(self._session), _hints_for_jobs():
             self._work(self._group, self._session)
@@ -169,7 +170,7 @@ class Instance(Worker):
 
         self._partitions = set()
         self._has_joined = False
-        # With the input topics, instances that read different ones could own the same task.
+        # Do not subscribe to the input topics: instances that read different topics could then own the same task.
         group.subscribe(self._settings.tasks, on_assign=assigned, on_revoke=revoked)
         return group
 
@@ -195,7 +196,11 @@ class Instance(Worker):
             output = session.step(member, self._note_wait, close_windows=self._is_closing_windows)
             self._report(session, output)
             with waiting_for_cluster():
-                if self.stopping.wait(0 if output else _POLL_SECONDS) or (obstacle := next(pursuit, None)) is None:
+                if self.stopping.wait(0 if output else _POLL_SECONDS):
+                    return
+                obstacle = next(pursuit, None)
+                if obstacle is None:
+                    # The plan has changed.
                     return
                 self._note_wait(obstacle)
                 if time.monotonic() > maintained_at + _MAINTENANCE_SECONDS:
@@ -214,9 +219,10 @@ class Instance(Worker):
     def _replan(self) -> bool:
         """Adopts new partition counts. Returns whether there are any."""
         plan = make_plan(self._admin, self._plan.nodes)
-        if has_changed := plan.partitions != self._plan.partitions:
-            self._adopt(plan)
-        return has_changed
+        if plan.partitions == self._plan.partitions:
+            return False
+        self._adopt(plan)
+        return True
 
     def _report(self, session: Session, output: Output | None) -> None:
         if output:
@@ -292,7 +298,10 @@ class Instance(Worker):
         """Waits until the instances together have committed all records that each input holds now."""
         for node in self._plan.inputs:
             ends = offsets(self._admin, node.topic, range(self._plan.partitions[node]))
-            while goal in self.goals and (obstacle := self._obstacle(session, node, ends)) is not None:
+            while goal in self.goals:
+                obstacle = self._obstacle(session, node, ends)
+                if obstacle is None:
+                    break
                 yield obstacle
 
     def _obstacle(self, session: Session, node: Source | Repartition, ends: dict[int, int]) -> Obstacle | None:
@@ -301,7 +310,8 @@ class Instance(Worker):
             if task.checkpoint.offsets.get(node.name, 0) < ends.get(partition, 0):
                 return "" if session.lag_of(node, partition) else partial(describe_read, self._admin, node.topic, ends)
         if others := [(node.topic, partition) for partition in ends if partition not in session.tasks]:
-            for (_, partition), at in sorted(self._admin.list_group_offsets(self._settings.name, others).items()):
+            committed = self._admin.list_group_offsets(self._settings.name, others)
+            for (_, partition), at in sorted(committed.items()):
                 if not at or at.offset < ends[partition]:
                     return partial(self._describe_owner, partition, f"process `{node.topic}-{partition}`")
                 if self._is_closing_windows and at.metadata != CLOSED:

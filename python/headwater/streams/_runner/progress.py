@@ -50,8 +50,11 @@ class Progress:
 
     def _repr_html_(self) -> str:
         values = asdict(self)
-        cells = [(html.joined(value) or None) if isinstance(value, tuple) else value for value in values.values()]
-        return html.table("Progress", [name.replace("_", " ") for name in values], [list(map(html.or_dash, cells))])
+        cells = []
+        for value in values.values():
+            shown = (html.joined(value) or None) if isinstance(value, tuple) else value
+            cells.append(html.or_dash(shown))
+        return html.table("Progress", [name.replace("_", " ") for name in values], [cells])
 
 
 def waiting_for_cluster() -> AbstractContextManager[None]:

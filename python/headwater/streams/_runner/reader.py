@@ -83,7 +83,10 @@ class Reader:
         needs = {Source: "history", ChangeSource: "state"}.get(type(self.node))
         self._history = History(self._settings.clients, self.consumer, topic)
         for topic_id, stored in by_id.items():
-            lasts = {at: last for at in stored if (last := own[at].checkpoint.last_records.get(name))}
+            lasts = {}
+            for partition in stored:
+                if last := own[partition].checkpoint.last_records.get(name):
+                    lasts[partition] = last
             checkpoint = None if topic_id is None else Offsets(stored, topic_id or None, lasts)
             resumed, losses = resume(self._settings.clients, topic, checkpoint, partitions=list(stored), needs=needs)
             if topic_id and topic_id != resumed.topic_id:
@@ -119,8 +122,7 @@ class Reader:
         chain = [origin.topic_id for origin in origins_of(admin, self.node.topic)]
         if topic_id not in chain:
             return []
-        written = (topic for node in plan.nodes for topic in node.topics if topic)
-        topics = sorted({self.node.topic, self._settings.changelog, *written})
+        topics = sorted({self.node.topic, self._settings.changelog, *plan.written_topics()})
         points = {admin._recovered_at(topic) for topic in topics}
         if topic_id == chain[0] and len(points) == 1 and None not in points:
             return []
@@ -129,7 +131,8 @@ class Reader:
             "so results may be missing or repeated"
         )
         for topic in topics:
-            if not all(origin.is_planned for origin in origins_of(admin, topic)[: chain.index(topic_id) + 1]):
+            copies = origins_of(admin, topic)[: chain.index(topic_id) + 1]
+            if not all(origin.is_planned for origin in copies):
                 return [Loss("not-copied", f"`{topic}` {problem}")]
         return []
 
@@ -218,7 +221,7 @@ class TableReader(Reader):
         """Applies everything that is committed now. Yields after each batch."""
         awaited_time = self._awaited_time
         self._awaited_time = None
-        # These lie after the records of open transactions.
+        # Unlike `ends`, these offsets lie after the records of open transactions.
         last = {} if awaited_time is None else offsets(admin, self._table.topic, range(self._count))
         ends = self.consumer.end_offsets(self.consumer.assignment())
         while any(self.consumer.position(partition) < end for partition, end in ends.items()):
@@ -252,8 +255,9 @@ def explain_lateness(settings: Settings, plan: JobPlan, output: Output) -> str:
     else:
         cause = f"the record at offset {offset}{_keys_of(settings, plan, topic, partition, offset)}"
         hint = "if the time of that record is wrong, see `future` of `job.stream`; otherwise raise `grace` or `within`"
+    subject = "1 row is" if count == 1 else f"{count:,} rows are"
     return (
-        f"{'1 row is' if count == 1 else f'{count:,} rows are'} late, because {cause} moved the clock of "
+        f"{subject} late, because {cause} moved the clock of "
         f"`{topic}-{partition}` ahead by {timedelta(milliseconds=ahead_ms)} or more; `job.progress.late` counts all "
         f"late rows\nhint: {hint}"
     )
@@ -265,7 +269,9 @@ def _keys_of(settings: Settings, plan: JobPlan, topic: str, partition: int, offs
     This fetches the record again, because another instance or an earlier run may have read it.
     """
     source = next(node for node in plan.sources if node.topic == topic)
-    keys = {name for node in plan.repartitions for name in node.key}
+    keys: set[str] = set()
+    for node in plan.repartitions:
+        keys.update(node.key)
     fields = [name for name in source.fields if name in keys]
     reader = Reader(replace(settings, batch_size=1), source, is_sampled=False)
     with suppress(HeadwaterError, pl.exceptions.PolarsError), reader.consumer:
@@ -273,7 +279,8 @@ def _keys_of(settings: Settings, plan: JobPlan, topic: str, partition: int, offs
         reader.consumer.seek((topic, partition), offset)
         for records in reader.poll(_LOOKUP_SECONDS).values():
             record = records.select(KEY, "@@offset", pl.col(fields).cast(pl.String, strict=False)).row(0, named=True)
-            values = {"key": record[KEY] and record[KEY].decode(errors="replace")} | {n: record[n] for n in fields}
+            key = None if record[KEY] is None else record[KEY].decode(errors="replace")
+            values = {"key": key} | {name: record[name] for name in fields}
             known = [f"{name} {value[-100:]!r}" for name, value in values.items() if value is not None]
             if known and record["@@offset"] == offset:
                 return f" ({', '.join(known)})"

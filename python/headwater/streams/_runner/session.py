@@ -67,7 +67,7 @@ class Session:
         self._tables_read_at = time.monotonic()
         # The output of the next transaction. Loading a table can add dead letters to it.
         self._output = Output(settings.dead_letters)
-        self._loading = (obstacle for table in self._tables for obstacle in table.load(admin, self._output))
+        self._loading = self._load_tables()
         self._writer = Writer(settings, instance, {sink.topic: sink.encoding for sink in plan.sinks})
 
     def close(self) -> None:
@@ -163,31 +163,41 @@ class Session:
         return self._readers[node].consumer.lag((node.topic, partition)) or 0
 
     def lag(self) -> int:
-        return sum(self.lag_of(node, p) for p in self.tasks for node in self._plan.sources)
+        total = 0
+        for source in self._plan.sources:
+            total += sum(self.lag_of(source, partition) for partition in self.tasks)
+        return total
 
     def waiting_for(self) -> tuple[str, ...]:
         """Returns the partitions that are read to their end, but at least a window behind the others in event time."""
         distance_ms = self._plan.span_ms + (self._settings.idle_ms or 0)
-        return tuple(
-            f"{source.topic}-{partition}"
-            for source in self._plan.peers
-            for partition, task in sorted(self.tasks.items())
-            if task.clock(source) + distance_ms <= task.newest(source) and not self.lag_of(source, partition)
-        )
+        behind = []
+        for source in self._plan.peers:
+            for partition, task in sorted(self.tasks.items()):
+                if task.clock(source) + distance_ms <= task.newest(source) and not self.lag_of(source, partition):
+                    behind.append(f"{source.topic}-{partition}")
+        return tuple(behind)
 
     def stores(self) -> Iterator[tuple[str, Store]]:
-        for task in (self.tasks | (self._restoration.tasks if self._restoration else {})).values():
+        restoring = self._restoration.tasks if self._restoration else {}
+        for task in (self.tasks | restoring).values():
             yield from task.stores.items()
-        yield from ((table.node.name, store) for table in self._tables for store in (table.store, table.removals))
+        for table in self._tables:
+            yield table.node.name, table.store
+            yield table.node.name, table.removals
 
     def purge(self) -> None:
         """Deletes the records of repartition topics that were processed and committed."""
-        if before := {
-            (node.topic, partition): task.checkpoint.offsets[node.name]
-            for node in self._plan.repartitions
-            for partition, task in self.tasks.items()
-        }:
+        before = {}
+        for node in self._plan.repartitions:
+            for partition, task in self.tasks.items():
+                before[node.topic, partition] = task.checkpoint.offsets[node.name]
+        if before:
             self._admin.delete_records(before)
+
+    def _load_tables(self) -> Iterator[Obstacle]:
+        for table in self._tables:
+            yield from table.load(self._admin, self._output)
 
     def _end_restoration(self) -> None:
         if self._restoration:
@@ -209,21 +219,17 @@ class Session:
         return records
 
     def _commit(self, output: Output, tasks: list[Task], member: GroupMetadata) -> None:
-        positions = {
-            (node.topic, task.partition): OffsetAndMetadata(
-                task.checkpoint.offsets[node.name], CLOSED if task.has_closed_windows else ""
-            )
-            for task in tasks
-            for node in task.inputs
-        }
+        positions = {}
+        # With the ids of the topics, the commit fails if an input was recreated. That is needed because the dead
+        # letters could then have the headers of other records.
+        ids = []
+        for task in tasks:
+            metadata = CLOSED if task.has_closed_windows else ""
+            for node in task.inputs:
+                positions[node.topic, task.partition] = OffsetAndMetadata(task.checkpoint.offsets[node.name], metadata)
+                if topic_id := task.checkpoint.topic_ids[node.name]:
+                    ids.append((node.topic, task.partition, topic_id))
         positions |= {(self._settings.tasks, task.partition): OffsetAndMetadata(0) for task in tasks}
-        # If an input was recreated, the commit fails. Its dead letters could have the headers of other records.
-        ids = [
-            (node.topic, task.partition, topic_id)
-            for task in tasks
-            for node in task.inputs
-            if (topic_id := task.checkpoint.topic_ids[node.name])
-        ]
         self._writer.commit(output, positions, replace(member, topic_ids=(*member.topic_ids, *ids)))
 
     def _mark_idle_tables(self, task: Task, awaited_times: Mapping[Node, int]) -> None:
@@ -243,9 +249,9 @@ class Session:
     def _align(self) -> None:
         """Pauses partitions that are ahead of one with a backlog. This changes no result, but keeps the state small."""
         for source, peers in self._plan.peers.items():
-            behind = [
-                task.clock(peer) for peer in peers for p, task in self.tasks.items() if self._has_backlog(peer, p)
-            ]
+            behind = []
+            for peer in peers:
+                behind += [task.clock(peer) for p, task in self.tasks.items() if self._has_backlog(peer, p)]
             limit = min(behind) + self._plan.span_ms if behind else float("inf")
             ahead = {p for p, task in self.tasks.items() if source in task.inputs and task.clock(source) > limit}
             self._readers[source].pause(ahead)
@@ -276,7 +282,10 @@ class Session:
             place = source, partition
             if place not in self._newest_since or self._newest_since[place][0] != task.newest(source):
                 self._newest_since[place] = task.newest(source), now
-            if source in task.inputs and now - self._active_at.setdefault(place, now) >= least_ms / 1000:
+            if source not in task.inputs:
+                continue
+            active_at = self._active_at.setdefault(place, now)
+            if now - active_at >= least_ms / 1000:
                 silent.append(partition)
         # Ask for the end offsets, because a backlog, an outage or an open transaction also looks like silence.
         ends = offsets(self._admin, source.topic, silent) if silent else {}

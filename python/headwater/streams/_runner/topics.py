@@ -105,13 +105,17 @@ def offsets(admin: Admin, topic: str, partitions: Sequence[int], at: Any = "late
     return {each.partition: offset or 0 for each, offset in found.items()}
 
 
+def _partitions_of(admin: Admin, topic: str) -> range:
+    return range(len(admin.describe_topic(topic).partitions))
+
+
 def has_had_records(admin: Admin, topic: str) -> bool:
-    return any(offsets(admin, topic, range(len(admin.describe_topic(topic).partitions))).values())
+    return any(offsets(admin, topic, _partitions_of(admin, topic)).values())
 
 
 def has_expired_records(admin: Admin, topic: str) -> bool:
     """Returns whether a topic has lost its first records. Compaction does not move the start of a partition."""
-    return any(offsets(admin, topic, range(len(admin.describe_topic(topic).partitions)), "earliest").values())
+    return any(offsets(admin, topic, _partitions_of(admin, topic), "earliest").values())
 
 
 def describe_read(admin: Admin, topic: str, ends: Mapping[int, int]) -> str:
@@ -162,13 +166,13 @@ def check_changelog(admin: Admin, settings: Settings) -> None:
 
 
 def _table_outputs(plan: JobPlan) -> list[str]:
-    """Returns the topics that only get updates. Windows are left to retention, because their keys never end."""
+    """Returns the topics that only get updates. Leaves out windows, because compaction would keep them all forever."""
     others = {sink.topic for sink in plan.sinks if sink.is_windowed or not _has_only_updates(sink.results)}
     return sorted({sink.topic for sink in plan.sinks} - others)
 
 
 def _has_only_updates(node: Node) -> bool:
-    """False if events are merged in, whose keys may be null or repeat."""
+    """Returns whether all rows of a node are updates. Merged events are not: their keys may be null or repeat."""
     parents = [parent for parent in node.parents if not isinstance(parent, TableSource)]
     return node in node.updaters or bool(node.updaters and all(map(_has_only_updates, parents)))
 
@@ -185,8 +189,7 @@ def create_topics(admin: Admin, settings: Settings, plan: JobPlan) -> None:
     """Creates the other internal topics and the missing outputs. Other instances may do so at the same time."""
     has_run = _has_run(admin, settings)
     existing = set(admin.list_topics())
-    outputs = [settings.tasks, *(topic for node in plan.nodes for topic in node.topics)]
-    configs: dict[str, dict[str, Any]] = {topic: {} for topic in outputs if topic}
+    configs: dict[str, dict[str, Any]] = {topic: {} for topic in (settings.tasks, *plan.written_topics())}
     for topic in _table_outputs(plan):
         configs[topic] = dict(TABLE_CONFIG)
         if topic in existing and _has_retention(admin, topic):

@@ -112,7 +112,8 @@ class Writer:
     def _rejected(self, topic: str, records: pl.DataFrame, *, only_first: bool) -> tuple[list[int], pl.DataFrame]:
         """Returns the numbers of the records that the topic rejects, and these records with a `REASON`."""
         limit = _REJECTED_RECORDS_MAX
-        reasons = dict(islice(self._rejections(topic, records, 0), 1 if only_first else limit + 1))
+        wanted = 1 if only_first else limit + 1
+        reasons = dict(islice(self._rejections(topic, records, 0), wanted))
         rejected = records[list(reasons), :].with_columns(pl.Series(REASON, list(reasons.values()), pl.String))
         if len(reasons) > limit:
             hint = f"the topic rejects more than {limit} records of one batch; change its settings, or filter them out"
