@@ -30,7 +30,8 @@ def main(
     if action == "status":
         statuses = connect.status(cluster, config=config)
         _print(statuses, json)
-        return int(any(each.state in ("failed", "lost") for each in statuses.values()))
+        has_failed = any(each.state in ("failed", "lost") for each in statuses.values())
+        return 1 if has_failed else 0
     # A user's connector may be a module beside the file.
     sys.path.append(str(Path(file).resolve().parent))
     if action == "reset":
@@ -43,7 +44,7 @@ def main(
         problems = connect.check(pipelines, cluster, config=config)
         lines = (f"{name}: {problem or 'ok'}" for name, problem in problems.items())
         print(dumps(problems) if json else "\n".join(lines))
-        return int(any(problems.values()))
+        return 1 if any(problems.values()) else 0
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s")
     logging.getLogger("headwater.connect").setLevel(logging.INFO)
     runner = connect.Runner(pipelines, cluster, config=config)

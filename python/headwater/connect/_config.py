@@ -71,7 +71,10 @@ def _expand(value: Any) -> Any:
         return {name: _expand(item) for name, item in value.items()}
     if isinstance(value, list):
         return [_expand(item) for item in value]
-    if not isinstance(value, str) or not (names := _VARIABLE.findall(value)):
+    if not isinstance(value, str):
+        return value
+    names = _VARIABLE.findall(value)
+    if not names:
         return value
     if missing := [name for name in names if name not in os.environ]:
         raise ConfigError(f"the environment variable `{missing[0]}` is not set")
@@ -94,7 +97,8 @@ def _connector(settings: dict[str, Any]) -> Connector:
     if unknown := [name for name in settings if name not in fields]:
         raise ConfigError(f"unknown setting `{unknown[0]}`", hint=f"the settings are {', '.join(sorted(fields))}")
     for name, field in fields.items():
-        if name not in settings and field.default is field.default_factory is dataclasses.MISSING:
+        is_required = field.default is dataclasses.MISSING and field.default_factory is dataclasses.MISSING
+        if is_required and name not in settings:
             raise ConfigError(f"the setting `{name}` is missing")
     connector = found(**settings)
     validate(connector)
@@ -138,7 +142,9 @@ def fits(value: Any, hint: Any) -> bool:
     if origin is Literal:
         return value in arguments
     if origin in (list, dict) and arguments and isinstance(value, origin):
-        return all(fits(item, arguments[-1]) for item in (value.values() if origin is dict else value))
+        items = value.values() if origin is dict else value
+        return all(fits(item, arguments[-1]) for item in items)
     if origin is float:
         return isinstance(value, int | float)
-    return origin not in (str, int, bool, list, dict, os.PathLike, type(None)) or isinstance(value, origin)
+    is_checked = origin in (str, int, bool, list, dict, os.PathLike, type(None))
+    return not is_checked or isinstance(value, origin)

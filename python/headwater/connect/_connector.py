@@ -126,7 +126,8 @@ class Connector:
 
         By default, these are `topic`, `table`, `path`, and `url` without its login and query, where they exist.
         """
-        found = {name: value for name in ("url", "path", "table", "topic") if (value := getattr(self, name, None))}
+        settings = {name: getattr(self, name, None) for name in ("url", "path", "table", "topic")}
+        found = {name: value for name, value in settings.items() if value}
         if "url" in found:
             found["url"] = re.sub(r"(?<=://)[^/]*@|\?.*", "", str(found["url"]))
         if "path" in found and "://" not in str(found["path"]):
@@ -135,7 +136,7 @@ class Connector:
         return found
 
     def _make_paths_absolute(self) -> None:
-        """Keeps the runner's copy with its files if the program changes its working directory."""
+        """Makes the paths of the runner's copy absolute, because the program may change its working directory."""
 
     def _storage(self) -> object:
         """Returns a value that is equal on two machines if `identity` names the same data on both; None if unknown."""
@@ -184,7 +185,8 @@ class Source(Connector, ABC):
 
     def _known_topics(self, name: str) -> list[str]:
         """Returns the topics of the pipeline `name` that are known before it reads."""
-        return [topic] if isinstance(topic := getattr(self, "topic", None), str) else []
+        topic = getattr(self, "topic", None)
+        return [topic] if isinstance(topic, str) else []
 
     @abstractmethod
     def read(self, context: Context) -> Generator[Batch, None, None]:

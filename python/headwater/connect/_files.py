@@ -87,7 +87,7 @@ class FileSource(Source):
         known = dict(context.position)
         while True:
             versions = dict(self._list(context))
-            # An empty directory may be a mount point whose files will come back.
+            # Forget no file if the directory is empty, because it may be a mount point whose files will come back.
             if versions and (removed := known.keys() - versions.keys()):
                 yield Batch(position=dict.fromkeys(removed))
                 known = {name: entry for name, entry in known.items() if name in versions}
@@ -110,7 +110,8 @@ class FileSource(Source):
             name = path.relative_to(self.path)
             if not path.is_file() or any(part.startswith("_") or is_litter(part) for part in name.parts):
                 continue
-            if (text := name.as_posix().encode(errors="replace").decode()) != name.as_posix():
+            text = name.as_posix().encode(errors="replace").decode()
+            if text != name.as_posix():
                 context.warn(f"ignoring `{text}`, whose name is not UTF-8: rename it")
             elif self.format or path.suffix.lower() in _FORMATS:
                 yield name.as_posix(), _version(path.stat())
@@ -133,7 +134,7 @@ class FileSource(Source):
         size = 0
         for message in islice(self._messages(file, name, context), rows, None):
             rows += 1
-            error = message.error and f"`{name}`, row {rows}: {message.error}"
+            error = f"`{name}`, row {rows}: {message.error}" if message.error else message.error
             messages.append(Message(self.topic, message.value, message.key, [("file", name)], error=error))
             size += len(message.value)
             if len(messages) >= BATCH_RECORDS_MAX or size >= BATCH_BYTES_MAX:
@@ -150,7 +151,8 @@ class FileSource(Source):
         }
         file.seek(0)
         try:
-            yield from readers[self.format or _FORMATS[Path(name).suffix.lower()]](file)
+            read = readers[self.format or _FORMATS[Path(name).suffix.lower()]]
+            yield from read(file)
         except (ValueError, csv.Error) as error:
             # Not a dead letter, because the rows after it would be lost.
             hint = _HINTS.get(type(error), "repair or remove the file")
@@ -159,7 +161,8 @@ class FileSource(Source):
     def _message(self, row: Any, value: str | bytes) -> Message:
         if missing := [name for name in self.key if not isinstance(row, dict) or name not in row]:
             return Message(self.topic, value, error=f"the key column `{missing[0]}` is missing")
-        return Message(self.topic, value, to_bytes({name: row[name] for name in self.key} or None))
+        key = {name: row[name] for name in self.key}
+        return Message(self.topic, value, to_bytes(key or None))
 
     def _json_lines(self, file: BinaryIO) -> Iterator[Message]:
         while line := file.readline(self.record_bytes_max + 1):
@@ -188,7 +191,8 @@ class FileSource(Source):
                     if len(fields) != len(names):
                         raise ValueError(f"expected {len(names)} fields, found {len(fields)}")
                     row: dict[str, Any] = dict(zip(names, fields, strict=True))
-                    row |= {name: _TYPES[kind](row[name]) if row[name] else None for name, kind in self.types.items()}
+                    for name, kind in self.types.items():
+                        row[name] = _TYPES[kind](row[name]) if row[name] else None
                     yield self._message(row, dumps(row))
                 except ValueError as error:
                     yield Message(self.topic, dumps(fields), error=str(error))
@@ -199,7 +203,8 @@ class FileSource(Source):
         )
         for index in range(reader.num_row_groups):
             group = reader.metadata.row_group(index)
-            count = min(_PARQUET_ROWS_MAX, 1 + BATCH_BYTES_MAX * group.num_rows // max(1, group.total_byte_size))
+            fitting_rows = 1 + BATCH_BYTES_MAX * group.num_rows // max(1, group.total_byte_size)
+            count = min(_PARQUET_ROWS_MAX, fitting_rows)
             for batch in reader.iter_batches(count, [index], use_threads=False):
                 yield from (self._message(row, document(row)) for row in batch.to_pylist())
 
@@ -211,5 +216,6 @@ def _version(stat: os.stat_result) -> list[int]:
 def _checksum(file: BinaryIO, size: int) -> int:
     checksum = 0
     for start in range(0, size, BATCH_BYTES_MAX):
-        checksum = zlib.crc32(read_at(file.fileno(), min(BATCH_BYTES_MAX, size - start), start), checksum)
+        data = read_at(file.fileno(), min(BATCH_BYTES_MAX, size - start), start)
+        checksum = zlib.crc32(data, checksum)
     return checksum

@@ -56,4 +56,5 @@ def to_bytes(value: Any) -> bytes | None:
     """Encodes the key or value of a `Message`."""
     if value is None or isinstance(value, bytes):
         return value
-    return (value if isinstance(value, str) else dumps(value)).encode()
+    text = value if isinstance(value, str) else dumps(value)
+    return text.encode()

@@ -80,7 +80,8 @@ class LakeSink(Connector):
 
     def identity(self) -> dict[str, Any]:
         to = os.fspath(self.to).rstrip("/")
-        return {"topic": self.topic, "to": to if "://" in to or self.catalog is not None else Path(to).resolve()}
+        is_local = "://" not in to and self.catalog is None
+        return {"topic": self.topic, "to": Path(to).resolve() if is_local else to}
 
     def _make_paths_absolute(self) -> None:
         to = os.fspath(self.to)
@@ -89,7 +90,8 @@ class LakeSink(Connector):
             self.to = rewritten(self.to, str(Path(to).absolute()))
 
     def check(self, context: Context) -> None:
-        if (table := self._describe()) and table.topic != self.topic:
+        table = self._describe()
+        if table and table.topic != self.topic:
             raise PipelineError(f"the table holds the topic `{table.topic}`")
 
     def reset(self, context: Context) -> None:
@@ -134,8 +136,8 @@ def _export(
         worker.note_stored(transfer.stored_offsets)
         counted = progress
 
-    settings = lake.Exporter(cluster=clients.cluster, config=clients.for_scans, **sink._exporter_arguments())._settings
-    transfer = Transfer(settings, send_dead_letters, report, worker.warn)
+    exporter = lake.Exporter(cluster=clients.cluster, config=clients.for_scans, **sink._exporter_arguments())
+    transfer = Transfer(exporter._settings, send_dead_letters, report, worker.warn)
     while await_topic(worker, sink.topic):
         transfer.catch_up(is_following=True)
         report()

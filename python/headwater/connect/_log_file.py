@@ -94,7 +94,8 @@ class _File:
             return False
         length = min(_HEAD_BYTES, self.stat.st_size)
         with _opened(self.path, self.stat.st_ino) as copy, _opened(live.path, live.stat.st_ino) as original:
-            ours, theirs = (read_at(each, length, self.stat.st_size - length) for each in (copy, original))
+            ours = read_at(copy, length, self.stat.st_size - length)
+            theirs = read_at(original, length, self.stat.st_size - length)
             # If the live file was truncated just now, the next round decides.
             has_shrunk = os.fstat(original).st_size < live.stat.st_size
             return ours == theirs or has_shrunk or read_at(original, len(live.head), 0) != live.head
@@ -146,12 +147,14 @@ class LogSource(Source):
                 )
             # After a rotation, the next round finds the files under their new names.
             with suppress(_RotatedError):
-                if not (files := self._files()):
+                files = self._files()
+                if not files:
                     context.warn(f"`{self.path}` did not exist; waiting for it")
                     yield Batch(caught_up=True)
                     continue
                 files = _recognize(files, marks, context)
-                for file in [file for file in files if file.offset < file.stat.st_size]:
+                unread = [file for file in files if file.offset < file.stat.st_size]
+                for file in unread:
                     with _opened(file.path, file.stat.st_ino) as descriptor:
                         while lines := self._lines(file, descriptor, context):
                             marks = [each.mark() for each in files if each.offset]
@@ -191,7 +194,7 @@ class LogSource(Source):
         """Returns all files, the oldest first."""
         listed = self._list()
         files = []
-        # The live file first: if it is already truncated, its copy is complete.
+        # Open the live file first. If it is already truncated then, its copy is complete when we open that.
         for path in reversed(listed):
             with _opened(path) as descriptor:
                 stat = os.fstat(descriptor)
@@ -213,7 +216,7 @@ class LogSource(Source):
             context.warn("a line is longer than `record_bytes_max`, and was split into several records")
         elif file.is_live or time.time() - file.stat.st_mtime < _COMPLETE_SECONDS:
             return []
-        file.offset = file.offset + len(data)
+        file.offset += len(data)
         file.tail = zlib.crc32((before + data[-_HEAD_BYTES:])[-_HEAD_BYTES:])
         return [line.removesuffix(b"\r") for line in data.removesuffix(b"\n").split(b"\n")]
 
@@ -234,4 +237,6 @@ def _recognize(files: list[_File], marks: list[_Mark], context: Context) -> list
         elif mark.may_have_more:
             context.warn(f"a file was removed, compressed or truncated; any lines after byte {mark.offset} are missing")
     last = files[-1]
-    return [file for file in files if file.offset or file is last or not (last.is_live and file.may_be_copy_of(last))]
+    if not last.is_live:
+        return files
+    return [file for file in files if file.offset or file is last or not file.may_be_copy_of(last)]

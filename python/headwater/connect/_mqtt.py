@@ -66,7 +66,7 @@ class MqttSource(Source):
         return super().identity() | {"client_id": self.client_id}
 
     def check(self, context: Context) -> None:
-        # An anonymous session, which leaves that of a running pipeline alone.
+        # Use an anonymous session, so that a running pipeline keeps its own.
         with closing(_Session(self, "", keep=False)) as session:
             session.subscribe(self.filters)
 
@@ -100,7 +100,8 @@ class _Session:
     """A connection without its own thread, so that nothing is read while a batch is committed."""
 
     def __init__(self, source: MqttSource, client_id: str, *, keep: bool) -> None:
-        mqtt = self._mqtt = require("paho.mqtt.client", "connect")
+        mqtt = require("paho.mqtt.client", "connect")
+        self._mqtt = mqtt
         url = urlsplit(source.url)
         if url.scheme not in _PORTS or not url.hostname or "@" in source.url:
             raise ConfigError("`url` must be `mqtt://host:port` or `mqtts://host:port`, without user and password")
@@ -114,7 +115,8 @@ class _Session:
         self._backlog_at = time.monotonic()
         self.client = mqtt.Client(mqtt.CallbackAPIVersion.VERSION2, client_id, protocol=mqtt.MQTTv5, manual_ack=True)
         self.client.on_message = self._on_message
-        self.client.on_connect = self.client.on_subscribe = lambda *reply: self._replies.append(reply[2:4])
+        self.client.on_connect = self._on_reply
+        self.client.on_subscribe = self._on_reply
         self.client.on_unsubscribe = self._on_unsubscribe
         self.client.username_pw_set(source.username, source.password)
         if url.scheme == "mqtts":
@@ -146,11 +148,16 @@ class _Session:
         self._received.append(message)
         self._received_bytes += len(message.payload)
 
+    def _on_reply(self, _client: object, _data: object, details: Any, reason: Any, *_: object) -> None:
+        """Keeps the flags and the reason code of a connection, or the id and the reason codes of a subscription."""
+        self._replies.append((details, reason))
+
     def _on_unsubscribe(self, _client: object, _data: object, request: int, *_: object) -> None:
         self._unsubscribed = request
 
     def _step(self, seconds: float) -> None:
-        if (code := self.client.loop(seconds)) and not self._replies:
+        code = self.client.loop(seconds)
+        if code and not self._replies:
             raise ConnectionError(f"MQTT: {self._mqtt.error_string(code)}")
 
     def _wait(self, is_done: Callable[[], object]) -> None:
@@ -167,7 +174,7 @@ class _Session:
 
     def subscribe(self, filters: list[str]) -> None:
         options = self._mqtt.SubscribeOptions
-        # Otherwise every reconnection would repeat the retained messages.
+        # Ask for the retained messages only with a new subscription. Otherwise every reconnection would repeat them.
         once = options(qos=1, retainHandling=options.RETAIN_SEND_IF_NEW_SUB)
         for each in filters:
             self.client.subscribe(each, options=once)

@@ -119,4 +119,6 @@ def _size(value: object) -> int:
         return _VALUE_BYTES + sum(len(name) + _size(each) for name, each in value.items())
     if isinstance(value, list):
         return _VALUE_BYTES + sum(map(_size, value))
-    return _VALUE_BYTES + (len(value) if isinstance(value, str | bytes) else 0)
+    if isinstance(value, str | bytes):
+        return _VALUE_BYTES + len(value)
+    return _VALUE_BYTES

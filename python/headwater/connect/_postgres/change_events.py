@@ -76,7 +76,8 @@ class Events:
             where c.oid = {MARK} and n.oid = relnamespace"""
         found: tuple[str, bool] = database.execute(sql, relation.oid).fetchone() or (self.table, True)
         self._name_now, is_plain = found
-        self._from = f"{'only' if is_plain else ''} {quote_table(self._name_now)} t"
+        only = "only" if is_plain else ""
+        self._from = f"{only} {quote_table(self._name_now)} t"
         self._topic = topic_name(options.prefix, self.table)
         self._types = {name: look_up(database, oid, modifier) for name, oid, modifier in relation.columns}
         self._converters = [(name, kind.convert) for name, kind in self._types.items()]
@@ -93,7 +94,9 @@ class Events:
         self._source = dumps(source | dict.fromkeys(("xmin", "origin", "origin_lsn")))[:-1]
         self._key_start = self._value_start = self._end = ""
         if options.schemas:
-            self._key_start, self._value_start = (f'{{"schema":{dumps(each)},"payload":' for each in self._schemas())
+            key_schema, value_schema = self._schemas()
+            self._key_start = f'{{"schema":{dumps(key_schema)},"payload":'
+            self._value_start = f'{{"schema":{dumps(value_schema)},"payload":'
             self._end = "}"
 
     def _schemas(self) -> tuple[dict[str, Any], dict[str, Any]]:
@@ -102,7 +105,9 @@ class Events:
 
         fields = {name: member(name, kind.schema, optional=name not in self.key) for name, kind in self._types.items()}
         rows = [member(name, struct("Value", list(fields.values())), optional=True) for name in ("before", "after")]
-        return struct("Key", [fields[name] for name in self.key]), struct("Envelope", rows + _ENVELOPE) | {"version": 2}
+        key = struct("Key", [fields[name] for name in self.key])
+        value = struct("Envelope", rows + _ENVELOPE) | {"version": 2}
+        return key, value
 
     def _select(self, names: Sequence[str] = ()) -> str:
         """Returns a query for the same text as in the replication stream, which a cast to `text` does not give."""
@@ -122,8 +127,10 @@ class Events:
 
     def rows(self, after: Row) -> Iterator[Values]:
         """Reads the table in the order of its key. `after` is empty, or what `key_texts` has returned."""
-        order = f"order by {', '.join(f't.{quote(name)}' for name in self.key)}" if self.key else ""
-        return self._database.arrays(f"{self._select()} {self._key_is('>') if after else ''} {order}", *after.values())
+        columns = ", ".join(f"t.{quote(name)}" for name in self.key)
+        order = f"order by {columns}" if self.key else ""
+        condition = self._key_is(">") if after else ""
+        return self._database.arrays(f"{self._select()} {condition} {order}", *after.values())
 
     def truncated(self, transaction: Transaction, lsn: int) -> list[Message]:
         if not self._options.truncates:
@@ -150,13 +157,17 @@ class Events:
         before = None if old is None else self._row(old)
         if new is None:
             deleted = self._event("d", before, None, origin)
-            return (
-                [deleted, deleted._replace(value=None), *self._successor(old, transaction, origin)]
-                if self.key
-                else [deleted]
-            )
-        after = self._row(self._complete(old, new, transaction) if ... in new else new)
-        if before is None or (old_key := self._key_of(before)) == (new_key := self._key_of(after)):
+            if not self.key:
+                return [deleted]
+            return [deleted, deleted._replace(value=None), *self._successor(old, transaction, origin)]
+        if ... in new:
+            new = self._complete(old, new, transaction)
+        after = self._row(new)
+        if before is None:
+            return [self._event(op, None, after, origin)]
+        old_key = self._key_of(before)
+        new_key = self._key_of(after)
+        if old_key == new_key:
             return [self._event(op, before, after, origin)]
         deleted = self._event("d", before, None, origin)._replace(headers=[("__debezium.newkey", new_key)])
         created = self._event("c", None, after, origin)._replace(headers=[("__debezium.oldkey", old_key)])
@@ -171,7 +182,10 @@ class Events:
         if not self._is_deferrable or old is None:
             return []
         row = self._look_up(list(self._types), list(self.key_texts(old).values()), transaction)
-        return [self._event("u", None, self._row([row.get(name) for name in self._types]), origin)] if row else []
+        if not row:
+            return []
+        after = self._row([row.get(name) for name in self._types])
+        return [self._event("u", None, after, origin)]
 
     def _look_up(self, names: list[str], key: Values, transaction: Transaction) -> Row:
         """Returns the current text of those columns that still exist; nothing if the row does not."""
@@ -181,7 +195,8 @@ class Events:
             wait_while(lambda: self._database.value(sql), f"transaction {transaction.number} to become visible")
         self._visible = transaction
         existing = self._database.columns(self._name_now).keys()
-        if not (names := [name for name in names if name in existing]) or set(self.key) - existing:
+        names = [name for name in names if name in existing]
+        if not names or set(self.key) - existing:
             return {}
         texts = self._database.value(f"{self._select(names)} {self._key_is('=')}", *key)
         return dict(zip(names, texts or (), strict=False))

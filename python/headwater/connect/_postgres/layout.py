@@ -65,7 +65,8 @@ def breaking_changes(database: Postgres, oid: int, old: Layout, new: Layout, com
             if int(number) in (new["key"] or ()) or _has_row(database, oid, f"age(xmin) >= age('{altered_now}'::xid)"):
                 yield f"the column `{name}` was altered and the table rewritten"
     for number, (label, _) in old["labels"].items():
-        if (label_now := new["labels"].get(number, [label])[0]) != label:
+        label_now = new["labels"].get(number, [label])[0]
+        if label_now != label:
             yield f"the enum value `{label}` was renamed to `{label_now}`"
     if old["partitions"].items() - new["partitions"].items():
         yield "a partition was detached or dropped"
@@ -95,12 +96,16 @@ def other_changes(database: Postgres, oid: int, old: Layout, new: Layout) -> Ite
 
 def undone_changes(relation: Relation, layouts: Sequence[Layout]) -> Iterator[str]:
     """Describes what the events of a table have, but neither its stored layout nor the current one."""
-    names = {name for layout in layouts for name, *_ in layout["columns"].values()}
+    names: set[str] = set()
+    keys = []
+    for layout in layouts:
+        columns = layout["columns"]
+        names.update(name for name, *_ in columns.values())
+        keys.append({columns[str(number)][0] for number in layout["key"] or ()})
     for name in sorted({column.name for column in relation.columns} - names):
         yield f"some events have a column `{name}` that is gone; if it was renamed, copies have its values there"
     if not any(_has_order_of(relation, layout) for layout in layouts):
         yield "some events have their columns in another order; if columns swapped names, copies have them mixed up"
-    keys = [{layout["columns"][str(number)][0] for number in layout["key"] or ()} for layout in layouts]
     if relation.identity and set(relation.identity) not in keys:
         yield f"some events have the key `{'`, `'.join(relation.identity)}`, which is gone, so copies may be wrong"
 

@@ -57,7 +57,9 @@ def relation(data: bytes) -> Relation:
     at = 3
     while at < len(rest):
         end = rest.index(0, at + 1)
-        found.columns.append(Column(rest[at + 1 : end].decode(), *struct.unpack_from(">Ii", rest, end + 1)))
+        type_oid, modifier = struct.unpack_from(">Ii", rest, end + 1)
+        found.columns.append(Column(rest[at + 1 : end].decode(), type_oid, modifier))
+        # The byte before the name marks the columns of the identity. `f` means that it is the whole row.
         if rest[at] and not rest.startswith(b"f"):
             found.identity.append(found.columns[-1].name)
         at = end + 9
@@ -69,13 +71,16 @@ def change(data: bytes) -> tuple[Values | None, Values | None]:
     first, at = _values(data, 6)
     if data[5] == _NEW:
         return None, first
-    return first, _values(data, at + 1)[0] if at < len(data) else None
+    if at >= len(data):
+        return first, None
+    return first, _values(data, at + 1)[0]
 
 
 def _values(data: bytes, at: int) -> tuple[Values, int]:
     values: Values = []
+    count = data[at] << 8 | data[at + 1]
     at += 2
-    for _ in range(data[at - 2] << 8 | data[at - 1]):
+    for _ in range(count):
         if data[at] == _TEXT:
             start = at + 5
             at = start + _uint32(data, at + 1)[0]

@@ -107,8 +107,8 @@ class Stream:
                 continue
             self._follow_keepalive(cursor)
             ready = _readable([cursor, database.connection], _LINGER_SECONDS if messages else _POLL_SECONDS)
-            # A server that shuts down first ends ordinary sessions, and then demands an answer to a keepalive. Reading
-            # that would move the slot past the stored position.
+            # A server that shuts down first ends ordinary sessions such as `database`. Then it sends a keepalive that
+            # demands an answer. Stop before reading that, because the answer would move the slot past our position.
             if not ready or database.connection in ready:
                 return
 
@@ -143,8 +143,11 @@ class Stream:
     def _change(self, op: str, data: bytes, lsn: int) -> list[Message]:
         assert self._transaction is not None
         if op == "t":
-            tables = filter(None, map(self._tables.get, pgoutput.truncated(data)))
-            return [event for table in tables for event in table.truncated(self._transaction, lsn)]
+            messages: list[Message] = []
+            for table_id in pgoutput.truncated(data):
+                if table := self._tables.get(table_id):
+                    messages += table.truncated(self._transaction, lsn)
+            return messages
         table = self._tables[pgoutput.table_id(data)]
         return table.changed(op, *pgoutput.change(data), self._transaction, lsn) if table else []
 

@@ -143,7 +143,8 @@ class PostgresSource(DatabaseConnector, Source):
         """Checks that the tables are still published. The stream does not show that a table was recreated."""
         publication = self.publication or slot
         sql = f"select schemaname || '.' || tablename from pg_publication_tables where pubname = {MARK}"
-        if missing := set(self._tables) - {table for (table,) in database.execute(sql, publication)}:
+        published = {table for (table,) in database.execute(sql, publication)}
+        if missing := set(self._tables) - published:
             raise PipelineError(f"`{min(missing)}` is not in the publication `{publication}`", hint=START_AGAIN)
         for table, oid in self._oids.items():
             if _oid(database, table) != oid:
@@ -205,7 +206,9 @@ class PostgresSource(DatabaseConnector, Source):
 
     def _check_relation(self, database: Postgres, context: Context, relation: Relation) -> None:
         """Reports a schema change that was undone before the catalog was compared."""
-        for table in [table for table, oid in self._oids.items() if oid == relation.oid]:
+        for table, oid in self._oids.items():
+            if oid != relation.oid:
+                continue
             layouts = self._layouts.get(f"layout {table}"), read_layout(database, relation.oid)
             for change in undone_changes(relation, [layout for layout in layouts if layout]):
                 context.warn(f"in `{table}`, {change}")
@@ -219,8 +222,12 @@ class PostgresSource(DatabaseConnector, Source):
         if self._compared != compared:
             changed["compared"] = self._compared
         for table, oid in self._oids.items():
-            old = self._layouts.get(entry := f"layout {table}")
-            if oid not in oids or not (new := read_layout(database, oid)) or new == old:
+            if oid not in oids:
+                continue
+            entry = f"layout {table}"
+            old = self._layouts.get(entry)
+            new = read_layout(database, oid)
+            if not new or new == old:
                 continue
             if changes := ", and ".join(breaking_changes(database, oid, old or new, new, compared)):
                 problem = f"in `{table}`, {changes}; this has no events, so copies of the table may be wrong"
@@ -229,7 +236,8 @@ class PostgresSource(DatabaseConnector, Source):
                 context.warn(problem)
             for change in other_changes(database, oid, old or new, new):
                 context.warn(f"in `{table}`, {change}")
-            changed[entry] = self._layouts[entry] = new
+            changed[entry] = new
+            self._layouts[entry] = new
         return changed
 
     def _resume(self, database: Postgres, context: Context, slot: str) -> None:
@@ -285,7 +293,7 @@ class PostgresSource(DatabaseConnector, Source):
         transaction = transaction_at(micros, number, at[0] - 1)
         first = context.position.get("row", {}).get("table", "")
         tables = [table for table in self._tables if self.start == "earliest" and table >= first]
-        rows = (row for table in tables for row in self._rows(database, context, table))
+        rows = chain.from_iterable(self._rows(database, context, table) for table in tables)
         messages = []
         size = 0
         began = time.monotonic()
@@ -300,7 +308,8 @@ class PostgresSource(DatabaseConnector, Source):
                 yield Batch(messages, {"phase": "partial", "at": at, "row": last} if is_due else None, commit=is_due)
                 messages = []
                 size = 0
-                began = time.monotonic() if is_due else began
+                if is_due:
+                    began = time.monotonic()
         database.execute("commit")
         yield Batch(messages, {"phase": "stream", "at": at, "row": None})
 
@@ -332,7 +341,8 @@ class PostgresSource(DatabaseConnector, Source):
 
 
 def _oid(database: Postgres, table: str) -> int:
-    if (oid := database.value(f"select to_regclass({MARK})::oid", quote_table(table))) is None:
+    oid = database.value(f"select to_regclass({MARK})::oid", quote_table(table))
+    if oid is None:
         raise ConfigError(f"the table `{table}` does not exist")
     return int(oid)
 
@@ -382,7 +392,10 @@ def _check_slot_is_not_newer(database: Postgres, context: Context) -> None:
     """Fails if the slot is ahead of the stored position. Ours never is, so another cluster may have recreated it."""
     slot = _slot(context.name)
     at = context.position.get("at")
-    if at and (database.value(f"select confirmed_flush_lsn - '0/0' {_OUR_SLOT}", slot) or 0) > at[0]:
+    if not at:
+        return
+    confirmed = database.value(f"select confirmed_flush_lsn - '0/0' {_OUR_SLOT}", slot) or 0
+    if confirmed > at[0]:
         raise PipelineError(
             f"the replication slot `{slot}` is ahead of the stored position, so it may belong to another cluster",
             hint=f'if no other cluster uses the slot, reset with the setting `replaces="{slot}"`',

@@ -61,7 +61,9 @@ def logical(physical: str, name: str, **more: Any) -> dict[str, Any]:
 
 def member(name: str, schema: str | dict[str, Any], *, optional: bool = False) -> dict[str, Any]:
     """Returns the schema of a field of a struct."""
-    return {**({"type": schema} if isinstance(schema, str) else schema), "optional": optional, "field": name}
+    if isinstance(schema, str):
+        schema = {"type": schema}
+    return {**schema, "optional": optional, "field": name}
 
 
 def _unscaled(scale: int, text: str) -> str:
@@ -69,7 +71,8 @@ def _unscaled(scale: int, text: str) -> str:
         raise InexactError(text)
     # Through `Decimal`, because `int` limits the length of a text.
     number = int(Decimal(f"{text}e{scale}"))
-    length = (~number if number < 0 else number).bit_length() // 8 + 1
+    magnitude = ~number if number < 0 else number
+    length = magnitude.bit_length() // 8 + 1
     return b64encode(number.to_bytes(length, "big", signed=True)).decode()
 
 
@@ -96,7 +99,10 @@ def _days(text: str) -> int:
     if text in _INFINITE:
         return _INFINITE[text] >> 32
     year, month, day = map(int, text.removesuffix(" BC").split("-"))
-    cycles, year = divmod((1 - year if text.endswith("BC") else year) - 1, 400)
+    if text.endswith("BC"):
+        year = 1 - year
+    # The calendar repeats every 400 years, so move the date into the years 1 to 400.
+    cycles, year = divmod(year - 1, 400)
     return date(year + 1, month, day).toordinal() + cycles * _DAYS_IN_400_YEARS - _EPOCH_DAY
 
 
@@ -109,7 +115,8 @@ def _timestamp(unit_micros: int, text: str) -> int:
     if text in _INFINITE:
         return _INFINITE[text]
     day, clock, *era = text.split(" ")
-    count = _days(f"{day} BC" if era else day) * _DAY_MICROS // unit_micros + _time(unit_micros, clock)
+    days = _days(f"{day} BC" if era else day)
+    count = days * _DAY_MICROS // unit_micros + _time(unit_micros, clock)
     if count >= _INFINITE["infinity"]:
         raise InexactError("a time after the year 294246")
     return count
@@ -214,9 +221,8 @@ def _scalar(name: str, modifier: int) -> Type:
         scale = (((modifier - 4) & 0x7FF) ^ 0x400) - 0x400
         return Type(_decimal_schema(precision, scale), partial(_unscaled, scale))
     if name == "timestamptz":
-        return Type(
-            logical("string", "time.ZonedTimestamp"), partial(_zoned_timestamp, 6 if modifier < 0 else modifier)
-        )
+        digits = 6 if modifier < 0 else modifier
+        return Type(logical("string", "time.ZonedTimestamp"), partial(_zoned_timestamp, digits))
     if name in _IN_MILLISECONDS and 0 <= modifier <= 3:
         return _IN_MILLISECONDS[name]
     return _BY_NAME.get(name, _TEXT)

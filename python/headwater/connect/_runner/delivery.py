@@ -134,8 +134,9 @@ class _Delivery:
         self._consumer.assign([])
         self._consumer.assign([(sink.topic, partition) for partition in resumed])
         self._history.continue_at(resumed)
-        if has_changed := resumed.text != checkpoint.text:
-            # Stored at once: after a restart, "earliest" and "latest" would mean other offsets.
+        has_changed = resumed.text != checkpoint.text
+        if has_changed:
+            # Store the offsets at once, because "earliest" and "latest" would mean other offsets after a restart.
             self._origin = {"cluster": self._cluster_id, "topic": sink.topic, "topic id": resumed.topic_id}
             self._write([], {str(partition): offset for partition, offset in resumed.items()})
         self._note_stored()
@@ -155,7 +156,8 @@ class _Delivery:
         if self._origin["topic id"] not in (None, topic.topic_id) or len(topic.partitions) > len(self._offsets):
             self.resume()
         for records in self._merge.batches():
-            if (offsets := self._merge.offsets()) != self._offsets:
+            offsets = self._merge.offsets()
+            if offsets != self._offsets:
                 self._deliver(records, offsets)
         if time.monotonic() > began_at + _SLOW_ROUND_SECONDS:
             self.resume()
@@ -165,11 +167,12 @@ class _Delivery:
     def _deliver(self, records: Sequence[Record], offsets: dict[str, int]) -> None:
         """Writes one batch, or several if compressed records have become too large for one."""
         sink = self._sink
-        parsed = list[tuple[Record, Any]]()
+        parsed: list[tuple[Record, Any]] = []
         sink._inflated_bytes = 0
         for at, record in enumerate(records):
             if sink._inflated_bytes >= BATCH_BYTES_MAX:
-                self._write(parsed, self._offsets | {str(each.partition): each.offset + 1 for each in records[:at]})
+                passed = {str(each.partition): each.offset + 1 for each in records[:at]}
+                self._write(parsed, self._offsets | passed)
                 parsed = []
                 sink._inflated_bytes = 0
             try:
@@ -186,7 +189,10 @@ class _Delivery:
         sleep(0)
         # Dead letters are committed before the position moves past them.
         self._output.commit()
-        lasts = {at: last for at, offset in offsets.items() if (last := self._history.before(int(at), offset))}
+        lasts = {}
+        for partition, offset in offsets.items():
+            if last := self._history.before(int(partition), offset):
+                lasts[partition] = last
         position = {"format": POSITION_FORMAT, "origin": self._origin, "offsets": offsets, "last records": lasts}
         try:
             if parsed or self._sink_stores_position:
@@ -194,6 +200,7 @@ class _Delivery:
         except BadRecordError as error:
             if not parsed:
                 raise
+            # The error does not name its record, so write the halves separately until only that record is left.
             half = (len(parsed) + 1) // 2
             if len(parsed) == 1:
                 self._reject(parsed[0][0], error)

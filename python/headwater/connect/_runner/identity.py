@@ -68,10 +68,16 @@ class Identity:
 
     def check(self, stored: object, other: str = "another pipeline") -> None:
         """Raises `PipelineError` if `stored` is the identity of a different pipeline."""
-        if not isinstance(stored, dict) or (token := _digest(_settings(stored))) == self._connector.replaces:
+        if not isinstance(stored, dict):
             return
-        if names := [name for name in _settings(self.digests | stored) if stored.get(name) != self.digests.get(name)]:
-            problem = "has a different " + ("`type`" if "type" in names else " and ".join(f"`{n}`" for n in names))
+        token = _digest(_settings(stored))
+        if token == self._connector.replaces:
+            return
+        names = [name for name in _settings(self.digests | stored) if stored.get(name) != self.digests.get(name)]
+        if "type" in names:
+            problem = "has a different `type`"
+        elif names:
+            problem = "has a different " + " and ".join(f"`{name}`" for name in names)
         elif stored.get(_MACHINE) != self.digests[_MACHINE] and stored.get(_STORAGE, "") != self._storage():
             problem = "uses the same path or address on another machine, where it may name other data"
         else:
@@ -85,6 +91,8 @@ class Identity:
     def check_status(self, entries: Mapping[str, Any]) -> None:
         """Checks the status topic. A pipeline that ended before it stored anything, as after a typo, frees its name."""
         status = read_status(entries)
-        stored = entries.get(IDENTITY) or (entries.get("owner identity") if status and status._is_alive else None)
+        stored = entries.get(IDENTITY) or None
+        if stored is None and status and status._is_alive:
+            stored = entries.get("owner identity")
         details = f" ({status.connector}, {status.state} on {status.runner})" if status else ""
         self.check(stored, f"another pipeline{details}")

@@ -53,9 +53,10 @@ class Merge:
         size = 0
         empty = list(goal)
         while behind:
-            if empty and (
-                empty := [each for each in empty if not self._queues[each] and self._next(each) < ends[each]]
-            ):
+            if empty:
+                # The next record is only known once each partition that has more records has some in its queue.
+                empty = [each for each in empty if not self._queues[each] and self._next(each) < ends[each]]
+            if empty:
                 if not self._poll(empty):
                     yield batch
                     batch = []
@@ -65,14 +66,16 @@ class Merge:
                 continue
             number = self._heads[0][1]
             queue = self._queues[number]
-            batch.append(record := queue.popleft())
+            record = queue.popleft()
+            batch.append(record)
             size += len(record.value or b"") + len(record.key or b"")
             for name, value in record.headers:
                 size += len(name) + len(value or b"")
             if queue:
                 heapq.heapreplace(self._heads, (queue[0].timestamp, number))
             else:
-                empty = [heapq.heappop(self._heads)[1]]
+                heapq.heappop(self._heads)
+                empty = [number]
             if self._next(number) >= goal[number]:
                 behind.discard(number)
             if len(batch) >= BATCH_RECORDS_MAX or size >= BATCH_BYTES_MAX:
@@ -88,7 +91,8 @@ class Merge:
     def _ends(self) -> dict[int, int]:
         """Returns the high watermarks, because a transaction is committed shortly before it becomes readable."""
         with waiting(CLUSTER):
-            return {at.partition: end or 0 for at, end in self._admin.list_offsets(self._consumer.assignment()).items()}
+            ends = self._admin.list_offsets(self._consumer.assignment())
+        return {at.partition: end or 0 for at, end in ends.items()}
 
     def _await(self, numbers: list[int]) -> None:
         topic, number = self._partitions[numbers[0]]
@@ -104,7 +108,8 @@ class Merge:
         records = self._consumer.poll(max_records=share, timeout=POLL_SECONDS)
         self._history.after_poll()
         for record in records:
-            if not (queue := self._queues[record.partition]):
+            queue = self._queues[record.partition]
+            if not queue:
                 heapq.heappush(self._heads, (record.timestamp, record.partition))
             queue.append(record)
         before = self._polled

@@ -110,9 +110,10 @@ class Runner(Runnable[PipelineWorker, Statuses]):
         # The original errors may contain secrets, so only their redacted text is passed on.
         errors = {worker.name: _redacted(worker.error, worker.redact) for worker in failed if worker.error}
         messages = [f"pipeline `{name}`: {error.message[:TEXT_LENGTH_MAX]}" for name, error in errors.items()]
-        hints = [
-            f"`{name}`: {error.hint}" if len(errors) > 1 else error.hint for name, error in errors.items() if error.hint
-        ]
+        hints = []
+        for name, error in errors.items():
+            if error.hint:
+                hints.append(f"`{name}`: {error.hint}" if len(errors) > 1 else error.hint)
         return PipelineError("\n".join(messages), hint="\n".join(hints))
 
     def _repr_html_(self) -> str:
@@ -191,12 +192,12 @@ def reset(pipelines: Mapping[str, Connector], cluster: ClusterLike, *, config: M
 
 
 def _reset(cluster: Cluster, name: str, connector: Connector) -> None:
-    cluster.create(status := status_topic(name))
+    status = status_topic(name)
+    topic = position_topic(name)
+    cluster.create(status)
     cluster.write(status, {"owner": None})
     with cluster.clients.producer(transactional_id=transactional_id(name)) as producer, producer.transaction():
-        position: dict[str, Any] = (
-            cluster.read(topic, log.warning) if cluster.has(topic := position_topic(name)) else {}
-        )
+        position: dict[str, Any] = cluster.read(topic, log.warning) if cluster.has(topic) else {}
         Identity(name, connector).check(position.get(IDENTITY))
         connector.reset(Context(name, position, log.warning, cluster.admin))
         put(producer, topic, dict.fromkeys(position))

@@ -64,8 +64,12 @@ class Status:
         return self.state in ("starting", "running", "retrying")
 
     def _notes(self) -> list[str]:
-        bad_rows = self.bad_rows and f"bad rows: {self.bad_rows:,}"
-        notes = (self.error, self.blocked_by and f"waiting for {self.blocked_by}", bad_rows, *self.warnings)
+        notes = [self.error]
+        if self.blocked_by:
+            notes.append(f"waiting for {self.blocked_by}")
+        if self.bad_rows:
+            notes.append(f"bad rows: {self.bad_rows:,}")
+        notes += self.warnings
         return [f"{self.name}: {note}" for note in notes if note]
 
 
@@ -81,22 +85,30 @@ class Statuses(dict[str, Status]):
         return rows
 
     def _notes(self) -> list[str]:
-        return [note for each in self.values() for note in each._notes()]
+        notes: list[str] = []
+        for each in self.values():
+            notes += each._notes()
+        return notes
 
     def _counts(self) -> tuple[int, int]:
         done = sum(each.records for each in self.values())
-        return done, done + sum(each.lag or 0 for each in self.values() if each.lag_unit in ("records", "rows"))
+        left = sum(each.lag or 0 for each in self.values() if each.lag_unit in ("records", "rows"))
+        return done, done + left
 
     def _line(self) -> str:
-        states = (f"waiting for {each.blocked_by}" if each.blocked_by else each.state for each in self.values())
-        pairs = zip(self.values(), states, strict=True)
-        return "; ".join(f"{each.name} {state}, {each.records:,} records" for each, state in pairs)
+        parts = []
+        for each in self.values():
+            state = f"waiting for {each.blocked_by}" if each.blocked_by else each.state
+            parts.append(f"{each.name} {state}, {each.records:,} records")
+        return "; ".join(parts)
 
     def __str__(self) -> str:
-        rows = [tuple(map(str.upper, _HEAD)), *self._rows()]
+        if not self:
+            return "no pipelines"
+        rows = [tuple(title.upper() for title in _HEAD), *self._rows()]
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
-        return "\n".join(lines + self._notes()) if self else "no pipelines"
+        return "\n".join(lines + self._notes())
 
     def _repr_html_(self) -> str:
         return html.table("Pipelines", _HEAD, self._rows(), "; ".join(self._notes()))
@@ -122,7 +134,8 @@ def status(cluster: ClusterLike, *, config: Mapping[str, Any] | None = None) -> 
 
     def read_all() -> Statuses:
         with closing(Cluster(cluster, config)) as opened:
-            return Statuses({name: each for name in opened.pipelines() if (each := _last_report(opened, name))})
+            reports = {name: _last_report(opened, name) for name in opened.pipelines()}
+        return Statuses({name: report for name, report in reports.items() if report})
 
     return watched("status", read_all, log)
 

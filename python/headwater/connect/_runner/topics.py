@@ -91,12 +91,14 @@ class Cluster:
 
     def pipelines(self) -> list[str]:
         """Returns the names of the pipelines whose status topic the user may see."""
-        return sorted(found[1] for topic in self.topics() if (found := re.fullmatch(r"_connect-(.+)\.status", topic)))
+        matches = (re.fullmatch(r"_connect-(.+)\.status", topic) for topic in self.topics())
+        return sorted(found[1] for found in matches if found)
 
     def end(self, topic: str) -> int:
         """Returns the high watermark of a compacted topic."""
         with waiting(CLUSTER):
-            return next(iter(self.admin.list_offsets([(topic, 0)]).values())) or 0
+            (end,) = self.admin.list_offsets([(topic, 0)]).values()
+        return end or 0
 
     def has_records(self, topic: str) -> bool:
         """Returns whether a topic has a committed record; False if the user may not read it."""
@@ -121,7 +123,10 @@ class Cluster:
             for records, ends in read_to_end(self.admin, consumer, consumer.poll):
                 sleep(0)
                 for record in records:
-                    if record.offset < ends[0] and not entries.add(record) and foreign is None:
+                    if record.offset >= ends[0]:
+                        continue
+                    is_ours = entries.add(record)
+                    if not is_ours and foreign is None:
                         foreign = record.offset
         if foreign is not None:
             warn(f"ignoring records that another program wrote to `{topic}`, the first at offset {foreign}")
@@ -138,4 +143,8 @@ class Cluster:
         partitions = [(topic, each.partition) for each in self.admin.describe_topic(topic).partitions]
         starts = self.admin.list_offsets(partitions, at="earliest")
         ends = self.admin.list_offsets(partitions)
-        return sum(max(0, (ends[each] or 0) - offsets.get(str(each.partition), starts[each] or 0)) for each in ends)
+        total = 0
+        for each, end in ends.items():
+            position = offsets.get(str(each.partition), starts[each] or 0)
+            total += max(0, (end or 0) - position)
+        return total

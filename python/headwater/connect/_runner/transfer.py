@@ -25,7 +25,7 @@ from headwater.errors import AuthorizationError, BrokerError, HeadwaterError
 BUFFER_BYTES_MAX = 8 << 20
 # The key of the format in the position topic.
 _FORMAT = "_format"
-# The timestamps of the source order a truncation among the changes in other partitions.
+# Keep the timestamps of the source, because they order a truncation among the changes in other partitions.
 _TABLE = {**TABLE_CONFIG, "message.timestamp.type": "CreateTime"}
 _TABLE_WITHOUT_KEY = {"cleanup.policy": "delete", "retention.ms": -1, "retention.bytes": -1}
 
@@ -40,7 +40,8 @@ class Output:
     def __init__(self, worker: PipelineWorker) -> None:
         self._worker = worker
         source = worker.connector if isinstance(worker.connector, Source) else None
-        self._partitions, self._topic_config = (source.partitions, source.topic_config) if source else (None, {})
+        self._partitions = source.partitions if source else None
+        self._topic_config = source.topic_config if source else {}
         # Entries of the position that the next transaction adds.
         self._pending: dict[str, Any] = {}
         self._bytes_max = worker.connector.record_bytes_max
@@ -67,7 +68,8 @@ class Output:
         cluster = worker.cluster
         position = cluster.read(topic, worker.warn)
         check_format(position.pop(_FORMAT, None))
-        worker.identity.check(identity := position.pop(IDENTITY, None))
+        identity = position.pop(IDENTITY, None)
+        worker.identity.check(identity)
         self._pending = position.overwritten
         self._identity = identity
         if identity and (self._pending or identity != worker.identity.complete()):
@@ -112,7 +114,8 @@ class Output:
         if not self._is_open:
             self._producer.begin_transaction()
             self._is_open = True
-            if (identity := self._worker.identity.complete()) != self._identity:
+            identity = self._worker.identity.complete()
+            if identity != self._identity:
                 self._pending |= {IDENTITY: identity, _FORMAT: POSITION_FORMAT}
                 self._identity = identity
             put(self._producer, position_topic(self._worker.name), self._pending)
@@ -137,9 +140,7 @@ class Output:
             )
         wanted = {name: str(value) for name, value in (defaults | self._topic_config).items()}
         try:
-            config = {
-                name: each.value or "" for name, each in self._worker.cluster.admin.describe_topic_config(topic).items()
-            }
+            entries = self._worker.cluster.admin.describe_topic_config(topic)
         except AuthorizationError:
             self._worker.warn(f"cannot check that `{topic}` keeps old rows without the permission DescribeConfigs")
             return has_key and "compact" in wanted["cleanup.policy"]
@@ -147,6 +148,7 @@ class Output:
             # Another broker may not know a new topic yet.
             error.retriable |= error.code == "UNKNOWN_TOPIC_OR_PARTITION"
             raise
+        config = {name: entry.value or "" for name, entry in entries.items()}
         policy = config["cleanup.policy"]
         different = ", ".join(f"`{name}={value}`" for name, value in wanted.items() if config.get(name) != value)
         if "compact" in policy and not has_key:
@@ -176,7 +178,8 @@ class Output:
             topic, value, key, headers, timestamp, error = message
             value = to_bytes(value)
             key = to_bytes(key)
-            if (size := len(value or b"") + len(key or b"")) > self._bytes_max:
+            size = len(value or b"") + len(key or b"")
+            if size > self._bytes_max:
                 error = error or f"a record for `{topic}` has {size:,} bytes, more than `record_bytes_max`"
             if error is not None:
                 self.reject(BadRecord(topic, None, None, key, value, headers or (), error))
@@ -198,7 +201,8 @@ class Output:
         self._begin()
         if topic not in self._topics:
             self._create(topic)
-        self._producer.produce(topic, **dead_letter(record._replace(error=reason), self._bytes_max)._asdict())
+        letter = dead_letter(record._replace(error=reason), self._bytes_max)
+        self._producer.produce(topic, **letter._asdict())
         self._dead_letters += 1
 
     def commit(self) -> None:

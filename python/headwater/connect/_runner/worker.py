@@ -86,7 +86,8 @@ class PipelineWorker(Worker):
     def attempt(self) -> None:
         if self._claim is None:
             self.cluster.create(self._topic)
-            self.identity.check_status(stored := self.cluster.read(self._topic, self.warn))
+            stored = self.cluster.read(self._topic, self.warn)
+            self.identity.check_status(stored)
             self.has_run = self.identity.has_settings(stored.get(IDENTITY))
             claim = uuid.uuid4().hex
             self.update(updated_ms=int(time.time() * 1000))
@@ -174,7 +175,8 @@ class PipelineWorker(Worker):
 
     def _owns(self) -> bool:
         """Returns whether the latest claim is ours, and stops the pipeline otherwise."""
-        if (end := self.cluster.end(self._topic)) != self._checked_offset:
+        end = self.cluster.end(self._topic)
+        if end != self._checked_offset:
             entries = self.cluster.read(self._topic, self.warn)
             if entries.get("owner") != self._claim:
                 self._is_fenced = True

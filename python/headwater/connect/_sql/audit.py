@@ -52,7 +52,8 @@ def _format(value: Any) -> str | None:
     if not isinstance(value, str):
         return None if value is None else "numbers"
     if found := TIME_TEXT.fullmatch(value):
-        return f"times like 2001-02-03{found[1]}04:05:06{found[2] or ''}" if found[1] else "dates"
+        separator, offset = found.groups()
+        return f"times like 2001-02-03{separator}04:05:06{offset or ''}" if separator else "dates"
     return f"text of {len(value)} digits" if value.isdigit() else "text"
 
 
@@ -93,10 +94,12 @@ class _Findings:
         rows += [(each, False) for each in fingerprint.split(others)]
         counts = Counter(fingerprint.key(each) for each, _ in rows)
         for each, is_behind in rows:
-            known = sent.get(key := fingerprint.key(each), b"")
+            key = fingerprint.key(each)
+            known = sent.get(key, b"")
             if counts[key] > 1:
                 self.has_equal_keys = True
-                self.same += each if each == known else b""
+                if each == known:
+                    self.same += each
             elif each == known:
                 self.same += each
             elif fingerprint.version(each) == fingerprint.version(known):
@@ -161,7 +164,8 @@ class Audit:
             return {}
         summary = self._summary
         before = asdict(self._summary)
-        cost = summary.rows * max(1, summary.sent_bytes / max(summary.sent_rows, 1) / _ROW_BYTES)
+        row_bytes = summary.sent_bytes / max(summary.sent_rows, 1)
+        cost = summary.rows * max(1, row_bytes / _ROW_BYTES)
         is_small = cost <= (_ROWS_AT_START_MAX if is_first else ROWS_PER_SECOND)
         if not is_small and abs(time.time() - summary.audited) < cost / ROWS_PER_SECOND:
             return {}
@@ -173,11 +177,14 @@ class Audit:
             self._report(found, position["last"][0], has_same_columns=columns == summary.columns)
         self._has_baseline = True
         summary.columns = columns
-        summary.audited = summary.audited if is_small else time.time()
+        if not is_small:
+            summary.audited = time.time()
         accepted = found.changed + found.missed
         if sum(map(len, self._entries)) > 2 * len(found.same) + _ENTRY_BYTES_MIN:
             return self._write(0, bytes(found.same + accepted))
-        return self._append(fingerprint.split(accepted)) if accepted or asdict(summary) != before else {}
+        if not accepted and asdict(summary) == before:
+            return {}
+        return self._append(fingerprint.split(accepted))
 
     def _columns(self) -> str:
         return _hash(self._database.columns(self._table))
@@ -185,7 +192,8 @@ class Audit:
     def _check_formats(self) -> None:
         if not isinstance(self._database, Postgres):
             sql = f"select distinct headwater_format({self._column}) from {quote_table(self._table)} order by 1 limit 5"
-            if len(formats := [each for (each,) in self._database.execute(sql) if each]) > 1:
+            formats = [each for (each,) in self._database.execute(sql) if each]
+            if len(formats) > 1:
                 self._warn(f"rows can be missed, because `{self._order[0]}` mixes {' and '.join(formats)}")
 
     def _compare(self, position: Mapping[str, Any]) -> _Findings:
@@ -198,13 +206,15 @@ class Audit:
             parameters = last
         where = f"where {self._column} <= {MARK}"
         count = 0
-        behind, others = ([bytearray() for _ in range(self._summary.buckets)] for _ in range(2))
+        behind = [bytearray() for _ in range(self._summary.buckets)]
+        others = [bytearray() for _ in range(self._summary.buckets)]
         found = self._database.fingerprints(self._table, self._order, is_behind, where, *parameters, last[0])
         with closing(found):
             for each, passes in found:
                 count += 1
                 buckets = behind if passes or not self._has_baseline else others
-                if (number := fingerprint.bucket(each)) < len(buckets):
+                number = fingerprint.bucket(each)
+                if number < len(buckets):
                     buckets[number].extend(each)
         findings = _Findings()
         self._summary.rows = count
@@ -237,7 +247,8 @@ class Audit:
                 f"several rows of `{table}` have the same key, so the source can miss them, and compaction keeps only "
                 "one; set `key` to the columns that identify a row"
             )
-        if (one_in := fingerprint.BUCKETS // self._summary.buckets) > 1:
+        one_in = fingerprint.BUCKETS // self._summary.buckets
+        if one_in > 1:
             self._warn(
                 f"`{table}` is so large that only 1 row in {one_in} is checked, so missed rows can stay "
                 "unnoticed; a `postgres-source` misses none, and `audit = false` ends the checks and this warning"
@@ -249,12 +260,16 @@ class Audit:
         for entry in self._entries:
             for each in fingerprint.split(entry):
                 buckets[fingerprint.bucket(each)].extend(each)
-        return ({fingerprint.key(each): each for each in fingerprint.split(bucket)} for bucket in buckets)
+        for bucket in buckets:
+            yield {fingerprint.key(each): each for each in fingerprint.split(bucket)}
 
     def _append(self, fingerprints: Iterable[bytes]) -> dict[str, Any]:
         summary = self._summary
         entries = self._entries
-        first = len(entries) - bool(entries and len(entries[-1]) < _ENTRY_BYTES_MIN)
+        first = len(entries)
+        if entries and len(entries[-1]) < _ENTRY_BYTES_MIN:
+            # Extend the small last entry instead of starting a new one.
+            first -= 1
         added = (each for each in fingerprints if fingerprint.bucket(each) < summary.buckets)
         changed = self._write(first, b"".join([*entries[first:], *added]))
         limit = ROWS_MAX * fingerprint.BYTES

@@ -52,7 +52,8 @@ def restore_binary(row: Row) -> None:
         if header not in (_HEADER, _TYPES_HEADER) or not value:
             continue
         try:
-            for name in loads(value.decode()) if header == _HEADER else _binary_columns(value):
+            names = loads(value.decode()) if header == _HEADER else _binary_columns(value)
+            for name in names:
                 text = row.fields.get(name)
                 if text is not None and not isinstance(text, bytes):
                     row.fields[name] = b64decode(text, validate=True)

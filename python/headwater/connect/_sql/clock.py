@@ -20,7 +20,7 @@ from headwater.errors import ConfigError
 # The groups are the separator and the offset.
 TIME_TEXT = re.compile(r"\d{4}-\d\d-\d\d(?:([ T])\d\d:\d\d(?::\d\d(?:\.\d+)?)? ?(Z|[+-]\d\d:\d\d)?)?")
 _PER_SECOND = {"s": 1, "ms": 10**3, "us": 10**6, "ns": 10**9}
-# No zone sets its clocks back by more.
+# How far to look ahead for a change of the clocks. No zone sets them back by more than this.
 _AHEAD_MINUTES = 180
 _TIMESTAMPTZ = 1184
 _TIMESTAMP = 1114
@@ -81,4 +81,5 @@ class Clock:
         coming = "greatest(now(), date_trunc('minute', now()) + minutes * interval '1 minute')"
         sql = f"""select min({coming} at time zone {zone})::{self._type}::text
             from generate_series(0, {_AHEAD_MINUTES}) as minutes"""
-        return f"{self._column} <= {MARK}", [database.value(sql, "UTC" if self._oid == _TIMESTAMPTZ else self._zone)]
+        limit = database.value(sql, "UTC" if self._oid == _TIMESTAMPTZ else self._zone)
+        return f"{self._column} <= {MARK}", [limit]

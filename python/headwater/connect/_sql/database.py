@@ -126,8 +126,8 @@ class DatabaseConnector(Connector):
         if isinstance(error, sqlite3.OperationalError):
             return any(word in str(error) for word in ("is locked", "disk"))
         if hasattr(error, "pgcode"):
-            # No code: the connection failed. The others: connection, read-only after a failover, deadlock, resources,
-            # in use, lock timeout, shutdown.
+            # An error without a code means that the connection failed. The codes mean, in this order: a connection
+            # error, read-only after a failover, a deadlock, no resources, an object in use, a lock timeout, a shutdown.
             return error.pgcode is None or error.pgcode.startswith(("08", "25006", "40", "53", "55006", "55P03", "57"))
         return super().is_temporary(error)
 
@@ -136,7 +136,8 @@ def _address(url: str) -> list[str | None]:
     """Returns the parts of a PostgreSQL URL that select the data, with the defaults that libpq takes."""
     login = r"(?:(?P<user>[^:/]*)[^/]*@)?"
     place = r"(?P<host>[^/?]*?)(?::(?P<port>\d+))?(?:/(?P<dbname>[^?]*))?"
-    if not (found := re.fullmatch(rf"\w+://{login}{place}(?:\?(?P<query>.*))?", url)):
+    found = re.fullmatch(rf"\w+://{login}{place}(?:\?(?P<query>.*))?", url)
+    if not found:
         return []
     variables = {"host": "PGHOST", "port": "PGPORT", "dbname": "PGDATABASE", "user": "PGUSER", "service": "PGSERVICE"}
     parts = {name: os.environ.get(variable, "") for name, variable in variables.items()}
@@ -214,7 +215,10 @@ class Database(ABC):
 
     def first(self, table: str, order: Sequence[str], rest: str = "", *parameters: Any) -> list[Any]:
         """Returns the values of `order` in the first row; nothing if there is no row."""
-        return [value for _, values, _ in self.select(table, order, f"{rest} limit 1", *parameters) for value in values]
+        found: list[Any] = []
+        for _, values, _ in self.select(table, order, f"{rest} limit 1", *parameters):
+            found += values
+        return found
 
     @abstractmethod
     def for_rows(self, before: str, types: Mapping[str, str], rows: Sequence[_rows.Row], after: str) -> int:
@@ -262,7 +266,8 @@ class Sqlite(Database):
     pairs = f"json_each({MARK})"
 
     def __init__(self, path: Path, create: bool) -> None:
-        if not (needed := path.parent if create else path).exists():
+        needed = path.parent if create else path
+        if not needed.exists():
             raise ConfigError(f"`{needed}` does not exist")
         self.connection = sqlite3.connect(path, timeout=_BUSY_SECONDS, isolation_level=None)
         self.columns_max = self.connection.getlimit(sqlite3.SQLITE_LIMIT_COLUMN)
@@ -293,14 +298,12 @@ class Sqlite(Database):
         return dict(self.execute(f"select name, type from pragma_table_xinfo({MARK})", table))
 
     def generated_columns(self, table: str) -> list[str]:
-        return [
-            name for (name,) in self.execute(f"select name from pragma_table_xinfo({MARK}) where hidden > 1", table)
-        ]
+        sql = f"select name from pragma_table_xinfo({MARK}) where hidden > 1"
+        return [name for (name,) in self.execute(sql, table)]
 
     def primary_key(self, table: str) -> list[str]:
-        return [
-            name for (name,) in self.execute(f"select name from pragma_table_info({MARK}) where pk order by pk", table)
-        ]
+        sql = f"select name from pragma_table_info({MARK}) where pk order by pk"
+        return [name for (name,) in self.execute(sql, table)]
 
     def unique_constraints(self, table: str) -> list[tuple[str, list[str], bool]]:
         sql = f"""select case origin when 'c' then i.name else 'unique (' || group_concat(c.name, ', ') || ')' end,
@@ -339,12 +342,16 @@ class Sqlite(Database):
 
     def for_rows(self, before: str, types: Mapping[str, str], rows: Sequence[_rows.Row], after: str) -> int:
         # `where` keeps the parser from reading `on conflict` as part of a join.
-        query = f"select {', '.join(f'? as {quote(name)}' for name in types)} where true"
+        selected = ", ".join(f"? as {quote(name)}" for name in types)
+        query = f"select {selected} where true"
         columns = [(name, bool(re.search("char|clob|text", kind.lower()))) for name, kind in types.items()]
         documents = [name for name, kind in types.items() if kind == _SQLITE_DOCUMENT]
-        fields = (_with_documents(row, documents) for row in rows)
-        values = ([_for_sqlite(each.get(name), is_text) for name, is_text in columns] for each in fields)
-        return int(self.connection.executemany(f"{before} {query} {after}", values).rowcount)
+
+        def values_of(row: _rows.Row) -> list[Any]:
+            fields = _with_documents(row, documents)
+            return [_for_sqlite(fields.get(name), is_text) for name, is_text in columns]
+
+        return int(self.connection.executemany(f"{before} {query} {after}", map(values_of, rows)).rowcount)
 
     def rejects_data(self, error: Exception) -> bool:
         return isinstance(error, sqlite3.IntegrityError | sqlite3.DataError | OverflowError | UnicodeError)
@@ -402,7 +409,8 @@ class Postgres(Database):
                 "`url` must be `postgresql://user@host:port/database`",
                 hint="put a password with special characters into the setting `password`",
             )
-        driver = self.driver = require("psycopg2", "connect")
+        driver = require("psycopg2", "connect")
+        self.driver = driver
         try:
             settings = _CONNECTION | driver.extensions.parse_dsn(url) | {"client_encoding": "UTF8"}
         except driver.ProgrammingError:
@@ -422,13 +430,16 @@ class Postgres(Database):
 
     def execute(self, sql: str, *parameters: Any) -> Any:
         cursor = self.connection.cursor()
+        if parameters:
+            sql = sql.replace("%", "%%").replace(MARK, "%s")
         with waiting(self._answer, self.connection.cancel):
-            cursor.execute(sql.replace("%", "%%").replace(MARK, "%s") if parameters else sql, parameters or None)
+            cursor.execute(sql, parameters or None)
         return cursor
 
     def value(self, sql: str, *parameters: Any) -> Any:
         """Returns the first value of the first row, or None."""
-        return (self.execute(sql, *parameters).fetchone() or [None])[0]
+        row = self.execute(sql, *parameters).fetchone()
+        return row[0] if row else None
 
     def begin(self) -> None:
         # Without this timeout, a paused runner would keep its locks, and block its successor forever.
@@ -529,18 +540,19 @@ class Postgres(Database):
         return int(self.execute(f"{before} {query} {after}", dumps(_for_postgres(types, rows))).rowcount)
 
     def is_conflict(self, error: Exception) -> bool:
-        # Unique, exclusion.
+        # The codes are `unique_violation` and `exclusion_violation`.
         return getattr(error, "pgcode", None) in ("23505", "23P01") or self.violates_foreign_key(error)
 
     def violates_foreign_key(self, error: Exception) -> bool:
-        # Restrict, foreign key.
+        # The codes are `restrict_violation` and `foreign_key_violation`.
         return getattr(error, "pgcode", None) in ("23001", "23503")
 
     def holds_numbers(self, kind: str) -> bool:
         return kind.startswith(("numeric", "decimal", "smallint", "integer", "bigint", "real", "double", "float8"))
 
     def rejects_data(self, error: Exception) -> bool:
-        # One row changed twice, invalid value, constraint, size limit, name of a system column, `RAISE` in a trigger.
+        # The codes mean, in this order: one row changed twice, an invalid value, a violated constraint, a size limit,
+        # the name of a system column, and `RAISE` in a trigger.
         codes = ("21", "22", "23", "54", "42701", "P0")
         return isinstance(error, UnicodeError) or (getattr(error, "pgcode", None) or "").startswith(codes)
 
@@ -560,9 +572,11 @@ def _for_postgres(types: Mapping[str, str], rows: Sequence[_rows.Row]) -> list[R
     binary = [name for name, kind in types.items() if kind.startswith("bytea")]
     if not documents and not binary:
         return [row.fields for row in rows]
-    return [
-        _with_documents(row, documents) | {name: _hexadecimal(row.fields.get(name)) for name in binary} for row in rows
-    ]
+    converted = []
+    for row in rows:
+        encoded = {name: _hexadecimal(row.fields.get(name)) for name in binary}
+        converted.append(_with_documents(row, documents) | encoded)
+    return converted
 
 
 def _with_documents(row: _rows.Row, names: Sequence[str]) -> Row:

@@ -47,8 +47,11 @@ def place_of(row: Row) -> Place:
 
 def _order_columns(places: Sequence[Place], offsets: Sequence[int | None]) -> dict[str, Sequence[Any]]:
     """Returns the columns that `Order` needs."""
-    columns = {name: [place[at] for place in places] for at, name in enumerate(Place._fields)}
-    return {**columns, "offset": offsets}
+    columns: dict[str, Sequence[Any]] = {}
+    for at, name in enumerate(Place._fields):
+        columns[name] = [place[at] for place in places]
+    columns["offset"] = offsets
+    return columns
 
 
 def after_truncations(rows: list[Row], truncations: Sequence[Truncation], order: Order) -> list[Row]:
@@ -60,16 +63,23 @@ def after_truncations(rows: list[Row], truncations: Sequence[Truncation], order:
     survives = iter(order.survivors(columns, truncations).to_list())
     applied = {each.partition: each.offset for each in truncations}
 
-    def is_new(truncation: Row) -> bool:
-        """A new truncation is applied whatever its times are, because it also deletes by offset."""
-        return truncation.record.offset > applied.get(truncation.record.partition, -1)
-
-    return [row for row in rows if (is_new(row) if row.op == "t" else next(survives))]
+    kept = []
+    for row in rows:
+        if row.op == "t":
+            # Keep a new truncation whatever its times are, because it also deletes by offset.
+            if row.record.offset > applied.get(row.record.partition, -1):
+                kept.append(row)
+        elif next(survives):
+            kept.append(row)
+    return kept
 
 
 def _text_of(value: object) -> str:
     """Returns the same text for the spellings of a number, such as `1` and `1.0`."""
-    if type(value) not in (float, Decimal) or abs((number := Decimal(str(value))).adjusted()) > _KEY_LENGTH_MAX:
+    if type(value) not in (float, Decimal):
+        return str(value)
+    number = Decimal(str(value))
+    if abs(number.adjusted()) > _KEY_LENGTH_MAX:
         return str(value)
     whole, _, fraction = f"{number:f}".partition(".")
     return f"{whole}.{fraction.rstrip('0')}".removesuffix(".")
@@ -111,9 +121,12 @@ class KeyOrder:
         records = [row.record for _, row in batch]
         nulls = [None] * len(stored)
         keyed = _order_columns([*places, *stored.values()], [*(record.offset for record in records), *nulls])
-        # The index of its first change is the number of a key.
+        # Number each key by the index of its first change.
         key_numbers: dict[str, int] = {}
-        keyed["key"] = [key_numbers.setdefault(name, index) for index, name in enumerate([*names, *stored])]
+        all_names = [*names, *stored]
+        for index, name in enumerate(all_names):
+            key_numbers.setdefault(name, index)
+        keyed["key"] = [key_numbers[name] for name in all_names]
         keyed["sent_key"] = [*(record.key or None for record in records), *nulls]
         if self._latest_times:
             self._check_new_keys([places[index] for name, index in key_numbers.items() if name not in stored], order)
@@ -160,6 +173,6 @@ class KeyOrder:
         state.deleted_keys = 0
 
     def _exists(self) -> bool:
-        """`store` cannot tell, because its transaction can be rolled back."""
+        """Returns whether the table exists. `store` creates it, but cannot record that, as a rollback may follow."""
         self._has_table = self._has_table or bool(self._database.columns(self._table))
         return self._has_table

@@ -57,7 +57,8 @@ class RecordKeys:
         """Returns a field of a key as the values of its column have it."""
         if type(value) is not str:
             return value
-        if convert := _CONVERSIONS.get(kind := self._seen.get(column) or self._kinds.get(self._fold(column), "")):
+        kind = self._seen.get(column) or self._kinds.get(self._fold(column), "")
+        if convert := _CONVERSIONS.get(kind):
             with suppress(ArithmeticError, KeyError, ValueError):
                 return convert(value)
             if kind == "bool":
@@ -66,11 +67,13 @@ class RecordKeys:
 
     def compare(self, row: Row, columns: Sequence[str], parse_key: Callable[[Record], Row]) -> None:
         """Takes note of a row that has all key columns."""
-        for name in columns if row.op != "d" else ():
-            value = row.fields[name]
-            is_time = row.types.get(name, "").startswith("timestamp")
-            if type(value) is not str or is_time:
-                self._seen[name] = "datetime" if is_time else type(value).__name__
+        if row.op != "d":
+            for name in columns:
+                value = row.fields[name]
+                if row.types.get(name, "").startswith("timestamp"):
+                    self._seen[name] = "datetime"
+                elif type(value) is not str:
+                    self._seen[name] = type(value).__name__
         if self._other_key or row.record.key is None:
             return
         with suppress(BadRecordError):

@@ -89,7 +89,8 @@ class SqlSink(DatabaseConnector, RowSink):
 
     def _check_insert(self, database: Database, key: list[str]) -> None:
         """Inserts no rows into an existing table, so that the database checks the permissions and the key."""
-        if not (columns := database.columns(self.table)):
+        columns = database.columns(self.table)
+        if not columns:
             return
         if self.mode == "upsert" and not key:
             raise ConfigError(f"`{self.table}` has no primary key, which upserts need")
@@ -117,7 +118,9 @@ class SqlSink(DatabaseConnector, RowSink):
             database.execute("commit")
 
     def _table_key(self, database: Database) -> list[str]:
-        return (self.key or database.primary_key(self.table)) if self.mode == "upsert" else []
+        if self.mode != "upsert":
+            return []
+        return self.key or database.primary_key(self.table)
 
     def _partition_count(self, context: Context) -> int:
         """Returns 1 if the topic does not exist yet."""
@@ -199,9 +202,11 @@ class SqlSink(DatabaseConnector, RowSink):
         key = self.parse_key(row.record)
         if not self._key and row.record.key is None:
             raise BadRecordError("it has no key", hint="set `dead_letters` to skip such records, or set `key`")
-        if not (names := self._key or [name for name in key.fields if name]):
+        names = self._key or [name for name in key.fields if name]
+        if not names:
             raise ConfigError(f"{place(row.record)}: the key has no fields", hint="set `key` to the key columns")
-        for name in [name for name in names if row.fields.get(name) is None]:
+        missing = [name for name in names if row.fields.get(name) is None]
+        for name in missing:
             source = field_of(key, name, names)
             if key.fields.get(source) is None:
                 raise BadRecordError(f"the key column `{name}` is missing or null", hint=_NULL_KEY_HINT)
@@ -220,7 +225,8 @@ class SqlSink(DatabaseConnector, RowSink):
         truncates = [index for index, row in enumerate(rows) if row.op == "t" and self.mode == "upsert"]
         if truncates and partition_count > 1:
             self._truncate_and_rewind(rows[truncates[-1]], truncations, position)
-        keyed = [(self._key_of(row), row) for row in rows[max(truncates, default=-1) + 1 :]]
+        first_kept = truncates[-1] + 1 if truncates else 0
+        keyed = [(self._key_of(row), row) for row in rows[first_kept:]]
         if self._key:
             self._check_key_fields(keyed)
             keyed = self._order.in_order(keyed, self._key, self._store.state, order)
@@ -256,8 +262,9 @@ class SqlSink(DatabaseConnector, RowSink):
         admin = self._context.admin
         assert admin is not None
         offsets = dict(self._store.state.position["offsets"])
+        time_ms = max(min(place.times), 0)
         with waiting(f"the offsets of `{self.topic}`"):
-            found = admin.list_offsets([(self.topic, int(at)) for at in offsets], at=f"@{max(min(place.times), 0)}")
+            found = admin.list_offsets([(self.topic, int(at)) for at in offsets], at=f"@{time_ms}")
         for (_, partition), offset in found.items():
             if offset is not None:
                 offsets[str(partition)] = min(offsets[str(partition)], offset)
@@ -352,8 +359,11 @@ class SqlSink(DatabaseConnector, RowSink):
         return str(row.record.partition), str(row.record.offset)
 
     def _check_key_fields(self, keyed: list[tuple[Key, Row]]) -> None:
+        if not keyed:
+            return
+        _, last = keyed[-1]
         with suppress(BadRecordError):
-            fields = set(self.parse_key(keyed[-1][1].record).fields if keyed else ())
+            fields = set(self.parse_key(last.record).fields)
             if fields > set(self._key):
                 others = "`, `".join(sorted(fields - set(self._key)))
                 self._warn(f"the table's key lacks `{others}`, so records with different keys share a row")
@@ -379,7 +389,8 @@ class SqlSink(DatabaseConnector, RowSink):
         return {key: replace(row, fields={"__type": row.record_type} | row.fields) for key, row in changes.items()}
 
     def on_caught_up(self) -> None:
-        # No partition can still have an older row that a deletion has overtaken.
+        # Deleted keys are stored so that an older change of another partition does not bring their rows back. Once all
+        # partitions are read to their end, no such change can follow.
         if self._store.state.deleted_keys >= DELETED_KEYS_MAX and self._has_read_all():
             with self._store.transaction() as state:
                 self._order.forget(state, only_deleted=True)

@@ -88,9 +88,11 @@ class SqlSource(DatabaseConnector, Source):
 
     def _order(self, database: Database) -> list[str]:
         """Returns the increasing column, followed by the key."""
-        if not (columns := database.columns(self.table)):
+        columns = database.columns(self.table)
+        if not columns:
             raise ConfigError(f"the table `{self.table}` does not exist")
-        if not (key := self.key or database.primary_key(self.table)):
+        key = self.key or database.primary_key(self.table)
+        if not key:
             raise ConfigError(f"`{self.table}` has no primary key", hint="set `key` to the columns that identify a row")
         if missing := [name for name in (self.increasing, *key) if name not in columns]:
             raise ConfigError(f"`{self.table}` has no column `{missing[0]}`", hint=f"it has {', '.join(columns)}")
@@ -138,7 +140,8 @@ class SqlSource(DatabaseConnector, Source):
         first = partial(database.first, self.table, [self.increasing])
         in_order = f"where {column} is not null order by {column}"
         # Read before the clock, so that a row that is written in between does not seem to be ahead of it.
-        if not (highest := first(f"{in_order} desc")):
+        highest = first(f"{in_order} desc")
+        if not highest:
             return None, 0
         passed, limits = clock.passed(highest + (last or first(in_order)))
         where = f"where {column} <= {MARK}"
@@ -147,7 +150,8 @@ class SqlSource(DatabaseConnector, Source):
             return ceiling[0], 0
         above = f"and {column} > {MARK}" if ceiling else ""
         sql = f"select count(*) from {quote_table(self.table)} {where} {above}"
-        return (ceiling[0] if ceiling else None), database.execute(sql, *highest, *ceiling).fetchone()[0]
+        (count,) = database.execute(sql, *highest, *ceiling).fetchone()
+        return (ceiling[0] if ceiling else None), count
 
     def _read_to(
         self,
@@ -189,12 +193,15 @@ class SqlSource(DatabaseConnector, Source):
             left = max(0, left - len(new))
             position = position | progress.position()
             repeats_ties = False
-            keys = ({name: row[name] for name in order[1:]} for row in map(loads, new))
-            yield Batch(
-                [Message(self.topic, row, key, binary_headers(row)) for row, key in zip(new, keys, strict=True)],
-                {"rows": position} | (audit.add(fingerprints, sum(map(len, new))) if self.audit else {}),
-                lag=left,
-            )
+            messages = []
+            for text in new:
+                row = loads(text)
+                key = {name: row[name] for name in order[1:]}
+                messages.append(Message(self.topic, text, key, binary_headers(text)))
+            entries = {"rows": position}
+            if self.audit:
+                entries |= audit.add(fingerprints, sum(map(len, new)))
+            yield Batch(messages, entries, lag=left)
             if not is_full:
                 return position
 
@@ -230,7 +237,8 @@ class _Progress:
             new.append(text)
             fingerprints.append(fingerprint)
             size += len(text)
-            if is_full := len(new) >= BATCH_RECORDS_MAX or size >= BATCH_BYTES_MAX:
+            is_full = len(new) >= BATCH_RECORDS_MAX or size >= BATCH_BYTES_MAX
+            if is_full:
                 break
         else:
             self.sent.clear()
@@ -241,5 +249,5 @@ class _Progress:
         return new, fingerprints, is_full
 
     def position(self) -> dict[str, Any]:
-        ties = self._ties and list(self._ties)
+        ties = None if self._ties is None else list(self._ties)
         return {"last": self.last, "ties": ties, "sent": sorted(self.sent)}

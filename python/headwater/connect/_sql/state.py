@@ -109,7 +109,8 @@ class StateStore:
         state = self.state
         state.table = self._table
         yield state
-        self._replace(text := dumps(vars(state)))
+        text = dumps(vars(state))
+        self._replace(text)
         self._database.execute("commit")
         self._text = text
 

@@ -45,16 +45,17 @@ def latest(changes: Iterable[tuple[Key, Row]]) -> Changes:
     found: Changes = {}
     for key, row in changes:
         # Removing the key first keeps the changes in the order of their records.
-        if (earlier := found.pop(key, None)) and row.unchanged and "d" not in (earlier.op, row.op):
+        earlier = found.pop(key, None)
+        if not earlier or not row.unchanged or row.op == "d":
+            found[key] = row
+        elif earlier.op == "d":
+            # After a deletion, the stored values belong to another row, so write this one as a new row.
+            found[key] = replace(row, op="c")
+        else:
             fields = row.fields | {name: earlier.fields.get(name) for name in row.unchanged}
             unchanged = tuple(name for name in row.unchanged if name in earlier.unchanged)
             types = {**row.types, **{name: earlier.types.get(name, "") for name in row.unchanged}}
             found[key] = replace(row, fields=fields, types=types, op=earlier.op, unchanged=unchanged)
-        else:
-            # After a deletion, the stored values belong to another row.
-            found[key] = (
-                replace(row, op="c") if earlier and earlier.op == "d" and row.op != "d" and row.unchanged else row
-            )
     return found
 
 
@@ -74,9 +75,17 @@ def _type_of(row: Row, name: str) -> str:
 
 
 def _form_of(timestamp: re.Match[str]) -> str:
-    """Returns the same text for timestamps that sort as their instants do. Only `Z` sorts after a further digit."""
+    """Returns the same text for timestamps whose texts sort in the order of their instants.
+
+    The number of digits only matters before `Z`, which sorts after a digit, while `+`, `-` and the end sort before one.
+    """
     length = len(timestamp["time"]) if timestamp["zone"] == "Z" else ""
     return f"{timestamp['separator']}{length}{timestamp['zone']}"
+
+
+def _texts(rows: Iterable[Row], name: str) -> list[str]:
+    """Returns the values of a field that are text."""
+    return [row.fields[name] for row in rows if type(row.fields.get(name)) is str]
 
 
 def with_nulls(row: Row, misfits: Mapping[str, str]) -> Row:
@@ -127,7 +136,8 @@ class Table:
             if row.fields.keys() <= self.types.keys() or (self._key and row.op == "d"):
                 continue
             earlier = list(self.types)
-            for name in [name for name in row.fields if name not in self.types]:
+            new_names = [name for name in row.fields if name not in self.types]
+            for name in new_names:
                 if MARK in name or not 0 < len(name.encode()) <= _NAME_BYTES_MAX:
                     raise BadRecordError(f"the field name {name!r} must have 1 to {_NAME_BYTES_MAX} bytes, and no NUL")
                 if database.fold(name) in folded:
@@ -171,7 +181,7 @@ class Table:
     def _inferred_type(self, name: str, value: object, rows: Collection[Row]) -> str | None:
         # Keys stay text, because two spellings of one time are different keys in the topic.
         if isinstance(value, str) and name not in self._key:
-            kinds = {sql_type_of_text(text) for row in rows if type(text := row.fields.get(name)) is str}
+            kinds = {sql_type_of_text(text) for text in _texts(rows, name)}
             return reduce(lambda one, other: wider_sql_type(one, other) or "text", kinds)
         return _INFERRED.get(type(value), "numeric")
 
@@ -182,7 +192,9 @@ class Table:
         """
         misfits: dict[Key, dict[str, str]] = {}
         rows = {key: row for key, row in changes.items() if not (self._key and row.op == "d")}
-        for name in [name for name in self.created if name not in self._key]:
+        for name in self.created:
+            if name in self._key:
+                continue
             kinds = {key: _type_of(row, name) for key, row in rows.items() if row.fields.get(name) is not None}
             column = self.types[name].lower()
             unfit = set()
@@ -231,27 +243,35 @@ class Table:
             for name, kind in self.types.items():
                 self._check_postgres_column(name, re.sub(r"\(.*\)| without time zone", "", kind), rows)
         suspects = (str,) if isinstance(self._database, Postgres) else (str, Decimal)
-        for name in [name for name, kind in self.types.items() if self._database.holds_numbers(kind)]:
-            for value in [row.fields[name] for row in rows if type(row.fields.get(name)) in suspects]:
-                self._check_number(name, value)
+        for name, kind in self.types.items():
+            if not self._database.holds_numbers(kind):
+                continue
+            for row in rows:
+                if type(row.fields.get(name)) in suspects:
+                    self._check_number(name, row.fields[name])
 
     def check_time_forms(self, rows: Collection[Row], first_forms: dict[str, str]) -> None:
         """Warns if SQLite would sort the times of a column wrongly, as text. Adds new columns to `first_forms`."""
         if isinstance(self._database, Postgres):
             return
-        for name in [name for name, kind in self.types.items() if not self._database.holds_numbers(kind)]:
-            texts = (text for row in rows if type(text := row.fields.get(name)) is str)
-            forms = [_form_of(time) for time in map(_TIMESTAMP.fullmatch, texts) if time]
-            if forms and {*forms} != {first_forms.setdefault(name, forms[0])}:
+        for name, kind in self.types.items():
+            if self._database.holds_numbers(kind):
+                continue
+            forms = [_form_of(time) for time in map(_TIMESTAMP.fullmatch, _texts(rows, name)) if time]
+            if not forms:
+                continue
+            first_form = first_forms.setdefault(name, forms[0])
+            if set(forms) != {first_form}:
                 self._warn(
                     f"SQLite compares the times in `{name}` as text, and they differ in their zones or digits, so "
                     f"`max` and `order by` can be wrong; compare `julianday({quote(name)})` instead"
                 )
 
     def _cut_nanoseconds(self, name: str, rows: Collection[Row]) -> None:
-        """PostgreSQL would round them, so a time could differ from that in an export, or even move to the next day."""
+        """Cuts times to microseconds. PostgreSQL would round them, so a time could differ from that in an export."""
         for row in rows:
-            if type(text := row.fields.get(name)) is str and (digits := _NANOSECONDS.search(text)):
+            text = row.fields.get(name)
+            if type(text) is str and (digits := _NANOSECONDS.search(text)):
                 row.fields[name] = text[: digits.start()] + text[digits.end() :]
                 if int(digits[0][:3]):
                     self._warn(f"PostgreSQL stores microseconds, so `{name}` loses its nanoseconds")
@@ -261,21 +281,24 @@ class Table:
             self._cut_nanoseconds(name, rows)
         if kind in _CHANGED_TEXT:
             pattern, effect = _CHANGED_TEXT[kind]
-            if any(type(value := row.fields.get(name)) is str and pattern.search(value) for row in rows):
+            if any(pattern.search(text) for text in _texts(rows, name)):
                 self._warn(f"the column `{name}` has the type `{kind}`, so it {effect}")
         elif kind in ("text", "character varying") and bytes in {type(row.fields.get(name)) for row in rows}:
             self._warn(f"the column `{name}` holds text, so it stores bytes as base64")
         elif kind in ("smallint", "integer", "bigint"):
-            for row in [row for row in rows if type(row.fields.get(name)) is float]:
-                if (number := row.fields[name]).is_integer() and abs(number) <= 2**53:
+            for row in rows:
+                number = row.fields.get(name)
+                if type(number) is float and number.is_integer() and abs(number) <= 2**53:
                     # PostgreSQL rejects `2.0`, which pandas writes for integers in a column with nulls.
                     row.fields[name] = int(number)
 
     def _check_number(self, name: str, value: str | Decimal) -> None:
-        if not _NUMBER.fullmatch(text := str(value)):
+        text = str(value)
+        if not _NUMBER.fullmatch(text):
             return
-        stored = self._database.stored_number(text) if _PLAIN_NUMBER.fullmatch(text) or text is not value else None
-        if text is value and stored != text and name in self.created:
+        is_text = isinstance(value, str)
+        stored = self._database.stored_number(text) if not is_text or _PLAIN_NUMBER.fullmatch(text) else None
+        if is_text and stored != text and name in self.created:
             raise BadRecordError(f"the column `{name}` holds numbers, and would change the text `{text[:50]}`")
         if stored is None:
             self._warn(f"the column `{name}` holds numbers, so it stores text such as `007` as 7")
@@ -291,7 +314,10 @@ class Table:
 
         def update(row: Row) -> bool:
             """Applies an update that leaves out values. Returns False if the table lacks the row."""
-            if row.op in ("c", "r") or not (assignments := self._assignments("event", row.unchanged)):
+            if row.op in ("c", "r"):
+                return False
+            assignments = self._assignments("event", row.unchanged)
+            if not assignments:
                 return False
             matches = " and ".join(f"stored.{quote(name)} = event.{quote(name)}" for name in self._key)
             names = [name for name in self.types if name not in row.unchanged]
@@ -310,10 +336,18 @@ class Table:
             return
         if self._key:
             delete()
-            rest = [row for row in changes if row.op != "d" and not (row.unchanged and update(row))]
-            action = f"update set {assignments}" if (assignments := self._assignments("excluded")) else "nothing"
+            rest = []
+            for row in changes:
+                if row.op == "d":
+                    continue
+                is_updated = row.unchanged and update(row)
+                if not is_updated:
+                    rest.append(row)
+            assignments = self._assignments("excluded")
+            action = f"update set {assignments}" if assignments else "nothing"
             conflict = f"on conflict ({quote(*self._key)}) do {action}"
-        insert = f"insert {self._database.or_abort if self._key else ''} into {self._name}"
+        or_abort = self._database.or_abort if self._key else ""
+        insert = f"insert {or_abort} into {self._name}"
         run(f"{insert} ({quote(*self.types)}) {self._database.overriding}", self.types, rest, conflict)
         if self._key and rest and delete():
             # The runner then splits the batch, which applies the two records in their order.
