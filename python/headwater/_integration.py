@@ -152,7 +152,8 @@ class PinnedRows:
         from headwater.lake._readers.table_source import TableSource
 
         source = self._source
-        return list(map(PinnedRows, source.pieces(bytes_max) if isinstance(source, TableSource) else source.split()))
+        pieces = source.pieces(bytes_max) if isinstance(source, TableSource) else source.split()
+        return [PinnedRows(piece) for piece in pieces]
 
     def batches(self, schema: pa.Schema) -> Iterator[pa.RecordBatch]:
         """Reads the rows with some columns of `common_columns`."""

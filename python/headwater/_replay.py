@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import math
+import operator
 import threading
 import time as clock
 from bisect import bisect_right
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
+from functools import partial
 from itertools import accumulate
 from typing import Any, Literal, Self
 
@@ -89,9 +91,11 @@ def replay(
     table = _table(data)
     due: Callable[[int], float]
     if time is None:
-        due = (1 / _positive("rate", DEFAULT_RATE if rate is None else rate)).__mul__
+        step_seconds = 1 / _positive("rate", DEFAULT_RATE if rate is None else rate)
+        due = partial(operator.mul, step_seconds)
     else:
-        due = _schedule(table, time, _positive("speed", 1 if speed is None else speed)).__getitem__
+        schedule = _schedule(table, time, _positive("speed", 1 if speed is None else speed))
+        due = partial(operator.getitem, schedule)
     columns = {"key": key, "value": value, "headers": headers, "partition": partition, "timestamp": timestamp}
     options = {**columns, "value_format": value_format, "schema_registry": schema_registry}
     return Replay(topic, Producer(cluster, config=config), table, due, options)._start()
@@ -170,7 +174,8 @@ class Replay:
         terminal = Display[Any](self._topic, not notebook.is_notebook())
         try:
             while not self._thread.ended.is_set():
-                if (left := deadline - clock.monotonic()) <= 0:
+                left = deadline - clock.monotonic()
+                if left <= 0:
                     raise TimedOutError(f"the replay has sent {self.sent:,} of {self.total:,} rows, and continues")
                 terminal.show(_Line(self._progress()))
                 self._thread.ended.wait(min(left, PICTURE_SECONDS))
@@ -198,7 +203,7 @@ class Replay:
             try:
                 self.refresh()
             except Exception as error:
-                # Sending the rows again could repeat some of them.
+                # Do not retry, because sending the rows again could repeat some of them.
                 self._error = error
                 self._display.problem = f"{type(error).__name__}: {error}"
                 return
@@ -313,7 +318,7 @@ def _table(data: Any) -> Any:
     is_pandas = type(data).__module__.startswith("pandas")
     if is_pandas and not hasattr(data, "columns"):
         raise MisuseError("`data` expects a DataFrame, got a single column", hint="add `.to_frame()`")
-    # Arrow would share the memory of a frame, which other cells can change meanwhile.
+    # Copy the frame. Otherwise Arrow would share its memory, which other cells can change meanwhile.
     if is_pandas:
         data = data.copy()
     elif hasattr(data, "clone"):
@@ -352,7 +357,8 @@ def _seconds(value: Any, column: str) -> float:
     except ValueError:
         raise MisuseError(f"the column `{column}` has {value!r}, which is not a time in ISO 8601") from None
     if isinstance(value, datetime):
-        return float((value if value.tzinfo else value.replace(tzinfo=UTC)).timestamp())
+        instant = value if value.tzinfo else value.replace(tzinfo=UTC)
+        return float(instant.timestamp())
     if isinstance(value, date):
         return value.toordinal() * 86_400.0
     if isinstance(value, timedelta):

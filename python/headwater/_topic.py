@@ -111,7 +111,8 @@ class Topic:
         last = [self._last(partition, n) for partition in self.partitions]
         # The merge runs backwards. Reverse the partitions too, so that the lower one ends up first on a tie.
         backwards = heapq.merge(*(found[::-1] for found in reversed(last)), key=_TIMESTAMP, reverse=True)
-        return self._records(list(backwards)[:n][::-1])
+        newest = list(backwards)[:n]
+        return self._records(newest[::-1])
 
     def _records(self, found: list[Record]) -> Records:
         records = Records(found)

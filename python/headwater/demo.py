@@ -55,7 +55,8 @@ class Summary:
         """Adds events. The checksum of each is the CRC of its key and value, starting from its timestamp."""
         self.count += len(flights.keys)
         seeds = [timestamp_ms & 0xFFFFFFFF for timestamp_ms in flights.timestamps_ms]
-        self.checksum += sum(map(zlib.crc32, flights.values, map(zlib.crc32, flights.keys, seeds)))
+        key_checksums = map(zlib.crc32, flights.keys, seeds)
+        self.checksum += sum(map(zlib.crc32, flights.values, key_checksums))
         self.per_carrier.update(flights.keys)
 
     def add_records(self, records: Sequence[headwater.Record]) -> None:
@@ -219,7 +220,8 @@ def mean_delays(flights: Any) -> dict[bytes, float]:
 def run(data: Path) -> None:
     """Runs the demo in the folder `data`. Replaces only the table of an earlier demo."""
     target = data / TOPIC
-    if (table := lake.describe_table(target)) and table.topic != TOPIC:
+    table = lake.describe_table(target)
+    if table and table.topic != TOPIC:
         sys.exit(f"error: {target} holds an export of `{table.topic}`\nhint: choose another folder with --data")
     data.mkdir(parents=True, exist_ok=True)
     print("reading the CSV …")
@@ -258,7 +260,8 @@ def run(data: Path) -> None:
             lambda _: headwater.export(TOPIC, broker, target, value_format="bytes", overwrite=True, progress=False),
         )
         # The folder may also have files of the user.
-        parquet = pa.dataset.dataset([target / file.path for file in open_table(target, None, None).files()]).to_table()
+        files = [target / file.path for file in open_table(target, None, None).files()]
+        parquet = pa.dataset.dataset(files).to_table()
         summarize_arrow(parquet).check("Parquet", expected)
 
     print("\n  carrier  departures  mean delay (min)")

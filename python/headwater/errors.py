@@ -77,7 +77,9 @@ class HeadwaterError(Exception):
 
     def _render_traceback_(self) -> list[str]:
         """Makes IPython and Jupyter show only the user's own lines, and the cause only if it was raised in these."""
-        if (shell := getattr(sys.modules.get("IPython"), "get_ipython", lambda: None)()) is None:
+        get_ipython = getattr(sys.modules.get("IPython"), "get_ipython", None)
+        shell = get_ipython() if get_ipython else None
+        if shell is None:
             return [f"{type(self).__name__}: {self}"]
         shown = self.reworded()
         if self.__cause__ and _users_frames(self.__cause__.__traceback__):

@@ -148,7 +148,8 @@ def _read_to_end(consumer: Consumer, topic: str, timeout: float) -> Iterator[Rec
 
 
 def _likely_reason(admin: Admin, topic: str, read: int, count: int) -> str:
-    if topic not in (topics := admin.list_topics(internal=True)):
+    topics = admin.list_topics(internal=True)
+    if topic not in topics:
         similar = "".join(f" (did you mean `{name}`?)" for name in get_close_matches(topic, topics, 1))
         return f"the topic does not exist{similar}: check the name, and the address that the producer uses"
     partitions = [(topic, one.partition) for one in admin.describe_topic(topic).partitions]
@@ -160,7 +161,8 @@ def _likely_reason(admin: Admin, topic: str, read: int, count: int) -> str:
         return "compare `where` with these records, whose keys and values are bytes"
     if any(admin.list_offsets(partitions, at="earliest").values()):
         return "earlier records were deleted: those with old timestamps need `retention.ms=-1`"
-    if (hidden := sum(end or 0 for end in ends.values()) - read) > 0:
+    hidden = sum(end or 0 for end in ends.values()) - read
+    if hidden > 0:
         return f"{hidden} more offsets hold aborted, compacted or late records, or the ends of transactions"
     hint = "check that the producer has run, writes to this topic, and was flushed"
     with suppress(RuntimeError):

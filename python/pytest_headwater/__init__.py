@@ -1,6 +1,7 @@
 """The fixtures and the marker that pytest finds when Headwater is installed.
 
-pytest imports this module in every run. So it is outside the package `headwater`, which only they import.
+pytest imports this module in every run. It is outside the package `headwater`, so that only the tests that use a
+fixture or the marker import that package.
 Each xdist worker starts its own brokers, with their own ports and directories.
 """
 
@@ -76,13 +77,11 @@ def pytest_timeout_set_timer(item: pytest.Item, settings: Any) -> None:
 
 def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:
     """Shows the number of runs of each test with the marker, and with `-v` each fault."""
-    reports = [report for reports in terminalreporter.stats.values() for report in reports]
-    summaries = [
-        (report.nodeid, text)
-        for report in reports
-        for name, text in getattr(report, "user_properties", [])
-        if name == SUMMARY
-    ]
+    summaries = []
+    for reports in terminalreporter.stats.values():
+        for report in reports:
+            properties = getattr(report, "user_properties", [])
+            summaries += [(report.nodeid, text) for name, text in properties if name == SUMMARY]
     if summaries:
         terminalreporter.section("Headwater's faults")
     for test, text in summaries:

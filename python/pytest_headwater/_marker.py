@@ -85,6 +85,7 @@ class Run:
     @pytest.hookimpl(wrapper=True, trylast=True)
     def pytest_runtest_call(self) -> Generator[None, None, None]:
         __tracebackhide__ = True
+        # This fails the test if the arguments of the marker are invalid.
         _skipped_actions(self._item)
         self.faults = TrialFaults(_broker_of(self._item), self.trial)
         try:
@@ -97,7 +98,7 @@ class Run:
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self, call: pytest.CallInfo[None]) -> Generator[None, Any, Any]:
-        """Goes by the exception and not by the report, whose outcome `xfail` turns around."""
+        """Notes a failure. Looks at the exception, because `xfail` inverts the outcome of the report."""
         report = yield
         if call.excinfo is not None:
             self.has_passed = False
@@ -130,8 +131,10 @@ def _repeat(item: pytest.Function, text: str) -> tuple[Run, list[str]]:
     first_limit = 2 * _RUN_SECONDS_MAX
     run = Run(item, trial, first_limit)
     # Only a run without faults shows whether the test is just slow.
-    if run.time_limit.has_expired and (limit := _seconds_max(Run(item, None))) > first_limit:
-        run = Run(item, trial, limit)
+    if run.time_limit.has_expired:
+        limit = _seconds_max(Run(item, None))
+        if limit > first_limit:
+            run = Run(item, trial, limit)
     if run.happened:
         _explain(run, _fault_report(item, run))
     elif run.has_passed:
@@ -186,7 +189,8 @@ def _headline(runs: list[Run], trial_count: int) -> str:
 def _outcome(run: Run) -> str:
     if run.happened is None:
         return f"did not happen: {run.trial}"
-    return f"{'no record was read again' if run.has_unread_records else 'passed'}: {run.happened}"
+    outcome = "no record was read again" if run.has_unread_records else "passed"
+    return f"{outcome}: {run.happened}"
 
 
 def _seconds_max(healthy: Run) -> float:

@@ -129,7 +129,8 @@ class TrialFaults(Faults):
                 ]
                 self._ask_for_trial(question.request, name, position=len(by_name))
             for fault in by_name[name]:
-                fault.seen += fault.applies_to(question)
+                if fault.applies_to(question):
+                    fault.seen += 1
         verdict = super()._choose(question)
         if verdict["action"] == "rebalance":
             self.unread_topics = set(question.topics)
@@ -155,4 +156,5 @@ class TrialFaults(Faults):
                         for number in numbers
                         if number <= fault.seen
                     ]
-        return sorted(trials, key=lambda trial: (trial.number > 1, list(ADVICE).index((trial.action, trial.request))))
+        order = list(ADVICE)
+        return sorted(trials, key=lambda trial: (trial.number > 1, order.index((trial.action, trial.request))))

@@ -44,7 +44,7 @@ def wrong_arguments(function: Callable[..., Any], count: int, keywords: Collecti
     parameters = list(inspect.signature(function).parameters.values())
     if parameters and parameters[0].name == "self":
         parameters = parameters[1:]
-        count = count - 1
+        count -= 1
     kinds = {each.kind for each in parameters}
     positional = [each for each in parameters if each.kind is each.POSITIONAL_OR_KEYWORD]
     named = [each.name for each in parameters if each.kind is each.KEYWORD_ONLY]
@@ -97,7 +97,10 @@ def check_client(
     if "topic" in settings:
         hint = f"write `{name}(broker{rest})`" if rest else "each call of this client names its topic"
         raise MisuseError(f"`{name}` has no argument `topic`", hint=hint)
-    if extra and (error := wrong_arguments(client, (2 if rest else 1) + len(extra), settings)):
+    if not extra:
+        return
+    expected = 2 if rest else 1
+    if error := wrong_arguments(client, expected + len(extra), settings):
         raise error
 
 
@@ -116,7 +119,10 @@ def check_directory(kind: str, data: object) -> None:
         return
     if isinstance(data, int) or _ADDRESSES.fullmatch(text):
         address = text.rpartition("://")[2]
-        address = "localhost:9092" if address == "9092" else address if ":" in address else f"{address}:9092"
+        if address == "9092":
+            address = "localhost:9092"
+        elif ":" not in address:
+            address += ":9092"
         given = f"the port {data}" if isinstance(data, int) else f"the address {text!r}"
         raise MisuseError(
             f"`{kind}` expects a directory for its data, got {given}",
@@ -173,7 +179,8 @@ def _similar(name: str, known: Collection[str]) -> str | None:
     from difflib import get_close_matches
 
     longer = [each for each in known if each.endswith(name) or each.startswith(name)]
-    return next(iter(get_close_matches(name, known, 1, 0.75) or longer), None)
+    matches = get_close_matches(name, known, 1, 0.75) or longer
+    return matches[0] if matches else None
 
 
 def _listed(names: Sequence[str]) -> str:

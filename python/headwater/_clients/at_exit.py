@@ -76,4 +76,5 @@ class _AfterAllHandlers:
         _deliver()
 
 
+# The handler does nothing. It only keeps the object alive until `atexit` drops its handlers.
 atexit.register(id, _AfterAllHandlers())

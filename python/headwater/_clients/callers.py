@@ -26,7 +26,8 @@ def _frames() -> Iterator[FrameType]:
 
 def place() -> str:
     """Returns the line of the user's code that is running."""
-    if (frame := next(_frames(), None)) is None:
+    frame = next(_frames(), None)
+    if frame is None:
         return "an unknown place"
     file = frame.f_code.co_filename
     # The file of a cell has a meaningless name. Old versions of IPython cannot translate it.
@@ -37,7 +38,9 @@ def place() -> str:
 
 def variable_of(member_id: str) -> str | None:
     """Returns the name of a variable that holds the consumer with this id, if the calling code can see one."""
-    scopes = [scope for frame in _frames() for scope in (frame.f_locals, frame.f_globals)]
+    scopes = []
+    for frame in _frames():
+        scopes += [frame.f_locals, frame.f_globals]
     for scope in scopes:
         for name, value in list(scope.items()):
             if _is_member(value, member_id) and not _HISTORY.fullmatch(name):

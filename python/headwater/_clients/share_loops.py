@@ -62,7 +62,8 @@ class BlockingLoop(Loop):
 
     def __next__(self) -> Record:
         self._check_acknowledged()
-        while not (records := self._consumer.poll()):
-            pass
+        records = self._consumer.poll()
+        while not records:
+            records = self._consumer.poll()
         self._record = records[0]
         return records[0]

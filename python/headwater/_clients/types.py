@@ -58,7 +58,8 @@ class Offsets(dict[int, int]):
         `start` accepts it, also on the command line and in REST.
         """
         records = {partition: f"/{record}" for partition, record in self.last_records.items()}
-        pairs = ",".join(f"{at}:{offset}{records.get(at, '')}" for at, offset in sorted(self.items())) or "{}"
+        parts = [f"{at}:{offset}{records.get(at, '')}" for at, offset in sorted(self.items())]
+        pairs = ",".join(parts) or "{}"
         return f"{pairs}@{self.topic_id}" if self.topic_id else pairs
 
     def copy(self) -> Offsets:
@@ -295,9 +296,8 @@ class GroupDescription:
     def _repr_html_(self) -> str:
         members = html.counted(len(self.members), "member")
         title = html.heading("Group", self.group, f"{self.group_type}, {self.state}, {members}")
-        return html.table(
-            title, _MEMBER_COLUMNS, map(_member_row, self.members), f"assignor {self.protocol}" if self.protocol else ""
-        )
+        note = f"assignor {self.protocol}" if self.protocol else ""
+        return html.table(title, _MEMBER_COLUMNS, map(_member_row, self.members), note)
 
 
 @dataclass(frozen=True)
@@ -384,7 +384,7 @@ class GroupLag(list[PartitionLag]):
         ]
         head = ["topic", "partition", "committed", "end", "lag", "read", "member"]
         note = "" if rows else "the group has no committed offsets and no assigned partitions"
-        behind = f"{'' if self.exact else 'at least '}{self.total:,} behind"
+        behind = f"{self.total:,} behind" if self.exact else f"at least {self.total:,} behind"
         return html.table(html.heading("Group", self.group, f"{self.state}, {behind}"), head, rows, note)
 
 
@@ -477,4 +477,5 @@ class Records(list["Record"]):
         subtitle = f"topic {next(iter(topics))}" if len(topics) == 1 else ""
         title = html.heading("", html.counted(len(self), "record"), subtitle)
         note = f"showing the first {len(shown)}" if len(self) > len(shown) else ""
-        return records_table(title, shown, self._decode(shown) if hasattr(self, "_decode") else None, note)
+        fields = self._decode(shown) if hasattr(self, "_decode") else None
+        return records_table(title, shown, fields, note)

@@ -28,7 +28,8 @@ def schema_version(region: str, version_id: str) -> tuple[str, str] | None:
         if isinstance(error, errors.ClientError) and error.response["Error"]["Code"] == "EntityNotFoundException":
             return None
         hint = "check the region, the login of boto3, and its permission `glue:GetSchemaVersion`"
-        raise _class_of(error, errors, region)(f"AWS Glue: {error}", hint=hint) from None
+        kind = _class_of(error, errors, region)
+        raise kind(f"AWS Glue: {error}", hint=hint) from None
     _has_answered.add(region)
     return found["DataFormat"], found["SchemaDefinition"]
 

@@ -132,7 +132,7 @@ class _Aws(_AwsKeys):
         provider = botocore.credentials.CredentialProvider()
         provider.load = lambda: keys
         token, expiry_ms = MSKAuthTokenProvider.generate_auth_token_from_credentials_provider(region, provider)
-        # A signature ends with its keys.
+        # The token is a signature, so it is only valid as long as its keys are.
         return token, min(expiry_ms / 1000, self._keys_expiry())
 
     def _region(self, session: Any) -> str:
@@ -191,7 +191,7 @@ class _Azure(_Source):
     )
 
     def token(self) -> tuple[str, float]:
-        # Keeping the object also keeps the identity: it never continues with the next one in its chain.
+        # Reuse the credentials, which stay with the first identity of their chain that has worked.
         self.credentials = self.credentials or self._find_credentials()
         found = self.credentials.get_token(self.options.get("scope", f"https://{self.host}/.default"))
         return found.token, found.expires_on
@@ -357,7 +357,8 @@ def aws_profile(name: str, is_needed: bool) -> dict[str, str]:
     """
     files = (os.environ.get(variable) or usual for variable, usual in _AWS_FILES.items())
     # Unlike `Path`, these functions do not fail for a user without a home, as in many containers.
-    if name == "default" and not any(map(os.path.isfile, map(os.path.expanduser, files))):
+    paths = map(os.path.expanduser, files)
+    if name == "default" and not any(map(os.path.isfile, paths)):
         return {}
     try:
         _require(_AwsKeys, "aws")

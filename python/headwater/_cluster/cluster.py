@@ -77,8 +77,9 @@ class Cluster:
             hint = "the directory comes second: `Cluster(3, data)`" if isinstance(nodes, str | PathLike) else None
             raise MisuseError(f"nodes expects a number ≥ 1, got {nodes!r}", hint=hint)
         check_directory("Cluster", data)
+        directory = None if data is None else Path(data).resolve()
         with _opening:
-            self._nodes = _open(nodes, None if data is None else Path(data).resolve(), dict(config or {}), secure)
+            self._nodes = _open(nodes, directory, dict(config or {}), secure)
             self._nodes.users.add(self)
         try:
             self._nodes.send("heal", range(nodes))
@@ -151,16 +152,17 @@ class Cluster:
             BrokerError: one of `topics` does not exist.
         """
         events = deque[str](maxlen=EVENTS_MAX)
-        last = list[ClusterStatus]()
+        last: ClusterStatus | None = None
 
         def draw() -> Picture:
+            nonlocal last
             status = self.status(*topics)
-            # Unlike `status`, this raises once the cluster is stopped. Its shutdown is not a failure to show.
+            # Raise an error if the cluster is stopped, which `status` does not. Otherwise its shutdown would be shown
+            # as a failure.
             _ = self.bootstrap_servers
-            events.extend(
-                f"{time.strftime('%H:%M:%S')} {event}" for before in last for event in changes(before, status)
-            )
-            last[:] = [status]
+            if last is not None:
+                events.extend(f"{time.strftime('%H:%M:%S')} {event}" for event in changes(last, status))
+            last = status
             lines = "".join(f"<div>{html.dim(event)}</div>" for event in events)
             return Picture(status._repr_html_() + lines, "\n".join([repr(status), *events]))
 
@@ -317,5 +319,6 @@ def _open(count: int, directory: Path | None, config: dict[str, Any], secure: bo
                 hint="call close() on that Cluster, or use another directory",
                 retriable=True,
             )
-    nodes = _by_directory[directory] = Nodes(count, directory, config, secure)
+    nodes = Nodes(count, directory, config, secure)
+    _by_directory[directory] = nodes
     return nodes

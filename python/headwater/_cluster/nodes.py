@@ -128,8 +128,9 @@ class Nodes:
         ports = self._ports[node]
         address = self.addresses[node]
         protocol = "SASL_SSL" if self.secrets else "PLAINTEXT"
+        security = self.secrets.broker_settings(address, _NODE_LISTENER) if self.secrets else {}
         return {
-            **(self.secrets.broker_settings(address, _NODE_LISTENER) if self.secrets else {}),
+            **security,
             "node.id": node,
             "headwater.initial.retention.unlimited": True,
             "listeners": f"{protocol}://{address},{_NODE_LISTENER}://{_HOST}:{ports.listener}",
@@ -152,8 +153,9 @@ class Nodes:
             }
             for node, ports in enumerate(self._ports)
         ]
-        plan = {"parent": self._owner, "temporary": self._is_temporary and self.directory, "nodes": nodes}
-        # Not in the directory, which the supervisor may have to delete. Windows cannot delete an open file.
+        temporary = self.directory if self._is_temporary else None
+        plan = {"parent": self._owner, "temporary": temporary, "nodes": nodes}
+        # Keep the log outside the directory: the supervisor may delete that, and Windows cannot delete an open file.
         self._supervisor_log = self._resources.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
         self._supervisor = start_python(
             ["-P", "-m", "headwater._cluster.supervisor", json.dumps(plan, default=str)],
@@ -240,7 +242,9 @@ class Nodes:
                     raise self._start_error(node, reports[node]["exit_code"])
             waiting = [node for node in nodes if states[node] == "starting"]
             # If the quorum may be lost, only wait until the nodes listen. Three or more nodes tolerate one failure.
-            if sum(state not in ("running", "starting") for state in states) > (1 if len(states) >= 3 else 0):
+            failed = sum(state not in ("running", "starting") for state in states)
+            tolerated = 1 if len(states) >= 3 else 0
+            if failed > tolerated:
                 waiting = [node for node in waiting if not _is_listening(self._ports[node].clients)]
             if not waiting:
                 return
@@ -256,13 +260,17 @@ class Nodes:
     def _start_error(self, node: int, exit_code: int) -> HeadwaterError:
         lines = self._log(node)[-_LOG_LINES_SHOWN:]
         errors = [index for index, line in enumerate(lines) if line.startswith("error: ")]
-        reason = "\n".join(lines[errors[-1] :] if errors and exit_code > 0 else [f"exit code {exit_code}", *lines])
+        if errors and exit_code > 0:
+            reason = "\n".join(lines[errors[-1] :])
+        else:
+            reason = "\n".join([f"exit code {exit_code}", *lines])
         # The node is another process, so its error arrives as text.
         message, _, hint = f"node {node} cannot start: {reason.removeprefix('error: ')}".partition("\nhint: ")
         if f"(os error {errno.EADDRINUSE})" in reason:
             return _port_in_use(message.splitlines()[0])
         # The command exits with 2 if its settings are invalid.
-        return (ConfigError if exit_code == 2 else StorageError)(message, hint=hint)
+        kind = ConfigError if exit_code == 2 else StorageError
+        return kind(message, hint=hint)
 
     def stop(self, nodes: Iterable[int]) -> None:
         """Shuts nodes down cleanly. Kills those that take too long; their next start recovers their logs."""
@@ -280,7 +288,8 @@ class Nodes:
             return
         with self._mutex, self._resources:
             self.is_closed = True
-            if (supervisor := self._supervisor) is None:
+            supervisor = self._supervisor
+            if supervisor is None:
                 return
             try:
                 if not self._is_temporary:
@@ -298,7 +307,8 @@ class Nodes:
 def _claim(folder: Path) -> Path:
     """Creates and marks the folder for the files of a cluster, or checks its marker."""
     folder.mkdir(parents=True, exist_ok=True)
-    if _MARKER not in (names := [entry.name for entry in folder.iterdir()]):
+    names = [entry.name for entry in folder.iterdir()]
+    if _MARKER not in names:
         if names:
             raise StorageError(f"no Cluster has created {folder}", hint="rename it, or use another directory")
         (folder / _MARKER).touch()
@@ -319,14 +329,19 @@ def _choose_ports(directory: Path, count: int) -> list[Ports]:
     """Returns the ports of each node. A restarted cluster must use the same ones as before."""
     file = directory / "ports"
     try:
-        known = [Ports(*map(int, line.split())) for line in file.read_text().splitlines()] if file.exists() else []
-    except (TypeError, ValueError):
+        lines = file.read_text().splitlines() if file.exists() else []
+        known = []
+        for line in lines:
+            clients, relay, listener = line.split()
+            known.append(Ports(int(clients), int(relay), int(listener)))
+    except ValueError:
         raise MisuseError(f"{file} must contain one line with three ports for each node") from None
     if len(known) > count:
         raise MisuseError(f"{directory.parent} holds a cluster of {len(known)} nodes, which cannot shrink to {count}")
     taken = set(itertools.chain(*known))
     # Avoid the global generator, or programs that set the same seed would choose the same ports.
-    free = (port for port in random.Random().sample(_PORTS, len(_PORTS)) if port not in taken and _is_free(port))
+    shuffled = random.Random().sample(_PORTS, len(_PORTS))
+    free = (port for port in shuffled if port not in taken and _is_free(port))
     try:
         return known + [Ports(next(free), next(free), next(free)) for _ in range(count - len(known))]
     except StopIteration:

@@ -72,7 +72,9 @@ class PartitionStatus:
         """Returns "leader", "in sync" or "out of sync"; None if the node has no replica."""
         if node not in self.replicas:
             return None
-        return "leader" if node == self.leader else "in sync" if node in self.isr else "out of sync"
+        if node == self.leader:
+            return "leader"
+        return "in sync" if node in self.isr else "out of sync"
 
 
 @dataclass(frozen=True)
@@ -111,7 +113,9 @@ class ClusterStatus:
             rows.append([f"{found.topic}-{found.partition}", _known(found.high_watermark), *cells])
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
-        return "\n".join([*lines, self.warning] if self.warning else lines)
+        if self.warning:
+            lines.append(self.warning)
+        return "\n".join(lines)
 
     def _repr_html_(self) -> str:
         return _picture(self)
@@ -131,11 +135,11 @@ def changes(before: ClusterStatus, after: ClusterStatus) -> list[str]:
         old = earlier.get((new.topic, new.partition), new)
         name = f"{new.topic}-{new.partition}"
         if new.leader != old.leader:
-            changed.setdefault("no node leads" if new.leader is None else f"node {new.leader} now leads", []).append(
-                name
-            )
+            what = "no node leads" if new.leader is None else f"node {new.leader} now leads"
+            changed.setdefault(what, []).append(name)
         for node in sorted({*old.isr} ^ {*new.isr}):
-            changed.setdefault(f"node {node} {'joins' if node in new.isr else 'leaves'} the ISR of", []).append(name)
+            verb = "joins" if node in new.isr else "leaves"
+            changed.setdefault(f"node {node} {verb} the ISR of", []).append(name)
     return events + [f"{what} {html.shortened(', '.join(names), 80)}" for what, names in changed.items()]
 
 
@@ -160,23 +164,17 @@ def read_status(
             except (ConnectionFailedError, TimedOutError):
                 continue
             watermarks = _high_watermarks(admin, described, reachable) if with_offsets else {}
-        partitions = [
-            PartitionStatus(
-                topic.name,
-                each.partition,
-                each.leader,
-                each.replicas,
-                sorted(each.isr),
-                watermarks.get(TopicPartition(topic.name, each.partition)),
-                {
-                    node: replica_end_offset(nodes[node].data / f"{topic.name}-{each.partition}")
-                    for node in each.replicas
-                    if with_offsets
-                },
-            )
-            for topic in described
-            for each in topic.partitions
-        ]
+        partitions = []
+        for topic in described:
+            for each in topic.partitions:
+                watermark = watermarks.get(TopicPartition(topic.name, each.partition))
+                folder = f"{topic.name}-{each.partition}"
+                replicas = each.replicas if with_offsets else []
+                ends = {node: replica_end_offset(nodes[node].data / folder) for node in replicas}
+                isr = sorted(each.isr)
+                partitions.append(
+                    PartitionStatus(topic.name, each.partition, each.leader, each.replicas, isr, watermark, ends)
+                )
         warning = None
         if 2 * len(running) <= len(nodes):
             warning = "half of the nodes or more have failed: without a metadata quorum, leaders and ISR cannot change"
@@ -203,7 +201,9 @@ def _high_watermarks(
     deadline = real_clock() + _ROUND_SECONDS_MAX
     # One call per leader, so that a leader that does not answer cannot hide the others.
     for leader in leaders:
-        led = [(topic.name, p.partition) for topic in topics for p in topic.partitions if p.leader == leader.id]
+        led = []
+        for topic in topics:
+            led += [(topic.name, each.partition) for each in topic.partitions if each.leader == leader.id]
         if led and real_clock() < deadline:
             with contextlib.suppress(HeadwaterError):
                 found = admin.list_offsets(led, timeout=_WATERMARK_SECONDS_MAX)
@@ -231,22 +231,21 @@ _BAR_EM = 9
 
 def _picture(status: ClusterStatus) -> str:
     """Draws a column per node and a row per partition, with the log of each replica as a bar."""
-    rows = [
-        (
-            html.Markup(f"<b>{html.escape(p.topic)}-{p.partition}</b>" + ("<br>no leader" if p.leader is None else "")),
-            html.Markup(f"ISR {html.joined(p.isr) or 'empty'}<br>high watermark {_offset(p.high_watermark)}"),
-            *(_replica_cell(p, node) for node in status.nodes),
-        )
-        for p in status.partitions
-    ]
+    rows = []
+    for each in status.partitions:
+        name = f"<b>{html.escape(each.topic)}-{each.partition}</b>"
+        if each.leader is None:
+            name += "<br>no leader"
+        state = f"ISR {html.joined(each.isr) or 'empty'}<br>high watermark {_offset(each.high_watermark)}"
+        replicas = [_replica_cell(each, node) for node in status.nodes]
+        rows.append((html.Markup(name), html.Markup(state), *replicas))
     legend = (
         f"{_bar(1, _BLUE)} committed &nbsp; {_bar(1, _AMBER)} not committed &nbsp; {_bar(1, _GRAY)} unknown "
         "&nbsp; end: the offset after the last record on the disk of that node"
     )
     nodes = [_node_badge(node) for node in status.nodes]
-    title = html.heading(
-        "Cluster of", html.counted(len(nodes), "node"), status.warning or ("" if rows else "no topics yet")
-    )
+    note = "" if rows else "no topics yet"
+    title = html.heading("Cluster of", html.counted(len(nodes), "node"), status.warning or note)
     if not rows:
         return f'<div style="color:inherit"><div>{title}</div>{" ".join(nodes)}</div>'
     return html.table(title, ["partition", "", *nodes], rows) + f'<div style="font-size:80%;opacity:.8">{legend}</div>'
@@ -266,7 +265,8 @@ def _replica_cell(partition: PartitionStatus, node: NodeStatus) -> str:
     if role is None:
         return html.dim("no replica")
     end = partition.end_offsets[node.id] or 0
-    em_per_record = _BAR_EM / max(1, *(other or 0 for other in partition.end_offsets.values()))
+    longest = max((other or 0 for other in partition.end_offsets.values()), default=0)
+    em_per_record = _BAR_EM / max(longest, 1)
     # A replica that is out of sync can have other records than the leader at the same offsets.
     if partition.high_watermark is None or role == "out of sync":
         bars = _bar(end * em_per_record, _GRAY)
@@ -274,8 +274,9 @@ def _replica_cell(partition: PartitionStatus, node: NodeStatus) -> str:
         committed = min(end, partition.high_watermark)
         bars = _bar(committed * em_per_record, _BLUE) + _bar((end - committed) * em_per_record, _AMBER)
     label = "<b>★ leader</b>" if role == "leader" else role
+    opacity = 1 if node.state == "running" else 0.65
     return html.Markup(
-        f'<div style="white-space:nowrap;opacity:{1 if node.state == "running" else 0.65}">'
+        f'<div style="white-space:nowrap;opacity:{opacity}">'
         f"{label}, end {_offset(partition.end_offsets[node.id])}"
         f'<div style="width:{_BAR_EM}em;line-height:0;height:.8em;background:rgba({_GRAY},.15)">{bars}</div></div>'
     )

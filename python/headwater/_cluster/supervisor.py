@@ -51,8 +51,14 @@ class Node:
     def report(self) -> dict[str, Any]:
         if self.process is None:
             return {"state": "down", "pid": None, "exit_code": self.exit_code}
-        state = "running" if self.is_serving else "starting"
-        state = "paused" if self.is_paused else "isolated" if self.is_isolated else state
+        if self.is_paused:
+            state = "paused"
+        elif self.is_isolated:
+            state = "isolated"
+        elif self.is_serving:
+            state = "running"
+        else:
+            state = "starting"
         return {"state": state, "pid": self.process.pid, "exit_code": None}
 
 
@@ -194,9 +200,13 @@ class Supervisor:
         # Find the source of each link by the process that owns its socket. All nodes have the same IP address,
         # and TLS hides the node id in their messages.
         sockets = platforms.sockets_by_ports()
-        owners = {name: node for node in self.nodes if node.process for name in platforms.open_files(node.process.pid)}
+        owners: dict[str, Node] = {}
+        for node in self.nodes:
+            if node.process:
+                owners |= dict.fromkeys(platforms.open_files(node.process.pid), node)
         for link in links:
-            source = owners.get(sockets.get((link.source_port, link.target.relay_port), ""))
+            source_socket = sockets.get((link.source_port, link.target.relay_port), "")
+            source = owners.get(source_socket)
             if link.target in isolated or source in isolated:
                 link.is_cut = True
             elif source is None:
@@ -219,7 +229,8 @@ class Supervisor:
                     await getattr(self, command)(self.nodes[node_id])
             except OSError as failure:
                 error = [failure.errno, str(failure)]
-            print(json.dumps([number, error, [node.report() for node in self.nodes]]), flush=True)
+            reports = [node.report() for node in self.nodes]
+            print(json.dumps([number, error, reports]), flush=True)
 
 
 def _read_pipe(pipe: IO[Any], receive: Callable[[bytes], None]) -> None:

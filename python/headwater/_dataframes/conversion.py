@@ -36,7 +36,8 @@ def _from_pandas(frame: Any) -> Any:
     named = [name for name in frame.index.names if name is not None]
     try:
         in_both = [name for name in named if name in frame.columns]
-        if copies := [name for name in in_both if frame.index.get_level_values(name).equals(pd.Index(frame[name]))]:
+        copies = [name for name in in_both if frame.index.get_level_values(name).equals(pd.Index(frame[name]))]
+        if copies:
             frame = frame.reset_index(copies, drop=True)
         frame = _without_masks(frame)
         with_json = variants.take_columns(frame)
@@ -79,11 +80,13 @@ def _without_objects(frame: Any) -> Any:
     """Converts columns of UUIDs to text. Polars would export the addresses of Python objects."""
     import polars as pl
 
-    for name in [name for name, kind in frame.schema.items() if kind == pl.Object]:
+    objects = [name for name, kind in frame.schema.items() if kind == pl.Object]
+    for name in objects:
         values = frame[name].to_list()
         if not all(value is None or isinstance(value, UUID) for value in values):
             raise MisuseError(f"column `{name}` has Python objects", hint="convert it to a type of Polars")
-        frame = frame.with_columns(pl.Series(name, [value and str(value) for value in values], pl.String))
+        texts = [None if value is None else str(value) for value in values]
+        frame = frame.with_columns(pl.Series(name, texts, pl.String))
     return frame
 
 
@@ -110,10 +113,7 @@ def to_pandas(table: Any) -> Any:
         elif pa.types.is_integer(field.type) and column.null_count:
             nullable = pd.api.types.pandas_dtype(str(field.type).replace("int", "Int").replace("uI", "UI"))
             exact[field.name] = column.to_pandas(types_mapper={field.type: nullable}.get)
-        elif any(isinstance(kind, pa.BaseExtensionType | pa.MapType) for kind in (field.type, *nested)) or any(
-            kind == pa.uint64() or getattr(kind, "unit", None) == "ns" for kind in nested
-        ):
-            # From Python objects, pyarrow would not find these types again.
+        elif _needs_arrow_type(field.type, nested):
             exact[field.name] = pd.arrays.ArrowExtensionArray(column)
         elif any(pa.types.is_temporal(kind) or kind in (pa.string_view(), pa.binary_view()) for kind in nested):
             # pyarrow would turn lists into NumPy arrays, which have no time zones and no views.
@@ -126,6 +126,18 @@ def to_pandas(table: Any) -> Any:
     return frame
 
 
+def _needs_arrow_type(kind: Any, nested: list[Any]) -> bool:
+    """Returns whether pyarrow would fail to find this type again if its values became Python objects."""
+    import pyarrow as pa
+
+    if any(isinstance(each, pa.BaseExtensionType | pa.MapType) for each in (kind, *nested)):
+        return True
+    return any(each == pa.uint64() or getattr(each, "unit", None) == "ns" for each in nested)
+
+
 def _nested_types(kind: Any) -> list[Any]:
-    inside = [kind.field(index).type for index in range(kind.num_fields)]
-    return [*inside, *(nested for each in inside for nested in _nested_types(each))]
+    types = []
+    for index in range(kind.num_fields):
+        inner = kind.field(index).type
+        types += [inner, *_nested_types(inner)]
+    return types

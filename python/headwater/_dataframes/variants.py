@@ -80,8 +80,12 @@ def from_duckdb(relation: Any) -> Any:
 
     rows = pa.RecordBatchReader.from_stream(relation)
     schema = pa.schema(map(marked, rows.schema, relation.types))
-    views = ([column.view(kind) for column, kind in zip(batch.columns, schema.types, strict=True)] for batch in rows)
-    return pa.RecordBatchReader.from_batches(schema, (pa.record_batch(columns, schema) for columns in views))
+
+    def with_schema(batch: Any) -> Any:
+        columns = [column.view(kind) for column, kind in zip(batch.columns, schema.types, strict=True)]
+        return pa.record_batch(columns, schema)
+
+    return pa.RecordBatchReader.from_batches(schema, map(with_schema, rows))
 
 
 def _map_json(value: Any, field: Any, change: Callable[[Any], Any]) -> Any:
@@ -142,10 +146,12 @@ def take_columns(frame: Any) -> list[tuple[Any, Any]]:
     import pandas as pd
     import pyarrow as pa
 
-    if (stored := frame.attrs.get(_ATTRIBUTE)) is None or not frame.columns.is_unique:
+    stored = frame.attrs.get(_ATTRIBUTE)
+    if stored is None or not frame.columns.is_unique:
         return []
     taken = []
-    for field in map(_marked, pa.ipc.read_schema(pa.py_buffer(base64.b64decode(stored)))):
+    schema = pa.ipc.read_schema(pa.py_buffer(base64.b64decode(stored)))
+    for field in map(_marked, schema):
         if field.name not in frame.columns or frame[field.name].dtype != object:
             continue
         values = [
@@ -153,7 +159,8 @@ def take_columns(frame: Any) -> list[tuple[Any, Any]]:
             for value in frame[field.name]
         ]
         try:
-            taken.append((field, pa.array([_map_json(value, field, _dumps) for value in values], field.type)))
+            texts = [_map_json(value, field, _dumps) for value in values]
+            taken.append((field, pa.array(texts, field.type)))
         except (TypeError, ValueError, OverflowError):
             continue
         frame[field.name] = None

@@ -44,7 +44,9 @@ class ConsoleLink(str):
     def _repr_html_(self) -> str:
         links = [(str(self), f"at {self.url}")]
         if path := self.proxy_path:
-            links.insert(0 if "JUPYTERHUB_SERVICE_PREFIX" in os.environ else 1, (path, "through Jupyter's proxy"))
+            # On JupyterHub, the browser is usually on another machine, so the link through the proxy comes first.
+            position = 0 if "JUPYTERHUB_SERVICE_PREFIX" in os.environ else 1
+            links.insert(position, (path, "through Jupyter's proxy"))
         anchors = (f'<a href="{escape(to)}" target="_blank" rel="noopener">{escape(text)}</a>' for to, text in links)
         return f"<p>Open the Headwater console {' or '.join(anchors)}.</p>"
 
@@ -58,4 +60,7 @@ def _jupyter_base() -> str:
     except ImportError:
         return "/"
     parent = os.environ.get("JPY_PARENT_PID")
-    return next((str(server["base_url"]) for server in list_running_servers() if str(server["pid"]) == parent), "/")
+    for server in list_running_servers():
+        if str(server["pid"]) == parent:
+            return str(server["base_url"])
+    return "/"

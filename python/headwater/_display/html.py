@@ -54,7 +54,7 @@ def shortened(text: str, length: int) -> str:
 
 
 def escape(value: object) -> str:
-    # Every process imports this module, but few need the large tables of `html`.
+    # Import `html` only here: every process imports this module, but few need the large tables that `html` loads.
     import html
 
     return value if isinstance(value, Markup) else html.escape(str(value))
@@ -125,7 +125,8 @@ def table(
     rows = list(rows)
     parts = [f"<div>{escape(title)}</div>"]
     if rows:
-        parts.append(f'<table style="{_TABLE}{"" if wraps else ";white-space:nowrap"}"><thead><tr>')
+        style = _TABLE if wraps else f"{_TABLE};white-space:nowrap"
+        parts.append(f'<table style="{style}"><thead><tr>')
         parts += [f'<th style="{_CELL}">{escape(name)}</th>' for name in head]
         parts.append("</tr></thead><tbody>")
         for row in rows[:SHOWN_ROWS]:
@@ -141,15 +142,18 @@ def table(
 def _cell(value: object) -> str:
     if isinstance(value, int) and not isinstance(value, bool):
         return f'<td style="{_NUMBER}">{value:,}</td>'
-    return f'<td style="{_NUMBER if isinstance(value, Number) else _CELL}">{escape(value)}</td>'
+    style = _NUMBER if isinstance(value, Number) else _CELL
+    return f'<td style="{style}">{escape(value)}</td>'
 
 
 def heading(kind: str, name: object, rest: str = "") -> Markup:
-    return Markup(f"{escape(kind)} <b>{escape(name)}</b>{' · ' if rest else ''}{escape(rest)}")
+    separator = " · " if rest else ""
+    return Markup(f"{escape(kind)} <b>{escape(name)}</b>{separator}{escape(rest)}")
 
 
 def counted(count: int, what: str) -> str:
-    return f"{count:,} {what}" + ("" if count == 1 else "s")
+    noun = what if count == 1 else f"{what}s"
+    return f"{count:,} {noun}"
 
 
 def size(count: int) -> str:
@@ -165,8 +169,9 @@ def size(count: int) -> str:
 def progress(done: int, total: int) -> str:
     """Renders a progress bar."""
     # An empty partition counts as fully read.
-    value, maximum = (done, total) if total > 0 else (1, 1)
-    return Markup(f'<progress value="{min(value, maximum)}" max="{maximum}" style="width:10em"></progress>')
+    maximum = max(total, 1)
+    value = min(done, total) if total > 0 else 1
+    return Markup(f'<progress value="{value}" max="{maximum}" style="width:10em"></progress>')
 
 
 def labelled_progress(label: str, done: int, total: int, rest: str) -> str:

@@ -32,14 +32,16 @@ _hidden = ContextVar("hidden", default=_Hidden.NOTHING)
 def shell() -> Any:
     """Returns IPython's shell if this process is the kernel of a notebook, otherwise None."""
     # Do not import IPython: if it is not loaded, this is not a notebook.
-    found = getattr(sys.modules.get("IPython"), "get_ipython", lambda: None)()
+    get_ipython = getattr(sys.modules.get("IPython"), "get_ipython", None)
+    found = get_ipython() if get_ipython else None
     return found if getattr(found, "kernel", None) is not None else None
 
 
 def marimo() -> Any:
     """Returns the module `marimo` if this thread runs the cells of one of its notebooks, otherwise None."""
     module = sys.modules.get("marimo")
-    return module if getattr(module, "running_in_notebook", lambda: False)() else None
+    is_running = getattr(module, "running_in_notebook", None)
+    return module if is_running and is_running() else None
 
 
 def is_notebook() -> bool:
@@ -77,7 +79,7 @@ def _notes_logger() -> logging.Logger:
     """Sets up the logger of notes. It keeps a level or a handler that the program has already given it."""
     logger = logging.getLogger("headwater.notes")
     logger.setLevel(logger.level or logging.INFO)
-    # A logger with its own level would ignore that of its parent.
+    # A logger with its own level ignores that of its parent, so apply the parent's level in a filter.
     logger.addFilter(lambda record: record.levelno >= logging.getLogger("headwater").level)
     if not logger.handlers:
         logger.addHandler(_NoteHandler())
@@ -94,7 +96,8 @@ def note(text: str) -> None:
     """Tells the user what was guessed or is going on. A problem needs a warning instead."""
     if is_quiet():
         return
-    if (more := len(text) - NOTE_CHARACTERS_MAX) > 0:
+    more = len(text) - NOTE_CHARACTERS_MAX
+    if more > 0:
         text = f"{text[:NOTE_CHARACTERS_MAX]}… ({more:,} more characters)"
     _notes.info(text)
 

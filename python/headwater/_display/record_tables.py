@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
+from itertools import chain
 from typing import Any
 
 from headwater._display import html
@@ -25,10 +26,10 @@ Fields = Mapping[tuple[int, int], Mapping[str, Any]]
 
 def columns_of(data: Any, count: int) -> Columns:
     """Returns the first rows of Arrow data."""
-    return [
-        (name, [_parsed(each) if isinstance(each, str) else each for each in cells])
-        for name, cells in first_rows(data, count)
-    ]
+    columns: Columns = []
+    for name, cells in first_rows(data, count):
+        columns.append((name, [_parsed(each) if isinstance(each, str) else each for each in cells]))
+    return columns
 
 
 def _parsed(text: str | bytes) -> Any:
@@ -56,10 +57,12 @@ def _fields(value: object) -> Mapping[str, Any] | None:
 
 def records_table(title: object, records: Sequence[Record], decoded: Fields | None = None, note: str = "") -> str:
     """Renders records with a column for each field. A value without fields is in the column `value`."""
-    rows = [(decoded or {}).get((each.partition, each.offset)) or _fields(each.value) for each in records]
-    names = dict.fromkeys(name for fields in rows for name in fields or ())
+    decoded = decoded or {}
+    rows = [decoded.get((each.partition, each.offset)) or _fields(each.value) or {} for each in records]
+    names = dict.fromkeys(chain.from_iterable(rows))
+    topics = [each.topic for each in records]
     columns: Columns = [
-        ("topic", [each.topic for each in records] if len({each.topic for each in records}) > 1 else []),
+        ("topic", topics if len(set(topics)) > 1 else []),
         ("partition", [each.partition for each in records]),
         ("offset", [each.offset for each in records]),
         ("timestamp", [_Time(html.moment(each.timestamp)) for each in records]),
@@ -68,12 +71,15 @@ def records_table(title: object, records: Sequence[Record], decoded: Fields | No
     if not all(rows):
         values = [_BLANK if fields else each.value for each, fields in zip(records, rows, strict=True)]
         columns.append(("value", values))
-    columns += [(str(name), [(fields or {}).get(name, _BLANK) for fields in rows]) for name in names]
+    for name in names:
+        columns.append((str(name), [fields.get(name, _BLANK) for fields in rows]))
     if any(each.headers for each in records):
-        columns.append(
-            ("headers", [", ".join(f"{name}: {_text(value)}" for name, value in each.headers) for each in records])
-        )
+        columns.append(("headers", [_headers_text(each) for each in records]))
     return _table(title, [column for column in columns if column[1]], note)
+
+
+def _headers_text(record: Record) -> str:
+    return ", ".join(f"{name}: {_text(value)}" for name, value in record.headers)
 
 
 class _Time(str):
@@ -104,16 +110,20 @@ def _table(title: object, columns: Columns, note: str) -> str:
     for name, values in columns:
         texts = [_text(value) for value in values]
         limit = CELL_CHARACTERS if name == "key" else widest
-        width += 2 + min(limit, max(len(name), *map(len, texts)))
+        longest = max(len(text) for text in [name, *texts])
+        width += 2 + min(limit, longest)
         if width > WIDTH and shown:
             break
         shown.append((name, [_cell(value, text, limit) for value, text in zip(values, texts, strict=True)]))
     if hidden := [name for name, _ in columns[len(shown) :]]:
         names = ", ".join(html.shortened(name, CELL_CHARACTERS) for name in hidden[:12])
-        more = f"{html.counted(len(hidden), 'more column')}: {names}{', …' * (len(hidden) > 12)}"
+        if len(hidden) > 12:
+            names += ", …"
+        more = f"{html.counted(len(hidden), 'more column')}: {names}"
         note = f"{note}; {more}" if note else more
     head = [html.shortened(name, CELL_CHARACTERS) for name, _ in shown]
-    return html.table(title, head, zip(*(cells for _, cells in shown), strict=True), note, wraps=False)
+    rows = zip(*(cells for _, cells in shown), strict=True)
+    return html.table(title, head, rows, note, wraps=False)
 
 
 def _text(value: object) -> str:
@@ -132,12 +142,18 @@ def _text(value: object) -> str:
 
 
 def _nested(value: object) -> str:
-    return "{…}" if isinstance(value, Mapping) else "[…]" if isinstance(value, list) else _text(value)
+    if isinstance(value, Mapping):
+        return "{…}"
+    if isinstance(value, list):
+        return "[…]"
+    return _text(value)
 
 
 def _cell(value: object, text: str, limit: int) -> object:
-    if value is None or value is _BLANK:
-        return html.dim("None") if value is None else _BLANK
+    if value is None:
+        return html.dim("None")
+    if value is _BLANK:
+        return _BLANK
     if isinstance(value, NumberText | int | float) and not isinstance(value, bool):
         return html.Number(html.shortened(text, limit))
     whole = value if isinstance(value, _Time) else text

@@ -41,7 +41,11 @@ def overwrite_line(text: str) -> None:
 
 
 class _StatusLine:
-    """Has no lock, because a read can also end in a destructor. A race between threads only affects one picture."""
+    """The line of this process.
+
+    It has no lock, which could deadlock because a read can also end in a destructor. A race between threads only
+    affects one picture.
+    """
 
     def __init__(self) -> None:
         # When each of the running tasks has begun.
@@ -71,7 +75,8 @@ class _StatusLine:
             bundle = notebook.small_print(text)
             shell.display_pub.publish(bundle, transient={"display_id": self._display_id}, update=is_update)
         elif (marimo := notebook.marimo()) is not None:
-            self._spinner = self._spinner or self._spinning.enter_context(marimo.status.spinner(subtitle=text))
+            if not self._spinner:
+                self._spinner = self._spinning.enter_context(marimo.status.spinner(subtitle=text))
             self._spinner.update(subtitle=text)
         elif sys.stderr is not None and sys.stderr.isatty():
             self._is_on_terminal = True
@@ -153,7 +158,8 @@ class Meter:
         self._share = 0.0 if self._activity == "searching" else min(done / max(total, 1), 1.0)
         self._bytes = bytes_read
         _line.meter = self
-        if not self._has_advised and (left := self._seconds_left()) is not None and left >= LONG_SECONDS:
+        left = None if self._has_advised else self._seconds_left()
+        if left is not None and left >= LONG_SECONDS:
             self._has_advised = True
             saving = "; `value_schema` or `sample` saves this pass" if self._activity == "inferring" else ""
             notebook.note(f"{self._label} will take about {_duration(left)}; {_HOW_TO_NARROW}{saving}")
@@ -178,7 +184,9 @@ class Meter:
 
     def _seconds_left(self) -> float | None:
         elapsed = time.monotonic() - self._began
-        return elapsed * (1 - self._share) / self._share if self._share and elapsed >= SILENT_SECONDS else None
+        if not self._share or elapsed < SILENT_SECONDS:
+            return None
+        return elapsed * (1 - self._share) / self._share
 
 
 def _duration(seconds: float) -> str:

@@ -92,7 +92,8 @@ class Fault:
         noun = _NOUNS[self.request]
         if subject is None:
             return noun
-        return noun + {"produce": " to", "fetch": " from", "commit": " of the group"}[self.request] + f" `{subject}`"
+        link = {"produce": "to", "fetch": "from", "commit": "of the group"}[self.request]
+        return f"{noun} {link} `{subject}`"
 
     def __str__(self) -> str:
         """The call that has asked for it, and how far it has got."""

@@ -20,7 +20,7 @@ from headwater.errors import ClosedError, MisuseError
 
 # The id of the client of `wait_for_records`, which gets no faults.
 OBSERVER_ID = "headwater-wait-for-records"
-# The schema registry is part of the cluster, although it is a client.
+# Requests for this topic get no faults. They come from the schema registry, which is part of the cluster.
 _REGISTRY_TOPIC = "_schemas"
 
 # The open `Faults` of each data directory.
@@ -175,7 +175,7 @@ class Faults:
         __tracebackhide__ = True
         self._end()
         if pending := self.pending:
-            seen = dict.fromkeys(request + (f" `{name}`" if name else "") for request, name, _ in self._counts)
+            seen = dict.fromkeys(f"{request} `{name}`" if name else request for request, name, _ in self._counts)
             hint = f"check the names, and wait for the clients; their requests were: {', '.join(seen) or 'none'}"
             raise AssertionError("\n  ".join(["not every fault has happened:", *pending]) + f"\nhint: {hint}")
 
@@ -221,7 +221,8 @@ class Faults:
         if due is None:
             return {"action": "proceed"}
         due.caused += 1
-        subject = due.topic if due.topic in subjects(question) and due.topic else subjects(question)[0]
+        names = subjects(question)
+        subject = due.topic if due.topic and due.topic in names else names[0]
         self._happened.append(due.sentence(subject, self._counts[question.request, subject, question.is_done]))
         return due.verdict(question)
 
@@ -253,7 +254,8 @@ class _Transactions:
         self._ended: set[str] = set()
 
     def complete(self, question: Question) -> Question:
-        if (name := question.transactional_id) is None:
+        name = question.transactional_id
+        if name is None:
             return question
         if question.request == "end_transaction":
             self._ended.add(name)

@@ -19,7 +19,7 @@ from typing import Any
 _HOST = "127.0.0.1"
 _SECRET_SECONDS_MAX = 10
 _RETRY_SECONDS = 0.05
-# How many connections may be open without the secret. The oldest gives way, so that they cannot lock a broker out.
+# How many connections may be open without the secret. The oldest is closed first, so they cannot lock a broker out.
 STRANGERS_MAX = 64
 
 Verdict = dict[str, Any]
@@ -78,7 +78,9 @@ class Link:
             if secrets.compare_digest(lines.readline(len(expected)), expected):
                 del self._strangers[connection]
                 connection.settimeout(None)
-                while (line := lines.readline()).endswith(b"\n"):
+                for line in lines:
+                    if not line.endswith(b"\n"):
+                        break
                     verdict = self._decide(Question(**json.loads(line)))
                     connection.sendall(json.dumps(verdict).encode() + b"\n")
         self._strangers.pop(connection, None)
@@ -86,7 +88,7 @@ class Link:
 
     def close(self) -> None:
         self._is_closed = True
-        # Only a connection wakes `accept` on every system.
+        # Connect to the listener to wake `accept`, because closing the listener does not wake it on every system.
         with contextlib.suppress(OSError):
             socket.create_connection((_HOST, self._port)).close()
         self._acceptor.join()

@@ -23,7 +23,7 @@ def draw_chart(chart: Callable[..., Any], rows: Any, text: str, marimo: Any) -> 
 def _call(chart: Callable[..., Any], result: Any) -> Any:
     if not _needs_axes(chart):
         return chart(result)
-    # The figures of pyplot are global, so they would get mixed up with those of the running cell.
+    # Avoid pyplot: its figures are global, so ours would get mixed up with those of the running cell.
     figure = _figure_class()(figsize=(7, 3), layout="constrained")
     drawn = chart(result, figure.subplots())
     # A function that ignores the axes has drawn elsewhere.
@@ -48,18 +48,24 @@ def _figure_class() -> Any:
 def _picture_of(drawn: Any, text: str, marimo: Any) -> Picture:
     if drawn is None:
         raise MisuseError("`chart` has returned None", hint="return the chart, or draw on axes: `lambda rows, axes: …`")
-    if hasattr(figure := getattr(drawn, "figure", drawn), "savefig"):
-        figure.savefig(image := io.BytesIO(), format="png", dpi=110, facecolor="white")
+    figure = getattr(drawn, "figure", drawn)
+    if hasattr(figure, "savefig"):
+        image = io.BytesIO()
+        figure.savefig(image, format="png", dpi=110, facecolor="white")
         if pyplot := sys.modules.get("matplotlib.pyplot"):
             pyplot.close(figure)
         source = f"data:image/png;base64,{base64.b64encode(image.getvalue()).decode()}"
         return Picture(f'<img src="{source}" alt="{html.escape(text)}" style="max-width:100%">', text)
     if marimo:
-        # Its interactive tables would lose their state in each refresh.
-        return Picture(marimo.as_html(marimo.plain(drawn) if hasattr(drawn, "_repr_html_") else drawn).text, text)
-    if (shell := notebook.shell()) is None:
+        if hasattr(drawn, "_repr_html_"):
+            # Show a plain table, because marimo's interactive ones would lose their state in each refresh.
+            drawn = marimo.plain(drawn)
+        return Picture(marimo.as_html(drawn).text, text)
+    shell = notebook.shell()
+    if shell is None:
         return Picture("", str(drawn))
-    if hasattr(drawn, "_repr_mimebundle_") and isinstance(bundle := drawn._repr_mimebundle_(), dict):
+    bundle = drawn._repr_mimebundle_() if hasattr(drawn, "_repr_mimebundle_") else None
+    if isinstance(bundle, dict):
         return Picture("", text, bundle)
     bundle, _ = shell.display_formatter.format(drawn)
     return Picture("", bundle.get("text/plain", text), bundle)

@@ -46,7 +46,8 @@ class Colors:
             own.append(self._unused.pop(0))
         if len(self._given) >= COLORED_KEYS_MAX:
             return own[hash(key) % len(own)]
-        color = self._given[hash(key)] = own[self._counts[partition] % len(own)]
+        color = own[self._counts[partition] % len(own)]
+        self._given[hash(key)] = color
         self._counts[partition] += 1
         return color
 
@@ -84,7 +85,7 @@ def _differences(texts: list[str], width: int) -> list[str]:
     start = _shared_length(texts)
     end = _shared_length([text[start:][::-1] for text in texts])
     longest = max(map(len, texts))
-    # `customer-10` and `customer-20` read 10 and 20, not 1 and 2.
+    # Keep numbers whole if there is room: `customer-10` and `customer-20` become 10 and 20, not 1 and 2.
     while end and first[-end].isdigit() and longest - start - end < width:
         end -= 1
     while start and first[start - 1].isdigit() and longest - start - end < width:

@@ -130,7 +130,9 @@ class TopicMonitor:
         offsets = [PartitionOffsets(*each) for each in partition_bounds(self._topic, self._cluster, self._config)]
         self._measure(offsets)
         partitions = self._partitions(self._shown(offsets))
-        candidates = [record for each in partitions for record in each.newest]
+        candidates: list[Record] = []
+        for each in partitions:
+            candidates += each.newest
         newest = sorted(candidates, key=lambda each: (each.timestamp, each.offset), reverse=True)[:NEWEST_RECORDS]
         fields = before.fields if newest == before.newest else decoded_fields(self._cluster, self._config, newest)
         others = max(len(self._readers) - GROUPS_MAX, 0)
@@ -220,8 +222,10 @@ class TopicMonitor:
         asked = self._candidates[:CANDIDATES_MAX]
         self._candidates = self._candidates[CANDIDATES_MAX:]
         found = {name: self._group(name) for name in dict.fromkeys([*shown, *asked])}
-        self._readers = dict.fromkeys(name for name in self._readers | found if found.get(name, True))
-        groups = [group for name in list(self._readers)[:GROUPS_MAX] if (group := found.get(name))]
+        # A group that was asked is a reader if it was found. The others stay as they were.
+        self._readers = dict.fromkeys(name for name in self._readers | found if name not in found or found[name])
+        first_readers = [found.get(name) for name in list(self._readers)[:GROUPS_MAX]]
+        groups = [group for group in first_readers if group]
         self._numbers = {group.name: self._numbers[group.name] for group in groups}
         return groups
 
@@ -231,7 +235,7 @@ class TopicMonitor:
             is_known = name in self._readers or any(row.topic == self._topic for row in lag)
             return self._described(self._admin.describe_group(name), lag) if is_known else None
         except BrokerError as error:
-            # The picture would say of a chosen group that it does not read the topic.
+            # Raise for a chosen group, because the picture would otherwise claim that it does not read the topic.
             if self._chosen_groups and isinstance(error, AuthorizationError):
                 raise
             # It was deleted, or this user may not see it.
@@ -242,20 +246,19 @@ class TopicMonitor:
         if not (rows or group.members):
             return None
         ids = [member.member_id for member in group.members]
-        numbers = self._numbers.get(group.group, {})
-        numbers = self._numbers[group.group] = {member: numbers[member] for member in ids if member in numbers}
+        earlier = self._numbers.get(group.group, {})
+        numbers = {member: earlier[member] for member in ids if member in earlier}
+        self._numbers[group.group] = numbers
         for member in sorted(set(ids) - set(numbers)):
             numbers[member] = max(numbers.values(), default=0) + 1
-        members = {
-            numbers[member.member_id]: sorted(each.partition for each in member.assignment if each.topic == self._topic)
-            for member in group.members
-        }
+        members = {}
+        for each_member in group.members:
+            owned = [each.partition for each in each_member.assignment if each.topic == self._topic]
+            members[numbers[each_member.member_id]] = sorted(owned)
         positions = {row.partition: (row.committed, row.lag) for row in rows}
         total = sum(row.lag or 0 for row in rows)
-        is_exact = lag.exact
-        return Group(
-            group.group, group.group_type, group.state, total, is_exact, positions, dict(sorted(members.items()))
-        )
+        members = dict(sorted(members.items()))
+        return Group(group.group, group.group_type, group.state, total, lag.exact, positions, members)
 
 
 def _windows(offsets: PartitionOffsets) -> list[range]:
@@ -272,17 +275,18 @@ def changes(before: Snapshot, after: Snapshot) -> list[str]:
     if len(after.offsets) != len(before.offsets):
         events.append(f"the topic has {len(after.offsets)} partitions now")
     starts = {each.partition: each.start for each in before.offsets}
-    if deleted := sum(max(each.start - starts.get(each.partition, each.start), 0) for each in after.offsets):
+    deleted = sum(max(each.start - starts.get(each.partition, each.start), 0) for each in after.offsets)
+    if deleted:
         events.append(f"the oldest records were deleted: {deleted:,}")
     earlier = {each.offsets.partition: each.shown_records for each in before.partitions}
     for each in after.partitions:
         gone = earlier.get(each.offsets.partition, {}).keys() - each.shown_records.keys()
-        if any(offset in window for offset in gone for window in each.windows):
+        if any(gone.intersection(window) for window in each.windows):
             events.append(f"compaction has removed records of partition {each.offsets.partition}")
     members = {group.name: group.members for group in before.groups}
     for group in after.groups:
         is_stable = not group.members or any(group.members.values())
         if is_stable and group.members != members.get(group.name, {}):
-            count = len(group.members)
-            events.append(f"group {group.name} has rebalanced, and has {count} member{'s' * (count != 1)}")
+            noun = "member" if len(group.members) == 1 else "members"
+            events.append(f"group {group.name} has rebalanced, and has {len(group.members)} {noun}")
     return events

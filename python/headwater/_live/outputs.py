@@ -84,13 +84,15 @@ def _current_cell(shell: Any) -> str | None:
     """Returns the id of the running cell, or its code if the front end sends no ids."""
     request = shell.get_parent()
     metadata = request.get("metadata") or {}
-    found = metadata.get("cellId") or metadata.get("colab", {}).get("cell_id") or request.get("content", {}).get("code")
+    cell_id = metadata.get("cellId") or metadata.get("colab", {}).get("cell_id")
+    found = cell_id or request.get("content", {}).get("code")
     return str(found) if found else None
 
 
 def _stop_views_of_cell(*_: object) -> None:
     shell = notebook.shell()
-    cells = {_current_cell(shell), *(shell.get_parent().get("metadata") or {}).get("deletedCells", ())}
+    metadata = shell.get_parent().get("metadata") or {}
+    cells = {_current_cell(shell), *metadata.get("deletedCells", ())}
     for output in list(_in_jupyter):
         if output.cell is not None and output.cell in cells:
             output.stop()
@@ -105,7 +107,7 @@ class MarimoOutput:
     def __init__(self, marimo: Any, stop: Callable[[], None]) -> None:
         self._marimo = marimo
         self._stop = stop
-        # Nothing public redraws a cell without removing its other outputs, or identifies the cell.
+        # Use marimo's private modules. No public function identifies a cell, or redraws it and keeps its other outputs.
         self._redraw = importlib.import_module("marimo._runtime.output._output").flush
         self._context = importlib.import_module("marimo._runtime.context").get_context
         self._kernel = threading.current_thread()

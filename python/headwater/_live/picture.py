@@ -6,7 +6,7 @@ Colors only repeat what the text says, and are translucent, so that the page's o
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import islice, pairwise
+from itertools import pairwise
 
 from headwater._display import html, record_tables
 from headwater._live import keys
@@ -29,19 +29,18 @@ def draw(snapshot: Snapshot) -> Picture:
     parts = [f"<div>{html.heading('Topic', snapshot.topic, summary)} {_sparkline(snapshot.rates)}</div>"]
     lines = [f"{snapshot.topic}: {summary}", *map(_group_line, snapshot.groups)]
     parts += [f"<div>{html.heading('Group', group.name, _group_summary(group))}</div>" for group in snapshot.groups]
-    shown_records = [shown for partition in snapshot.partitions for shown in partition.shown_records.values()]
+    shown_records: list[ShownRecord] = []
+    for partition in snapshot.partitions:
+        shown_records += partition.shown_records.values()
     labels = keys.labels(shown.key for shown in shown_records if shown.key is not None)
     rows = "".join(_partition(each, snapshot.groups, labels) for each in snapshot.partitions)
     parts.append(f'<div style="{_GRID};font-size:85%;line-height:1.25;margin:.5em 0">{rows}</div>')
     lines += [_partition_line(each, labels) for each in snapshot.partitions]
-    left_out = [
-        f"{html.counted(count, f'more {what}')}; choose with `{what}s`"
-        for count, what in [
-            (len(snapshot.offsets) - len(snapshot.partitions), "partition"),
-            (snapshot.other_groups, "group"),
-        ]
-        if count
-    ]
+    hidden = {"partition": len(snapshot.offsets) - len(snapshot.partitions), "group": snapshot.other_groups}
+    left_out = []
+    for what, count in hidden.items():
+        if count:
+            left_out.append(f"{html.counted(count, f'more {what}')}; choose with `{what}s`")
     left_out += [f"the group {name} does not read this topic so far" for name in snapshot.absent_groups]
     left_out += _legend(labels)
     if shown_records:
@@ -70,12 +69,15 @@ def _group_summary(group: Group) -> str:
     kind = "share group, " if group.kind == "share" else ""
     members = [f"member {number} ({_named(owned)})" for number, owned in list(group.members.items())[:_MEMBERS_MAX]]
     more = f" and {len(group.members) - _MEMBERS_MAX} more" if len(group.members) > _MEMBERS_MAX else ""
-    lag = f"lag {'' if group.is_exact else 'at least '}{group.lag:,}"
+    lag = f"lag {group.lag:,}" if group.is_exact else f"lag at least {group.lag:,}"
     return f"{kind}{group.state}, {lag}, {', '.join(members) or 'no members'}{more}"
 
 
 def _named(partitions: list[int]) -> str:
-    return " ".join(f"P{each}" for each in partitions[:6]) + "…" * (len(partitions) > 6) or "idle"
+    if not partitions:
+        return "idle"
+    names = " ".join(f"P{each}" for each in partitions[:6])
+    return f"{names}…" if len(partitions) > 6 else names
 
 
 def _group_line(group: Group) -> str:
@@ -92,16 +94,19 @@ def _whole(key: bytes) -> str:
 
 def _legend(labels: dict[bytes, str]) -> list[str]:
     """Explains shortened labels with one example."""
-    examples = (
-        f"keys are shortened: {label} is {_whole(key)}" for key, label in labels.items() if label != _whole(key)
-    )
-    return list(islice(examples, 1))
+    for key, label in labels.items():
+        if label != _whole(key):
+            return [f"keys are shortened: {label} is {_whole(key)}"]
+    return []
 
 
 def _partition_line(partition: Partition, labels: dict[bytes, str]) -> str:
     def record(offset: int) -> str:
         shown = partition.shown_records.get(offset)
-        return f"{offset}:{_label(shown, labels)}{'∅' * shown.is_tombstone}" if shown else f"({offset})"
+        if shown is None:
+            return f"({offset})"
+        mark = "∅" if shown.is_tombstone else ""
+        return f"{offset}:{_label(shown, labels)}{mark}"
 
     windows = " … ".join(" ".join(map(record, window)) for window in partition.windows)
     return f"P{partition.offsets.partition} | {windows}".rstrip()
@@ -118,10 +123,8 @@ def _boxes(partition: Partition, labels: dict[bytes, str]) -> Iterator[tuple[ran
         for offset in window:
             yield range(offset, offset + 1), _record(offset, partition.shown_records.get(offset), labels)
         if skipped := range(window.stop, following.start):
-            yield (
-                skipped,
-                _box(f"{_amount(len(skipped))} more", "⋯", "", f"offsets {skipped.start} to {skipped.stop - 1}"),
-            )
+            about = f"offsets {skipped.start} to {skipped.stop - 1}"
+            yield skipped, _box(f"{_amount(len(skipped))} more", "⋯", "", about)
     yield range(end, end + 1), _box(_offset(end), "next", "opacity:.55", f"the next record gets offset {end}")
 
 
@@ -130,9 +133,11 @@ def _record(offset: int, shown: ShownRecord | None, labels: dict[bytes, str]) ->
         reason = "no committed record: removed by compaction, or a part of a transaction"
         return _box(_offset(offset), "gap", f"border:1px dashed rgb({_GRAY});opacity:.6", f"offset {offset}: {reason}")
     color = shown.color or _GRAY
-    style = f"background:rgba({color},{0.1 if shown.is_tombstone else 0.35});border:1px solid rgb({color})"
+    opacity = 0.1 if shown.is_tombstone else 0.35
+    style = f"background:rgba({color},{opacity});border:1px solid rgb({color})"
     label = f"<b>{html.escape(_label(shown, labels))}</b>"
-    about = f"offset {offset}, {'no key' if shown.key is None else f'key {_whole(shown.key)}'}"
+    key = "no key" if shown.key is None else f"key {_whole(shown.key)}"
+    about = f"offset {offset}, {key}"
     if shown.is_tombstone:
         label = f"<s>{label}</s> ∅"
         about = f"{about}, a tombstone"
@@ -149,8 +154,10 @@ def _offset(offset: int) -> str:
 
 
 def _amount(count: int) -> str:
-    unit, letter = next(each for each in [(10**9, "G"), (10**6, "M"), (10**3, "k"), (1, "")] if count >= each[0])
-    return f"{count // unit}{letter}"
+    for unit, letter in [(10**9, "G"), (10**6, "M"), (10**3, "k")]:
+        if count >= unit:
+            return f"{count // unit}{letter}"
+    return str(count)
 
 
 def _partition(partition: Partition, groups: list[Group], labels: dict[bytes, str]) -> str:
@@ -159,7 +166,8 @@ def _partition(partition: Partition, groups: list[Group], labels: dict[bytes, st
     name = (
         f'<div style="grid-column:1;align-self:center;margin-top:3px" title="partition {number}"><b>P{number}</b></div>'
     )
-    markers = (_marker(group, number, [offsets for offsets, _ in boxes]) for group in groups)
+    ranges = [offsets for offsets, _ in boxes]
+    markers = (_marker(group, number, ranges) for group in groups)
     return "".join([name, *(box for _, box in boxes), *markers])
 
 
@@ -167,7 +175,8 @@ def _marker(group: Group, partition: int, boxes: list[range]) -> str:
     """Points at the box with the group's committed offset, which is the next record that it would read."""
     committed, lag = group.positions.get(partition, (None, None))
     readers = [str(number) for number, partitions in group.members.items() if partition in partitions]
-    who = f"member{'s' * (len(readers) > 1)} {', '.join(readers[:_MEMBERS_MAX])}" if readers else "no member"
+    noun = "members" if len(readers) > 1 else "member"
+    who = f"{noun} {', '.join(readers[:_MEMBERS_MAX])}" if readers else "no member"
     where = "nothing committed" if committed is None else f"at {committed}, lag {lag or 0:,}"
     about = html.escape(f"{where}, {who}")
     text = f"<b>{html.escape(html.shortened(group.name, 16))}</b> {about}"

@@ -67,4 +67,6 @@ def as_flag(name: str, value: str | None) -> str:
     flag = "--" + _FLAGS.get(name, name).replace("_", "-")
     if value is None:
         return flag
-    return f"{flag} {shlex.quote(value) if ' ' in value else value}"
+    if " " in value:
+        value = shlex.quote(value)
+    return f"{flag} {value}"

@@ -51,12 +51,12 @@ def _numbers(version: str) -> list[int]:
 
 
 def _quote(requirement: str) -> str:
-    """Uses double quotes, because not every shell understands single ones."""
+    """Quotes a requirement for a shell. Uses double quotes, because not every shell understands single ones."""
     return requirement if requirement.isalnum() else f'"{requirement}"'
 
 
 def _pip() -> str:
-    """In a notebook, only `%pip` is sure to install into the environment of the kernel."""
+    """Returns the command for pip. In a notebook, only `%pip` is sure to install into the environment of the kernel."""
     return "%pip" if notebook.shell() else "pip"
 
 

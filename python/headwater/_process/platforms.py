@@ -57,7 +57,9 @@ def is_litter(name: str) -> bool:
 
 def use_utf8() -> None:
     """Makes the standard streams use UTF-8, as the rest of the command does. On Windows, pipes have another default."""
-    for stream in (sys.stdin, sys.stdout, sys.stderr) if IS_WINDOWS else ():
+    if not IS_WINDOWS:
+        return
+    for stream in (sys.stdin, sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
             stream.reconfigure(encoding="utf-8", errors=stream.errors, newline=None if stream is sys.stdin else "\n")
 
@@ -79,7 +81,8 @@ def read_in_loop(
     """
 
     def on_readable() -> None:
-        if not (data := read()):
+        data = read()
+        if not data:
             loop.remove_reader(source.fileno())
             source.close()
         receive(data)
@@ -147,7 +150,7 @@ if sys.platform == "win32":
             os.lseek(descriptor, before, os.SEEK_SET)
 
     def volume_id(path: Path) -> int:
-        # Python 3.12 has made the number longer.
+        # Python 3.12 returns more bits than earlier versions. Keep the old ones, so that an upgrade keeps the id.
         return path.stat().st_dev & 0xFFFFFFFF
 
     def machine_id() -> str:
@@ -212,9 +215,11 @@ else:
         """
         import ctypes
 
+        if not IS_LINUX:
+            return {"preexec_fn": None}
         set_parent_death_signal = 1
-        prctl = ctypes.CDLL(None).prctl if IS_LINUX else None
-        return {"preexec_fn": prctl and (lambda: prctl(set_parent_death_signal, signal.SIGKILL))}
+        prctl = ctypes.CDLL(None).prctl
+        return {"preexec_fn": lambda: prctl(set_parent_death_signal, signal.SIGKILL)}
 
     def terminate(process: Popen[Any]) -> None:
         """Asks a `headwater` command to shut down cleanly."""
@@ -236,9 +241,16 @@ else:
 
 def sockets_by_ports() -> dict[tuple[int, int], str]:
     """Returns the names of this machine's TCP sockets by their local and remote port. Only on Linux."""
-    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
-    # Closed connections stay in the list for a while, with the inode 0.
-    return {(int(row[1][-4:], 16), int(row[2][-4:], 16)): f"socket:[{row[9]}]" for row in rows if row[9] != "0"}
+    sockets = {}
+    for line in Path("/proc/net/tcp").read_text().splitlines()[1:]:
+        fields = line.split()
+        inode = fields[9]
+        # Closed connections stay in the list for a while, with the inode 0.
+        if inode != "0":
+            local_port = int(fields[1][-4:], 16)
+            remote_port = int(fields[2][-4:], 16)
+            sockets[local_port, remote_port] = f"socket:[{inode}]"
+    return sockets
 
 
 def open_files(pid: int) -> list[str]:

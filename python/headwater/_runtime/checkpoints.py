@@ -1,4 +1,4 @@
-"""What the readers share around `resume` in Rust, which decides where a reader continues and what it has lost.
+"""Helpers around the Rust function `resume`, which decides where a reader continues and what it has lost.
 
 A reader stores `Offsets`. It passes them to `_sources.resuming.resume`, passes the losses to `accept`, and
 continues at the new offsets.

@@ -24,10 +24,11 @@ class Clients:
     def __init__(self, cluster: ClusterLike, config: Mapping[str, Any] | None) -> None:
         self.cluster = cluster
         given = _with_underscores(config or {})
-        self._of_producers = {name: given.pop(name) for name in _PRODUCER_TUNING if name in given}
-        self._of_consumers = {name: given.pop(name) for name in _CONSUMER_TUNING if name in given}
-        self.connection = given
-        self.for_scans = given | self._of_consumers
+        self._of_producers = {name: given[name] for name in _PRODUCER_TUNING if name in given}
+        self._of_consumers = {name: given[name] for name in _CONSUMER_TUNING if name in given}
+        tuning = _PRODUCER_TUNING + _CONSUMER_TUNING
+        self.connection = {name: value for name, value in given.items() if name not in tuning}
+        self.for_scans = self.connection | self._of_consumers
         self._is_checked = False
 
     def admin(self) -> Admin:
@@ -57,7 +58,7 @@ class Clients:
 
     def _connection_only(self) -> dict[str, Any]:
         if not self._is_checked:
-            # An admin client rejects the settings that producers and consumers must not get.
+            # Check the settings with an admin client, which rejects those that producers and consumers must not get.
             self.admin().close()
         of_file = _with_underscores(dict(connection_settings(self.cluster, **self.connection)))
         # The empty path keeps the client from reading the whole file itself.

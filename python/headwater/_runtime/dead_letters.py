@@ -70,9 +70,10 @@ def dead_letter(record: BadRecord, bytes_max: int, missing: Collection[str] = ()
     """
     key = record.key
     value = record.value
-    if (size := len(key or b"") + len(value or b"")) > bytes_max:
-        key = key and key[: bytes_max // 2]
-        value = value and value[: bytes_max // 2]
+    size = len(key or b"") + len(value or b"")
+    if size > bytes_max:
+        key = None if key is None else key[: bytes_max // 2]
+        value = None if value is None else value[: bytes_max // 2]
     headers = [(name, data.encode() if isinstance(data, str) else data) for name, data in record.headers]
     room = _ORIGINAL_HEADERS_BYTES + max(bytes_max - size, 0)
     if sum(len(name.encode()) + len(data or b"") + _HEADER_FRAMING_BYTES for name, data in headers) > room:

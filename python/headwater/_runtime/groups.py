@@ -34,7 +34,7 @@ class Group:
     def commit(self, stored: Mapping[str, Offsets], *, is_last: bool = False) -> None:
         """Commits the offsets up to which each topic is durable in the reader's target, unless they are unchanged."""
         offsets = {topic: (each.topic_id, dict(each)) for topic, each in stored.items()}
-        # A reader that stops must still finish the step that has called this.
+        # Ignore a request to stop, because the reader must still finish the step that has called this.
         with suppress(Stopped):
             for warning in self._group.commit(offsets, is_last):
                 self._warn(warning)

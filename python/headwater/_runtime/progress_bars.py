@@ -34,7 +34,8 @@ class Display(Generic[R]):
         self._label = label
         self._callback = requested if callable(requested) else None
         self._bar = notebook_bar(label) if requested is True else None
-        self._on_terminal = requested is True and self._bar is None and sys.stderr is not None and sys.stderr.isatty()
+        is_terminal = sys.stderr is not None and sys.stderr.isatty()
+        self._on_terminal = requested is True and self._bar is None and is_terminal
         self._shown: R | None = None
 
     def show(self, report: R) -> None:

@@ -12,7 +12,7 @@ _SECRET_NAME = re.compile(
     re.I,
 )
 _IN_URL = re.compile(r"://[^:/]*:(.+)@|(?:password|token|secret)=([^&\s]+)", re.I)
-# Hiding a value such as "1" would make messages unreadable.
+# Shorter values from the environment stay visible, because hiding one such as "1" would make messages unreadable.
 _VARIABLE_LENGTH_MIN = 4
 
 
@@ -51,7 +51,11 @@ class Redactor:
     """Hides the secrets of some settings: values from the environment, passwords and tokens."""
 
     def __init__(self, *settings: object) -> None:
-        forms = {form for text in secrets_in(settings) if text for form in (text, unquote(text), repr(text)[1:-1])}
+        forms: set[str] = set()
+        for text in secrets_in(settings):
+            if text:
+                # A message can also have the secret without the escapes of a URL, or with those of `repr`.
+                forms.update([text, unquote(text), repr(text)[1:-1]])
         self._secrets = sorted(forms, key=len, reverse=True)
 
     def __call__(self, text: str) -> str:

@@ -128,13 +128,16 @@ class Runnable(ABC, Generic[W, R]):
         with self._display(shown) as display:
             has_started = self._start(is_watched=True, is_following=False)
             try:
-                reached = [self._pursue(worker, new_goal(), deadline, display) for worker in self._workers]
+                reached = []
+                for worker in self._workers:
+                    reached.append(self._pursue(worker, new_goal(), deadline, display))
             finally:
                 if has_started:
                     self._halt()
             self._raise_failure()
             if not all(reached):
-                raise ClosedError(f"`{self._workers[reached.index(False)].name}` stopped before it had caught up")
+                stopped = self._workers[reached.index(False)]
+                raise ClosedError(f"`{stopped.name}` stopped before it had caught up")
         return self.progress
 
     def _pursue(self, worker: W, goal: Goal, deadline: float, display: Display[R]) -> bool:
@@ -151,7 +154,8 @@ class Runnable(ABC, Generic[W, R]):
     def _wait(self, is_over: Callable[[], bool], display: Display[R]) -> None:
         due = 0.0
         while not is_over():
-            if (now := time.monotonic()) >= due:
+            now = time.monotonic()
+            if now >= due:
                 due = now + _DISPLAY_SECONDS
                 display.show(self.progress)
             time.sleep(_POLL_SECONDS)
@@ -184,8 +188,10 @@ class Runnable(ABC, Generic[W, R]):
         for worker in failed:
             worker.error = None
         if error:
-            # The stack of the worker would only hide the message.
-            raise error.with_traceback(None) if isinstance(error, DataLossError) else error
+            if isinstance(error, DataLossError):
+                # The message explains the loss, and the worker's stack would only distract from it.
+                raise error.with_traceback(None)
+            raise error
 
 
 @contextmanager
@@ -194,7 +200,9 @@ def _interrupt_on_signals() -> Iterator[None]:
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    earlier = {number: signal.signal(number, signal.default_int_handler) for number in (signal.SIGINT, signal.SIGTERM)}
+    earlier = {}
+    for number in (signal.SIGINT, signal.SIGTERM):
+        earlier[number] = signal.signal(number, signal.default_int_handler)
     try:
         yield
     finally:

@@ -124,7 +124,8 @@ def waiting(what: str, cancel: Callable[[], object] | None = None, after: float 
     `after` is the number of seconds that are still normal for this call.
     """
     waits = _waits()
-    wait = _Wait(what, cancel, time.monotonic() + (after or SILENT_SECONDS_MAX))
+    report_at = time.monotonic() + (after or SILENT_SECONDS_MAX)
+    wait = _Wait(what, cancel, report_at)
     waits.open.append(wait)
     try:
         yield

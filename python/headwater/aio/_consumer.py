@@ -194,7 +194,8 @@ class _Callbacks:
         self._task: asyncio.Future[object] | None = None
 
     def start(self, callback: Callable[[list[TopicPartition]], object], partitions: list[TopicPartition]) -> None:
-        if inspect.isawaitable(result := callback(partitions)):
+        result = callback(partitions)
+        if inspect.isawaitable(result):
             self._task = asyncio.ensure_future(result)
             self._task.add_done_callback(self._ended)
 
@@ -216,7 +217,7 @@ class _Callbacks:
             return
         task = self._task
         self._task = None
-        # A `CancelledError` would silently end the task that polls.
+        # Raise another error than `CancelledError`, which would silently end the task that polls.
         if task.cancelled() or not task.done():
             raise MisuseError("a rebalance callback was cancelled", hint="check the positions before you poll again")
         task.result()

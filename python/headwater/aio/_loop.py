@@ -41,14 +41,18 @@ class _Waiting:
 
     def _wake(self) -> None:
         for number in self.wakeups.drain():
-            if (found := self.operations.get(number)) and not found[1].done():
-                found[1].set_result(None)
+            _, woken = self.operations.get(number, (None, None))
+            if woken is not None and not woken.done():
+                woken.set_result(None)
 
 
 def _forget_closed_loops() -> None:
     """Cancels the operations that will never continue, because other calls of their clients may wait for them."""
     for reference in _by_loop.keyrefs():
-        if (loop := reference()) and loop.is_closed() and (waiting := _by_loop.pop(loop, None)):
+        loop = reference()
+        if loop is None or not loop.is_closed():
+            continue
+        if waiting := _by_loop.pop(loop, None):
             for operation, _ in list(waiting.operations.values()):
                 operation.cancel()
 
@@ -70,5 +74,5 @@ async def run(operation: Any) -> Any:
         return result
     finally:
         waiting.operations.pop(number, None)
-        # A traceback would keep it alive, with its locks.
+        # Cancel it explicitly, because a traceback would otherwise keep the operation alive, with its locks.
         operation.cancel()

@@ -148,7 +148,8 @@ class _Block:
         producer = self._producer
         if producer._transactions is None or producer._transactions.loop is not asyncio.get_running_loop():
             producer._transactions = _Transactions()
-        turns = self._turns = producer._transactions
+        turns = producer._transactions
+        self._turns = turns
         if turns.owner is asyncio.current_task():
             raise MisuseError("cannot begin a transaction: a transaction is open", hint="commit or abort it first")
         await turns.lock.acquire()

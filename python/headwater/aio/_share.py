@@ -62,7 +62,8 @@ class _AsyncLoop(Loop):
 
     async def __anext__(self) -> Record:
         self._check_acknowledged()
-        while not (records := await run(self._consumer.poll())):
-            pass
-        self._record = record = cast(Record, records[0])
-        return record
+        records = await run(self._consumer.poll())
+        while not records:
+            records = await run(self._consumer.poll())
+        self._record = cast(Record, records[0])
+        return self._record

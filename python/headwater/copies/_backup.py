@@ -362,9 +362,10 @@ def _description(job: Copier) -> BackupDescription:
         return replace(StoredTopic(**one), partitions=tuple(map(partition, one["partitions"])))
 
     stored = job._result["backup"]
+    point = stored["recovery_point"]
     return replace(
         BackupDescription(**stored),
-        recovery_point=stored["recovery_point"] and StoredPoint(**stored["recovery_point"]),
+        recovery_point=StoredPoint(**point) if point else None,
         topics=tuple(map(topic, stored["topics"])),
         groups=tuple(stored["groups"]),
         warnings=job.progress.warnings,

@@ -30,7 +30,7 @@ class _Watcher(Worker):
         self.warnings: deque[str] = deque(maxlen=_WARNINGS_MAX)
 
     def start(self) -> None:
-        # In the caller's thread, so that an invalid argument is raised at once.
+        # Begin in the caller's thread, so that an invalid argument is raised at once.
         try:
             self.job = self._begin(self.is_following)
         except BaseException:
@@ -57,7 +57,10 @@ class _Watcher(Worker):
         try:
             while (result := self.job.poll()) is None:
                 if self.is_following:
-                    numbers = {goal: numbers.get(goal) or self.job.request_goal() for goal in self.open_goals()}
+                    earlier = numbers
+                    numbers = {}
+                    for goal in self.open_goals():
+                        numbers[goal] = earlier.get(goal) or self.job.request_goal()
                 reached = [goal for goal, number in numbers.items() if self.job.has_reached(number)]
                 self._log(self.job)
                 for goal in reached:
@@ -91,15 +94,17 @@ class Copier(Runnable[_Watcher, Progress]):
 
     @property
     def _result(self) -> dict[str, Any]:
-        return (self._workers[0].result if self._workers else None) or {}
+        if not self._workers:
+            return {}
+        return self._workers[0].result or {}
 
     @property
     def progress(self) -> Progress:
         """The progress of the current or last run."""
-        if not self._workers or not (job := self._workers[0].job):
+        watcher = self._workers[0] if self._workers else None
+        if watcher is None or watcher.job is None:
             return Progress()
-        watcher = self._workers[0]
-        progress = Progress(**json.loads(job.progress()))
+        progress = Progress(**json.loads(watcher.job.progress()))
         progress = replace(progress, stopped=tuple(progress.stopped), warnings=tuple(watcher.warnings))
         return self._with_result(replace(progress, state=watcher.state)) if watcher.ended.is_set() else progress
 

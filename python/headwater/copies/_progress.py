@@ -105,22 +105,22 @@ class MirrorStatus:
     schema_problems: tuple[str, ...]
 
 
-def read_status(topic: dict[str, Any]) -> MirrorStatus:
-    partitions = tuple(
-        replace(
-            MirrorPartition(**one),
-            gaps=tuple(Gap(**gap) for gap in one["gaps"]),
-            aborted=tuple(AbortedTransaction(**transaction) for transaction in one["aborted"]),
-        )
-        for one in topic["partitions"]
+def _read_partition(partition: dict[str, Any]) -> MirrorPartition:
+    return replace(
+        MirrorPartition(**partition),
+        gaps=tuple(Gap(**gap) for gap in partition["gaps"]),
+        aborted=tuple(AbortedTransaction(**transaction) for transaction in partition["aborted"]),
     )
-    point = topic["recovery_point"] and RecoveryPoint(**topic["recovery_point"])
+
+
+def read_status(topic: dict[str, Any]) -> MirrorStatus:
+    point = topic["recovery_point"]
     return replace(
         MirrorStatus(**topic),
-        recovery_point=point,
+        recovery_point=RecoveryPoint(**point) if point else None,
         stopped_groups=tuple(topic["stopped_groups"]),
         stopped_topics=tuple(topic["stopped_topics"]),
-        partitions=partitions,
+        partitions=tuple(_read_partition(one) for one in topic["partitions"]),
         schema_problems=tuple(topic["schema_problems"]),
     )
 
@@ -179,7 +179,7 @@ class Progress:
 
     def __str__(self) -> str:
         lag = "unknown" if self.lag is None else f"{self.lag:,}"
-        return f"copied {self.records:,} record{'' if self.records == 1 else 's'}, {html.size(self.bytes)}, lag {lag}"
+        return f"copied {html.counted(self.records, 'record')}, {html.size(self.bytes)}, lag {lag}"
 
     def _line(self) -> str:
         return f"{self}, retrying: {self.blocked_by}" if self.blocked_by else str(self)
