@@ -48,7 +48,8 @@ def read_task(task: Task, layout: Layout, read: ReadOptions, origin: Origin | No
     if origin is None:
         read = replace(read, settings=RETRY_FIRST_TOKEN | read.settings)
     with without_traceback("converting the records"):
-        yield from map(layout.to_spark, _joined(_read_topics(task, layout, read, origin)))
+        batches = _joined(_read_topics(task, layout, read, origin))
+        yield from map(layout.to_spark, batches)
 
 
 def _joined(batches: Iterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
@@ -88,7 +89,7 @@ def _open(task: Task, read: ReadOptions) -> Origin:
     """Looks up all topics of a task together, and fetches their first records."""
     ranges = {(part.topic, part.partition): (part.start, part.end) for part in task.ranges}
     origin = open_origin(read, first=False, only=ranges)
-    # The plan of a single topic needs no more requests by itself, and sizes them better.
+    # Fetching ahead only helps with several topics. A single plan needs as many requests, and sizes them better.
     if len({topic for topic, _ in ranges}) > 1:
         origin.fetch_ahead(ranges)
     return origin
@@ -103,7 +104,8 @@ def _named(task: Task) -> str:
 
 def _selection(task: Task) -> dict[str, Any]:
     """Returns the options of `headwater.scan` that select the ranges of one topic."""
-    since, until = (None if ms is None else f"@{ms}" for ms in (task.since_ms, task.until_ms))
+    since = None if task.since_ms is None else f"@{task.since_ms}"
+    until = None if task.until_ms is None else f"@{task.until_ms}"
     offsets = import_headwater().types.Offsets
     topic_id = task.ranges[0].topic_id
     return {
@@ -127,7 +129,8 @@ def _read_topic(task: Task, layout: Layout, read: ReadOptions, origin: Origin) -
                 offsets = batch.column("__offset")
                 part = replace(part, start=offsets[0].as_py(), end=offsets[-1].as_py() + 1)
                 _reject_local_times(batch, replace(task, ranges=(part,)), layout, read, origin)
-            # A bad record at `load()` adds the columns for errors. That must not make later valid values null.
+            # If `load()` saw a bad record, the DataFrame has the columns for errors. A valid value that needs a wider
+            # type would then silently become null, so check for that.
             if read.bad_rows is None and not has_checked_types and _has_bad_rows(batch):
                 _check_types_hold(task, layout, read, origin)
                 has_checked_types = True
@@ -202,5 +205,5 @@ def _next(batches: Iterator[Any], layout: Layout, read: ReadOptions) -> Any:
 
 @lru_cache(maxsize=4096)
 def _warn_once(_plan_id: object, message: str) -> None:
-    """Each task would repeat the warnings of the decoder, so a worker remembers those of its queries."""
+    """Warns once in each worker for a query. Otherwise each task would repeat the warnings of the decoder."""
     warn(with_options(message))

@@ -61,7 +61,10 @@ class Checkpoint:
                 offsets |= {(name, int(number)): offset for number, offset in partitions.items()}
                 continue
             topic, *words = name[1:-1].split()
-            note = dict(word.partition("=")[::2] for word in words)
+            note = {}
+            for word in words:
+                key, _, value = word.partition("=")
+                note[key] = value
             if topic == _TYPES:
                 types = {unquote(path): unquote(kind) for path, kind in note.items()}
                 continue
@@ -77,9 +80,11 @@ class Checkpoint:
         start = by_topic(self.start)
         for topic in list(stored):
             note = {"id": self.ids.get(topic), "last": _text(last_records.get(topic)), "start": _text(start.get(topic))}
-            if words := [f"{name}={value}" for name, value in note.items() if value]:
+            words = [f"{name}={value}" for name, value in note.items() if value]
+            if words:
                 stored[f"({topic} {' '.join(words)})"] = {}
-        if words := [f"{quote(path, '[]')}={quote(kind, '(,)')}" for path, kind in sorted(self.types.items())]:
+        words = [f"{quote(path, '[]')}={quote(kind, '(,)')}" for path, kind in sorted(self.types.items())]
+        if words:
             stored[f"({_TYPES} {' '.join(words)})"] = {}
         return stored
 

@@ -50,7 +50,7 @@ def producer(bootstrap: str, settings: Mapping[str, str], *, is_new: bool = Fals
         settings = {**RETRY_FIRST_TOKEN, **settings}
     key = bootstrap, _login(bootstrap, settings), run
     last_action, lent = _idle_producers.pop(key, (None, None))
-    # Sail does not tell a task its query.
+    # Never reuse a producer in Sail, which does not tell a task to which query it belongs.
     if lent is None or is_new or last_action != action or is_sail():
         lent = import_headwater().Producer(bootstrap, **settings)
     with ExitStack() as after_error:

@@ -61,7 +61,8 @@ class Origin(ABC):
 
     def existing(self, partitions: Collection[TopicPartition]) -> list[TopicPartition]:
         """Returns those of the partitions that exist."""
-        numbers = {topic: set(self.partitions_of(topic) or ()) for topic in {topic for topic, _ in partitions}}
+        topics = {topic for topic, _ in partitions}
+        numbers = {topic: set(self.partitions_of(topic) or ()) for topic in topics}
         return [(topic, number) for topic, number in partitions if number in numbers[topic]]
 
     def subscribed(self, subscription: Subscription, *, gone: Collection[str] | None = ()) -> list[TopicPartition]:
@@ -154,7 +155,8 @@ def _chosen(subscription: Subscription, shared: Any, read: ReadOptions) -> dict[
     if isinstance(subscription, Topics):
         return dict.fromkeys(subscription.names)
     if isinstance(subscription, Pattern):
-        return dict.fromkeys(filter(subscription.regex.search, topic_names(shared, read.scan_settings)))
+        names = topic_names(shared, read.scan_settings)
+        return dict.fromkeys(name for name in names if subscription.regex.search(name))
     return dict(subscription.by_topic())
 
 
@@ -178,8 +180,9 @@ class Backup(Origin):
     def partitions_of(self, topic: str) -> list[int] | None:
         if topic not in self.topics():
             return None
-        for message in self.plan(topic).shortfalls if self._warns else ():
-            warn(message)
+        if self._warns:
+            for message in self.plan(topic).shortfalls:
+                warn(message)
         return sorted(self._ranges(topic))
 
     def beginning(self, partitions: Collection[TopicPartition]) -> Offsets:
@@ -196,7 +199,8 @@ class Backup(Origin):
         return found
 
     def _offsets(self, partitions: Collection[TopicPartition], side: int) -> Offsets:
-        ranges = {topic: self._ranges(topic) for topic in {topic for topic, _ in partitions}}
+        topics = {topic for topic, _ in partitions}
+        ranges = {topic: self._ranges(topic) for topic in topics}
         return {(topic, number): ranges[topic][number][side] for topic, number in partitions}
 
     def _ranges(self, topic: str, **selection: Any) -> dict[int, tuple[int, int]]:

@@ -160,9 +160,8 @@ def convert(array: pa.Array, to: pa.Field, around: str = "", parent_nulls: int =
     elif pa.types.is_struct(kind):
         pairs = zip(array.flatten(), kind, strict=True)
         children = [convert(child, field, f"{path}.", array.null_count) for child, field in pairs]
-        array = pa.StructArray.from_arrays(
-            children, fields=list(kind), mask=array.is_null() if array.null_count else None
-        )
+        mask = array.is_null() if array.null_count else None
+        array = pa.StructArray.from_arrays(children, fields=list(kind), mask=mask)
     elif pa.types.is_list(kind) or pa.types.is_map(kind):
         items = convert(array.values, kind.field(0), f"{path}.")
         array = pa.Array.from_buffers(kind, len(array), array.buffers()[:2], offset=array.offset, children=[items])
@@ -194,7 +193,8 @@ def _variants_from_json(texts: pa.Array, kind: pa.StructType) -> pa.Array:
     from headwater._integration import variants_from_json
 
     plain = texts.storage if isinstance(texts, pa.ExtensionArray) else texts
-    parts = pa.record_batch(variants_from_json(pa.record_batch({"json": plain.cast(pa.string())})))
+    batch = pa.record_batch({"json": plain.cast(pa.string())})
+    parts = pa.record_batch(variants_from_json(batch))
     children = [parts.column(field.name).cast(field.type) for field in kind]
     return pa.StructArray.from_arrays(children, fields=list(kind), mask=plain.is_null())
 

@@ -26,5 +26,7 @@ def executor_cores(setting: Callable[[str], str | None]) -> int:
     All tasks of a read may run on the same executor, so the cores of the others do not count.
     """
     if local := re.fullmatch(r"local\[(\d+|\*)(,.*)?]", setting("spark.master") or ""):
-        return (os.cpu_count() or 1) if local[1] == "*" else int(local[1])
+        if local[1] == "*":
+            return os.cpu_count() or 1
+        return int(local[1])
     return int(setting("resource.executor.cores") or setting("spark.executor.cores") or 1)

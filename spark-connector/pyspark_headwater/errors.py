@@ -125,9 +125,12 @@ def warnings_in_log() -> Iterator[None]:
 
 def with_options(text: str) -> str:
     """Returns a text of `headwater` with Spark's options in place of its arguments."""
-    return _ARGUMENT.sub(
-        lambda found: _option(found[3], None) if found[3] else f"`{_option(found[1], found[2])}`", text
-    )
+
+    def replace(found: re.Match[str]) -> str:
+        with_value, value, without_value = found.groups()
+        return _option(without_value, None) if without_value else f"`{_option(with_value, value)}`"
+
+    return _ARGUMENT.sub(replace, text)
 
 
 def _with_hint(message: str, hint: str | None) -> str:

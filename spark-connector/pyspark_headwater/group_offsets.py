@@ -45,7 +45,7 @@ class GroupOffsets:
             self._thread.start()
 
     def commit_now(self, offsets: Offsets) -> None:
-        """Like `commit_soon`, but waits a moment for the result. Spark kills this process when the query ends."""
+        """Like `commit_soon`, but waits a moment for the result, because Spark kills this process after the query."""
         self._wait()
         self.commit_soon(offsets)
         self._wait()

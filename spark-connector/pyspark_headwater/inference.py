@@ -63,7 +63,8 @@ def find_fields(read: ReadOptions) -> Fields:
     options = scan_options(read)
     if read.inferred_parts:
         plans = _plans(read, options | {"sample": read.value_sample})
-        with _notice_if_slow(0 if read.value_sample else sum(map(_offset_count, plans))):
+        offset_count = 0 if read.value_sample else sum(map(_offset_count, plans))
+        with _notice_if_slow(offset_count):
             fields = fields_of(plans)
         return in_stable_order(fields, read) if read.schema_inference else fields
     if read.infers_values or (read.decoding.key_format and read.key_schema is None):
@@ -110,11 +111,11 @@ def _plans(read: ReadOptions, options: dict[str, Any]) -> list[Any]:
     origin = open_origin(read)
     plans = []
     for topic, selection in selections(read, _subscribed(read, origin), origin):
-        # Only the plan of a whole topic knows that no other record can say more about its registered schemas.
+        # List no partitions if all are read. Only then does the plan know that it sees all schemas of the topic.
         if not isinstance(read.subscription, Assigned) and selection["partitions"] == origin.partitions_of(topic):
             del selection["partitions"]
         plans.append(origin.plan(topic, threads=read.threads, **selection, **options))
-    # A plan falls back on a sample of its topic if neither it nor an earlier one has found a record.
+    # Put the empty plans last, because a plan samples its topic if neither it nor an earlier one has found a record.
     return sorted(plans, key=lambda plan: _offset_count(plan) == 0)
 
 

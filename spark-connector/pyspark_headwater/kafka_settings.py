@@ -141,10 +141,12 @@ def producer_settings(options: Mapping[str, str]) -> dict[str, str]:
         OptionError: a setting is not supported, unknown or has an invalid value.
     """
     settings = _pick(options, PRODUCER, REJECTED_IN_WRITES)
-    # The Java producer also extends its default to make room for one request.
+    # Like the Java producer, extend the default delivery timeout so that it covers the linger time and one request.
     waits = [settings.get("request_timeout_ms", "0").strip(), settings.get("linger_ms", _LINGER_MS).strip()]
-    if all(map(str.isdecimal, waits)) and sum(map(int, waits)) > _DELIVERY_TIMEOUT_MS:
-        settings.setdefault("delivery_timeout_ms", str(sum(map(int, waits))))
+    if all(wait.isdecimal() for wait in waits):
+        needed_ms = sum(int(wait) for wait in waits)
+        if needed_ms > _DELIVERY_TIMEOUT_MS:
+            settings.setdefault("delivery_timeout_ms", str(needed_ms))
     return _checked(settings, "Producer")
 
 

@@ -64,7 +64,9 @@ class LakePlan:
 
         topics = _pin_topics(read, lake)
         found = common_columns(topics)
-        pieces = [Piece(pickle.dumps(piece)) for rows in topics for piece in rows.pieces(TASK_BYTES)]
+        pieces = []
+        for rows in topics:
+            pieces += [Piece(pickle.dumps(piece)) for piece in rows.pieces(TASK_BYTES)]
         if read.value_format is None:
             columns = fixed_schema(headers=read.include_headers)
             scanned = pa.schema(found.field(_SCAN_NAMES.get(name, name)) for name in columns.names)
@@ -112,7 +114,8 @@ def _typed_column(column: StructField, read: ReadOptions) -> StructField:
         return StructField(column.name, BinaryType())
     if column.name == "__headers":
         return StructField(column.name, HEADERS)
-    return StructField("__timestampType" if column.name == "__timestamp_type" else column.name, column.dataType)
+    name = "__timestampType" if column.name == "__timestamp_type" else column.name
+    return StructField(name, column.dataType)
 
 
 def _pin_topics(read: ReadOptions, lake: LakeOptions) -> list[Any]:
@@ -147,8 +150,10 @@ def _subscribed(read: ReadOptions, known: set[str]) -> dict[str, list[int] | Non
     """Returns the topics to read with their partitions, or None for all of them."""
     subscription = read.subscription
     if isinstance(subscription, Pattern):
-        return dict.fromkeys(sorted(filter(subscription.regex.search, known)))
-    return dict(subscription.by_topic()) if isinstance(subscription, Assigned) else dict.fromkeys(subscription.names)
+        return dict.fromkeys(name for name in sorted(known) if subscription.regex.search(name))
+    if isinstance(subscription, Assigned):
+        return dict(subscription.by_topic())
+    return dict.fromkeys(subscription.names)
 
 
 def _scan_options(read: ReadOptions, topic: str) -> dict[str, Any]:
@@ -180,8 +185,9 @@ def _columns(rows: Any, topic: str, read: ReadOptions) -> list[str]:
         raise OptionError(f"the values of {topic} are not decoded", hint="leave out valueFormat")
     names = [name for name in rows.columns if name != "__headers"]
     names += [_SCAN_NAMES.get(name, name) for name in read.include_columns]
-    names += ["__headers"] if read.include_headers else []
-    # An export only stores it with `include_metadata`.
+    if read.include_headers:
+        names.append("__headers")
+    # An export only stores the timestamp type with `include_metadata`.
     if "__timestamp_type" in names and "__timestamp_type" not in rows.optional_columns:
         names = [name for name in names if name != "__timestamp_type"]
     return list(dict.fromkeys(names))

@@ -57,7 +57,8 @@ class Moment:
             # The query reports the error, if it lasts.
             return cls()
         now = time.time()
-        return cls(now, now, cluster.end(cluster.subscribed(read.subscription, gone=None)), cluster.topic_ids)
+        partitions = cluster.subscribed(read.subscription, gone=None)
+        return cls(at=now, loaded_at=now, ends=cluster.end(partitions), ids=cluster.topic_ids)
 
     def for_query(self) -> Moment:
         """Returns the moment for a query that Spark is about to plan."""
@@ -79,7 +80,8 @@ class Moment:
         first |= {at: min(max(first[at], offset), ends[at]) for at, offset in at_load.items()}
         if self.at == self.loaded_at:
             return first
-        return first | self._by_time({at: offset for at, offset in first.items() if offset < ends[at]}, cluster)
+        with_records = {at: offset for at, offset in first.items() if offset < ends[at]}
+        return first | self._by_time(with_records, cluster)
 
     def _by_time(self, first: Offsets, cluster: Cluster) -> Offsets:
         """Skips the records from `first` on that seem to be older than this moment."""
@@ -116,9 +118,10 @@ class Moment:
 
         The time index cannot find it: after a record from the future, it leads to that one for every earlier time.
         """
-        (topic, number) = partition
+        topic, number = partition
         end = cluster.end([partition])[partition]
-        since, until = (f"@{int(1000 * seconds)}" for seconds in (self.at, time.time() + CLOCK_ERROR_SECONDS))
+        since = f"@{int(1000 * self.at)}"
+        until = f"@{int(1000 * (time.time() + CLOCK_ERROR_SECONDS))}"
         begin = end
         start = end
         count = LAST_OFFSETS
@@ -129,7 +132,8 @@ class Moment:
             count *= 2
             bounds = {"start": ({number: start}, since), "end": ({number: stop}, until)}
             plan = cluster.plan(topic, partitions=[number], columns=["offset"], on_data_loss="warn", **bounds)
-            if (batch := next(filter(len, plan.batches()), None)) is None:
+            batch = next((batch for batch in plan.batches() if len(batch)), None)
+            if batch is None:
                 break
             begin = batch.column(0)[0].as_py()
         return begin
@@ -139,7 +143,11 @@ def _at_time(seconds: float, partitions: Collection[TopicPartition], cluster: Cl
     """Returns the first record of each partition with at least this timestamp, or else its end."""
     found = cluster.at_times(dict.fromkeys(partitions, int(1000 * seconds)))
     ends = cluster.end(partitions)
-    return {at: end if (offset := found[at]) is None else min(offset, end) for at, end in ends.items()}
+    offsets = {}
+    for partition, end in ends.items():
+        offset = found[partition]
+        offsets[partition] = end if offset is None else min(offset, end)
+    return offsets
 
 
 def _uses_latest(bound: Bound) -> bool:

@@ -19,7 +19,7 @@ def report_loss(what: str, read: ReadOptions) -> None:
 
 
 def report_losses(losses: Iterable[Any], read: ReadOptions) -> None:
-    """Reports the losses of a plan. One through compaction is never certain, so it stops no query."""
+    """Reports the losses of a plan. A loss through compaction is never certain, so it is only a warning."""
     for loss in losses:
         if loss.kind == "compacted":
             warn(loss.message)

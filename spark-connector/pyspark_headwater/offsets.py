@@ -116,14 +116,17 @@ def resolve(bound: Bound, partitions: Collection[TopicPartition], brokers: Origi
             f"option {bound.option}: {named(late[0])} has no record at or after {times[late[0]]} ms",
             hint="choose an earlier time, or set startingOffsetsByTimestampStrategy=latest to start at its end",
         )
-    return {**brokers.end(late), **{partition: offset for partition, offset in found.items() if offset is not None}}
+    in_time = {partition: offset for partition, offset in found.items() if offset is not None}
+    return brokers.end(late) | in_time
 
 
 def times_between(start: Bound, end: Bound, partition: TopicPartition) -> tuple[int | None, int | None]:
     """Returns the first timestamp that a batch reads in a partition and the first that it leaves out, or None."""
     since_ms = _time_of(start, partition)
     until_ms = _time_of(end, partition)
-    return since_ms, None if until_ms is None else max(until_ms, since_ms or 0)
+    if until_ms is not None:
+        until_ms = max(until_ms, since_ms or 0)
+    return since_ms, until_ms
 
 
 def _time_of(bound: Bound, partition: TopicPartition) -> int | None:

@@ -168,13 +168,14 @@ class ReadOptions:
     def inferred_parts(self) -> list[str]:
         """Those of `"value"` and `"key"` whose types come from the records or from their registered schemas."""
         decoding = self.decoding
-        parts = {
-            "value": (self.value_format, decoding.value_definition or not self.infers_values),
-            "key": (decoding.key_format, decoding.key_definition or self.key_schema),
-        }
-        return [
-            part for part, (name, is_given) in parts.items() if name not in (None, *SIMPLE_FORMATS) and not is_given
-        ]
+        parts = []
+        has_value_types = decoding.value_definition or not self.infers_values
+        if self.value_format not in (None, *SIMPLE_FORMATS) and not has_value_types:
+            parts.append("value")
+        has_key_types = decoding.key_definition or self.key_schema
+        if decoding.key_format not in (None, *SIMPLE_FORMATS) and not has_key_types:
+            parts.append("key")
+        return parts
 
     @property
     def scan_settings(self) -> dict[str, str]:
@@ -341,8 +342,8 @@ def _check_use(options: Mapping[str, str], use: Use) -> None:
     for name in ("backup", "lake"):
         if name in options and Use.BATCH not in use:
             raise OptionError(f"option {name} is for batch reads", hint="use it with `spark.read`")
-    for name in _NAMES[Use.BATCH] if use == Use.STREAM else ():
-        if name in options:
+    for name in _NAMES[Use.BATCH]:
+        if name in options and use == Use.STREAM:
             raise OptionError(f"option {name} is for batch reads, because a stream has no end")
 
 

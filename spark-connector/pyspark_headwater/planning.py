@@ -81,7 +81,10 @@ def split(
             parts[index] += 1
             missing -= 1
             heapq.heappush(largest, (-found[index].size / parts[index], index))
-    return [piece for part, count in zip(found, parts, strict=True) for piece in _cut(part, count)]
+    pieces = []
+    for part, count in zip(found, parts, strict=True):
+        pieces += _cut(part, count)
+    return pieces
 
 
 def tasks(offset_ranges: Iterable[OffsetRange], *, count_min: int | None, size_max: int | None) -> list[Task]:
@@ -124,9 +127,8 @@ def prorate(limit: int, start: Offsets, end: Offsets) -> Offsets:
     total = sum(waiting.values())
     if total <= limit:
         return end
-    return {
-        partition: min(last, start[partition] + max(1, limit * waiting[partition] // total))
-        if partition in waiting
-        else last
-        for partition, last in end.items()
-    }
+    limited = dict(end)
+    for partition, count in waiting.items():
+        share = max(1, limit * count // total)
+        limited[partition] = min(end[partition], start[partition] + share)
+    return limited

@@ -70,8 +70,11 @@ class BatchReader(SentToWorkers, DataSourceReader):
         for piece in split(current, count_min=read.min_partitions, size_max=read.max_records_per_partition):
             whole = wholes[piece.topic, piece.partition]
             start = 0 if piece.start == whole.start else piece.start
-            shares.append(Share(replace(piece, start=start, end=sys.maxsize if piece.end == whole.end else piece.end)))
-        shares[-1:] = [Share(shares[-1].limits if shares else None, frozenset(wholes))]
+            end = sys.maxsize if piece.end == whole.end else piece.end
+            shares.append(Share(replace(piece, start=start, end=end)))
+        # The last share also reads the partitions that have none. It is needed even if there are no records yet.
+        last_limits = shares.pop().limits if shares else None
+        shares.append(Share(last_limits, frozenset(wholes)))
         return [replace(share, count=len(shares)) for share in shares]
 
     def read(self, partition: InputPartition) -> Iterator[pa.RecordBatch]:
@@ -112,7 +115,9 @@ class BatchReader(SentToWorkers, DataSourceReader):
             else:
                 report_loss(deleted, read)
             return []
-        start, end = (offsets[partition] for offsets in self._bounds([partition], cluster, limits.start))
+        starts, ends = self._bounds([partition], cluster, limits.start)
+        start = starts[partition]
+        end = ends[partition]
         if 0 < limits.start < start and not isinstance(read.start, AtOffsets):
             # If this happened during the action, an earlier share may have been read, and the result has a gap.
             warn(f"{named(partition)} is read from offset {start}, the records from offset {limits.start} were deleted")
@@ -148,7 +153,9 @@ class BatchReader(SentToWorkers, DataSourceReader):
             return resolve(read.end, partitions, cluster)
         # A record from before that time can follow anywhere, so the tasks compare the timestamps.
         ends = cluster.end(partitions)
-        for topic, selection in selections(read, partitions, cluster) if read.grace_ms is not None else ():
+        if read.grace_ms is None:
+            return ends
+        for topic, selection in selections(read, partitions, cluster):
             found = cluster.plan(topic, **selection).ranges
             ends |= in_topic(topic, {number: end for number, (_, end) in found.items()})
         return ends

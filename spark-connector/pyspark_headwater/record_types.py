@@ -27,7 +27,9 @@ def check_record_types(batch: pa.RecordBatch, topic: str, layout: Layout, read: 
     seen = _seen(layout.plan_id, topic)
     if layout.only_type or not types or len(seen) > 1:
         return
-    seen |= types | (seen or _first_types(topic, read))
+    if not seen:
+        seen |= _first_types(topic, read)
+    seen |= types
     if len(seen) > 1:
         warn(
             f"`{topic}` has records of the types `{min(seen)}` and `{max(seen)}`",
@@ -44,7 +46,10 @@ def _seen(_plan_id: object, _topic: str) -> set[str]:
 def _first_types(topic: str, read: ReadOptions) -> set[str]:
     options = {"columns": ["__type"], "bad_rows": "column", **read.decoding.arguments(read.value_format)}
     batches = plan_of(topic, read, batch_size=1000, **options).batches()
-    return next(filter(None, map(_types, batches)), set())
+    for batch in batches:
+        if types := _types(batch):
+            return types
+    return set()
 
 
 def _types(batch: pa.RecordBatch) -> set[str]:

@@ -100,7 +100,9 @@ def typed_schema(fields: Fields, read: ReadOptions) -> StructType:
         found.append(key)
     if keeps_bad_rows and fields.keys is not None:
         found += [StructField(name, kind) for name, kind in _BAD_KEYS.items()]
-    record = [name for name in METADATA_COLUMNS if name in optional] + (["__headers"] if read.include_headers else [])
+    record = [name for name in METADATA_COLUMNS if name in optional]
+    if read.include_headers:
+        record.append("__headers")
     found += [StructField(name, _BY_LOWER_NAME[name.lower()][1]) for name in record]
     if keeps_bad_rows:
         found += [StructField(name, kind) for name, kind in _BAD_ROWS.items()]
@@ -214,24 +216,21 @@ class Layout:
             )
         only_type = None
         if known is None:
-            lacks_included = {*map(str.lower, read.include_columns)} - {*map(str.lower, schema.names)}
+            lacks_included = {name.lower() for name in read.include_columns} - {name.lower() for name in schema.names}
             if read.value_schema or read.key_schema or read.value_sample or lacks_included:
                 warn(
                     "`.schema(…)` overrides includeColumns, includeMetadata, valueSample, and the types in valueSchema "
                     "and keySchema"
                 )
             values = pa.schema(map(headwater_field, fields)) if fields or has_reports else None
-            keys = (
-                _key_schema(schema[sources.index("__key")]) if read.decoding.key_format and "__key" in sources else None
-            )
+            decodes_keys = read.decoding.key_format and "__key" in sources
+            keys = _key_schema(schema[sources.index("__key")]) if decodes_keys else None
         else:
             values = known.values if read.infers_values else pa.schema(known.values)
             keys = known.keys if read.key_schema is None else pa.schema(known.keys)
             only_type = None if "__type" in sources else next(iter(known.values.record_types), None)
-        is_plain = read.value_format == "csv" or (
-            read.value_format == "json" and read.decoding.envelope in (None, "none")
-        )
-        has_types = not (is_plain or read.decoding.value_definition)
+        is_plain_json = read.value_format == "json" and read.decoding.envelope in (None, "none")
+        has_types = not (is_plain_json or read.value_format == "csv" or read.decoding.value_definition)
         compares_types = bool(only_type or (has_types and isinstance(values, pa.Schema) and "__type" not in sources))
         omits_keys = known is not None and "__key" not in sources and "__key_bytes" not in sources
         return cls(arrow_schema(schema), tuple(sources), values, keys, bad_rows, only_type, compares_types, omits_keys)
@@ -242,8 +241,10 @@ class Layout:
         names = [name for name in self.sources if isinstance(name, str) and name not in _BAD_ROWS]
         is_typed = self.values is not None or self.keys is not None
         names += [name for name in ("__partition", "__offset") if name not in names and is_typed]
-        names += ["__type"] if self.compares_types else []
-        names += ["__key"] if self.omits_keys else []
+        if self.compares_types:
+            names.append("__type")
+        if self.omits_keys:
+            names.append("__key")
         # `__fields` selects all fields in order, followed by the columns for bad values.
         return names if self.values is None else [*names, "__fields"]
 
@@ -262,7 +263,9 @@ class Layout:
             values = pa.schema(in_zone(pa.struct(values), zone))
         elif values is not None:
             values = _integration.in_zone(values, zone)
-        return values, in_zone(keys.types[0], zone) if isinstance(keys, pa.Schema) else keys
+        if isinstance(keys, pa.Schema):
+            keys = in_zone(keys.types[0], zone)
+        return values, keys
 
     def to_spark(self, batch: pa.RecordBatch) -> pa.RecordBatch:
         """Converts a batch from `headwater.scan` to the schema that Spark expects."""
@@ -271,9 +274,8 @@ class Layout:
         arrays = []
         for source, column in zip(self.sources, self.arrow, strict=True):
             array = batch.column(first_field + source if isinstance(source, int) else source)
-            arrays.append(
-                to_headers(array, column.type) if source in ("headers", "__headers") else convert(array, column)
-            )
+            is_headers = source in ("headers", "__headers")
+            arrays.append(to_headers(array, column.type) if is_headers else convert(array, column))
         return pa.RecordBatch.from_arrays(arrays, schema=self.arrow)
 
 

@@ -24,7 +24,8 @@ def selections(
     last = {at: max(offset, first.get(at, 0)) for at, offset in last.items()}
     groups: dict[tuple[str, tuple[int | None, int | None]], list[int]] = {}
     for topic, number in partitions:
-        groups.setdefault((topic, times_between(read.start, read.end, (topic, number))), []).append(number)
+        times = times_between(read.start, read.end, (topic, number))
+        groups.setdefault((topic, times), []).append(number)
     for (topic, times), numbers in groups.items():
         options: dict[str, Any] = {"partitions": numbers, "on_data_loss": "warn"}
         for side, offsets, time_ms in zip(("start", "end"), (first, last), times, strict=True):

@@ -87,8 +87,10 @@ class DefaultSource(SentToWorkers, DataSource):
 
         if isinstance(schema, StructType):
             return schema
-        if schema.metadata == _OWN_SCHEMA and arrow_schema(columns := self.columns()).equals(schema):
-            return columns
+        if schema.metadata == _OWN_SCHEMA:
+            columns = self.columns()
+            if arrow_schema(columns).equals(schema):
+                return columns
         self._fields = None
         self._lake_plan = None
         return spark_schema(schema)

@@ -94,8 +94,9 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
                     "the first batch in the checkpoint is unfinished, and only spark-sql-kafka knows where it starts",
                     hint='let `format("kafka")` finish one batch, or use a new checkpoint',
                 )
-        # In a batch that spark-sql-kafka has planned, a new partition has no start.
-        first = dict.fromkeys(last.offsets, 0) | (last.start or Checkpoint.parse(start).offsets)
+        # In a batch that spark-sql-kafka has planned, a new partition has no start, and so begins at 0.
+        known_starts = last.start or Checkpoint.parse(start).offsets
+        first = dict.fromkeys(last.offsets, 0) | known_starts
         offset_ranges = [replace(part, topic_id=last.ids.get(part.topic)) for part in ranges(first, last.offsets)]
         size_max = read.max_records_per_partition
         return list(tasks(offset_ranges, count_min=read.min_partitions, size_max=size_max))
@@ -262,7 +263,7 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
             return {}
         now = time.monotonic()
         if self._target is not None and self._target.items() <= last.items():
-            # The next run may compare these records days later.
+            # This is the last batch of the run. Refresh all records, because the next run may compare them days later.
             self._refreshed_at = {}
         self._refreshed_at = {
             at: then for at, then in self._refreshed_at.items() if now < then + RECORD_REFRESH_SECONDS

@@ -45,7 +45,10 @@ def types_of(fields: Fields) -> dict[str, str]:
     columns = [(column.name, column.dataType) for column in spark_schema(pa.schema(fields.values))]
     if fields.keys is not None:
         columns.append((_KEY, spark_schema(pa.schema(fields.keys))[0].dataType))
-    return {path: name for column in columns for path, name in _with_inner_types(*column)}
+    types: dict[str, str] = {}
+    for path, kind in columns:
+        types.update(_with_inner_types(path, kind))
+    return types
 
 
 def check_same_types(earlier: Mapping[str, str], fields: Fields, read: ReadOptions, cause: str) -> None:
@@ -70,7 +73,8 @@ def _with_inner_types(path: str, kind: DataType) -> Iterator[tuple[str, str]]:
             yield from _with_inner_types(f"{path}.{field.name}", field.dataType)
     elif isinstance(kind, ArrayType | MapType):
         yield path, kind.typeName()
-        yield from _with_inner_types(f"{path}[]", kind.elementType if isinstance(kind, ArrayType) else kind.valueType)
+        inner = kind.elementType if isinstance(kind, ArrayType) else kind.valueType
+        yield from _with_inner_types(f"{path}[]", inner)
     else:
         yield path, kind.simpleString()
 

@@ -80,10 +80,10 @@ def _assigned(text: str) -> tuple[TopicPartition, ...]:
         raise OptionError(f'{expected}, got "{text}"')
     found = []
     for topic, partitions in topics.items():
-        for partition in partitions if isinstance(partitions, list) else [None]:
-            if type(partition) is not int or partition < 0:
-                raise OptionError(f"{expected}, got {json.dumps(partitions)} for topic {topic}")
-            found.append((topic, partition))
+        is_valid = isinstance(partitions, list) and all(type(each) is int and each >= 0 for each in partitions)
+        if not is_valid:
+            raise OptionError(f"{expected}, got {json.dumps(partitions)} for topic {topic}")
+        found += [(topic, partition) for partition in partitions]
     if not found:
         raise OptionError(f'{expected}, got "{text}" without any partition')
     return tuple(sorted(set(found)))

@@ -63,14 +63,15 @@ class Columns:
                 "a `value` column is required", hint="to write all columns as a JSON object, set valueFormat=json"
             )
         # The `__partition` of a typed read belongs to the topic that was read, so it is only used on request.
-        partition = write.partition_column or (None if encodes else "partition")
+        default_partition = None if encodes else "partition"
+        partition = write.partition_column or default_partition
         if write.partition_column and partition not in schema.names:
             raise OptionError(f"option partitionColumn: there is no column `{partition}`")
         return cls(
             topic=topic if write.topic is None else None,
             key=_column(schema, f"{prefix}key", text),
             value=value,
-            partition=partition and _column(schema, partition, (IntegerType(),)),
+            partition=_column(schema, partition, (IntegerType(),)) if partition else None,
             headers=_column(schema, f"{prefix}headers", (HEADERS,)),
             timestamp=_column(schema, "__timestamp", (TimestampType(), LongType())) if encodes else None,
             encoded=_encoded(schema, write.value_format, partition) if write.value_format else (),
@@ -95,7 +96,7 @@ def _column(schema: StructType, name: str, allowed: tuple[DataType, ...]) -> str
     found = next((field for field in schema if field.name == name), None)
     if found is None:
         return None
-    # These names leave out nullability.
+    # Compare the names of the types, because they leave out nullability.
     if allowed and found.dataType.simpleString() not in [kind.simpleString() for kind in allowed]:
         expected = " or ".join(kind.simpleString() for kind in allowed)
         raise OptionError(f"column `{name}` has the type {found.dataType.simpleString()}, expected {expected}")
@@ -154,7 +155,8 @@ class _Write(SentToWorkers):
         batch = batch.select([index for index, name in enumerate(batch.schema.names) if name in used])
         if encoded:
             schema = pa.schema(encoded.get(field.name, field) for field in batch.schema)
-            batch = pa.RecordBatch.from_arrays(list(map(convert, batch.columns, schema)), schema=schema)
+            arrays = [convert(array, field) for array, field in zip(batch.columns, schema, strict=True)]
+            batch = pa.RecordBatch.from_arrays(arrays, schema=schema)
         producer.send_arrow(
             topic,
             batch,

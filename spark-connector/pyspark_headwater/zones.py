@@ -131,4 +131,7 @@ def instants(table: pa.Table) -> list[pa.Array]:
         elif pa.types.is_nested(array.type):
             yield from inside(array.values)
 
-    return [found for column in table.columns for found in inside(column.combine_chunks())]
+    found: list[pa.Array] = []
+    for column in table.columns:
+        found += inside(column.combine_chunks())
+    return found
