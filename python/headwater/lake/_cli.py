@@ -30,9 +30,10 @@ class _Notes(logging.Handler):
         text = str(record.msg) % arguments if arguments else str(record.msg)
         if record.levelno > logging.INFO:
             self.warnings = [*self.warnings, text][-WARNINGS_MAX:]
+            text = f"warning: {text}"
         # Erases the line of progress.
         erase = "\x1b[K" if sys.stderr.isatty() else ""
-        print(f"{erase}{'warning: ' if record.levelno > logging.INFO else ''}{text}", file=sys.stderr)
+        print(f"{erase}{text}", file=sys.stderr)
 
 
 class _CommitLines:
@@ -59,7 +60,8 @@ def main(
     at: str | None = None,
     **options: Any,
 ) -> int:
-    log.addHandler(notes := _Notes())
+    notes = _Notes()
+    log.addHandler(notes)
     warnings.showwarning = lambda message, *_, **__: log.warning("%s", with_flags(message))
     log.setLevel(logging.WARNING if quiet else logging.INFO)
     # Kafka's default of one minute is too long at a terminal.
@@ -77,7 +79,8 @@ def main(
 
     try:
         if follow:
-            summarize(exporter.run(progress=not quiet if sys.stderr.isatty() else _CommitLines()))
+            progress = not quiet if sys.stderr.isatty() else _CommitLines()
+            summarize(exporter.run(progress=progress))
         else:
             summarize(exporter.catch_up(progress=not quiet))
     except HeadwaterError as error:

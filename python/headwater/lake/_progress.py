@@ -47,15 +47,16 @@ class Progress:
 
     def __str__(self) -> str:
         lag = "unknown" if self.lag is None else f"{self.lag:,}"
-        rest = f", writing {self.uncommitted:,}" if self.uncommitted else ""
-        rest += f", dead letters {self.dead_letters:,}" if self.dead_letters else ""
-        rest += f", bad rows {self.bad_rows:,}" if self.bad_rows else ""
-        for state in ("retrying", "failed"):
-            count = sum(topic.state == state for topic in self.topics.values())
-            rest += f", {html.counted(count, 'topic')} {state}" if count else ""
         records = html.counted(self.records, "record")
-        records += f" of {html.counted(len(self.topics), 'topic')}" if self.topics else ""
-        return f"exported {records}, {self.bytes_written / 1e6:.1f} MB, lag {lag}{rest}"
+        if self.topics:
+            records += f" of {html.counted(len(self.topics), 'topic')}"
+        parts = [f"exported {records}", f"{self.bytes_written / 1e6:.1f} MB", f"lag {lag}"]
+        counts = {"writing": self.uncommitted, "dead letters": self.dead_letters, "bad rows": self.bad_rows}
+        parts += [f"{label} {count:,}" for label, count in counts.items() if count]
+        for state in ("retrying", "failed"):
+            if count := sum(topic.state == state for topic in self.topics.values()):
+                parts.append(f"{html.counted(count, 'topic')} {state}")
+        return ", ".join(parts)
 
     def _line(self) -> str:
         return f"waiting for {self.blocked_by}, {self}" if self.blocked_by else str(self)
@@ -66,8 +67,10 @@ class Progress:
     def _repr_html_(self) -> str:
         title = html.heading("Exported", html.counted(self.records, "record"))
         note = f"wrote {html.size(self.bytes_written)} in {html.counted(self.files, 'file')}"
-        note += f", and {html.counted(self.dead_letters, 'dead letter')}" if self.dead_letters else ""
-        note += f", with {html.counted(self.bad_rows, 'bad row')}" if self.bad_rows else ""
+        if self.dead_letters:
+            note += f", and {html.counted(self.dead_letters, 'dead letter')}"
+        if self.bad_rows:
+            note += f", with {html.counted(self.bad_rows, 'bad row')}"
         if self.topics:
             rows = [(name, each.records, each.lag, each.error or each.state) for name, each in self.topics.items()]
             return html.table(title, ["topic", "records", "lag", "state"], rows, note)

@@ -26,7 +26,8 @@ def read_next(feed: Feed, table: Table, state: State, ends: dict[int, int]) -> t
     chosen = state.reading.value_schema
     if chosen and table.state and chosen != table.state.reading.value_schema:
         check_chosen_json(state.fields, after.fields)
-    # Types alone do not tell whether a `double` holds the stored integers, and Avro's are not seen by inference.
+    # Check the stored values, because the types do not tell whether a `double` holds all integers exactly, and
+    # inference does not see the values of Avro.
     if records.inference and (inexact := inexact_columns(table, state, after)):
         state = state.with_schema(fixed_columns=(*state.schema.fixed_columns, *inexact))
         records, after = _read(feed, table, state, ends)
@@ -38,7 +39,7 @@ def _read(feed: Feed, table: Table, state: State, ends: dict[int, int]) -> tuple
     if not state.reading.has_had_rows:
         state = state.with_schema(inference=None)
     records = feed.pin_next_records(state, ends)
-    # Before the records are read, so that a rollback during the read is noticed afterwards.
+    # Look up the last records before reading, so that a rollback during the read is noticed afterwards.
     with waiting(f"records of `{state.topic}`", after=SLOW_SECONDS):
         last_records = records.end_offsets.last_records
 
@@ -56,7 +57,9 @@ def _read(feed: Feed, table: Table, state: State, ends: dict[int, int]) -> tuple
         state = state.with_schema(columns=TableColumns(), original_columns=None, time_types={})
         state = state.with_reading(has_had_rows=has_rows)
 
-    not_stored = [*_not_stored(state, records), *(ERROR_COLUMNS if feed.has_dead_letters else ())]
+    not_stored = _not_stored(state, records)
+    if feed.has_dead_letters:
+        not_stored += ERROR_COLUMNS
     migrated = Migration(state.schema.inference, inference).columns(state.fields)
     columns = migrated.widen(TableColumns(records).without(not_stored))
     schema = replace(state.schema, inference=inference)
@@ -73,8 +76,8 @@ def plan_retyping(
     conversion to these types.
     """
     kind = kind_of(state)
-    # These only change as in any export. A column of another type might have no folders, and a wider one would round
-    # the fixed numbers.
+    # These columns are not retyped, and only widen as in any export. With another type, a source of folders might no
+    # longer suit a folder, and a fixed column would round its numbers.
     kept = [*state.partitioning.sources, *state.schema.fixed_columns]
     if kind.has_keys:
         # A converted key, such as "1.5" from `1.50`, might differ from the key of its next change.
@@ -85,7 +88,8 @@ def plan_retyping(
         records = kind.with_ordering_columns(records.with_bad_rows(bad_rows))
         after = state.with_schema(inference=_inference_after(state, records))
     retyping = records.retyping(state.fields, _not_stored(state, records), kind.has_keys)
-    return table.adapted(with_time_types(after.with_fields(retyping.columns), records)), retyping
+    after = with_time_types(after.with_fields(retyping.columns), records)
+    return table.adapted(after), retyping
 
 
 def _compare_record_types(state: State, records: ExportPlan) -> str | None:

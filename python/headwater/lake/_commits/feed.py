@@ -143,11 +143,13 @@ class Feed:
         if self.has_dead_letters and asked.has_fields:
             asked = replace(asked, bad_rows="column")
         if asked.envelope == CHANGES:
-            # Whether it applies depends on the format, which the user may have named since.
+            # Recognize this envelope again, because it depends on the format, which the user may have named since.
             asked = replace(asked, envelope=None)
         plan = self._plan(asked, start, end)
         with waiting(f"the cluster to return the first records of `{self._topic}`", after=SLOW_SECONDS):
-            found = (plan.changes() if kind.has_keys else plan).recognize()
+            if kind.has_keys:
+                plan = plan.changes()
+            found = plan.recognize()
         if found.description:
             log.info("reading %s as %s", self._topic, found.description)
 
@@ -264,7 +266,7 @@ class Feed:
         """Recognizes what the earlier records of a table have not shown."""
         match reading.stage:
             case Stage.EMPTY:
-                # Only the commit knows whether the table gets rows.
+                # Keep `has_had_rows` off, because only the commit knows whether the table gets rows.
                 return replace(self._recognized(reading, kind, start, None), has_had_rows=False)
             case Stage.NO_VALUES:
                 found = self._recognized(reading, kind, start, None)
@@ -279,9 +281,9 @@ class Feed:
         if state.schema.declared_types and reading.value_schema is None:
             fields = [f"{quoted(name)} {type}" for name, type in state.schema.declared_types.items()]
             reading = replace(reading, value_schema=", ".join([*fields, "..."]))
-        since, until = map(_time, reading.times)
-        start = (state.position.checkpoint, since)
-        end = (Offsets(ends, state.position.topic_id), until)
+        start_ms, end_ms = reading.times
+        start = (state.position.checkpoint, _time(start_ms))
+        end = (Offsets(ends, state.position.topic_id), _time(end_ms))
         return self._plan(reading, start, end, on_data_loss=on_data_loss)
 
     def pin_next_records(self, state: State, ends: dict[int, int]) -> ExportPlan:
@@ -307,7 +309,7 @@ class Feed:
             return
         reading = replace(state.reading, value_format="auto", columns=None)
         plan = self._plan(reading, state.position.checkpoint, Offsets(ends, state.position.topic_id))
-        # Records whose format is ambiguous are no reason to leave bytes.
+        # An ambiguous format raises a `MisuseError`. Such records could not be decoded either, so do not warn.
         with suppress(MisuseError), waiting(f"records of `{self._topic}`", after=SLOW_SECONDS):
             found = plan.recognize()
             self._has_reported_bytes = found.is_final and found.value_format != "bytes"

@@ -160,7 +160,8 @@ class KeepCurrent(CommitKind):
                 hint="give offsets, such as the `end_offsets` of a scan that ends at this time",
                 arguments={"start": None},
             )
-        # A deletion could precede the end and its row follow it in another partition. The next run would add that row.
+        # A deletion could lie before the end, and the older row of its key after it, in another partition. The next run
+        # would then add the deleted row.
         if end not in (None, "latest"):
             raise MisuseError(
                 "an export of the current state cannot have an `end`",

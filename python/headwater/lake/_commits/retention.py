@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from datetime import date, timedelta
 from time import time
 
+from headwater._display import html
 from headwater._runtime.checkpoints import warn_of_loss
 from headwater.errors import MisuseError
 from headwater.lake._commits.kinds import kind_of
@@ -123,4 +124,4 @@ def _contents(table: Table, files: Sequence[DataFile]) -> str:
     rows = sum(file.rows for file in files)
     assert table.state is not None
     places = sorted({table.state.folder_path(file.folder).removesuffix("/") or file.path for file in files})
-    return f"{rows:,} row{'' if rows == 1 else 's'} ({listed(places)})"
+    return f"{html.counted(rows, 'row')} ({listed(places)})"

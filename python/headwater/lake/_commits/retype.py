@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from itertools import chain
 
 from headwater._headwater import Migration, TableRows
 from headwater._runtime.waits import sleep
@@ -32,7 +33,7 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     files = sorted(table.files(), key=lambda file: (state.folder_path(file.folder), file.path))
     bad_files = [file for file in files if _has_bad_rows(table, file, state)]
     record_columns = [*KEY_ERRORS, *VALUE_ERRORS, state.record.headers]
-    records = (rows for file in bad_files for rows in _read(table, file, state, record_columns))
+    records = chain.from_iterable(_read(table, file, state, record_columns) for file in bad_files)
     kind = kind_of(state)
     # Another exporter may have passed the ends.
     ends = {at: max(ends[at], offset) for at, offset in state.offsets.items()}
@@ -41,22 +42,31 @@ def retype(table: Table, feed: Feed, state: State, ends: dict[int, int], encodin
     # The next records can bring a new version of their schema.
     migration = Migration(state.schema.inference, after.schema.inference)
     changed = changed_types(state.fields, after.fields)
-    fixed = tuple(name for name in state.schema.fixed_columns if not any(path[0] == name for path, _, _ in changed))
+    changed_columns = {path[0] for path, _, _ in changed}
+    fixed = tuple(name for name in state.schema.fixed_columns if name not in changed_columns)
     after = after.with_schema(fixed_columns=fixed)
     check_new_columns(table.state, state, after)
 
     def converted(file: DataFile) -> Iterator[tuple[TableRows, TableRows]]:
         return ((rows, retyping.rows(migration.rows(rows))) for rows in _read(table, file, state))
 
+    def repairs_rows(file: DataFile) -> bool:
+        return any(new.count_bad() < old.count_bad() for old, new in converted(file))
+
+    def new_rows() -> Iterator[TableRows]:
+        for file in files:
+            for _, rows in converted(file):
+                yield rows
+
     if after.fields == state.fields and not migration.affects(after.fields):
-        files = [file for file in bad_files if any(new.count_bad() < old.count_bad() for old, new in converted(file))]
+        files = [file for file in bad_files if repairs_rows(file)]
     after = replace(after, flaws=after.flaws - {Flaw.BAD_ROWS})
     if not set(bad_files) <= set(files):
         after = after.with_flaw(Flaw.BAD_ROWS)
     if files or after != table.state:
         with committing(table, after, encoding, replaces_files=kind.replaces_files) as commit:
             commit.removed += files
-            commit.append(new for file in files for _, new in converted(file))
+            commit.append(new_rows())
         after = commit.state_to_store()
 
     types = [f"`{'.'.join(path)}` from {old} to {new}" for path, old, new in changed]

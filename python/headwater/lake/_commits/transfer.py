@@ -169,7 +169,8 @@ class Transfer:
     def _maintain(self, table: Table, is_following: bool) -> None:
         """Removes the expired periods, and merges small files."""
         settings = self._settings
-        if (day := self._expiry.first_day or date.today()) != self._pruned_for:
+        day = self._expiry.first_day or date.today()
+        if day != self._pruned_for:
             prune(table, self._expiry.first_day)
             self._pruned_for = day
         if settings.merge or kind_of(self._state).replaces_files:
@@ -341,8 +342,9 @@ class Transfer:
         batches = kind_of(state).batches(records, state, has_dead_letters=self._send_dead_letters is not None)
         while True:
             with waiting(f"records of `{state.topic}`", after=SLOW_SECONDS):
-                if (rows := next(batches, None)) is None:
-                    return
+                rows = next(batches, None)
+            if rows is None:
+                return
             bad: list[Any] = []
             if self._send_dead_letters:
                 rows, bad = rows.split_bad()
@@ -377,7 +379,8 @@ def _needs_commit(table: Table, state: State) -> bool:
     if table.state:
         return bool(table.gap) or table.state.position != state.position
     # If the options name inferred fields, the table can only be created when a record has them.
-    names_fields = state.reading.columns is not None or bool({*state.partitioning.sources} - {state.record.timestamp})
+    partitions_by_field = any(source != state.record.timestamp for source in state.partitioning.sources)
+    names_fields = state.reading.columns is not None or partitions_by_field
     return not (names_fields and state.reading.infers_fields)
 
 

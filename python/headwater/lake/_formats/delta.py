@@ -130,7 +130,8 @@ class DeltaTable(SharedTable):
         """Yields a temporary table without data files, whose log has what a reader of this version needs."""
 
         def download(name: str) -> bytes:
-            if (content := self._downloads.get(name) or self.store.read(f"{LOG}/{name}")) is None:
+            content = self._downloads.get(name) or self.store.read(f"{LOG}/{name}")
+            if content is None:
                 raise StorageError(f"`{name}` was removed from the log of `{self.name}` just now", retriable=True)
             return content
 
@@ -190,9 +191,11 @@ class DeltaTable(SharedTable):
         """Loads a table that was created without columns, which deltalake cannot open. Returns whether it is one."""
         found: Action = {}
         for version in count():
-            if (actions := self._actions(version)) is None:
+            actions = self._actions(version)
+            if actions is None:
                 break
-            found |= {name: action[name] for action in actions for name in ("protocol", "metaData") if name in action}
+            for action in actions:
+                found |= {name: action[name] for name in ("protocol", "metaData") if name in action}
             if "metaData" not in found or json.loads(found["metaData"]["schemaString"])["fields"]:
                 return False
         if found:
@@ -202,7 +205,8 @@ class DeltaTable(SharedTable):
         return bool(found)
 
     def _actions(self, version: int) -> list[Action] | None:
-        if (entry := self.store.read(_entry(version))) is None:
+        entry = self.store.read(_entry(version))
+        if entry is None:
             return None
         try:
             return [json.loads(line) for line in entry.splitlines() if line]
@@ -211,11 +215,12 @@ class DeltaTable(SharedTable):
 
     def _define(self, state: State | None) -> None:
         text = self.metadata.get("schemaString")
-        stored = pa.schema(deltalake.Schema.from_json(text).to_arrow() if text and json.loads(text)["fields"] else [])
+        has_columns = text and json.loads(text)["fields"]
+        stored = pa.schema(deltalake.Schema.from_json(text).to_arrow() if has_columns else [])
         self._set_definition(stored, _fields(self.metadata.get("partitionColumns", ())), state, is_planned=False)
 
     def _stored_state(self) -> State:
-        """Tools that manage tables remove the properties that they do not know, so this also searches the log."""
+        """Returns the newest stored state. Also searches the log, because some tools remove unknown properties."""
         stored = self.metadata["configuration"].get(STATE_PROPERTY)
         version = self._version - 1
         while stored is None and (actions := self._actions(version)):
@@ -245,12 +250,12 @@ class DeltaTable(SharedTable):
         offsets = {partition: table.transaction_version(_application(state, partition)) for partition in state.offsets}
         if None in offsets.values():
             raise self.unsupported("its offsets have been removed")
-        packed = {at: table.transaction_version(f"{_application(state, at)}:record") for at in offsets}
-        records = {
-            at: unpacked_record(offsets[at], record, table.transaction_version(f"{_application(state, at)}:trace"))
-            for at, record in packed.items()
-            if record
-        }
+        records = {}
+        for partition, offset in offsets.items():
+            application = _application(state, partition)
+            if packed := table.transaction_version(f"{application}:record"):
+                trace = table.transaction_version(f"{application}:trace")
+                records[partition] = unpacked_record(offset, packed, trace)
         return replace(state, position=replace(state.position, offsets=offsets, last_records=records))
 
     def _row_counts(self, added: pa.Table) -> list[int]:
@@ -275,16 +280,12 @@ class DeltaTable(SharedTable):
         found = newest
         differing: set[tuple[str, str | None]] = set()
         for version in range(newest, -1, -1):
-            if (actions := self._actions(version)) is None:
+            actions = self._actions(version)
+            if actions is None:
                 return newest, False
             commit_info: Action = next((action["commitInfo"] for action in actions if "commitInfo" in action), {})
             if differing or commit_info.get("operation") == "RESTORE":
-                files = (action.get("add") or action.get("remove") for action in actions)
-                differing ^= {
-                    (unquote(each["path"]), (each.get("deletionVector") or {}).get("pathOrInlineDv"))
-                    for each in files
-                    if each
-                }
+                differing ^= _changed_files(actions)
                 found = version - 1
             elif str(commit_info.get("engineInfo")).startswith(ENGINE):
                 return found, True
@@ -323,7 +324,7 @@ class DeltaTable(SharedTable):
         return super().why_not_replaceable(file)
 
     def partition_values(self, file: DataFile, state: State) -> PartitionValues:
-        """The files of other programs lack all columns by which the table is partitioned."""
+        """Returns the values of all partition columns, because other programs leave them out of their files."""
         values = self._known_values(file)
         return PartitionValues(TableColumns(pa.schema([self.stored_columns.field(name) for name in values])), values)
 
@@ -361,7 +362,8 @@ class DeltaTable(SharedTable):
             removed = table.vacuum(retention_hours=0, dry_run=True, enforce_retention_duration=False)
             recent = set(removed) - set(table.vacuum(dry_run=True))
         # Whether `vacuum` decodes the paths of the log depends on its version.
-        used = recent | set(map(unquote, [*recent, *(file.path for file in self.entries())]))
+        listed = [file.path for file in self.entries()]
+        used = recent | {unquote(path) for path in [*recent, *listed]}
         return [path for path in self.stored_files()[1] if path not in used]
 
     def append_entry(self, actions: list[Action], state: State, metadata: Action, protocol: Action, rows: int) -> None:
@@ -413,7 +415,7 @@ class _DeltaTransaction(Transaction):
             )
         unused = self._table.unused_files() if self._deletes_replaced and self._table.state else []
         self._write_entry(state, files, removed)
-        # An exporter that had uploaded one of these before this commit can no longer commit it.
+        # Deleting is safe only now: another exporter that had just uploaded one of these files can no longer commit it.
         for path in unused:
             self._table.store.delete(path)
             self._table.store.delete_if_empty(dirname(path))
@@ -438,13 +440,16 @@ class _DeltaTransaction(Transaction):
             actions += [
                 {"txn": {"appId": _application(state, at) + name, "version": n}} for name, n in versions.items()
             ]
-        removals = [*((old, False) for old in replaced_files(files)), *((old, True) for old in removed)]
+        # Each file comes with its value of `dataChange`.
+        removals = [(old, False) for old in replaced_files(files)]
+        removals += [(old, True) for old in removed]
         rows = self._table.rows + sum(file.rows for file in files) - sum(old.rows for old, _ in removals)
         actions.append({"txn": {"appId": ROWS_APPLICATION, "version": rows}})
         for file in files:
-            path = new_data_path(metadata["id"], state.folder_path(file.folder) if self._has_folders else "")
+            folder = state.folder_path(file.folder) if self._has_folders else ""
+            path = new_data_path(metadata["id"], folder)
             statistics = file_statistics(file, self._file_schema, metadata)
-            # The log has URLs.
+            # Escape the path, because the paths in the log are URLs.
             added = {"path": quote(path, safe="/="), "size": file.size, "stats": statistics}
             # Streams skip the files that change no data.
             added |= {"partitionValues": self._partition_values(file), "dataChange": not file.replaces}
@@ -465,7 +470,7 @@ class _DeltaTransaction(Transaction):
         )
         # deltalake skips a file that lacks the bounds of a column for which it expects them.
         defaults = {STATISTICS_PROPERTY: columns} if columns else {"delta.dataSkippingNumIndexedCols": "0"}
-        # The first records can still drop these columns.
+        # Name no columns for statistics yet, because the first records can still drop them.
         if not state.reading.has_had_rows:
             defaults = {}
         if self._deletes_replaced:
@@ -475,7 +480,9 @@ class _DeltaTransaction(Transaction):
         metadata = metadata | {"configuration": defaults | metadata.get("configuration", {}) | {STATE_PROPERTY: stored}}
         layout = self._layout
         old = json.loads(metadata.get("schemaString", "null"))
-        if (schema := layout.merged(old, json.loads(deltalake.Schema.from_arrow(layout.columns).to_json()))) != old:
+        wanted = json.loads(deltalake.Schema.from_arrow(layout.columns).to_json())
+        schema = layout.merged(old, wanted)
+        if schema != old:
             metadata["schemaString"] = json.dumps(schema, separators=(",", ":"))
         return metadata | {"partitionColumns": self._partition_columns}
 
@@ -483,6 +490,16 @@ class _DeltaTransaction(Transaction):
         types = {each.name: each.type for each in [*self._table.stored_columns, *self._layout.columns]}
         pairs = zip(self._partition_columns, file.partition, strict=True)
         return {name: None if value is None else value_text(_plain(value, types[name])) for name, value in pairs}
+
+
+def _changed_files(actions: list[Action]) -> set[tuple[str, str | None]]:
+    """Returns the path and the deletion vector of each file that an entry adds or removes."""
+    files = set()
+    for action in actions:
+        if file := action.get("add") or action.get("remove"):
+            vector = file.get("deletionVector") or {}
+            files.add((unquote(file["path"]), vector.get("pathOrInlineDv")))
+    return files
 
 
 def _since_checkpoint(names: list[str], version: int | None) -> list[str]:

@@ -8,6 +8,7 @@ import re
 import sys
 from collections.abc import Iterator
 from datetime import datetime, timedelta
+from itertools import chain
 from typing import Any
 
 import pyarrow as pa
@@ -31,7 +32,7 @@ FEATURES_BY_VERSION = [
 ]
 # The features that this writer supports, unless `RULES` finds that the table uses them.
 WRITER_FEATURES = {
-    *(name for names in FEATURES_BY_VERSION for name in names),
+    *chain.from_iterable(FEATURES_BY_VERSION),
     *("allowColumnDefaults", "deletionVectors", "domainMetadata", "inCommitTimestamp", "timestampNtz"),
     *("typeWidening", "vacuumProtocolCheck", "variantType"),
 }
@@ -61,7 +62,10 @@ def packed_record(record: str | None, offset: int) -> dict[str, int]:
 
 
 def unpacked_record(offset: int, record: int, trace: int | None) -> str:
-    return f"{offset - (record >> 32)}-{record & 0xFFFF_FFFF:08x}" + (f"-{trace:x}" if trace else "")
+    distance = record >> 32
+    checksum = record & 0xFFFF_FFFF
+    text = f"{offset - distance}-{checksum:08x}"
+    return f"{text}-{trace:x}" if trace else text
 
 
 def check_features(table_name: str, protocol: Action, metadata: Action) -> None:
@@ -73,9 +77,10 @@ def check_features(table_name: str, protocol: Action, metadata: Action) -> None:
         )
     schema = json.loads(metadata.get("schemaString", "{}"))
     properties = [*metadata.get("configuration", {}).items(), *_column_properties(schema)]
-    if rule := next((name for name, value in properties if RULES.match(f"{name}={value}")), None):
+    rules = [name for name, value in properties if RULES.match(f"{name}={value}")]
+    if rules:
         raise MisuseError(
-            f"the table `{table_name}` has `{rule}`, which the exporter cannot apply to its rows",
+            f"the table `{table_name}` has `{rules[0]}`, which the exporter cannot apply to its rows",
             hint="remove it, or export to another table",
         )
 
@@ -92,7 +97,7 @@ def needed_protocol(old: Action, metadata: Action) -> Action:
     old = old or {"minReaderVersion": 1, "minWriterVersion": 2}
     if '"timestamp_ntz"' not in metadata["schemaString"] or "timestampNtz" in old.get("writerFeatures", ()):
         return old
-    implied = [name for names in FEATURES_BY_VERSION[: old["minWriterVersion"] - 1] for name in names]
+    implied = list(chain.from_iterable(FEATURES_BY_VERSION[: old["minWriterVersion"] - 1]))
     reader = old.get("readerFeatures", ["columnMapping"] if old["minReaderVersion"] == 2 else [])
     return {
         "minReaderVersion": 3,
@@ -129,13 +134,19 @@ def file_statistics(file: NewFile, schema: pa.Schema, metadata: Action) -> str:
 def _bound(raw: Any, type: pa.DataType, *, is_upper: bool) -> Any:
     """Returns a bound in its JSON form. Dates and times come as integers."""
     if isinstance(raw, str):
-        return raw[:BOUND_LENGTH_MAX] + chr(sys.maxunicode) * (is_upper and len(raw) > BOUND_LENGTH_MAX)
+        bound = raw[:BOUND_LENGTH_MAX]
+        if is_upper and len(raw) > BOUND_LENGTH_MAX:
+            # The highest character keeps a shortened bound above the value.
+            bound += chr(sys.maxunicode)
+        return bound
     if not pa.types.is_temporal(type):
         return f"{raw:f}" if pa.types.is_decimal(type) else raw
     # The text form only has milliseconds, and the years 1 to 9999.
     epoch = datetime(1970, 1, 1)
-    since = timedelta(raw) if type == pa.date32() else timedelta(microseconds=raw + 999 * is_upper)
+    rounding_micros = 999 if is_upper else 0
+    since = timedelta(raw) if type == pa.date32() else timedelta(microseconds=raw + rounding_micros)
     moment = epoch + min(max(since, datetime.min - epoch), datetime.max - epoch)
     if type == pa.date32():
         return moment.date().isoformat()
-    return moment.isoformat(timespec="milliseconds") + ("Z" if type.tz else "")
+    text = moment.isoformat(timespec="milliseconds")
+    return f"{text}Z" if type.tz else text

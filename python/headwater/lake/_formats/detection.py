@@ -49,11 +49,19 @@ def describe_table(
         table, catalog, storage_options: as `to`, `catalog` and `storage_options` of `Exporter`.
     """
     opened = open_table(table, None, catalog, storage_options)
-    if (state := opened.state) is None:
+    state = opened.state
+    if state is None:
         return None
     files = opened.files()
-    totals = sum(file.rows for file in files), len(files), sum(file.size for file in files)
-    return TableDescription(state.topic, opened.format, state.position.checkpoint, *totals, opened.column_names())
+    return TableDescription(
+        topic=state.topic,
+        format=opened.format,
+        end_offsets=state.position.checkpoint,
+        records=sum(file.rows for file in files),
+        files=len(files),
+        size=sum(file.size for file in files),
+        columns=opened.column_names(),
+    )
 
 
 def open_existing(location: Location, catalog: Any, storage_options: StorageOptions = None) -> tuple[Table, State]:
@@ -95,7 +103,7 @@ def open_lake(
                 hint="choose its parent, or a new directory",
             )
         if isinstance(store, LocalStore):
-            # Otherwise a table would create it, and remove it after a failure while another table needs it.
+            # Create the folder now. A table that created it would remove it after a failure, while another needs it.
             make_directory(store.root)
         return store.location, None
     if format not in (None, "iceberg") or not name or "/" in name:
@@ -127,7 +135,8 @@ def store_at(location: str, storage_options: StorageOptions = None) -> Store:
     if Path(path[1:]).drive:
         # As in `file:///C:/data`.
         path = path.removeprefix("/")
-    if (scheme := None if Path(path).drive else SCHEME.match(path)) or not path:
+    scheme = None if Path(path).drive else SCHEME.match(path)
+    if scheme or not path:
         # The rest of a URL may contain credentials.
         shown = f"{scheme[0]}…" if scheme else location
         raise MisuseError(

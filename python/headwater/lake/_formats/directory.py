@@ -49,7 +49,7 @@ from headwater.lake._stores.local import LocalStore, remove_unfinished, rename, 
 from headwater.lake._stores.store import OWN_FOLDER, Store
 from headwater.lake._tables.data_files import example_folder
 from headwater.lake._tables.folders import warn_of_empty_text
-from headwater.lake._tables.table import DataFile, NewFile, Partitioner, Table, Transaction, log
+from headwater.lake._tables.table import DataFile, NewFile, Partitioner, Table, Transaction, log, replaced_files
 
 MANIFEST = "table.parquet"
 # An empty file that shows which folder the manifest has or will have.
@@ -87,9 +87,11 @@ class ParquetDirectory(Table):
 
     def _folders_with(self, name: str, parent: str = OWN_FOLDER) -> Iterator[tuple[str, bytes]]:
         """Yields the folders at any level below `parent` that have this file, and its content."""
-        for folder in [f"{parent}/{each}" for each in self.store.names(parent) if "=" in each]:
+        folders = [f"{parent}/{each}" for each in self.store.names(parent) if "=" in each]
+        for folder in folders:
             with suppress(NotADirectoryError):
-                if (content := self.store.read(f"{folder}/{name}")) is not None:
+                content = self.store.read(f"{folder}/{name}")
+                if content is not None:
                     yield f"{folder}/", content
                 yield from self._folders_with(name, folder)
 
@@ -98,7 +100,7 @@ class ParquetDirectory(Table):
         self._folder = None
         self._stored = None
         self._manifest = Manifest()
-        # The first search can miss a manifest that is being moved.
+        # Search twice, because the first search can miss a manifest that is being moved.
         if found := self._manifests() or self._manifests():
             # A power failure during the move can leave it in both folders. `recover` then repeats the move.
             newest = max(found, key=lambda each: (each.manifest.commit, each.folder != _manifest_folder(each.state)))
@@ -109,7 +111,8 @@ class ParquetDirectory(Table):
         found = []
         is_damaged = False
         for folder, stored in self._folders_with(MANIFEST):
-            if (text := manifest_text(stored)) is None:
+            text = manifest_text(stored)
+            if text is None:
                 is_damaged = True
                 continue
             manifest, state = manifest_from_text(text)
@@ -161,14 +164,14 @@ class ParquetDirectory(Table):
         self.store.claim(self.format)
         folder = self._folder or self._reserve(_manifest_folder(state))
         number = self._manifest.commit + 1
-        replaced = {old.path for file in files for old in file.replaces}
+        replaced = {old.path for old in replaced_files(files)}
         dropped = replaced | {file.path for file in removed}
         listed = {path: entry for path, entry in self._manifest.files.items() if path not in dropped}
         staged: dict[str, str] = {}
         moves_rows = deletes_removed and bool(removed)
         with self.store.locked(folder):
             if isinstance(self.store, LocalStore) and self.store.read(folder + MANIFEST) != self._stored:
-                # The caller still has its files.
+                # Report the conflict before the files are moved, so that the caller still has them.
                 raise ConflictError
             for file in files:
                 path = new_data_path(self.format, _path_of(state, file.folder))
@@ -199,7 +202,7 @@ class ParquetDirectory(Table):
 
     @contextmanager
     def _new_table(self, beside: Path) -> Iterator[Table]:
-        # Inside the table, readers of `**/*.parquet` would find the new files.
+        # Build it beside the table. Inside, readers of `**/*.parquet` would find the new files.
         with scratch_directory(beside.parent) as scratch:
             root = scratch.new_path() / "table"
             root.mkdir(parents=True)
@@ -226,12 +229,12 @@ class ParquetDirectory(Table):
 
     def _staged(self) -> dict[str, int]:
         """Returns the staged files, with the numbers of their commits."""
-        names = (name.partition("-") for name in self.store.names(STAGED))
-        return {
-            f"{STAGED}/{number}-{name}": int(number)
-            for number, _, name in names
-            if is_own_name(name, f"{STAGED}/{number}")
-        }
+        numbers = {}
+        for entry in self.store.names(STAGED):
+            number, _, name = entry.partition("-")
+            if is_own_name(name, f"{STAGED}/{number}"):
+                numbers[f"{STAGED}/{number}-{name}"] = int(number)
+        return numbers
 
     def recover(self) -> None:
         if self.state is None or self._folder is None:
@@ -262,8 +265,10 @@ class ParquetDirectory(Table):
         gone = old - self._manifest.files.keys()
         for path, staged in self._manifest.staged.items():
             if staged in unpublished:
-                target = folders[dirname(path)] if gone or path in old else added
-                target[path] = staged
+                if gone or path in old:
+                    folders[dirname(path)][path] = staged
+                else:
+                    added[path] = staged
         for folder in set(map(dirname, gone)) - set(map(dirname, self._manifest.staged)):
             if any(f"{folder}/{name}" in gone for name in self.store.names(folder)):
                 folders[folder] = {}
@@ -292,7 +297,7 @@ class ParquetDirectory(Table):
         """Removes the barrier files of the loaded commit, which must be complete, and of earlier ones."""
         if not self._may_have_barriers:
             return
-        # A listing does not enter a folder that is a link.
+        # Also check the folders of the commit by name, because a listing does not enter a folder that is a link.
         changed = [*self._manifest.replaced, *self._manifest.staged] if self._manifest.replaced else []
         paths = {self._barrier(dirname(path)) for path in changed}
         for path in sorted(paths | self.store.paths()):
@@ -349,7 +354,7 @@ def _path_of(state: State, folder: Folder) -> str:
 
 
 def _manifest_folder(state: State) -> str:
-    # Not the folder for null, because DuckDB 1.5 would then read all days as text.
+    # Use example values instead of the folder for null, with which DuckDB 1.5 would read all days as text.
     return f"{OWN_FOLDER}/{_path_of(state, example_folder(state))}"
 
 
@@ -374,12 +379,13 @@ def _exchange_folder(store: LocalStore, folder: str, staged: dict[str, str], rem
     entries = {f"{folder}/{name}": (live / name).lstat() for name in store.names(folder)}
     if not live.is_dir() or live.is_symlink() or not all(S_ISREG(entry.st_mode) for entry in entries.values()):
         return False
-    # Inside the table, readers of `**/*.parquet` would find the files twice.
+    # Build it beside the table. Inside, readers of `**/*.parquet` would find the files twice.
     with scratch_directory(store.root.parent) as scratch:
         copy = scratch.new_path()
         copy.mkdir()
         shutil.copymode(live, copy)
-        for path, source in ({path: path for path in entries.keys() - removed} | staged).items():
+        sources = {path: path for path in entries.keys() - removed} | staged
+        for path, source in sources.items():
             os.link(store.root / source, copy / basename(path))
         sync(copy)
         exchange_paths(copy, live)

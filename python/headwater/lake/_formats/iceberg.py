@@ -19,7 +19,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
-from itertools import count
+from itertools import chain, count
 from pathlib import Path
 from typing import IO, Any, cast
 
@@ -173,12 +173,15 @@ class IcebergTable(SharedTable):
             self.catalog.update_hint()
 
     def entries(self) -> list[DataFile]:
-        if not (self.state and self._table and (snapshot := self._table.current_snapshot())):
-            return []
         table = self._table
+        snapshot = table.current_snapshot() if self.state and table else None
+        if not (self.state and table and snapshot):
+            return []
         io = self.io()
         with self.errors():
-            found = [entry.data_file for each in snapshot.manifests(io) for entry in each.fetch_manifest_entry(io)]
+            found = []
+            for each_manifest in snapshot.manifests(io):
+                found += [entry.data_file for entry in each_manifest.fetch_manifest_entry(io)]
             self.listed_files = {
                 file.file_path: file for file in found if file.content == manifest.DataFileContent.DATA
             }
@@ -296,9 +299,9 @@ class _IcebergTransaction(Transaction):
         self._rows = 0
         self._layout = table.layout(state)
 
-        # Readers fail at a table that has lost the source of an earlier partitioning.
+        # A retyped column gets a new id. Readers then fail if an earlier partitioning has the old one as its source.
         earlier = [_partition_fields(spec, loaded.schema()) for spec in loaded.specs().values()]
-        table.check_not_retyped(self._layout, [each.source for fields in earlier for each in fields if each.source])
+        table.check_not_retyped(self._layout, [each.source for each in chain.from_iterable(earlier) if each.source])
         with _column_errors():
             self._change_columns(loaded.metadata)
             if self._layout.new_partitioning:
@@ -338,7 +341,8 @@ class _IcebergTransaction(Transaction):
                 for each in order.fields
             ]
             kept = [each for each in moved if each.source_id in known]
-            order = SortOrder(*kept, order_id=max(each.order_id for each in metadata.sort_orders) + 1 if kept else 0)
+            order_id = max(each.order_id for each in metadata.sort_orders) + 1 if kept else 0
+            order = SortOrder(*kept, order_id=order_id)
             updates.append(update.AddSortOrderUpdate.model_validate({"sort-order": order}))
             updates.append(update.SetDefaultSortOrderUpdate.model_validate({"sort-order-id": -1}))
         requirements = (
@@ -371,6 +375,7 @@ class _IcebergTransaction(Transaction):
         transaction = self._transaction
         if isinstance(self._catalog, DirectoryCatalog):
             self._catalog.store.claim(self._table.format)
+        # This renews the credentials if they are old.
         self._table.io()
         with self._table.errors("write the files of", "ask for the right to write to its location"):
             self._rows = count_rows(table)
@@ -409,7 +414,7 @@ class _IcebergTransaction(Transaction):
         table = self._loaded
         try:
             if expired := expired_snapshots(table.metadata, KEPT_SECONDS):
-                # Someone could be rolling the table back to one of them.
+                # Require an unchanged head, because someone could be rolling the table back to one of them.
                 head = {"ref": "main", "snapshot-id": table.metadata.current_snapshot_id}
                 removal = update.RemoveSnapshotsUpdate.model_validate({"snapshot-ids": expired})
                 self._apply((removal,), (update.AssertRefSnapshotId.model_validate(head),))
@@ -431,8 +436,10 @@ class _IcebergTransaction(Transaction):
         entries = [self._uploaded(file, state, metadata) for file in added]
         self._rows += sum(file.rows for file in added) - sum(file.rows for file in removed)
         has_new_ids = bool(self._layout.retyped and self._table.state and self._table.state.reading.has_had_rows)
-        position = state.position.to_json() | {"retypings": self._table.retypings + has_new_ids, "rows": self._rows}
+        retypings = self._table.retypings + 1 if has_new_ids else self._table.retypings
+        position = state.position.to_json() | {"retypings": retypings, "rows": self._rows}
         properties = {POSITION_PROPERTY: to_text(position)}
+        # This renews the credentials, which may have become old during the uploads.
         self._table.io()
         writer: Any
         if removed:
@@ -480,7 +487,8 @@ def _with_new_ids(field: JsonType, ids: Iterator[int], new_ids: dict[int, int], 
     numbered = {}
     for key, value in field.items():
         if key in ("id", "element-id", "key-id", "value-id") and (is_new or value < 0):
-            numbered[key] = new_ids[value] = next(ids)
+            new_ids[value] = next(ids)
+            numbered[key] = new_ids[value]
         else:
             numbered[key] = _with_new_ids(value, ids, new_ids, is_new=is_new)
     return numbered
@@ -506,7 +514,11 @@ def _partition_fields(spec: partitioning.PartitionSpec, schema: Schema) -> list[
 def _specs_without_source(table: PyIcebergTable) -> set[int]:
     """Returns the partitionings by a column that was dropped. pyiceberg cannot write their manifests again."""
     known = table.schema().field_ids
-    return {id for id, spec in table.specs().items() if any(each.source_id not in known for each in spec.fields)}
+    found = set()
+    for id, spec in table.specs().items():
+        if any(each.source_id not in known for each in spec.fields):
+            found.add(id)
+    return found
 
 
 def _with_ids(type: pa.DataType, iceberg: Any) -> pa.DataType:

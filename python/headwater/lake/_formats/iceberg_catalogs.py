@@ -80,7 +80,8 @@ def _is_denial(error: Exception) -> bool:
 def _is_outage(error: Exception) -> bool:
     if isinstance(error, requests.exceptions.SSLError):
         return False
-    status = getattr(getattr(error.__cause__, "response", None), "status_code", None)
+    response = getattr(error.__cause__, "response", None)
+    status = getattr(response, "status_code", None)
     return isinstance(error, OUTAGES) or status in (408, 429) or bool(OUTAGE_TEXT.search(f"{type(error)} {error}"))
 
 
@@ -90,11 +91,15 @@ def _described(error: Exception, settings: tuple[Mapping[str, Any], ...]) -> str
         first = error.errors()[0]
         return f"unexpected response: {first['msg']} at `{'.'.join(map(str, first['loc']))}`"
     # A server may quote the request, whose token is in no setting.
-    sent = getattr(getattr(error.__cause__, "request", None), "headers", {})
-    headers = [value for each in settings for name, value in each.items() if name.startswith("header.")]
-    whole = [*secrets_in([*settings, dict(sent)]), *map(str, headers)]
-    parts = [part for text in whole for part in re.split("[ :;&]", text) if len(part) >= SECRET_PART_LENGTH_MIN]
-    text = Redactor({"secrets": [*whole, *parts]})(str(error) or type(error).__name__)
+    request = getattr(error.__cause__, "request", None)
+    whole = list(secrets_in([*settings, dict(getattr(request, "headers", {}))]))
+    for each in settings:
+        whole += [str(value) for name, value in each.items() if name.startswith("header.")]
+    parts = []
+    for secret in whole:
+        parts += [part for part in re.split("[ :;&]", secret) if len(part) >= SECRET_PART_LENGTH_MIN]
+    redact = Redactor({"secrets": [*whole, *parts]})
+    text = redact(str(error) or type(error).__name__)
     return SECRETS_IN_TEXT.sub(r"\1***", text)
 
 
@@ -155,7 +160,7 @@ def _adjust_glue(catalog: Any) -> None:
         update(database_name, table_name, kept | table_input, version_id)
 
     def is_known_as_s3_tables(database_name: str) -> bool:
-        """pyiceberg asks this at each commit, which would need the right to read the database."""
+        """Treats a denial as no. pyiceberg asks at each commit, which would need the right to read the database."""
         try:
             return bool(is_s3_tables and is_s3_tables(database_name))
         except Exception as error:
@@ -229,7 +234,8 @@ def _create_with_location(catalog: Catalog, name: str, definition: dict[str, Any
             raise
         # Glue's REST endpoint chooses no location.
         properties = catalog.load_namespace_properties(Catalog.namespace_from(name))
-        if not (parent := properties.get("location") or properties.get("LocationUri")):
+        parent = properties.get("location") or properties.get("LocationUri")
+        if not parent:
             how = f" with {_glue_command('update', name)}" if _is_glue(catalog) else ""
             raise ConfigError(
                 f"the catalog has no location for the table `{name}`: {_described(error, (catalog.properties,))}",

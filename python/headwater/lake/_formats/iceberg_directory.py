@@ -75,11 +75,14 @@ class DirectoryCatalog(NoopCatalog):
         self, table: Table, requirements: tuple[TableRequirement, ...], updates: tuple[TableUpdate, ...]
     ) -> CommitTableResponse:
         named = {reference.snapshot_id for reference in self._metadata.refs.values()}
-        kept = max(SNAPSHOTS_MAX - sum(isinstance(update, AddSnapshotUpdate) for update in updates), 1)
-        removed = {
-            each for update in updates if isinstance(update, RemoveSnapshotsUpdate) for each in update.snapshot_ids
-        }
-        if expired := {snapshot.snapshot_id for snapshot in self._metadata.snapshots[:-kept]} - named - removed:
+        added = sum(isinstance(update, AddSnapshotUpdate) for update in updates)
+        kept = max(SNAPSHOTS_MAX - added, 1)
+        removed: set[int] = set()
+        for update in updates:
+            if isinstance(update, RemoveSnapshotsUpdate):
+                removed.update(update.snapshot_ids)
+        oldest = {snapshot.snapshot_id for snapshot in self._metadata.snapshots[:-kept]}
+        if expired := oldest - named - removed:
             updates += (RemoveSnapshotsUpdate.model_validate({"snapshot-ids": sorted(expired)}),)
         previous = self._location() if self._version else None
         metadata = update_table_metadata(self._metadata, updates, metadata_location=previous)
@@ -89,7 +92,7 @@ class DirectoryCatalog(NoopCatalog):
             # We are so far behind that this version had already been deleted, so the write did not conflict.
             self.store.delete(_file(self._version + 1))
             raise ConflictError
-        self._version = self._version + 1
+        self._version += 1
         self._metadata = metadata
         self.update_hint()
         if self._version > SNAPSHOTS_MAX + 1:

@@ -28,11 +28,14 @@ FROM_CATALOG = {
     "glue.region": "aws_default_region",
     "s3.endpoint": "aws_endpoint_url",
     "s3.path-style-access": None,
-    **{
-        f"{scope}.{name}": f"aws_{name.replace('-', '_')}"
-        for scope in ("client", "s3")
-        for name in ("region", "access-key-id", "secret-access-key", "session-token")
-    },
+    "client.region": "aws_region",
+    "client.access-key-id": "aws_access_key_id",
+    "client.secret-access-key": "aws_secret_access_key",
+    "client.session-token": "aws_session_token",
+    "s3.region": "aws_region",
+    "s3.access-key-id": "aws_access_key_id",
+    "s3.secret-access-key": "aws_secret_access_key",
+    "s3.session-token": "aws_session_token",
 }
 
 
@@ -49,7 +52,12 @@ class Buckets:
         if self._home and url.startswith(f"{self._home.location}/"):
             return self._home, url.removeprefix(f"{self._home.location}/")
         scheme, _, authority, path = url.split("/", 3)
-        scopes = "s3|client" if scheme.startswith("s3") else "gcs" if scheme.startswith("g") else "adls"
+        if scheme.startswith("s3"):
+            scopes = "s3|client"
+        elif scheme.startswith("g"):
+            scopes = "gcs"
+        else:
+            scopes = "adls"
         if not self._given and any(re.match(rf"({scopes})\.", name) for name in properties.keys() - FROM_CATALOG):
             return None
         own = {option: properties[name] for name, option in FROM_CATALOG.items() if option and name in properties}
@@ -74,13 +82,16 @@ def with_own_files(properties: dict[str, Any], storage_options: StorageOptions) 
 
 class TableFileIO(PyArrowFileIO):
     def _object(self, location: str) -> _Object | None:
-        found = is_bucket_url(location) and self.properties[BUCKETS].find(location, self.properties)
+        if not is_bucket_url(location):
+            return None
+        found = self.properties[BUCKETS].find(location, self.properties)
         return _Object(location, *found) if found else None
 
     def _usual(self, location: str) -> FileIO:
         """Returns what pyiceberg itself uses for a location."""
         known = self.__dict__.setdefault("_by_scheme", {})
-        if (scheme := self.parse_location(location, self.properties)[0]) not in known:
+        scheme, _, _ = self.parse_location(location, self.properties)
+        if scheme not in known:
             properties = {name: value for name, value in self.properties.items() if name not in (PY_IO_IMPL, BUCKETS)}
             known[scheme] = PyArrowFileIO(properties) if scheme == "file" else load_file_io(properties, location)
         return known[scheme]  # type: ignore[no-any-return]
@@ -90,7 +101,8 @@ class TableFileIO(PyArrowFileIO):
         return self._usual(location).new_input(location) if found is None else found
 
     def new_output(self, location: str) -> Any:
-        if (found := self._object(location)) is not None:
+        found = self._object(location)
+        if found is not None:
             return found
         scheme, host, path = self.parse_location(location, self.properties)
         if scheme != "file":
@@ -99,7 +111,8 @@ class TableFileIO(PyArrowFileIO):
 
     def delete(self, location: str | InputFile | OutputFile) -> None:
         url = location if isinstance(location, str) else location.location
-        if (found := self._object(url)) is None:
+        found = self._object(url)
+        if found is None:
             self._usual(url).delete(url)
         else:
             found.store.delete(found.path)
@@ -154,7 +167,10 @@ class _Upload:
         return self
 
     def __exit__(self, error: object, *_: object) -> None:
-        (self._stack if error else self).close()
+        if error:
+            self._stack.close()
+        else:
+            self.close()
 
 
 class _SyncedWriter(io.BufferedWriter):

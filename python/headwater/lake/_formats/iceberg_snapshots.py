@@ -32,11 +32,11 @@ class Removal(_OverwriteFiles):
         self._stored_operation = operation
 
     def _build_manifest_evaluator(self, spec_id: int) -> Callable[[manifest.ManifestFile], bool]:
-        # The threads of pyiceberg share its evaluator, and so can overlook the manifest of a file.
+        # Accept every manifest. The threads of pyiceberg share its own evaluator, which can then overlook one.
         return lambda _: True
 
     def _existing_manifests(self) -> list[manifest.ManifestFile]:
-        # pyiceberg would keep those that only record removals forever.
+        # Drop the manifests that only record removals, which pyiceberg would keep forever.
         return [each for each in super()._existing_manifests() if each.has_added_files() or each.has_existing_files()]
 
     def _summary(self, snapshot_properties: dict[str, str] = EMPTY_DICT) -> Summary:
@@ -75,11 +75,14 @@ def delete_unused_files(table: PyIcebergTable, before: TableMetadata) -> None:
     """Deletes the files that only those snapshots list which the last commit has removed."""
 
     def paths(snapshots: list[Snapshot]) -> set[str]:
-        manifests = {each.manifest_path: each for snapshot in snapshots for each in snapshot.manifests(table.io)}
-        data = (
-            entry.data_file.file_path for each in manifests.values() for entry in each.fetch_manifest_entry(table.io)
-        )
-        return {*data, *manifests, *(snapshot.manifest_list for snapshot in snapshots)}
+        manifests = {}
+        for snapshot in snapshots:
+            manifests |= {each.manifest_path: each for each in snapshot.manifests(table.io)}
+        found = {snapshot.manifest_list for snapshot in snapshots}
+        for path, each in manifests.items():
+            found.add(path)
+            found.update(entry.data_file.file_path for entry in each.fetch_manifest_entry(table.io))
+        return found
 
     kept = {snapshot.snapshot_id: snapshot for snapshot in table.metadata.snapshots}
     removed = [snapshot for snapshot in before.snapshots if snapshot.snapshot_id not in kept]
@@ -97,7 +100,8 @@ def delete_unused_files(table: PyIcebergTable, before: TableMetadata) -> None:
 
 def count_rows(table: PyIcebergTable) -> int:
     """Returns the number of rows in the data files. Not every program writes it into the summary of a snapshot."""
-    manifests = snapshot.manifests(table.io) if (snapshot := table.current_snapshot()) else []
+    snapshot = table.current_snapshot()
+    manifests = snapshot.manifests(table.io) if snapshot else []
     data = [each for each in manifests if each.content == manifest.ManifestContent.DATA]
     return sum((each.added_rows_count or 0) + (each.existing_rows_count or 0) for each in data)
 

@@ -50,7 +50,14 @@ JsonType = Any
 
 HAS_DELETES = "another program has marked some of its rows as deleted"
 # The keys of lists and maps in the JSON of Iceberg and of Delta.
-_JSON_CHILDREN = {f"{name}{suffix}": name for name in ("element", "key", "value") for suffix in ("", "Type")}
+_JSON_CHILDREN = {
+    "element": "element",
+    "elementType": "element",
+    "key": "key",
+    "keyType": "key",
+    "value": "value",
+    "valueType": "value",
+}
 
 
 class PartitionField(NamedTuple):
@@ -85,7 +92,10 @@ class Layout:
             return stored | {key: self.merged(stored[key], wanted[key], (*path, _JSON_CHILDREN[key])) for key in keys}
         fields = {each["name"]: each for each in stored["fields"] if (*path, each["name"]) not in self.dropped}
         for new in wanted["fields"]:
-            old = fields.pop(new["name"], new) if self.has_own_order and not path else fields.get(new["name"], new)
+            old = fields.get(new["name"], new)
+            if self.has_own_order and not path:
+                # Remove the column, so that adding it again moves it to its place in `wanted`.
+                fields.pop(new["name"], None)
             fields[new["name"]] = old | {"type": self.merged(old["type"], new["type"], (*path, new["name"]))}
         return stored | {"fields": list(fields.values())}
 
@@ -139,11 +149,8 @@ class SharedTable(Table):
 
     def adapted(self, state: State) -> State:
         names = {name.lower() for name in state.columns.names}
-        if lost := [
-            name
-            for name in state.schema.lost_columns
-            if name.lower() in names and name not in self.stored_columns.names
-        ]:
+        absent = [name for name in state.schema.lost_columns if name not in self.stored_columns.names]
+        if lost := [name for name in absent if name.lower() in names]:
             raise self._lost_column_error((lost[0],))
         own = as_struct(pa.schema(state.columns.with_plain_types()))
         earlier = as_struct(pa.schema(self.state.columns.with_plain_types())) if self.state else None
@@ -152,7 +159,7 @@ class SharedTable(Table):
 
     def _with_partitioning(self, state: State) -> State:
         """Returns the first state of a table that already has a partitioning."""
-        planned = self._last_state and self._last_state.partitioning
+        planned = self._last_state.partitioning if self._last_state else None
         if planned and planned.levels and str(planned) != str(state.partitioning):
             raise MisuseError(
                 f"an unfinished export has partitioned the table `{self.name}` by `{planned}`",
@@ -238,9 +245,8 @@ class SharedTable(Table):
             layout.new_partitioning = state.folder_columns
         earlier = table_schema(self._last_state) if self._last_state else pa.schema([])
         layout.has_own_order = earlier.names == self.stored_columns.names
-        layout.columns = pa.schema(
-            list(self._type_to_write((), as_struct(own), as_struct(earlier), as_struct(self.stored_columns), layout))
-        )
+        written = self._type_to_write((), as_struct(own), as_struct(earlier), as_struct(self.stored_columns), layout)
+        layout.columns = pa.schema(list(written))
         sources = {each.source for each in self._partition_fields}
         layout.dropped -= sources
         self.check_not_retyped(layout, sources)
@@ -266,9 +272,8 @@ class SharedTable(Table):
             for name, each in fields.items():
                 if name in known:
                     old = before[name].type if name in before else None
-                    fields[name] = each.with_type(
-                        self._type_to_write((*path, name), each.type, old, known[name].type, layout)
-                    )
+                    type = self._type_to_write((*path, name), each.type, old, known[name].type, layout)
+                    fields[name] = each.with_type(type)
                 elif name in before and path and self.state:
                     raise self._lost_column_error((*path, name))
             return with_children(own, fields)
@@ -292,9 +297,12 @@ class SharedTable(Table):
         return normalized(stored)
 
     def _lost_column_error(self, path: FieldPath) -> MisuseError:
+        hint = "restore its name, or add it again"
+        if len(path) == 1:
+            hint += ", or leave it out of `columns`"
         return MisuseError(
             f"another program has dropped or renamed the column `{'.'.join(path)}` of the table `{self.name}`",
-            hint="restore its name, or add it again" + (", or leave it out of `columns`" if len(path) == 1 else ""),
+            hint=hint,
             arguments={"columns": None},
         )
 
@@ -306,7 +314,7 @@ class SharedTable(Table):
             with suppress(FileNotFoundError, pa.ArrowInvalid), self.open(file) as source:
                 self._foreign_columns[file.path] = self._foreign_column(pq.read_metadata(source))
         column = self._foreign_columns.get(file.path)
-        return column and f"it has values in `{column}`, a column that another program has added or changed"
+        return f"it has values in `{column}`, a column that another program has added or changed" if column else None
 
     def _foreign_column(self, footer: pq.FileMetaData) -> str | None:
         """Returns the fields whose values a copy would lose or misplace, because the export reads files by name."""
@@ -320,7 +328,8 @@ class SharedTable(Table):
             # Iceberg finds a field by its id, and Delta by its path.
             by_path = path if path in stored else None
             in_table = by_id.get(id) if id and by_id else by_path
-            if in_table == (path if path in own else None) or (in_table is None and path[0] in added):
+            expected = path if path in own else None
+            if in_table == expected or (in_table is None and path[0] in added):
                 continue
             chunks = (footer.row_group(group).column(at) for group in range(footer.num_row_groups))
             if not all(chunk.is_stats_set and chunk.statistics.null_count == chunk.num_values for chunk in chunks):
@@ -332,7 +341,7 @@ class SharedPartitioner(Partitioner):
     """Divides rows by the fields of a table. A key is the number of a field's value, which can have any type."""
 
     def __init__(self, table: SharedTable, state: State, fields: Sequence[PartitionField]) -> None:
-        # No field of a record has such a name.
+        # The key columns get random names, which cannot collide with the fields of a record.
         super().__init__([uuid4().hex for _ in fields])
         self._table_name = table.name
         self._fields = fields
@@ -380,7 +389,7 @@ class SharedPartitioner(Partitioner):
             column = child_values(column, name)
         if pa.types.is_timestamp(column.type):
             column = column.view(pa.timestamp("us"))
-            # Python transforms each distinct value, and the minutes do not matter for these.
+            # Round down to hours, which these transforms allow, because Python transforms each distinct value.
             if by.kind in UNITS:
                 column = pc.floor_temporal(column, unit="hour")
         if pa.types.is_temporal(column.type) or pa.types.is_null(column.type):
@@ -389,7 +398,9 @@ class SharedPartitioner(Partitioner):
 
     def _check_required(self, path: FieldPath, values: pa.Array, stored: pa.DataType) -> None:
         values = values.drop_null()
-        for name, each in children_of(stored).items() if len(values) else ():
+        if not len(values):
+            return
+        for name, each in children_of(stored).items():
             child = child_values(values, name)
             if child.null_count and not each.nullable:
                 column = ".".join((*path, name))
@@ -405,8 +416,10 @@ def _start_of(unit: str, count: int) -> datetime | None:
     """Returns the time `count` units after the start of 1970; None if it is not in the years 1 to 9999."""
     epoch = datetime(1970, 1, 1)
     with suppress(ValueError, OverflowError):
-        if unit in ("hour", "day"):
-            return epoch + (timedelta(hours=count) if unit == "hour" else timedelta(days=count))
+        if unit == "hour":
+            return epoch + timedelta(hours=count)
+        if unit == "day":
+            return epoch + timedelta(days=count)
         years, months = divmod(count, 12) if unit == "month" else (count, 0)
         return datetime(epoch.year + years, epoch.month + months, 1)
     return None
@@ -421,7 +434,7 @@ def _reconciled(state: State, stored: pa.Schema) -> State:
         schema = replace(
             schema,
             columns=schema.columns.without(lost),
-            original_columns=schema.original_columns and schema.original_columns.without(names),
+            original_columns=schema.original_columns.without(names) if schema.original_columns else None,
             lost_columns=tuple(sorted({*schema.lost_columns, *lost})),
             declared_types={name: type for name, type in schema.declared_types.items() if name not in names},
         )
@@ -437,7 +450,8 @@ def _reconciled(state: State, stored: pa.Schema) -> State:
 
 def _types(schema: Schema, stored: pa.Schema, columns: Iterable[str]) -> dict[str, str]:
     """Returns the types that the table has for some columns, by the names that they have in the records."""
-    if not (wanted := {*columns} & {*stored.names}):
+    wanted = {*columns} & {*stored.names}
+    if not wanted:
         return {}
     kinds = schema.fields.types()
     pairs = zip(pa.schema(schema.fields.with_plain_types()), schema.columns.names, strict=True)

@@ -48,7 +48,7 @@ def type_name(type: pa.DataType) -> str | None:
         return f"decimal({type.precision}, {type.scale})"
     if pa.types.is_timestamp(type) and type.unit == "us":
         return "timestamp" if type.tz else "timestamp_ntz"
-    # Extension types have no hash.
+    # Rule out extension types first, because they have no hash for the lookup.
     return None if isinstance(type, pa.BaseExtensionType) else (_NUMBERS | _OTHERS).get(normalized(type))
 
 
@@ -56,7 +56,8 @@ def _nested_type_name(type: pa.DataType, children: dict[str, str | None]) -> str
     if not all(children.values()):
         return None
     if nested_kind(type) == "struct":
-        return f"struct<{', '.join([*(f'{quoted(name)}: {each}' for name, each in children.items()), '...'])}>"
+        fields = [f"{quoted(name)}: {each}" for name, each in children.items()]
+        return f"struct<{', '.join([*fields, '...'])}>"
     return f"{nested_kind(type)}<{', '.join(map(str, children.values()))}>"
 
 
@@ -84,7 +85,8 @@ def with_stored_spelling(own: pa.DataType, earlier: pa.DataType | None, stored: 
         spelling = name if name in known or name in before else free.get(name.lower(), name)
         if spelling in known:
             type = with_stored_spelling(each.type, before[name].type if name in before else None, known[spelling].type)
-            fields[name] = (each if spelling == name else each.with_name(spelling)).with_type(type)
+            renamed = each if spelling == name else each.with_name(spelling)
+            fields[name] = renamed.with_type(type)
     return with_children(own, fields)
 
 
@@ -129,12 +131,11 @@ def child_values(values: pa.Array, name: str) -> pa.Array:
 def normalized(type: pa.DataType) -> pa.DataType:
     """Returns a type of the table in the form that exports write."""
     if nested_kind(type):
-        children = children_of(type).items()
-        is_map = pa.types.is_map(type)
-        return with_children(
-            type,
-            {name: pa.field(name, normalized(each.type), not (is_map and name == "key")) for name, each in children},
-        )
+        fields = {}
+        for name, each in children_of(type).items():
+            is_map_key = pa.types.is_map(type) and name == "key"
+            fields[name] = pa.field(name, normalized(each.type), nullable=not is_map_key)
+        return with_children(type, fields)
     if pa.types.is_timestamp(type) and type.tz:
         return pa.timestamp(type.unit, "UTC")
     if type == pa.large_string():

@@ -70,7 +70,8 @@ def local_files(table: Table, files: Sequence[DataFile], stored: State) -> list[
     """Returns None if one of the files is not on a local disk, or has changed since the table was loaded."""
     found = []
     for file in files:
-        if (path := table.local_path(file)) is None:
+        path = table.local_path(file)
+        if path is None:
             return None
         local = LocalFile(path, file.size, file.rows, table.partition_values(file, stored).values)
         if local.current_size() != file.size:

@@ -137,7 +137,8 @@ class TableSource(ProjectedSource):
         table, state = self._table
         selection = self._selection
         files = sorted(table.files(), key=lambda file: file.path)
-        if missing := self._missing([file for file in files if _may_match(state, selection, file)]):
+        needed = [file for file in files if _may_match(state, selection, file)]
+        if missing := self._missing(needed):
             report_missing(table, list(missing))
             files = [file for file in files if file not in missing]
             state = state.with_flaw(Flaw.DELETED_ROWS)
@@ -152,9 +153,8 @@ class TableSource(ProjectedSource):
         since, until = intersect(state.reading.times, self._bounds.times)
         if since is not None and until is not None:
             since = min(since, until)
-        before_tail = replace(state, position=replace(state.position, offsets=firsts)).with_reading(
-            times=(since, until)
-        )
+        before_tail = replace(state, position=replace(state.position, offsets=firsts))
+        before_tail = before_tail.with_reading(times=(since, until))
         tail, whole = read_next(self._feed, table, before_tail, ends)
         if Flaw.BAD_ROWS in state.flaws or (tail.inference and tail.inference.misfits):
             warn_about_bad_rows(
@@ -186,7 +186,9 @@ class TableSource(ProjectedSource):
 
     def _missing(self, files: list[DataFile]) -> set[DataFile]:
         """Returns the files that someone has deleted. A file that was merged just now is not one of them."""
-        if not (missing := {file.path for file in self._table[0].missing(files)}):
+        table, _ = self._table
+        missing = {file.path for file in table.missing(files)}
+        if not missing:
             return set()
         newest, _ = open_existing(self._location, self._catalog, self._storage_options)
         return set(newest.missing([file for file in newest.files() if file.path in missing]))
@@ -291,7 +293,9 @@ class TableSource(ProjectedSource):
         for batch in chain(map(TableRows, stored), self._rows.tail.batches()):
             rows = pa.record_batch(batch.convert(needed, (whole.record.topic, whole.topic)))
             rows = _with_header_lists(rows, whole.record.headers)
-            rows = self.projection.apply(_with_tombstones(rows) if derives_tombstones else rows)
+            if derives_tombstones:
+                rows = _with_tombstones(rows)
+            rows = self.projection.apply(rows)
             yield from (rows.slice(first, self._batch_size) for first in range(0, len(rows), self._batch_size))
 
     def local_files(self) -> LocalFiles | None:
@@ -396,7 +400,8 @@ class TableSource(ProjectedSource):
             record = self.record
             left_out = Selection(Bound(start.offsets, end.time_ms), Bound(end.offsets), partitions, record)
             for rows in self._history(left_out, [record.partition, record.offset]):
-                for first in pa.table(rows).group_by(record.partition).aggregate([(record.offset, "min")]).to_pylist():
+                firsts = pa.table(rows).group_by(record.partition).aggregate([(record.offset, "min")])
+                for first in firsts.to_pylist():
                     at = first[record.partition]
                     ends[at] = min(ends[at], first[f"{record.offset}_min"])
         return Offsets(ends, self._rows.whole.position.topic_id, tail.last_records)
@@ -427,7 +432,8 @@ def _may_match(state: State, selection: Selection, file: DataFile) -> bool:
 
 def _begins_in_table(state: State, selection: Selection, files: list[DataFile]) -> bool:
     """Returns whether a scan starts no earlier than the first day that the table still has."""
-    starts = [days.first for file in files if (days := _record_days(state, file))]
+    periods = (_record_days(state, file) for file in files)
+    starts = [days.first for days in periods if days]
     return bool(starts) and selection.microseconds.start >= (min(starts) - EPOCH).days * DAY_MS * 1000
 
 

@@ -165,7 +165,8 @@ class Reading:
         check_unchanged("value_format", self.value_format or "bytes", given.value_format)
         check_unchanged("key_format", key_format, given.key_format)
         if self.envelope not in (Pending.ENVELOPE, CHANGES):
-            check_unchanged("envelope", self.envelope or ("auto" if self.has_fields else "none"), given.envelope)
+            default_envelope = "auto" if self.has_fields else "none"
+            check_unchanged("envelope", self.envelope or default_envelope, given.envelope)
         if not self.has_fields:
             check_unchanged("value_schema", None, given.value_schema)
         if key_format == "bytes":
@@ -232,8 +233,9 @@ class Reading:
 def check_unchanged(name: str, stored: object, given: object) -> None:
     if given is not None and given != stored:
         change = "another time as" if name in ("start", "end") else f"{stored!r} instead of {given!r} as"
+        how = "without" if stored is None or stored is False else f"with {change}"
         raise MisuseError(
-            f"the table was created {'without' if stored is None or stored is False else f'with {change}'} `{name}`",
+            f"the table was created {how} `{name}`",
             hint="leave the option out, or export to a new table; `overwrite` replaces a local Parquet directory",
             arguments={name: None, "overwrite": None},
         )

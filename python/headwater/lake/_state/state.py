@@ -105,8 +105,8 @@ class Schema:
     def to_json(self) -> JsonObject:
         return {
             "columns": self.columns.to_text(),
-            "fields": self.original_columns and self.original_columns.to_text(),
-            "inferred": self.inference and json.loads(self.inference.to_text()),
+            "fields": self.original_columns.to_text() if self.original_columns else None,
+            "inferred": json.loads(self.inference.to_text()) if self.inference else None,
             "record_type": self.record_type,
             "fixed": self.fixed_columns,
             "declared": self.declared_types,
@@ -285,7 +285,7 @@ class State:
             "schema": self.schema.to_json(),
             "partitioning": self.partitioning.to_json(),
             "flaws": sorted(flaw.value for flaw in self.flaws),
-            "current_state": self.current and self.current.to_json(),
+            "current_state": self.current.to_json() if self.current else None,
         }
 
     @staticmethod

@@ -41,13 +41,16 @@ class _RangedFile(io.IOBase):
         return True
 
     def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
-        self._position = offset + (0, self._position, self._size)[whence]
+        origins = {os.SEEK_SET: 0, os.SEEK_CUR: self._position, os.SEEK_END: self._size}
+        self._position = origins[whence] + offset
         return self._position
 
     def read(self, size: int = -1) -> bytes:
         start = self._position
-        end = self._position = self._size if size < 0 else min(start + size, self._size)
-        if start < end and not self._block_start <= start < end <= self._block_start + len(self._block):
+        end = self._size if size < 0 else min(start + size, self._size)
+        self._position = end
+        is_in_block = self._block_start <= start and end <= self._block_start + len(self._block)
+        if start < end and not is_in_block:
             block, _, tag = self._download(self._path, start, max(end, start + READ_BYTES_MIN))
             if tag != self._tag:
                 raise FileNotFoundError(errno.ENOENT, "the object was replaced while it was read", self._path)

@@ -29,7 +29,7 @@ from headwater.lake._errors import ConflictError, warn
 from headwater.lake._stores.file_names import is_own_name, new_name
 from headwater.lake._stores.store import OWN_FOLDER, Store
 
-# Has a checksum, a path and a content. It is valid if the checksum matches and the path exists.
+# Holds the checksum, the path and the content of a write. It is valid if the checksum matches and the path exists.
 REDO = f"{OWN_FOLDER}/redo"
 # How long to wait for another program to close a file, and how often to try again meanwhile.
 HELD_SECONDS_MAX = 60
@@ -144,7 +144,8 @@ class Scratch:
     def remove(self) -> None:
         """Removes what `new_path` has named, and then the directory unless it has other files."""
         with suppress(OSError):
-            for entry in [entry for entry in self.path.iterdir() if is_own_name(entry.name, self.path.name)]:
+            own_entries = [entry for entry in self.path.iterdir() if is_own_name(entry.name, self.path.name)]
+            for entry in own_entries:
                 if entry.is_dir():
                     shutil.rmtree(entry, ignore_errors=True)
                 else:
@@ -159,7 +160,7 @@ def remove_unfinished(parent: Path) -> None:
         is_own = is_own_name(other.name.removeprefix(UNFINISHED), UNFINISHED) and not other.is_symlink()
         if is_own and other.name not in _scratch_in_use:
             with suppress(OSError, ConflictError), locked_directory(other, waits=False) as is_locked:
-                # Without locks, a table has only one writer, but its neighbors have their own.
+                # Without locks, only clean up inside a table, which has one writer. Other tables have their own.
                 if is_locked or parent.name == OWN_FOLDER:
                     Scratch(other).remove()
 
@@ -213,7 +214,8 @@ class LocalStore(Store):
     def has_links(self) -> bool:
         """Whether the file system has hard links. Those without report many different errors."""
         with scratch_directory(self.scratch) as scratch:
-            (file := scratch.new_path()).write_bytes(b"")
+            file = scratch.new_path()
+            file.write_bytes(b"")
             try:
                 os.link(file, scratch.new_path())
             except OSError:
@@ -230,9 +232,9 @@ class LocalStore(Store):
             if has_locks and (volume == "disk" or (volume is None and self.has_links)):
                 return
         _unprotected.add(self.location)
+        writer = "a second writer that uses another mount or machine" if has_locks else "a second writer"
         warn(
-            f"the file system of `{self.location}` cannot exclude a second writer"
-            f"{' that uses another mount or machine' if has_locks else ''}, which could lose or repeat records",
+            f"the file system of `{self.location}` cannot exclude {writer}, which could lose or repeat records",
             hint="run only one export or merge of this table at a time; if it is in a bucket, its URL allows several",
         )
 
@@ -241,7 +243,10 @@ class LocalStore(Store):
         with suppress(FileNotFoundError, NotADirectoryError), platforms.open_shared(self.root / REDO) as file:
             checksum, _, rest = file.read().partition(b"\n")
             path, _, content = rest.partition(b"\n")
-            if checksum == _checksum(rest) and _is_inside(name := path.decode()) and (self.root / name).exists():
+            if checksum != _checksum(rest):
+                return None
+            name = path.decode()
+            if _is_inside(name) and (self.root / name).exists():
                 return name, content
         return None
 
@@ -253,7 +258,8 @@ class LocalStore(Store):
                 self.delete(REDO)
 
     def open(self, path: str) -> IO[bytes]:
-        if (unfinished := self.unfinished_write()) and unfinished[0] == path:
+        unfinished = self.unfinished_write()
+        if unfinished and unfinished[0] == path:
             return io.BytesIO(unfinished[1])
         return when_closed(lambda: platforms.open_shared(self.root / path), self.root / path)
 
@@ -266,18 +272,22 @@ class LocalStore(Store):
         return []
 
     def paths(self) -> set[str]:
-        folders = ((Path(folder).relative_to(self.root), names) for folder, _, names in os.walk(self.root))
-        return {(folder / name).as_posix() for folder, names in folders for name in names}
+        paths: set[str] = set()
+        for folder, _, names in os.walk(self.root):
+            relative = Path(folder).relative_to(self.root)
+            paths.update((relative / name).as_posix() for name in names)
+        return paths
 
     @contextmanager
     def _temporary(self, content: bytes) -> Iterator[Path]:
         with scratch_directory(self.scratch) as scratch:
-            (file := scratch.new_path()).write_bytes(content)
+            file = scratch.new_path()
+            file.write_bytes(content)
             sync(file)
             yield file
 
     def write(self, path: str, content: bytes) -> None:
-        # Not `write_file`, whose `PATH.tmp` two writers would share, and a kill would leave among the data files.
+        # Avoid `write_file`: two writers would share its `PATH.tmp`, and a kill would leave that among the data files.
         target = self.root / path
         with self._temporary(content) as temporary:
             if _try_rename(temporary, target):

@@ -92,7 +92,9 @@ class Store(ABC):
 
     def format(self) -> str | None:
         content = self.read(FORMAT_FILE)
-        return None if content is None else content.decode() or "parquet"
+        if content is None:
+            return None
+        return content.decode() or "parquet"
 
     def claim(self, format: str) -> None:
         """Reserves the location for one format, and checks that the store rejects conflicting writes."""

@@ -58,7 +58,7 @@ def with_time_types(state: State, records: Plan) -> State:
     time_types = {name: type for name, type in new.items() if "timestamp" in type or "duration" in type}
     for name, old in state.schema.time_types.items():
         is_in_key = _column_of(name) == state.record.key
-        # Otherwise the records themselves say what their times mean.
+        # Only a chosen type can change what a time means. Without one, the records themselves say it.
         has_chosen_types = (state.reading.key_schema if is_in_key else state.reading.value_schema) is not None
         # A type without a unit or a zone is that of its column. If the column changes, its values are converted.
         is_converted = "[" not in old and columns.get(name) != old
@@ -123,8 +123,10 @@ def _warn_about_added_columns(stored: State, after: State) -> None:
     has_same_options = old.columns == after.reading.columns and old.value_schema == after.reading.value_schema
     if has_all_fields or has_same_options:
         return
-    # Earlier rows had no errors, and a second record type also fills their `__type`.
-    complete = [*VALUE_ERRORS, *KEY_ERRORS, *(["__type"] if len(after.schema.record_types) > 1 else [])]
+    # These columns are right in earlier rows too: those had no errors, and a second record type fills their `__type`.
+    complete = [*VALUE_ERRORS, *KEY_ERRORS]
+    if len(after.schema.record_types) > 1:
+        complete.append("__type")
     known = stored.fields.types()
     paths = after.fields.without(complete).types()
     added = [path for path in paths if path not in known and (len(path) == 1 or known.get(path[:-1]) == "struct")]

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import os
-from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import date, datetime, time
 from functools import cached_property
+from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
@@ -64,7 +64,9 @@ def read(table: Table, file: DataFile, columns: TableColumns, before: State, aft
         try:
             reader = TableReader(source.seek(0, os.SEEK_END), read_range, stored, rows_max)
             batches = (rows.with_constants(constant_columns, constants) for rows in reader)
-            for rows in map(migrated, batches) if is_outdated else batches:
+            if is_outdated:
+                batches = (migrated(rows) for rows in batches)
+            for rows in batches:
                 yield rows.convert(columns, (before.record.topic, before.topic))
         except StorageError as error:
             raise error.reworded(f"cannot read `{file.path}`: {error.message}") from None
@@ -94,7 +96,9 @@ def inexact_columns(table: Table, before: State, after: State) -> list[str]:
             for file in table.files():
                 # The caller deals with a missing file when it reads the rows.
                 with suppress(FileNotFoundError):
-                    deque(read(table, file, column, before, after), maxlen=0)
+                    # Reading converts each value, and fails if that changes it.
+                    for _ in read(table, file, column, before, after):
+                        pass
         except MisuseError:
             changed_names.append(name)
     return changed_names
@@ -170,7 +174,7 @@ class Commit:
     def rewrite(self, files: Sequence[DataFile]) -> None:
         """Replaces files of the same place with a single one that has the current columns."""
         first = len(self.files)
-        batches = (rows for file in files for rows in read_listed(self._table, file, self._columns, self._state))
+        batches = chain.from_iterable(read_listed(self._table, file, self._columns, self._state) for file in files)
         self._write(batches, are_new=False)
         if len(self.files) == first:
             self._finish(Place(files[0].folder, files[0].partition))
@@ -241,7 +245,8 @@ class Commit:
             for group in range(len(groups)):
                 place = partitioner.place(groups.values(group))
                 self._folder_values.add(place.folder)
-                new_files += place not in self._open
+                if place not in self._open:
+                    new_files += 1
                 if new_files > NEW_FILES_MAX:
                     raise _too_many_files_error(self._table)
                 places.append(place)
@@ -323,7 +328,10 @@ def _collected(batches: Iterable[TableRows]) -> Iterator[list[TableRows]]:
     for first in remaining:
         group = [first]
         size = first.nbytes
-        while size < SORT_BYTES_MAX and (rows := next(remaining, None)) is not None:
+        while size < SORT_BYTES_MAX:
+            rows = next(remaining, None)
+            if rows is None:
+                break
             group.append(rows)
             size += rows.nbytes
         yield group

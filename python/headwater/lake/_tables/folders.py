@@ -37,7 +37,7 @@ def check_levels(state: State, *, is_new: bool) -> None:
         type = types.get((level.source,))
         if type is None:
             raise _unknown_column_error(state, level.source)
-        # A new version must not stop the export. Values that are no longer times become null, with a warning.
+        # A new schema must not stop the export. Values that are no longer times become null, with a warning.
         if not (level.unit and state.schema.is_from_records and not is_new):
             _check_type(level, type)
 
@@ -104,7 +104,10 @@ class FolderValues:
         levels = state.partitioning.levels
         columns = state.folder_columns
         self._by_level = {at: _Values(level.source, columns[at]) for at, level in enumerate(levels) if not level.unit}
-        for folder in existing if self._by_level else ():
+        if not self._by_level:
+            # Do not consume `existing`, which lists the files of the table.
+            return
+        for folder in existing:
             for at, values in self._by_level.items():
                 if (value := folder[at]) is not None:
                     values.remember(value_text(value))
@@ -142,7 +145,8 @@ class _Values:
             raise self._error(f"the name of the folder for {_shown(text)} would exceed {NAME_BYTES_MAX} bytes")
         if _folded(text) == _folded(NULL_FOLDER):
             raise self._error(f"its value {_shown(text)} is the name of the folder for null")
-        if (other := self._by_folded.get(_folded(text))) is not None:
+        other = self._by_folded.get(_folded(text))
+        if other is not None:
             raise self._error(f"some file systems cannot tell its values {_shown(other)} and {_shown(text)} apart")
         self.remember(text)
 
@@ -161,4 +165,5 @@ def _folded(text: str) -> str:
 
 def _shown(text: str) -> str:
     """Quotes a value. Its escapes show differences that are invisible."""
-    return ascii(text[:_SHOWN_LENGTH_MAX]) + ("…" if len(text) > _SHOWN_LENGTH_MAX else "")
+    quoted = ascii(text[:_SHOWN_LENGTH_MAX])
+    return f"{quoted}…" if len(text) > _SHOWN_LENGTH_MAX else quoted

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from datetime import date
+from itertools import chain
 from pathlib import Path
 from typing import IO, Any, ClassVar, Literal, NamedTuple
 
@@ -81,7 +82,7 @@ class NewFile:
 
 
 def replaced_files(files: Iterable[NewFile]) -> list[DataFile]:
-    return list(dict.fromkeys(old for file in files for old in file.replaces))
+    return list(dict.fromkeys(chain.from_iterable(file.replaces for file in files)))
 
 
 class PartitionValues(NamedTuple):

@@ -44,7 +44,7 @@ class ManyTopicsWorker(ExportWorker):
     def __init__(self, settings: Settings, options: RunOptions, include: Sequence[str], exclude: Sequence[str]) -> None:
         super().__init__(settings, options)
         self._include = list(include)
-        # Otherwise each bad record would come back as a dead letter, without end.
+        # Never export the dead letters. Otherwise each bad record would come back as a dead letter, without end.
         self._exclude = [*exclude, options.dead_letters] if options.dead_letters else list(exclude)
         self._has_patterns = any("*" in name for name in include)
         # What the topics share: the connections, the catalog and the absolute location. None until the first attempt.
@@ -65,7 +65,8 @@ class ManyTopicsWorker(ExportWorker):
         return replace(self._progress, state=self.state, blocked_by=self.waits.describe() or self._progress.blocked_by)
 
     def check_topics(self) -> None:
-        if not (errors := self._errors):
+        errors = self._errors
+        if not errors:
             return
         topic, error = min(errors.items())
         cause = error if isinstance(error, HeadwaterError) else HeadwaterError(f"{type(error).__name__}: {error}")
@@ -87,7 +88,9 @@ class ManyTopicsWorker(ExportWorker):
 
     def attempt(self) -> None:
         self._check_can_follow()
-        shared = self._shared = self._shared or self._open()
+        if self._shared is None:
+            self._shared = self._open()
+        shared = self._shared
         self._open_group(shared.cluster)
         lookup_seconds = min(max(self._options.commit_seconds, LOOKUP_SECONDS_MIN), LAG_SECONDS)
         lookup_at = -math.inf
@@ -104,7 +107,8 @@ class ManyTopicsWorker(ExportWorker):
             self._commit_to_group()
             self._reach_goals()
             wake_at = min(due_at, lookup_at) if is_active or new_goals else math.inf
-            self._changed.wait(min(wake_at - time.monotonic(), UPDATE_SECONDS if self._rounds() else LAG_SECONDS))
+            pause_max = UPDATE_SECONDS if self._rounds() else LAG_SECONDS
+            self._changed.wait(min(wake_at - time.monotonic(), pause_max))
 
     def close(self) -> None:
         rounds = self._rounds()
@@ -226,7 +230,9 @@ class ManyTopicsWorker(ExportWorker):
             self._idle.pop(0).transfer.close()
 
     def _reach_goals(self) -> None:
-        awaited = {goal for topic in self._topics.values() for goal in topic.goals}
+        awaited: set[Goal] = set()
+        for topic in self._topics.values():
+            awaited |= topic.goals
         for goal in self._taken_goals:
             goal.is_reached = goal not in awaited
         self._taken_goals = [goal for goal in self._taken_goals if not goal.is_reached]
@@ -244,7 +250,8 @@ class ManyTopicsWorker(ExportWorker):
         self._errors = {name: topic.error for name, topic in self._topics.items() if topic.error and topic.has_failed}
 
     def _stored_offsets(self) -> dict[str, Offsets]:
-        return {name: offsets for name, topic in self._topics.items() if (offsets := topic.transfer.stored_offsets)}
+        stored = {name: topic.transfer.stored_offsets for name, topic in self._topics.items()}
+        return {name: offsets for name, offsets in stored.items() if offsets}
 
 
 def _is_recreated(topic: Topic, ends: Offsets | Exception | None) -> bool:

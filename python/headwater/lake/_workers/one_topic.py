@@ -30,7 +30,7 @@ class OneTopicWorker(ExportWorker):
     def attempt(self) -> None:
         self._check_can_follow()
         with storage_errors():
-            # First, so that no topic waits for an export with a mistaken target.
+            # Open the table before the group, so that an export with a wrong target never holds the topic's retention.
             self._transfer.open()
         self._open_group(self._settings.cluster)
         due = 0.0

@@ -116,9 +116,10 @@ class ExportWorker(Worker):
         if self._group or not (options.group or options.hold_retention):
             return
         read = self._settings.options
-        name = options.group or ReaderGroup.default_name(
-            "export", absolute_location(self._settings.to, read.catalog, read.storage_options)
-        )
+        name = options.group
+        if not name:
+            location = absolute_location(self._settings.to, read.catalog, read.storage_options)
+            name = ReaderGroup.default_name("export", location)
         self._group = Group(name, cluster, read.config, log.warning, holds_retention=options.hold_retention)
 
     def _commit_to_group(self, *, is_last: bool = False) -> None:
