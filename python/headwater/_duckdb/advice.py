@@ -73,7 +73,9 @@ def hint_for_types(message: str, sources: Sequence[Source], names: Collection[st
     if len(sources) == 1 and (hint := _hint_for_format(message, sources[0], names)):
         return hint
     for mismatch in _MISMATCHES:
-        for source in sources if re.search(mismatch.pattern, message) else ():
+        if not re.search(mismatch.pattern, message):
+            continue
+        for source in sources:
             found = {path: mismatch.type_of(values) for path, values in _first_values(source, names) if values}
             if types := {path: kind for path, kind in found.items() if kind}:
                 scope = "; to set it for only one topic, use `tables`" if len(sources) > 1 else ""
@@ -115,14 +117,14 @@ def _partial_schema(types: dict[Path, str]) -> str:
     for name in dict.fromkeys(path[0] for path in types):
         inner = {path[1:]: kind for path, kind in types.items() if path[0] == name}
         spelled = name if re.fullmatch(r"\w+", name) else "`" + name.replace("`", "``") + "`"
-        fields.append(f"{spelled} {inner.get(()) or f'struct<{_partial_schema(inner)}>'}")
+        kind = inner.get(()) or f"struct<{_partial_schema(inner)}>"
+        fields.append(f"{spelled} {kind}")
     return ", ".join([*fields, "..."])
 
 
 def _first_values(source: Source, names: Collection[str]) -> Iterator[tuple[Path, list[Any]]]:
     """Yields the named fields of text or numbers, with their first values that are not missing."""
-    kinds = (pa.types.is_string, pa.types.is_integer, pa.types.is_floating, pa.types.is_decimal)
-    paths = [path for path, kind in _named_fields(source, names) if any(is_kind(kind) for is_kind in kinds)]
+    paths = [path for path, kind in _named_fields(source, names) if _is_text_or_number(kind)]
     if not paths:
         return
     columns = list(dict.fromkeys(path[0] for path in paths))
@@ -134,6 +136,11 @@ def _first_values(source: Source, names: Collection[str]) -> Iterator[tuple[Path
         name, *inner = path
         column = pc.struct_field(rows[name], inner) if inner else rows[name]
         yield path, [value for value in column.to_pylist() if value not in (None, "")]
+
+
+def _is_text_or_number(kind: pa.DataType) -> bool:
+    types = pa.types
+    return bool(types.is_string(kind) or types.is_integer(kind) or types.is_floating(kind) or types.is_decimal(kind))
 
 
 def _named_fields(source: Source, names: Collection[str]) -> Iterator[tuple[Path, pa.DataType]]:

@@ -85,12 +85,26 @@ class Bounds:
         return where._replace(keys=keys)
 
     def _interval(self, condition: Condition, kind: tuple[str, str]) -> Interval:
-        if not condition.operator or not (values := self._values(condition.values, kind)):
+        values = self._values(condition.values, kind) if condition.operator else None
+        if not values:
             return None, None
-        low, high = (min(max(value, -1), _VALUE_MAX) for value in (min(values), max(values)))
-        first = {"=": math.ceil(low), ">=": math.ceil(low), ">": math.floor(low) + 1}.get(condition.operator, 0)
-        end = {"=": math.floor(high) + 1, "<=": math.floor(high) + 1, "<": math.ceil(high)}.get(condition.operator)
-        return first if first > 0 else None, None if end is None else max(end, 0)
+        low = _clamped(min(values))
+        high = _clamped(max(values))
+        first = 0
+        end = None
+        match condition.operator:
+            case "=":
+                first = math.ceil(low)
+                end = math.floor(high) + 1
+            case ">=":
+                first = math.ceil(low)
+            case ">":
+                first = math.floor(low) + 1
+            case "<=":
+                end = math.floor(high) + 1
+            case "<":
+                end = math.ceil(high)
+        return (first if first > 0 else None), (None if end is None else max(end, 0))
 
     def _named_keys(self, key_format: str, conditions: list[Condition]) -> list[bytes] | None:
         for each in conditions:
@@ -121,12 +135,14 @@ class Bounds:
         """Returns the values of a column in the rows that meet the conditions, or in which one fails with an error."""
         if not conditions:
             return None
-        texts, names = zip(
-            *(to_sql(self._connection, [each.expression], each.column) for each in conditions), strict=True
-        )
-        tests = " AND ".join(f"try(({text}) IS TRUE) IS NOT FALSE" for text in texts)
-        query = f"SELECT DISTINCT {quoted(column)} FROM {table} WHERE {tests} LIMIT {KEYS_MAX + 1}"
-        found = self._fetch(query, set().union(*names))
+        tests = []
+        parameters: set[str] = set()
+        for each in conditions:
+            text, names = to_sql(self._connection, [each.expression], each.column)
+            tests.append(f"try(({text}) IS TRUE) IS NOT FALSE")
+            parameters |= names
+        query = f"SELECT DISTINCT {quoted(column)} FROM {table} WHERE {' AND '.join(tests)} LIMIT {KEYS_MAX + 1}"
+        found = self._fetch(query, parameters)
         return None if found is None or len(found) > KEYS_MAX else found
 
     def _values(self, constants: Sequence[Expression], kind: tuple[str, str]) -> list[Any] | None:
@@ -151,10 +167,18 @@ def key_type(source: Source) -> pa.DataType:
     return pa.schema(source.narrow([key])).field(key).type
 
 
+def _clamped(value: Any) -> Any:
+    return min(max(value, -1), _VALUE_MAX)
+
+
 def _union(sets: list[Any]) -> frozenset[Any] | None:
     return None if None in sets else frozenset().union(*sets)
 
 
 def _span(intervals: list[Interval]) -> Interval:
-    firsts, ends = ([*side] for side in zip(*intervals, strict=True))
-    return None if None in firsts else min(firsts), None if None in ends else max(ends)
+    """Returns the smallest interval that contains all of these."""
+    firsts = [first for first, _ in intervals if first is not None]
+    ends = [end for _, end in intervals if end is not None]
+    first = min(firsts) if len(firsts) == len(intervals) else None
+    end = max(ends) if len(ends) == len(intervals) else None
+    return first, end

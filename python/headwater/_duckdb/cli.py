@@ -53,7 +53,8 @@ def main(
     **options: Any,
 ) -> int:
     has_prompt = query is None and sys.stdin.isatty()
-    format = format or (SUFFIXES.get(Path(to).suffix.lower(), "table") if to else "table")
+    if not format:
+        format = SUFFIXES.get(Path(to).suffix.lower(), "table") if to else "table"
     if to and has_prompt:
         raise MisuseError("`--to` needs a query", hint="at the prompt, use `COPY (SELECT …) TO 'file.csv';`")
     if to and format == "table":
@@ -109,7 +110,7 @@ def _write(session: Session, result: Any, format: str, to: str | None = None) ->
             width = shutil.get_terminal_size().columns if sys.stdout.isatty() else 10_000
             is_narrow = sys.stdout.isatty() and width < COLUMN_WIDTH * len(result.columns)
             if is_narrow and {*RAW} - {RAW.key, RAW.headers} <= {*result.columns}:
-                # DuckDB would hide the columns in the middle.
+                # Leave out the minor columns. Otherwise DuckDB would hide those in the middle.
                 names = (RAW.topic, RAW.timestamp, RAW.timestamp_type, RAW.headers)
                 minor = ", ".join(name for name in names if name in result.columns)
                 note(f"the terminal is too narrow for {minor}; select them by name")
@@ -122,7 +123,8 @@ def _write(session: Session, result: Any, format: str, to: str | None = None) ->
     is_file = path is not None and (path.is_file() or not path.exists())
     if path and not path.parent.is_dir():
         raise StorageError(f"cannot write the result: there is no directory {path.parent}")
-    with tempfile.TemporaryDirectory(prefix=".headwater-sql-", dir=path.parent if path and is_file else None) as folder:
+    parent = path.parent if path and is_file else None
+    with tempfile.TemporaryDirectory(prefix=".headwater-sql-", dir=parent) as folder:
         written = Path(folder, "rows")
         try:
             session.connection.execute(f"COPY {RESULT} TO ? (FORMAT {format})", [str(written)])
@@ -164,7 +166,8 @@ def _prompt(session: Session, format: str) -> None:
                 continue
             complete, unfinished = split_script(f"{unfinished}{line}\n")
             for statement in complete:
-                if (result := session.run(statement)) is not None:
+                result = session.run(statement)
+                if result is not None:
                     _write(session, result, format)
         except EOFError:
             print(file=sys.stderr)

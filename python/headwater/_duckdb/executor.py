@@ -87,7 +87,7 @@ class Executor:
             self._check_files()
             raise
         finally:
-            # A traceback refers to the connection, which the garbage collector cannot look into.
+            # Drop the errors. Their tracebacks form a cycle through the connection, which the garbage collector misses.
             self._failures.clear()
 
     def _check_files(self) -> None:
@@ -146,8 +146,10 @@ class Executor:
 
     def _warn_of_compared_columns(self) -> None:
         """Warns if a column that the statement names for another purpose decides which rows are equal."""
+        if not self._added:
+            return
         added = ", ".join(sorted(self._added))
-        for comparison in sorted(COMPARISONS.keys() & self._names) if added else ():
+        for comparison in sorted(COMPARISONS.keys() & self._names):
             warn(
                 f"`{comparison}` also compares {added}, because a column of the record that a statement names is part "
                 f"of its topics; select `* EXCLUDE ({added})` from them, or list the columns to compare"
@@ -176,7 +178,8 @@ class Executor:
         self.has_json |= any(map(has_json, rows.schema))
         stored = rows.local_files()
         if stored and files.can_read(self._connection, stored, rows.schema.names):
-            stored = stored.smallest_first() if self._expects_merges else stored
+            if self._expects_merges:
+                stored = stored.smallest_first()
             self._files.append(stored)
             self._views.register(table, rows.tail_of(stored), stored)
         else:

@@ -78,16 +78,19 @@ def watch_sql(
     return LiveView(watched.draw, rest, is_due=watched.is_due)._start()
 
 
+def _has_no_records(ranges: Mapping[int, tuple[int, int]]) -> bool:
+    return all(start == end for start, end in ranges.values())
+
+
 class _Query:
     def __init__(self, text: str, cluster: Any, chart: Callable[..., Any] | None, options: dict[str, Any]) -> None:
         self._text = text
         self._cluster = pinned(cluster, options.get("storage_options"))
         self._chart = chart
         self._options = options
-        self._config = Clients(
-            cluster, {"default_api_timeout_ms": TIMEOUT_MS, **(options.get("config") or {})}
-        ).for_scans
-        # Only the thread of the cell can tell.
+        config = {"default_api_timeout_ms": TIMEOUT_MS, **(options.get("config") or {})}
+        self._config = Clients(cluster, config).for_scans
+        # Look for marimo now, because only the thread of the cell can detect it.
         self._marimo = notebook.marimo()
         # The id and the offsets of each topic at the last look.
         self._offsets = self._look_up()
@@ -117,7 +120,7 @@ class _Query:
             # Records may have arrived since the query, or have been deleted since the last look.
             topics = [*self._offsets.values(), *self._look_up().values()]
             self._offsets = {}
-            is_empty = any(all(start == end for start, end in ranges.values()) for _, ranges in topics)
+            is_empty = any(_has_no_records(ranges) for _, ranges in topics)
             if not ((is_empty and "Binder Error" in error.message) or "Table with name" in error.message):
                 raise
             text = f"waiting for records; so far: {error}"
@@ -125,22 +128,28 @@ class _Query:
         return self._drawn(result, time.monotonic() - began)
 
     def _look_up(self) -> dict[str, Any]:
-        mentioned = {part for word in words(self._text.lower()) for part in [word, *word.split(".")]}
+        mentioned: set[str] = set()
+        for word in words(self._text.lower()):
+            mentioned.update([word, *word.split(".")])
         names = [name for name in topic_names(self._cluster, self._config) if name.lower() in mentioned]
         options = ReadOptions(value_format="bytes", config=self._config)
         plans = {name: Plan(name, self._cluster, options) for name in names}
         return {name: (plan.start_offsets.topic_id, plan.ranges) for name, plan in plans.items()}
 
     def _drawn(self, result: Any, took: float) -> Picture:
-        # DuckDB has a text for each of its types.
         count = len(result)
+        # Let DuckDB convert the values, because it has a text for each of its types.
         rows = result.limit(SHOWN_ROWS).project("COLUMNS(*)::VARCHAR").fetchall()
-        kinds = [record_tables.NumberText if NUMBERS.fullmatch(str(kind)) else str for kind in result.types]
-        columns: record_tables.Columns = [
-            (name, [row[at] and kinds[at](row[at]) for row in rows]) for at, name in enumerate(result.columns)
-        ]
-        lines = [[name for name, _ in columns], *zip(*(values for _, values in columns), strict=True)]
-        text = "\n".join("  ".join(html.shortened(str(value), 40) for value in line) for line in lines)
+        columns: record_tables.Columns = []
+        for at, (name, kind) in enumerate(zip(result.columns, result.types, strict=True)):
+            values = [row[at] for row in rows]
+            if NUMBERS.fullmatch(str(kind)):
+                values = [record_tables.NumberText(value) if value else value for value in values]
+            columns.append((name, values))
+        lines = []
+        for row in [result.columns, *rows]:
+            lines.append("  ".join(html.shortened(str(value), 40) for value in row))
+        text = "\n".join(lines)
         when = f"as of {time.strftime('%H:%M:%S')}, in {took:.2f} s"
         if self._chart is None:
             title = html.heading("Query with", html.counted(count, "row"), when)

@@ -82,7 +82,8 @@ def _syntax_hint(message: str, text: str, topics: list[str]) -> str | None:
         return f'to read the topic, write: SELECT * FROM "{text.strip()}"'
     if text.endswith(".sql") and len(text.split()) == 1:
         return f"to run a file, use `headwater sql < {text}`"
-    unquoted = words("".join(" " if token.startswith(("'", '"')) else token for token in tokens(text)))
+    without_quoted = "".join(" " if token.startswith(("'", '"')) else token for token in tokens(text))
+    unquoted = words(without_quoted)
     for before, word in pairwise(["", *unquoted]):
         is_keyword = f'near "{word}"' in message and before.lower() in ("from", "join")
         if word in topics and (is_keyword or not word.isidentifier()):
@@ -100,6 +101,8 @@ def _hint(message: str, text: str, topics: list[str]) -> str | None:
     if "Table with name" not in message:
         return next((hint for pattern, hint in _HINTS.items() if re.search(pattern, message)), None)
     given = words(text)
-    if similar := [name for word in given for name in get_close_matches(word, topics, 1, 0.8) if name not in given]:
-        return f"did you mean the topic `{similar[0]}`?"
+    for word in given:
+        similar = get_close_matches(word, topics, 1, 0.8)
+        if similar and similar[0] not in given:
+            return f"did you mean the topic `{similar[0]}`?"
     return '`SHOW TABLES` lists the topics; in Python, pass a DataFrame as `tables={"name": frame}`'

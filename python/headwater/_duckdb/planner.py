@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
+from itertools import chain
 from typing import Literal, NamedTuple
 
 from headwater._duckdb.query import (
@@ -130,7 +131,7 @@ def adjust(need: Need, record: RecordColumns, effort: Effort) -> Need:
 
 def search(need: Need, counts: Sequence[int], record: RecordColumns, effort: Effort) -> Search | None:
     """Returns where to seek the rows of an adjusted limit, whose `counts` have these values; None for all records."""
-    conditions = [each for conditions in need.filters for each in conditions]
+    conditions = list(chain.from_iterable(need.filters))
     # Such conditions only select records, so about each of these records is a row of the result.
     has_only_bounds = all(each.operator and each.name in record for each in conditions)
     records = sum(counts)
@@ -164,7 +165,9 @@ def repeated_columns(query: Query, result: Sequence[str], added: Collection[str]
     """Returns the positions in a result at which a star repeats an `added` column that is also selected by name."""
     stars = [at for at, output in enumerate(query.outputs) if isinstance(output, Star)]
     repeated: set[int] = set()
-    for name in added if stars else ():
+    if not stars:
+        return repeated
+    for name in added:
         outputs = [at for at, output in enumerate(query.outputs) if isinstance(output, Output) and output.name == name]
         positions = [at for at, column in enumerate(result) if column.lower() == name]
         if len(outputs) == 1 and outputs[0] < stars[0]:
@@ -250,12 +253,14 @@ def _filter(query: Query, source: Input, outer: Need) -> Filter:
     conditions = list(query.conditions)
     if query.keeps_rows and query.limit is None:
         [outer_filter] = outer.filters
-        conditions += [each._replace(column=each.column and _origin(query, each.column)) for each in outer_filter]
+        for each in outer_filter:
+            column = _origin(query, each.column) if each.column else None
+            conditions.append(each._replace(column=column))
     if len(query.inputs) > 1:
         foreign = query.merged | {other.alias for other in query.inputs if other is not source}
         # An outer join adds nulls for the rows that we leave out. Only a comparison is sure to reject these.
         conditions = [each for each in conditions if each.operator and each.name not in foreign]
-    return tuple(each._replace(column=each.column and _within(source, each.column)) for each in conditions)
+    return tuple(each._replace(column=_within(source, each.column)) if each.column else each for each in conditions)
 
 
 def _with_limit(need: Need, query: Query, source: Input, outer: Need) -> Need:

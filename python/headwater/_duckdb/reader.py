@@ -97,7 +97,7 @@ class Reader:
         """Returns the records within `where` that the limit needs, and infers their types."""
         source = self._restrict(whole, where)
         result_rows_min = 0
-        counts = need.limit and self._new_bounds().counts(need.limit)
+        counts = self._new_bounds().counts(need.limit) if need.limit else None
         if need.purpose is Purpose.DEFINE:
             source = shortcuts.sample(source) or source
         elif need.purpose is Purpose.DESCRIBE:
@@ -108,7 +108,8 @@ class Reader:
             source = searched
         columns = _columns(source, need)
         source.prepare(columns)
-        return Part(source, columns, source is not whole and not whole.plan.has_columns, result_rows_min)
+        lacks_types = source is not whole and not whole.plan.has_columns
+        return Part(source, columns, lacks_types, result_rows_min)
 
     def _search(self, source: Source, wanted: Search) -> Source:
         if wanted.order == "first":

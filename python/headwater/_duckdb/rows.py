@@ -49,9 +49,8 @@ class Rows:
         self._source = source
         self._renamed = [distinct.get(field.name, field) for field in pa.schema(source)]
         # DuckDB cannot count the rows of a table without columns.
-        self.schema = pa.schema(
-            [with_leaves(field, _as_in_duckdb) for field in self._renamed] or [("__row", pa.null())]
-        )
+        fields = [with_leaves(field, _as_in_duckdb) for field in self._renamed]
+        self.schema = pa.schema(fields or [("__row", pa.null())])
         # The columns that have lost nanoseconds.
         self._cut: set[str] = set()
 
@@ -87,7 +86,8 @@ class Rows:
                 yield pa.record_batch([pa.nulls(self._source.count())], self.schema)
                 return
             for batch in map(pa.record_batch, self._source.batches()):
-                columns = [*map(self._convert, batch.columns, self._renamed, self.schema)]
+                parts = zip(batch.columns, self._renamed, self.schema, strict=True)
+                columns = [self._convert(column, renamed, field) for column, renamed, field in parts]
                 yield pa.record_batch(columns, self.schema)
                 # DuckDB may ask for the next batch from another thread.
                 self._watch()
@@ -98,7 +98,8 @@ class Rows:
     def _convert(self, column: pa.Array, renamed: pa.Field, field: pa.Field) -> pa.Array:
         """Returns a column with the names and the type that it has in DuckDB, and warns if it loses digits."""
         column = column if column.type == renamed.type else column.view(renamed.type)
-        if (narrow := with_leaves(renamed, _narrow_decimal)) != renamed:
+        narrow = with_leaves(renamed, _narrow_decimal)
+        if narrow != renamed:
             column = converted(pa.record_batch([column], pa.schema([renamed])), pa.schema([narrow]))[0]
         try:
             return column.cast(field.type, safe=field.name not in self._cut)

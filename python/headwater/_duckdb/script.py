@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from itertools import accumulate, pairwise, takewhile
+from itertools import pairwise, takewhile
 
 from headwater._duckdb.query import PLACEHOLDER, RESULT_DATABASE
 from headwater._process.extras import require
@@ -53,13 +53,13 @@ def names(text: str) -> set[str]:
             found |= {in_quotes.replace('""', '"'), word, *re.findall(r"\w+", string)}
     code = " ".join(map(keyword, tokens(text)))
     comparisons = {name for name, pattern in COMPARISONS.items() if re.search(pattern, code)}
-    return found - {""} | comparisons
+    return (found - {""}) | comparisons
 
 
 def defined_name(statement: str) -> str | None:
     """Returns the name of the view, macro or prepared statement that a statement creates, in lower case."""
     parts = tokens(statement.lower())
-    keywords = [*map(keyword, parts)]
+    keywords = [keyword(part) for part in parts]
     end = next((at for at, word in enumerate(keywords) if word in ("as", "(")), 0)
     if {"view", "macro", "function", "prepare"}.isdisjoint(keywords[:end]):
         return None
@@ -73,7 +73,7 @@ def quoted(name: str) -> str:
 def without_internals(text: str) -> str:
     """Makes `SHOW ALL TABLES` and its aliases hide the table of the result, and the placeholder of an unread topic."""
     parts = tokens(text)
-    keywords = [*map(keyword, parts)]
+    keywords = [keyword(part) for part in parts]
     for start, word in enumerate(keywords):
         if word not in ("show", "describe", "desc"):
             continue
@@ -103,17 +103,28 @@ def statements(text: str) -> list[str]:
     return [*complete, rest] if rest else complete
 
 
+def _end_of_query(keywords: list[str], start: int) -> int:
+    """Returns the position of the parenthesis that encloses the query at `start`, or else the end of the statement."""
+    depth = 0
+    for at, word in enumerate(keywords[start:], start):
+        if word == "(":
+            depth += 1
+        elif word == ")":
+            depth -= 1
+        if depth < 0:
+            return at
+    return len(keywords)
+
+
 def split_query(statement: str) -> tuple[list[str], str]:
     """Returns the keywords before the query of `COPY`, `CREATE`, `EXPLAIN` or `INSERT`, and the text of that query.
 
     Other statements are returned as they are, and so are those that may read a table outside of the query.
     """
     parts = tokens(statement)
-    keywords = [*map(keyword, parts)]
+    keywords = [keyword(part) for part in parts]
     start = next((at for at, word in enumerate(keywords) if word in ("select", "from", "with")), len(parts))
-    # The query ends with the statement, or with the parenthesis that encloses it.
-    depths = accumulate((word == "(") - (word == ")") for word in keywords[start:])
-    end = next((at for at, depth in enumerate(depths, start) if depth < 0), len(parts))
+    end = _end_of_query(keywords, start)
     before = [word for word in keywords[:start] if word != "("]
     match before:
         case ["copy"] | ["explain"] | ["explain", "analyze"]:

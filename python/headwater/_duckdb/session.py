@@ -110,7 +110,7 @@ def sql(
 
 
 def _warn_of_json(result: duckdb.DuckDBPyRelation) -> None:
-    """DuckDB's methods lose the type without a word, and we cannot wrap them."""
+    """Warns of JSON in a result. DuckDB's methods silently turn it into text, and we cannot wrap them."""
     names = [f"`{name}`" for name, kind in zip(result.columns, result.types, strict=True) if "JSON" in str(kind)]
     if names:
         warn(
@@ -133,7 +133,8 @@ class Session:
         from headwater._duckdb.views import Views
 
         # All statements read the same snapshot of a backup.
-        self._cluster = self._shared = pinned(cluster, options.storage_options) if is_backup(cluster) else cluster
+        self._cluster = pinned(cluster, options.storage_options) if is_backup(cluster) else cluster
+        self._shared = self._cluster
         self._options = replace(options, catalog=None) if lakes else options
         self._scans = {name: table for name, table in tables.items() if isinstance(table, Scan | Topic)}
         self.topic_options: dict[str, dict[str, Any]] = {}
@@ -164,7 +165,7 @@ class Session:
         return [*existing, *sorted(self._lake_of.keys() - existing)]
 
     def _existing_topics(self) -> list[str]:
-        """The scans of the next statement share the connections of this lookup."""
+        """Lists the topics. The scans of the next statement share the connections of this lookup."""
         if isinstance(self._cluster, BackupSnapshot):
             return self._cluster.topics
         self._shared = pinned(self._cluster)
@@ -255,7 +256,7 @@ def _connect(engine: Any, threads: object) -> duckdb.DuckDBPyConnection:
     # A failed search for bounds must not end the transaction of its statement. DuckDB 1.5 needs no setting for that.
     with suppress(engine.CatalogException):
         connection.execute("SET default_transaction_invalidation_policy = 'SYNTACTIC_ERRORS_DO_NOT_INVALIDATE'")
-    # The first scan rejects any other value.
+    # Ignore an invalid value here, because the first scan reports it.
     if isinstance(threads, int) and 1 <= threads <= THREADS_MAX:
         connection.execute(f"SET threads = {threads:d}")
     # The bar would be printed to stdout. Jupyter without ipywidgets has none, and rejects the setting.

@@ -125,7 +125,8 @@ class Parser:
         scalars = {name for name, kind, _ in functions if kind == "scalar"}
         macros = [(name, definition.lower()) for name, kind, definition in functions if kind == "macro"]
         unsafe = {name for name, definition in macros if others.intersection(_CALL.findall(definition))}
-        return scalars | {name for name, _ in macros} - unsafe
+        safe_macros = {name for name, _ in macros} - unsafe
+        return scalars | safe_macros
 
     def _subquery(self, node: Any, scope: _Scope) -> Query:
         query = self._query(node["subquery"]["node"], scope)
@@ -141,12 +142,14 @@ class Parser:
             is_regular = node["ref_type"] in ("REGULAR", "CROSS")
             if not (is_regular and node["join_type"] in ("INNER", "LEFT", "RIGHT", "FULL")):
                 right = tuple(each._replace(can_filter=False) for each in right)
-                left = left if is_regular else tuple(each._replace(can_filter=False) for each in left)
+                if not is_regular:
+                    left = tuple(each._replace(can_filter=False) for each in left)
             return left + right
         relation = self._relation(node, scope)
         if node.get("column_name_alias"):
             relation = Query((Input(relation),))
-        return (Input(relation, (node["alias"] or node.get("table_name", "")).lower()),)
+        alias = node["alias"] or node.get("table_name", "")
+        return (Input(relation, alias.lower()),)
 
     def _relation(self, node: Any, scope: _Scope) -> Query | str:
         match node:
@@ -208,7 +211,7 @@ def _select(node: Any, inputs: tuple[Input, ...], subqueries: tuple[Query, ...])
         columns=frozenset(_paths([clauses, items, [key for key in keys if _path(key) not in aliases]])),
         free_names=_free_names(node) - {each.alias for each in inputs},
         uses_all=uses_unnamed or (any(map(_is_star, items)) and not star_only_passes_on),
-        merged=frozenset(name.lower() for each in _own(node) for name in each.get("using_columns", ())),
+        merged=_merged_columns(node),
         subqueries=subqueries,
         keeps_rows=keeps_rows,
         is_sorted=bool(orders),
@@ -217,16 +220,29 @@ def _select(node: Any, inputs: tuple[Input, ...], subqueries: tuple[Query, ...])
     )
 
 
+def _merged_columns(node: Any) -> frozenset[str]:
+    """Returns the columns of `JOIN … USING`."""
+    names: set[str] = set()
+    for each in _own(node):
+        names.update(name.lower() for name in each.get("using_columns", ()))
+    return frozenset(names)
+
+
 def _free_names(node: Any) -> frozenset[str]:
     parameters = _paths([each["lhs"] for each in _own(node) if each.get("class") == "LAMBDA"])
-    names = {path[0] for path in {*map(_path, _own(node))} - parameters if path and len(path) == 1}
+    paths = {_path(each) for each in _own(node)} - parameters
+    names = {path[0] for path in paths if path and len(path) == 1}
     # In `a + 1 AS a`, the name does not mean the alias.
     aliases = {item["alias"].lower() for item in node["select_list"] if (item["alias"].lower(),) not in _paths(item)}
     return frozenset(names.difference(CLOCKS, aliases))
 
 
 def _orders(node: Any) -> list[Any]:
-    return [order for each in node["modifiers"] if each["type"] == "ORDER_MODIFIER" for order in each["orders"]]
+    orders = []
+    for modifier in node["modifiers"]:
+        if modifier["type"] == "ORDER_MODIFIER":
+            orders += modifier["orders"]
+    return orders
 
 
 def _other_modifiers(node: Any) -> list[Any]:
@@ -235,7 +251,10 @@ def _other_modifiers(node: Any) -> list[Any]:
 
 
 def _limit_of(node: Any) -> Limit | None:
-    return next(filter(None, map(_limit, node["modifiers"])), None)
+    for modifier in node["modifiers"]:
+        if limit := _limit(modifier):
+            return limit
+    return None
 
 
 def _limit(modifier: Any) -> Limit | None:
@@ -279,7 +298,8 @@ def _output(item: Any) -> Output | Star:
     if _has_unnamed(item):
         return Star(has_changes=True)
     path = _path(item)
-    return Output(item["alias"].lower() or (path[-1] if path else ""), path)
+    default_name = path[-1] if path else ""
+    return Output(item["alias"].lower() or default_name, path)
 
 
 def _conditions(node: Any, clocks: Sequence[str]) -> Iterator[Condition]:
@@ -313,7 +333,10 @@ def _comparisons(node: Any) -> list[tuple[Any, str, list[Any]]]:
         ]
     if node["type"] == "COMPARE_BETWEEN":
         return [(node["input"], ">=", [node["lower"]]), (node["input"], "<=", [node["upper"]])]
-    return [(node["children"][0], "=", node["children"][1:])] if node["type"] == "COMPARE_IN" else []
+    if node["type"] == "COMPARE_IN":
+        subject, *values = node["children"]
+        return [(subject, "=", values)]
+    return []
 
 
 def to_sql(connection: Any, expressions: Sequence[Expression], column: Path | None = None) -> tuple[str, set[str]]:
@@ -348,7 +371,8 @@ def _require(is_understood: object) -> None:
 def _nodes(tree: Any, skipped: Sequence[str] = ()) -> Iterator[dict[str, Any]]:
     pending = [tree]
     while pending:
-        if isinstance(node := pending.pop(), list):
+        node = pending.pop()
+        if isinstance(node, list):
             pending += node
         elif isinstance(node, dict):
             pending += (child for name, child in node.items() if name not in skipped)

@@ -34,7 +34,7 @@ class View(NamedTuple):
 
     @property
     def name(self) -> str:
-        return (STATE if self.is_state else "") + self.topics[0]
+        return STATE + self.topics[0] if self.is_state else self.topics[0]
 
     @property
     def table(self) -> str:
@@ -96,7 +96,10 @@ class Views:
         new = names(text)
         while new:
             found |= new
-            new = {inner for name in new for inner in self._names_in.get(name, ())} - found
+            inner: set[str] = set()
+            for name in new:
+                inner.update(self._names_in.get(name, ()))
+            new = inner - found
         return found
 
     def register(self, table: str, rows: Any, stored: LocalFiles | None = None) -> None:
@@ -128,16 +131,18 @@ class Views:
         """Undoes `create`, also if it was interrupted."""
         self.reset()
         while self.current:
-            self.connection.execute(f"DROP VIEW IF EXISTS temp.{quoted(self.current.pop().name)}")
+            view = self.current.pop()
+            self.connection.execute(f"DROP VIEW IF EXISTS temp.{quoted(view.name)}")
 
     def _unregister(self) -> None:
         while self._created:
-            self.connection.execute(f"DROP VIEW IF EXISTS temp.{quoted(self._created.pop())}")
+            table = self._created.pop()
+            self.connection.execute(f"DROP VIEW IF EXISTS temp.{quoted(table)}")
         while self._registered:
             self.connection.unregister(self._registered.pop())
 
     def _mentioned(self, text: str, topics: list[str]) -> list[View]:
-        """Skips the topics whose names occur nowhere, because thousands of views would take seconds."""
+        """Returns views for the topics whose names occur somewhere. Creating thousands of views would take seconds."""
         hidden = self._frames | {name.lower() for (name,) in self._look_up("SHOW TABLES")}
         all_text = (self._definitions + text).lower()
         shows_all = _shows_tables(text)
@@ -146,8 +151,13 @@ class Views:
             if topic.lower() not in hidden and (shows_all or topic.lower() in all_text):
                 spellings.setdefault(topic.lower(), []).append(topic)
         # DuckDB ignores case. Among topics that differ only in case, the exact spelling chooses.
-        exact = set(words(" ".join([text, *(sql or "" for (sql,) in self._look_up("SELECT sql FROM duckdb_views"))])))
-        return [View(tuple([name for name in each if name in exact] or each)) for each in spellings.values()]
+        view_texts = [sql or "" for (sql,) in self._look_up("SELECT sql FROM duckdb_views")]
+        exact = set(words(" ".join([text, *view_texts])))
+        views = []
+        for similar in spellings.values():
+            chosen = [name for name in similar if name in exact]
+            views.append(View(tuple(chosen or similar)))
+        return views
 
     def _look_up(self, query: str) -> list[Any]:
         """Queries DuckDB's catalog for what earlier statements have created. That is slow even if it is empty."""

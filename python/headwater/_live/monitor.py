@@ -107,12 +107,12 @@ class TopicMonitor:
         self._checked_at = -math.inf
         self._topic_id: str | None = None
         self._colors = Colors([])
-        self._ends = deque[tuple[float, int]]()
-        self._rates = deque[float](maxlen=RATES_MAX)
-        self._events = deque[str](maxlen=EVENTS_MAX)
+        self._ends: deque[tuple[float, int]] = deque()
+        self._rates: deque[float] = deque(maxlen=RATES_MAX)
+        self._events: deque[str] = deque(maxlen=EVENTS_MAX)
         # The groups that are known to read the topic, and those that wait to be asked.
-        self._readers = dict[str, None]()
-        self._candidates = list[str]()
+        self._readers: dict[str, None] = {}
+        self._candidates: list[str] = []
         # For each shown group, the numbers of its members. They stay the same in a rebalance.
         self._numbers: dict[str, dict[str, int]] = {}
 

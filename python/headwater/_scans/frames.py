@@ -47,7 +47,7 @@ class _Retyped:
 
 
 def _usable(columns: TableColumns) -> TableColumns:
-    """JSON becomes text, as in `polars.read_ndjson`. Polars cannot even compare its extension type for JSON."""
+    """Turns JSON into text, as `polars.read_ndjson` does. Polars cannot even compare its extension type for JSON."""
     return columns.with_plain_types().without_wide_decimals()
 
 
@@ -109,10 +109,13 @@ def _read(
     if limit == 0:
         return
     for frame in _frames(source.narrow(needed, where), limit):
-        rows = frame if limit is None else frame.head(limit)
+        rows = frame
         if limit is not None:
+            rows = frame.head(limit)
             limit -= rows.height
-        yield (rows if predicate is None else rows.filter(predicate))[columns]
+        if predicate is not None:
+            rows = rows.filter(predicate)
+        yield rows[columns]
         if limit == 0:
             return
 
@@ -127,7 +130,7 @@ def _keys(predicate: Any, column: str) -> set[bytes | None] | None:
         return None
     left, right = inputs
     if predicate.meta.eq(left & right):
-        known = [keys for each in inputs if (keys := _keys(each, column)) is not None]
+        known = [keys for keys in (_keys(left, column), _keys(right, column)) if keys is not None]
         return set.intersection(*known) if known else None
     if predicate.meta.eq(left | right):
         one = _keys(left, column)
@@ -156,7 +159,8 @@ def _condition(predicate: Any, schema: Any, record: RecordColumns) -> Condition:
     if names.isdisjoint((record.partition, record.offset, record.timestamp)):
         return _always
     inputs = predicate.meta.pop()[::-1]
-    if (simpler := _as_comparisons(predicate, inputs, record)) is not None:
+    simpler = _as_comparisons(predicate, inputs, record)
+    if simpler is not None:
         return _condition(simpler, schema, record)
     if len(inputs) != 2:
         return _always
@@ -203,12 +207,15 @@ def _comparison(predicate: Any, schema: Any, record: RecordColumns, left: Any, r
 def _is_monotonic(value: Any, record: RecordColumns) -> bool:
     """Returns whether an expression grows with the offset or the timestamp."""
     time = pl.col(record.timestamp)
-    units = [time.cast(pl.Datetime(unit, "UTC"), strict=strict) for unit in ("ms", "us") for strict in (True, False)]
-    return any(map(value.meta.eq, [pl.col(record.offset), time, time.dt.date(), time.dt.cast_time_unit("us"), *units]))
+    forms = [pl.col(record.offset), time, time.dt.date(), time.dt.cast_time_unit("us")]
+    for unit in ("ms", "us"):
+        forms += [time.cast(pl.Datetime(unit, "UTC"), strict=strict) for strict in (True, False)]
+    return any(value.meta.eq(form) for form in forms)
 
 
 def _holds(predicate: Any, schema: Any, column: str, value: int | None) -> bool:
     if value is None:
         return True
-    values = pl.Series(column, [value], pl.Datetime("ms", "UTC") if schema[column] == pl.Datetime else pl.Int64)
-    return bool(values.cast(schema[column]).to_frame().select(predicate).to_series().any())
+    dtype = pl.Datetime("ms", "UTC") if schema[column] == pl.Datetime else pl.Int64
+    row = pl.Series(column, [value], dtype).cast(schema[column]).to_frame()
+    return bool(row.select(predicate).to_series().any())

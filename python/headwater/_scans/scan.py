@@ -158,7 +158,7 @@ class Scan:
         """The stream. A requested schema can select microseconds for `timestamp`, and the large and view types of
         strings and bytes (`key` and `value` as views avoid a copy). Other requested types are ignored."""
         stream = self._source.__arrow_c_stream__(requested_schema)
-        # Nothing tells us which library reads the stream.
+        # Warn whenever DuckDB is loaded, because nothing tells us which library reads the stream.
         if "duckdb" in sys.modules:
             _warn_of_similar_names(TableColumns(self._source))
         return stream
@@ -308,7 +308,8 @@ def infer_schema(topic: str, cluster: ClusterOrFiles, **options: Unpack[ScanOpti
     check_topic_name("topic", topic, 'infer_schema("flights", broker)')
     source = open_scan(topic, cluster, ReadOptions.of(options))._source
     source.pin()
-    if (schema := source.plan.value_schema) is None:
+    schema = source.plan.value_schema
+    if schema is None:
         raise MisuseError(
             f"the values of `{topic}` are read as bytes, so they have no fields",
             hint='if they have a format, name it, as in `value_format="string"`',

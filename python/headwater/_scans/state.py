@@ -110,7 +110,9 @@ class CurrentState(ProjectedSource):
         )
 
     def batches(self, expected_rows: int | None = None) -> Iterator[pa.RecordBatch]:
-        yield from map(self.projection.apply, self._rows(self.projection.sources).to_batches(self._batch_size))
+        rows = self._rows(self.projection.sources)
+        for batch in rows.to_batches(self._batch_size):
+            yield self.projection.apply(batch)
 
     def count(self) -> int:
         return len(self._rows([]))

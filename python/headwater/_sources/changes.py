@@ -69,11 +69,15 @@ def mark_bad_records(rows: pa.RecordBatch, plan: Plan, hint: str | None) -> pa.R
     operation = f"its `{OPERATION}` is unknown, or it is a change event that was not opened"
     reasons = pc.coalesce(*known, pc.if_else(lacks_key, "it has no key", operation))
     has_fields = plan.value_schema is None or plan.value_schema.names
-    is_fatal = reduce(pc.and_, (errors.is_null() for errors in known if has_fields), is_bad)
+    is_fatal = is_bad
+    if has_fields:
+        # Inference has already warned of the records with a known error.
+        for errors in known:
+            is_fatal = pc.and_(is_fatal, errors.is_null())
     if hint and is_fatal.true_count:
         at = pc.index(is_fatal, True).as_py()
         place = f"{plan.topic}-{rows[record.partition][at]}: the record at offset {rows[record.offset][at]}"
-        # A single later record says nothing about those before it.
+        # Only assume that all records are bad after several, or after the first of the partition.
         if is_fatal.false_count == 0 and (len(rows) > 1 or rows[record.offset][0].as_py() == 0):
             hint = _NEEDS_KEYS if lacks_key.false_count == 0 else _NEEDS_OPERATIONS
         arguments = {"bad_rows": "column", **dict.fromkeys(["dead_letters", "envelope", "lake", "current_state"])}
@@ -147,8 +151,10 @@ class Changes:
         """Adds rows that have passed `mark_bad_records`."""
         record = self._record
         rows = rows.append_column(IS_DELETED, pc.not_equal(actions, UPSERT))
-        if (is_truncation := pc.equal(actions, TRUNCATE)).true_count:
-            for event in self.order_columns(rows.filter(is_truncation)).select(Truncation._fields).to_pylist():
+        is_truncation = pc.equal(actions, TRUNCATE)
+        if is_truncation.true_count:
+            events = self.order_columns(rows.filter(is_truncation))
+            for event in events.select(Truncation._fields).to_pylist():
                 found = Truncation(**event)
                 known = self.truncations.get(found.partition, found)
                 self.truncations[found.partition] = max(found, known, key=lambda each: each.offset)
@@ -173,10 +179,12 @@ class Changes:
         read = self._record_counts
         partition = self._record.partition
         has_gaps = any(read[at] < end - first for at, (first, end) in plan.ranges.items())
-        if not has_gaps or not (overtaken := plan.overtaken_partitions()):
+        overtaken = plan.overtaken_partitions() if has_gaps else []
+        if not overtaken:
             return
         self._reduce()
-        keys = _counts(self._reduced[0].group_by([partition, KEY], use_threads=False).aggregate([])[partition])
+        distinct = self._reduced[0].group_by([partition, KEY], use_threads=False).aggregate([])
+        keys = _counts(distinct[partition])
         is_compact = any(keys[at] == read[at] for at in overtaken)
         left = plan.narrow({at: plan.ranges[at] for at in overtaken}).select([])
         if is_compact or sum(map(len, left.batches())) < sum(read[at] for at in overtaken):
@@ -214,7 +222,8 @@ class Changes:
         """
         self._reduce()
         rows = self._reduced.pop()
-        changes = self._without_moves(self.fill_placeholders(rows.filter(self.survive_truncations(rows))))
+        rows = rows.filter(self.survive_truncations(rows))
+        changes = self._without_moves(self.fill_placeholders(rows))
         if self._plan.formats.key_format == "bytes":
             self.check_spellings(changes[KEY])
         return pa.concat_tables([changes, *self._unkeyed])
@@ -232,7 +241,8 @@ class Changes:
             # The values from before a deletion belong to another row.
             source_rows = pc.if_else(rows[IS_DELETED].take(source_rows), pc.index_in(partial[KEY], rank), source_rows)
             filled = filled.set_column(rows.column_names.index(name), rows.field(name), rows[name].take(source_rows))
-        return pa.concat_tables([_with_ranks(rows, rank, last[KEY].filter(pc.invert(is_partial))), filled])
+        complete = _with_ranks(rows, rank, last[KEY].filter(pc.invert(is_partial)))
+        return pa.concat_tables([complete, filled])
 
     def without_placeholders(self, rows: pa.Table) -> pa.Table:
         """Replaces the values that no change had with null, and warns of them."""
@@ -249,7 +259,14 @@ class Changes:
         names = [name for name in self._record.from_value(rows.column_names) if name not in (KEY, self._record.value)]
         # One batch at a time, because an array holds at most 2 GiB of text.
         batches = rows.select(names).to_batches()
-        found = [pa.record_batch(marks) if (marks := unchanged_fields(batch)) else None for batch in batches]
+        found = []
+        marked_names: set[str] = set()
+        for batch in batches:
+            marks = unchanged_fields(batch)
+            batch_marks = pa.record_batch(marks) if marks else None
+            found.append(batch_marks)
+            if batch_marks:
+                marked_names.update(batch_marks.schema.names)
 
         def column(name: str) -> pa.ChunkedArray:
             return pa.chunked_array(
@@ -257,9 +274,7 @@ class Changes:
                 for batch, marks in zip(batches, found, strict=True)
             )
 
-        return {
-            name: column(name) for name in sorted({name for marks in found if marks for name in marks.schema.names})
-        }
+        return {name: column(name) for name in sorted(marked_names)}
 
     def survive_truncations(self, rows: pa.Table, stored_before: Iterable[Truncation] | None = None) -> pa.Array:
         """Marks the rows that come after all truncations.
@@ -368,6 +383,6 @@ def _milliseconds(rows: pa.Table, name: str) -> pa.ChunkedArray:
 
 
 def _with_ranks(rows: pa.Table, rank: pa.Array, wanted: pa.Array) -> pa.Table:
-    # `take` would join the chunks, and fail for more than 2 GiB of text.
+    # Use `filter`, because `take` would join the chunks, and fail for more than 2 GiB of text.
     kept = rows.filter(pc.is_in(rank, wanted))
     return kept.combine_chunks() if kept.nbytes < PENDING_BYTES_MIN else kept

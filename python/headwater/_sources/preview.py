@@ -40,8 +40,9 @@ def decoded_fields(cluster: Any, config: Mapping[str, Any], records: Sequence[Re
     except (HeadwaterError, ValueError):
         return {}
     errors = dict(fields).get(VALUE_ERRORS[0], [None] * len(numbers))
-    return {
-        (int(partition), int(offset)): {name: values[row] for name, values in fields if name not in VALUE_ERRORS}
-        for row, (partition, offset) in enumerate(zip(partitions, numbers, strict=True))
-        if errors[row] is None
-    }
+    values_by_name = {name: values for name, values in fields if name not in VALUE_ERRORS}
+    decoded = {}
+    for row, (partition, offset) in enumerate(zip(partitions, numbers, strict=True)):
+        if errors[row] is None:
+            decoded[int(partition), int(offset)] = {name: values[row] for name, values in values_by_name.items()}
+    return decoded

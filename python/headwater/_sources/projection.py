@@ -79,7 +79,12 @@ def selected(available: list[str], columns: Sequence[str] | None, record: Record
     if columns is None:
         return available
     fields = record.from_value(available)
-    names = [each for name in columns for each in (fields if name == ALL_FIELDS and fields else [name])]
+    names = []
+    for name in columns:
+        if name == ALL_FIELDS and fields:
+            names += fields
+        else:
+            names.append(name)
     top_level = [name.split(".")[0] for name in names]
     for error_columns, is_selected in (
         (VALUE_ERRORS, bool(record.from_value(top_level))),

@@ -56,5 +56,6 @@ def _search(may_match: Condition, column: str, values: range) -> Interval:
 
 
 def intersect(*intervals: Interval) -> Interval:
-    firsts, ends = ([value for value in side if value is not None] for side in zip(*intervals, strict=True))
+    firsts = [first for first, _ in intervals if first is not None]
+    ends = [end for _, end in intervals if end is not None]
     return max(firsts, default=None), min(ends, default=None)

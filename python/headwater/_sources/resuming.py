@@ -43,7 +43,8 @@ class History:
         """Moves the consumer to a checkpoint that `resume` has returned."""
         for partition, offset in checkpoint.items():
             self._consumer.seek((self._topic, partition), offset)
-            self._records[partition] = deque(filter(None, [checkpoint.last_records.get(partition)]))
+            last = checkpoint.last_records.get(partition)
+            self._records[partition] = deque([last] if last else [])
 
     def after_poll(self) -> None:
         """Notes the last records of a poll. Call it before the poll is used.
@@ -52,23 +53,26 @@ class History:
             OffsetError: the topic was rolled back, so the reader must resume from its checkpoint.
         """
         reconnects, polled = self._consumer._history()
-        # A rollback takes a restart of the broker.
+        # Only check after a new connection, because a rollback needs a restart of the broker.
         if reconnects != self._reconnects:
             self._check(polled)
             self._reconnects = reconnects
         for partition, record in polled.items():
-            if record not in (known := self._records[partition]):
+            known = self._records[partition]
+            if record not in known:
                 known.append(record)
 
     def _check(self, polled: dict[int, str]) -> None:
-        # This drops what was fetched earlier, and may belong to another history than what follows.
+        # Seeking drops what was fetched earlier, because that may belong to the history before a rollback.
         for place, position in self._consumer.positions().items():
             self._consumer.seek(place, position.offset)
         assigned = {place.partition for place in self._consumer.assignment()}
         earlier = {
             partition: known[-1] for partition, known in self._records.items() if known and partition in assigned
         }
-        for records in filter(None, [earlier, polled]):
+        for records in (earlier, polled):
+            if not records:
+                continue
             start = Offsets({partition: _offset(record) + 1 for partition, record in records.items()}, None, records)
             _, losses = resume(self._clients, self._topic, start, partitions=list(start))
             if others := [loss for loss in losses if loss.kind != "deleted"]:

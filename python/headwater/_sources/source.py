@@ -200,8 +200,10 @@ class TopicSource(Source):
         if fields <= {*columns} and (fields or own is None):
             # Unlike a list of all fields, `ALL_FIELDS` notices a field that inference has not seen.
             return own or [ALL_FIELDS, *(name for name in columns if name not in fields)]
-        # A bad key can be the reason why the scan keeps bad rows.
-        return list(dict.fromkeys([*columns, "__key"] if "__key_error" in self.columns else columns))
+        # Also decode the key, because a bad key can be the reason why the scan keeps bad rows.
+        if "__key_error" in self.columns:
+            columns = [*columns, "__key"]
+        return list(dict.fromkeys(columns))
 
     def batches(self, expected_rows: int | None = None) -> Iterator[Any]:
         ranges = {at: (first, end) for at, (first, end) in self._pinned().ranges.items() if first < end}
@@ -259,7 +261,7 @@ def converted(source: Source, convert: Callable[[Any], _Table]) -> _Table:
 class _WatchedStream:
     def __init__(self, source: Source) -> None:
         self._source = source
-        self.failures = list[Exception]()
+        self.failures: list[Exception] = []
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
         return self._source.__arrow_c_stream__(requested_schema, self.failures)

@@ -50,8 +50,10 @@ def run(
     def step(records: dict[Node, pl.DataFrame]) -> None:
         output = new_output()
         done = task.step(records, tables, output, settings.state_bytes_max)
-        if current and len(replaced := done.replaced_in(node)):
-            results[:] = [pl.concat(results).join(replaced, on=RESULT, how="anti", maintain_order="left")]
+        if current:
+            replaced = done.replaced_in(node)
+            if len(replaced):
+                results[:] = [pl.concat(results).join(replaced, on=RESULT, how="anti", maintain_order="left")]
         results.append(done.rows[node])
         sent = dict(output.records)
         if moved := [each for each in plan.repartitions if each.topic in sent]:

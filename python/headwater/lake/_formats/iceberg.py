@@ -246,7 +246,9 @@ class IcebergTable(SharedTable):
             raise self.unsupported(f"pyiceberg cannot compute its partition field `{unknown[0].name}`")
         # This is the default of Iceberg's other libraries. It is not stored.
         properties = {"commit.manifest-merge.enabled": "true"} | table.properties
-        if (orphaned_specs := _specs_without_source(table)) and (snapshot := table.current_snapshot()):
+        orphaned_specs = _specs_without_source(table)
+        snapshot = table.current_snapshot()
+        if orphaned_specs and snapshot:
             with self.errors():
                 if any(each.partition_spec_id in orphaned_specs for each in snapshot.manifests(self.io())):
                     properties["commit.manifest-merge.enabled"] = "false"

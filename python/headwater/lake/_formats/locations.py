@@ -31,7 +31,9 @@ def table_of_topic(lake: str | os.PathLike[str], topic: str, *, in_catalog: bool
     if in_catalog:
         # Several catalogs only allow lower-case letters, digits and underscores.
         name = topic.replace(".", "__").replace("-", "___")
-        return f"{parent}.{name if _is_plain(topic, name) else _hashed(topic)}"
+        if not _is_plain(topic, name):
+            name = _hashed(topic)
+        return f"{parent}.{name}"
     name = topic if _is_plain(topic, topic) else _hashed(topic)
     return f"{parent.removesuffix('/')}/{name}"
 

@@ -3,8 +3,8 @@
 Partitions are read at different speeds, so a change can arrive after a later one. A stored row has the times of its
 change. A deletion or a truncation leaves no row, so a second store remembers it. A deletion stays there until every
 partition has been read past its time. Markers, which a source adds at regular offsets, report how far each partition
-has been read. An idle partition sends no markers. So once it is read to its end, it counts as having passed the time of
-every earlier marker.
+has been read. An idle partition never reaches the next such offset. So once it is read to its end, it counts as having
+passed the time of every earlier marker.
 """
 
 from __future__ import annotations

@@ -49,7 +49,8 @@ class EnvelopeCheck:
         topic = self._source.topic
         decoding = self._source.decoding
         options = {**decoding, "envelope": "debezium", "value_schema": f"{OPERATION} string"}
-        if isinstance(schema := decoding["value_schema"], tuple):
+        schema = decoding["value_schema"]
+        if isinstance(schema, tuple):
             options["value_schema"] = schema[0], options["value_schema"]
         # The decoder can reject these options for other records. `Sample` still warns of their null fields.
         with suppress(HeadwaterError), self._settings.consumer() as consumer:
