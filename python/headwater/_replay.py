@@ -95,7 +95,7 @@ def replay(
         due = partial(operator.mul, step_seconds)
     else:
         schedule = _schedule(table, time, _positive("speed", 1 if speed is None else speed))
-        due = partial(operator.getitem, schedule)
+        due = schedule.__getitem__
     columns = {"key": key, "value": value, "headers": headers, "partition": partition, "timestamp": timestamp}
     options = {**columns, "value_format": value_format, "schema_registry": schema_registry}
     return Replay(topic, Producer(cluster, config=config), table, due, options)._start()

@@ -45,7 +45,7 @@ class Executor:
         expects_merges: whether an export has replaced a file during an earlier run of this statement.
 
     Attributes:
-        has_json: whether DuckDB has got a `variant`.
+        has_json: whether a table of the statement has a `variant`.
     """
 
     def __init__(

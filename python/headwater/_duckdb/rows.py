@@ -20,12 +20,12 @@ class Rows:
     """At least these `columns` of a source, in lower case; None for all. DuckDB opens a stream for each use.
 
     Args:
-        names: those in the statement. The source gets its optional columns among them.
+        names: the names in the statement. Optional columns of the source that are among them are added.
         watch: lets Ctrl-C end a read of the calling thread.
         failures: gets the exception of a read, of which DuckDB only passes on the text.
 
     Attributes:
-        added: the optional columns that it has got.
+        added: the optional columns that were added.
     """
 
     def __init__(

@@ -12,7 +12,7 @@ from headwater._runtime.waits import Stopped, interruptible
 
 
 class Group:
-    """Reports its failures through `warn`, once each, and never raises them.
+    """The consumer group of a reader. It reports each failure once through `warn`, and never raises it.
 
     Args:
         holds_retention: whether the retention of the reader's topics must wait for this group.

@@ -280,7 +280,7 @@ class Changes:
         """Marks the rows that come after all truncations.
 
         Args:
-            stored_before: the rows are those of a table that has already applied these truncations.
+            stored_before: if the rows come from an exported table, the truncations that it has already applied.
         """
         truncations = sorted(set(self.truncations.values()).difference(stored_before or ()))
         if not truncations:

@@ -75,7 +75,7 @@ def delete_unused_files(table: PyIcebergTable, before: TableMetadata) -> None:
     """Deletes the files that only those snapshots list which the last commit has removed."""
 
     def paths(snapshots: list[Snapshot]) -> set[str]:
-        manifests = {}
+        manifests: dict[str, manifest.ManifestFile] = {}
         for snapshot in snapshots:
             manifests |= {each.manifest_path: each for each in snapshot.manifests(table.io)}
         found = {snapshot.manifest_list for snapshot in snapshots}
