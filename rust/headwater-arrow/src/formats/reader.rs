@@ -1,4 +1,7 @@
 //! Finds the schema of each key or value: by its [frame](super::framing), or else the one that the user has given.
+//!
+//! CSV, JSON that is encoded twice, and JSON that is not an object all become JSON objects here, before they reach the
+//! columns. Recognition decides whether a value that is not an object is wrapped in one, or counts as bad.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

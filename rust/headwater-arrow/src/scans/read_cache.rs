@@ -1,5 +1,7 @@
 //! Caches the fetched batches and decoded rows of one pass for the next, so that records are not fetched or decoded
 //! twice.
+//!
+//! A scan only decodes a piece again if its types have widened meanwhile, or if it did not fit into memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;

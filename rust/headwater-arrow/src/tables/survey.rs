@@ -1,6 +1,7 @@
 //! Decides which of a record's own columns a table has, and whether its undecoded keys and values are text.
 //!
 //! Every pass of inference also takes a [`Survey`]. A table that infers no types takes one in a pass of its own.
+//! Polls and the tasks of Spark take none, because their columns must not change from one batch to the next.
 
 use arrow_schema::{DataType, Schema};
 use headwater_record::RecordView;

@@ -2,6 +2,9 @@
 //!
 //! The leader appends them as a follower would, so their offsets, timestamps and producers stay. Only the leader epoch
 //! is replaced, because epochs must increase within one log. The caller runs one of these appends at a time.
+//!
+//! A promotion makes the copy writable. It aborts the open transactions, and appends a *barrier*: a batch that makes
+//! the log forget the producers of the source cluster.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
