@@ -124,9 +124,10 @@ pub(crate) enum JournalWrite {
 
 impl Journal {
     pub(crate) fn new(context: Context, directory: &Path, file_bytes: u64) -> Journal {
-        // After a power failure, a new file can contain stale disk blocks. File numbers start at the current time, so
-        // that stale entries do not match.
-        let next_number = context.env.wall_ms().unsigned_abs();
+        // A file can contain stale bytes, which include the records of clients. Recovery would apply a record that looks
+        // like an entry with the file's number, so a client must not be able to guess that number. The numbers of two
+        // runs need no order, because each start removes the journal.
+        let next_number = context.env.random_u64() >> 1;
         let files = Files { files: VecDeque::new(), next_number, buffer: AlignedBuffer::default() };
         Journal { context, directory: directory.to_owned(), file_bytes, files: Mutex::new(files) }
     }
@@ -248,6 +249,8 @@ impl Journal {
 
     fn append(&self, current: &mut JournalFile, bytes: &mut AlignedBuffer) -> Result<(), StorageError> {
         debug_assert!(current.length.is_multiple_of(current.block_bytes as u64), "a write was not padded");
+        // Another write may have failed to sync while this one waited for the lock.
+        self.context.health.check()?;
         entry::pad(bytes, current.number, current.block_bytes);
         let number = current.number;
         let path = || file_path(&self.directory, number);

@@ -108,6 +108,21 @@ fn the_journal_grows_by_several_whole_blocks() {
     });
 }
 
+/// A client that knew the number could put valid entries into its records, and recovery would apply them.
+#[test]
+fn the_number_of_a_journal_file_does_not_follow_from_the_time() {
+    let number = |seed| {
+        sim::run(seed, |env| async move {
+            let (directory, _) = start(&env).await;
+            let _log = create_journaled(&directory).await;
+            let entries = env.disk().read_dir(directory.path()).unwrap();
+            let name = entries.iter().find_map(|entry| entry.name.strip_suffix(".journal")).unwrap();
+            name.trim_start_matches("headwater-").parse::<u64>().unwrap()
+        })
+    };
+    assert!(number(1).abs_diff(number(2)) > 1 << 48);
+}
+
 #[test]
 fn a_clean_stop_removes_the_journal() {
     sim::run(2, |env| async move {
