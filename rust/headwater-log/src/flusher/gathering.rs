@@ -110,8 +110,8 @@ impl Gathering {
         let next_mode = match mode {
             Mode::Suspended { rounds: ..=1 } => Mode::OnTrial,
             Mode::Suspended { rounds } => Mode::Suspended { rounds: rounds - 1 },
-            // No wait is needed. This must not count as a success: a writer that sends many and few batches in turn, as
-            // in a transaction, would keep the mode active, and every other round would wait in vain.
+            // No batch is missing, so the mode stays. Only a real wait counts as a success. Otherwise a writer that sends
+            // many batches and then one, as a transaction does, would cancel each failure, and waiting would never stop.
             _ if expected == 0 || self.missing.load(Ordering::Relaxed) == 0 => mode,
             _ => {
                 let has_succeeded = self.wait_for(expected, sync_time.min(WAIT_MAX), now, pause);

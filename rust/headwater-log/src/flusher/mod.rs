@@ -40,8 +40,8 @@ const JOBS_MAX: usize = 10;
 const ROUND_BYTES_MAX: u64 = 4 << 20;
 /// A log with more new bytes syncs its own file, because writing them to the journal, too, would take longer.
 const JOURNALED_BYTES_MAX: u64 = 256 << 10;
-/// How long to wait before retrying a flush that failed because the disk was full.
-const FULL_RETRY: Duration = Duration::from_secs(1);
+/// How long to wait before retrying a flush that failed, for example because the disk was full.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of a log in the flusher. It keeps a log from being queued twice.
 ///
@@ -71,7 +71,7 @@ impl FlushState {
         was_idle
     }
 
-    /// Notes the start of a flush. A log starts again if a round passes it on to sync its files, or after a full disk.
+    /// Notes the start of a flush. A log starts again if a round passes it on to sync its files, or after an error.
     fn flush_started(&mut self) {
         debug_assert_ne!(*self, FlushState::Idle, "a log is flushed without being queued");
         *self = FlushState::Flushing;
@@ -217,7 +217,7 @@ impl Flusher {
     /// Runs the flush task.
     pub(crate) async fn run(self: Arc<Self>, env: Env) {
         let mut running = FuturesUnordered::new();
-        let mut waiting_for_room: Vec<Log> = Vec::new();
+        let mut to_retry: Vec<Log> = Vec::new();
         // Keep the deadline across iterations, or frequent appends to other logs would postpone the retry forever.
         let mut retry_at = env.now();
         loop {
@@ -235,21 +235,21 @@ impl Flusher {
             tokio::select! {
                 biased;
                 Some(ended) = running.next(), if !running.is_empty() => match ended {
-                    Some((log, Err(error @ StorageError::Temporary { .. }))) => {
-                        tracing::warn!(%error, "flush failed, retrying");
-                        if waiting_for_room.is_empty() {
-                            retry_at = env.now() + FULL_RETRY;
-                        }
-                        waiting_for_room.push(log);
-                    }
                     // A closed log needs nothing; an offline directory was reported when it failed.
-                    Some((log, _)) => self.flush_ended(log),
+                    Some((log, Ok(_) | Err(StorageError::Closed | StorageError::Offline(_)))) => self.flush_ended(log),
+                    Some((log, Err(error))) => {
+                        tracing::warn!(%error, "flush failed, retrying");
+                        if to_retry.is_empty() {
+                            retry_at = env.now() + RETRY_INTERVAL;
+                        }
+                        to_retry.push(log);
+                    }
                     None => {}
                 },
                 () = self.wake.notified() => {}
                 () = sleep_until_some(next_scheduled) => {}
-                () = tokio::time::sleep_until(retry_at), if !waiting_for_room.is_empty() => {
-                    self.queue().files.extend(waiting_for_room.drain(..));
+                () = tokio::time::sleep_until(retry_at), if !to_retry.is_empty() => {
+                    self.queue().files.extend(to_retry.drain(..));
                 }
             }
         }
@@ -434,9 +434,7 @@ impl Flusher {
                     round.tails.push(tail);
                     round.guards.push(guard);
                 }
-                Ok(FlushPlan::Tail(_) | FlushPlan::Files) | Err(StorageError::Temporary { .. }) => {
-                    round.files.push(log.clone());
-                }
+                Ok(FlushPlan::Tail(_) | FlushPlan::Files) => round.files.push(log.clone()),
                 // A closed log needs nothing; an offline directory was reported when it failed.
                 Ok(FlushPlan::Nothing) | Err(_) => round.ended.push(log.clone()),
             }
