@@ -433,7 +433,8 @@ impl ReplicaState {
         self.followers.insert(report.node_id, follower);
     }
 
-    /// Treats a flush like a fetch from that offset. Only a real fetch can show that a follower has returned.
+    /// Counts a flush report like a flushed fetch from `offset`. Ignores it unless a fetch has already had this broker
+    /// epoch, so that a late report cannot bring a removed follower back into the ISR.
     fn update_flushed(&mut self, report: FollowerReport, offset: i64) {
         let Some(&Follower { broker_epoch, log_start, can_write, .. }) = self.followers.get(&report.node_id)
         else {

@@ -9,7 +9,7 @@
 //!   update the session ──▶ fetch ──▶ append ──▶ wait for flushes ──▶ update the session …
 //! ```
 //!
-//! The [`Flow`] of a partition says whether the last step waits for it:
+//! The [`Flow`] of a partition says whether the last step waits for it ([`super::flow`] chooses it):
 //!
 //! * `AfterFlush`: it does, and the next request tells the leader that the records are flushed. This needs the fewest
 //!   messages, so it suits a fast disk. But records that reach the leader meanwhile wait for two flushes.
@@ -31,10 +31,11 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::conflicts::Conflicts;
-use super::flush_reports::send_flush_reports;
+use super::flow::Flows;
+use super::flush_reports::{FlushReports, send_flush_reports};
 use super::session::{FetchParameters, FetchSession, Key, SessionRequest};
 use super::{Followed, ReplicationContext};
-use crate::partition::{Flow, FollowError, Partition, PendingPartitions, Position};
+use crate::partition::{Flow, FollowError, Partition, Position};
 use crate::peers::Purpose;
 
 const FETCH_VERSION: i16 = 18;
@@ -75,8 +76,8 @@ pub(super) struct Fetcher {
     full: BTreeMap<Key, Instant>,
     /// Notified when a followed partition was flushed.
     flushed: Arc<Notify>,
-    /// Partitions that were flushed after a request had called them unflushed.
-    to_report: Arc<PendingPartitions>,
+    reports: Arc<FlushReports>,
+    flows: Flows,
     conflicts: Conflicts,
 }
 
@@ -87,6 +88,7 @@ impl Fetcher {
         followed: watch::Receiver<Followed>,
         flushed: Arc<Notify>,
     ) -> Self {
+        let reports = Arc::<FlushReports>::default();
         Fetcher {
             leader,
             followed,
@@ -96,7 +98,8 @@ impl Fetcher {
             backoff_until: BTreeMap::new(),
             full: BTreeMap::new(),
             flushed,
-            to_report: Arc::default(),
+            flows: Flows::new(context.clone(), reports.clone()),
+            reports,
             conflicts: Conflicts::new(context.clone(), leader),
             context,
         }
@@ -109,7 +112,7 @@ impl Fetcher {
             self.context.clone(),
             self.leader,
             self.followed.clone(),
-            self.to_report.clone(),
+            self.reports.clone(),
         );
         tokio::select! { biased;
             () = stop.cancelled() => {}
@@ -152,6 +155,7 @@ impl Fetcher {
         self.to_check.extend(self.full.keys());
         self.backoff_until.retain(|_, until| *until > now);
         self.full.retain(|_, until| *until > now);
+        self.flows.forget_flushed(&self.followed.borrow());
         let bytes_max = self.context.config.int("replica.fetch.max.bytes");
         let to_check = std::mem::take(&mut self.to_check);
         let mut check = |key: &Key, partition: &Partition| {
@@ -163,11 +167,11 @@ impl Fetcher {
                 }
                 bytes_max = bytes_max.min(i32::try_from(allowance).unwrap_or(i32::MAX));
             }
-            let flow = self.context.allowed_flow(partition);
-            let will_report = flow == Flow::WhileFlushing && partition.mark_next_flush(&self.to_report);
+            let flow = self.flows.allowed(key, partition);
+            let will_report = flow == Flow::WhileFlushing && partition.mark_next_flush(&self.reports.pending);
             let is_backing_off = self.backoff_until.contains_key(key);
             let position = if is_backing_off { None } else { partition.position(self.leader, flow) };
-            // A report can be lost, so a later request repeats it.
+            // A report can be lost. Checking again shortens the long poll, and the next request then says the same.
             if (position.is_none() || will_report) && partition.leader_followed() == Some(self.leader) {
                 self.to_check.insert(*key);
             }
@@ -231,7 +235,7 @@ impl Fetcher {
         let is_new = |(key, partition): (&Key, &Arc<Partition>)| {
             self.session.get(key).is_none()
                 && !self.backoff_until.contains_key(key)
-                && partition.position(self.leader, self.context.allowed_flow(partition)).is_some()
+                && partition.position(self.leader, self.flows.allowed(key, partition)).is_some()
         };
         self.followed.borrow().iter().any(is_new)
     }
@@ -280,7 +284,7 @@ impl Fetcher {
                 let started = self.context.env.now();
                 match self.apply_partition_response(partition.clone(), position, data, &mut log_starts).await
                 {
-                    Applied::Done => written.push(partition),
+                    Applied::Done => written.push((key, partition)),
                     Applied::Failed => {
                         self.backoff_until.insert(key, self.context.env.now() + PAUSE);
                     }
@@ -306,10 +310,10 @@ impl Fetcher {
     }
 
     /// Waits until the partitions that were just written can be fetched again, or for [`FLUSH_WAIT_MAX`].
-    async fn wait_for_flushes(&self, written: &[Arc<Partition>]) {
+    async fn wait_for_flushes(&mut self, written: &[(Key, Arc<Partition>)]) {
         let is_slow = self.context.partitions.log_dir.flush_time() >= SLOW_FLUSH;
-        let waits = |partition: &Arc<Partition>| {
-            let flow = if is_slow { self.context.allowed_flow(partition) } else { Flow::AfterFlush };
+        let waits = |(key, partition): &(Key, Arc<Partition>)| {
+            let flow = if is_slow { self.flows.allowed(key, partition) } else { Flow::AfterFlush };
             partition.leader_followed() == Some(self.leader) && partition.waits_for_flush(flow)
         };
         let all_ready = async {
@@ -317,7 +321,13 @@ impl Fetcher {
                 self.flushed.notified().await;
             }
         };
-        let _ = tokio::time::timeout(FLUSH_WAIT_MAX, all_ready).await;
+        if tokio::time::timeout(FLUSH_WAIT_MAX, all_ready).await.is_ok() {
+            return;
+        }
+        let overdue: Vec<Key> = written.iter().filter(|entry| waits(entry)).map(|(key, _)| *key).collect();
+        for key in overdue {
+            self.flows.mark_overdue(key);
+        }
     }
 
     /// Moves the log starts of one response with a single write. The next request reports them, so they must be durable

@@ -1,12 +1,17 @@
 //! Tells a leader what a follower has flushed, while the follower's next fetch is already waiting for records.
 //!
-//! The next fetch carries the same information, so a report only saves time, and a failed one is not repeated. One report
-//! is in flight at a time. The flushes that end meanwhile share the next one.
+//! A fetch can only say that everything below its offset is flushed. Under steady load that is never true, so only these
+//! reports advance the high watermark. After a report has failed, the fetcher therefore waits for its flushes for a
+//! while, and needs no reports.
+//!
+//! One report is in flight at a time. The flushes that end meanwhile share the next one.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_env::sync::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::{Followed, ReplicationContext};
 use crate::partition::{FollowerReport, LocalPartitions, PendingPartitions};
@@ -14,20 +19,37 @@ use crate::peers::{FlushReport, FlushedReplica, Kind, Purpose, encode};
 
 /// How long a report waits for its answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a fetcher does without reports after one has failed.
+const PAUSE: Duration = Duration::from_secs(10);
 
-/// Reports each partition that is marked in `flushed` to `leader`. Never returns.
+/// What a fetcher shares with the task that sends its reports.
+#[derive(Default)]
+pub(super) struct FlushReports {
+    /// Partitions that were flushed after a request had called them unflushed.
+    pub(super) pending: Arc<PendingPartitions>,
+    failed_at: Mutex<Option<Instant>>,
+}
+
+impl FlushReports {
+    /// Returns whether the fetcher must not rely on reports at the moment.
+    pub(super) fn has_failed_recently(&self, now: Instant) -> bool {
+        self.failed_at.lock().is_some_and(|failed_at| now < failed_at + PAUSE)
+    }
+}
+
+/// Reports each pending partition to `leader`. Never returns.
 pub(super) async fn send_flush_reports(
     context: Arc<ReplicationContext>,
     leader: i32,
     followed: watch::Receiver<Followed>,
-    flushed: Arc<PendingPartitions>,
+    reports: Arc<FlushReports>,
 ) {
     let cluster = &context.cluster;
     loop {
         let mut replicas = Vec::new();
-        for key in flushed.take().await {
+        for key in reports.pending.take().await {
             let Some(partition) = followed.borrow().get(&key).cloned() else { continue };
-            partition.mark_next_flush(&flushed);
+            partition.mark_next_flush(&reports.pending);
             replicas.extend(partition.flushed_replica(leader));
         }
         if replicas.is_empty() {
@@ -38,6 +60,7 @@ pub(super) async fn send_flush_reports(
         let message = (Kind::Flushed, encode(&report));
         if let Err(error) = cluster.peers.send_to_peer(&peer, Purpose::Flushes, message, TIMEOUT).await {
             tracing::debug!(%error, "cannot report a flush");
+            *reports.failed_at.lock() = Some(context.env.now());
         }
     }
 }

@@ -17,6 +17,7 @@
 
 mod conflicts;
 mod fetcher;
+mod flow;
 mod flush_reports;
 mod in_sync;
 mod longest_log;
@@ -28,7 +29,6 @@ use std::sync::Arc;
 
 pub(crate) use conflicts::learn_high_watermarks;
 pub(crate) use flush_reports::receive_flush_report;
-use headwater_controller::METADATA_LEVEL_FLUSH_REPORTS;
 use headwater_env::Env;
 use headwater_env::sync::{Mutex, MutexGuard};
 pub(crate) use longest_log::{find_shorter_logs, hand_over_to_longest_logs, log_ends};
@@ -39,7 +39,7 @@ use tokio::sync::{Notify, watch};
 use crate::cluster::Cluster;
 use crate::cluster::failed_brokers::FailedBrokers;
 use crate::config::BrokerConfig;
-use crate::partition::{Flow, LocalPartitions, Partition, PendingPartitions};
+use crate::partition::{LocalPartitions, Partition, PendingPartitions};
 use crate::tasks::Tasks;
 
 /// The partitions that are followed from one node, by topic id and index.
@@ -128,16 +128,6 @@ impl ReplicationContext {
     fn is_throttled(&self, partition: &Partition) -> bool {
         partition.settings().throttled_as_follower.contains(partition.id().partition)
             && !self.cluster.is_in_sync(partition.id())
-    }
-
-    /// Returns how early a partition may be fetched. A follower outside the ISR must flush between its fetches, because
-    /// the leader concludes from two consecutive ones that it has caught up.
-    fn allowed_flow(&self, partition: &Partition) -> Flow {
-        let has_reports = self.cluster.controller.image().level() >= METADATA_LEVEL_FLUSH_REPORTS;
-        match has_reports && self.cluster.is_in_sync(partition.id()) {
-            true => Flow::WhileFlushing,
-            false => Flow::AfterFlush,
-        }
     }
 }
 

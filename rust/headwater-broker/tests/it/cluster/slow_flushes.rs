@@ -1,6 +1,13 @@
 //! Followers with slow disks fetch while they flush, and count only for what they have flushed.
 
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use headwater_env::sim::Traffic;
 use headwater_log::Log;
+use headwater_protocol::ApiKey;
+use headwater_protocol::frame::decode_request;
+use headwater_protocol::messages::peer::PeerRequest;
 
 use super::*;
 
@@ -76,6 +83,40 @@ fn a_flush_is_reported_while_the_next_fetch_waits() {
         latencies.sort();
         assert!(latencies[0] >= FLUSH_TIME && latencies[10] < FLUSH_TIME * 3, "{latencies:?}");
     });
+}
+
+#[test]
+fn records_are_committed_under_steady_load_although_no_flush_report_arrives() {
+    const HELLO: i8 = 2;
+    const FLUSHED: i8 = 24;
+    sim::run(1, |env| async move {
+        let mut slow = Slow::start(&env).await;
+        let leader = slow.log(slow.leader);
+        // Break the connections for reports, and every new one. The connections for fetches keep working.
+        let mut broken = BTreeSet::new();
+        env.network().observe(move |route, traffic| match traffic {
+            Traffic::Request(frame) if matches!(kind_of_peer_request(frame), Some(HELLO | FLUSHED)) => {
+                broken.insert(route.id);
+            }
+            Traffic::Response(frame) if broken.contains(&route.id) => frame.clear(),
+            _ => {}
+        });
+        for _ in 0..1000 {
+            slow.append("a").await;
+            sleep(Duration::from_millis(3)).await;
+            let uncommitted = leader.log_end() - leader.high_watermark();
+            assert!(uncommitted < 100, "{uncommitted} records are not committed");
+        }
+    });
+}
+
+fn kind_of_peer_request(frame: &[Bytes]) -> Option<i8> {
+    let frame = Bytes::from(frame.concat());
+    if !frame.starts_with(&(ApiKey::Peer as i16).to_be_bytes()) {
+        return None;
+    }
+    let (_, request) = decode_request::<PeerRequest>(frame).unwrap();
+    Some(request.kind)
 }
 
 #[test]
