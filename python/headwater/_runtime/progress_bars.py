@@ -34,8 +34,8 @@ class Display(Generic[R]):
         self._label = label
         self._callback = requested if callable(requested) else None
         self._bar = notebook_bar(label) if requested is True else None
-        is_terminal = sys.stderr is not None and sys.stderr.isatty()
-        self._on_terminal = requested is True and self._bar is None and is_terminal
+        wants_line = requested is True and self._bar is None
+        self._on_terminal = wants_line and sys.stderr is not None and sys.stderr.isatty()
         self._shown: R | None = None
 
     def show(self, report: R) -> None:

@@ -45,22 +45,18 @@ mod tests {
         assert_eq!(partition_for_key(b"foobar", 1000), ((-790_332_482_i32 & 0x7fff_ffff) % 1000));
     }
 
-    mod long {
-        use super::*;
-
-        #[test]
-        fn hashes_agree_with_the_java_client() {
-            // The values asserted by the Java client's own unit test of this hash.
-            for (key, hash) in [
-                ("21", -973_932_308),
-                ("foobar", -790_332_482),
-                ("a-little-bit-long-string", -985_981_536),
-                ("a-little-bit-longer-string", -1_486_304_829),
-                ("lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8", -58_897_971),
-                ("abc", 479_470_107),
-            ] {
-                assert_eq!(murmur2(key.as_bytes()) as i32, hash, "{key}");
-            }
+    #[test]
+    fn hashes_agree_with_the_java_client() {
+        // The values asserted by the Java client's own unit test of this hash.
+        for (key, hash) in [
+            ("21", -973_932_308),
+            ("foobar", -790_332_482),
+            ("a-little-bit-long-string", -985_981_536),
+            ("a-little-bit-longer-string", -1_486_304_829),
+            ("lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8", -58_897_971),
+            ("abc", 479_470_107),
+        ] {
+            assert_eq!(murmur2(key.as_bytes()) as i32, hash, "{key}");
         }
     }
 }
