@@ -20,5 +20,8 @@ pub fn address_of(holder: &LockHolder, lock_file: &Path) -> Option<String> {
     let mut bytes = [0; 300];
     let length = file.read_at(&mut bytes, 0).ok()?;
     let address = str::from_utf8(&bytes[..length]).ok()?.strip_prefix(&format!("{} ", holder.pid))?;
-    (!address.is_empty() && address.bytes().all(|byte| byte.is_ascii_graphic())).then(|| address.to_owned())
+    if address.is_empty() || !address.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return None;
+    }
+    Some(address.to_owned())
 }

@@ -113,7 +113,8 @@ impl SourceFlags {
     }
 }
 
-/// Gets the first OAuth token, so that its time does not count as that of a server. Leaves retries to the requests.
+/// Gets the first OAuth token before any request, so that a slow login service is not mistaken for a slow server.
+/// Ignores retriable errors, because the requests ask for the token again.
 pub(crate) async fn wait_for_token(client: &Client) -> Result<(), ClientError> {
     match tokio::time::timeout(TOKEN_WAIT, client.fetch_token()).await {
         Ok(Err(error)) if error.retriable() => Ok(()),
@@ -174,8 +175,14 @@ impl ClientFlags {
         });
         // The timeouts must agree with each other, so a file replaces all or none.
         let is_replaced = of_file.iter().any(|(key, _)| timeouts.iter().any(|(timeout, _)| key == timeout));
-        let timeouts = timeouts.iter().filter(|_| !is_replaced).map(owned);
-        timeouts.chain(of_file).chain(options.iter().map(owned)).chain(self.client_config.clone()).collect()
+        let mut settings = Vec::new();
+        if !is_replaced {
+            settings.extend(timeouts.iter().map(owned));
+        }
+        settings.extend(of_file);
+        settings.extend(options.iter().map(owned));
+        settings.extend(self.client_config.iter().cloned());
+        settings
     }
 
     /// Returns an admin client after checking that the cluster is reachable and has a metadata quorum. Without one, a
@@ -256,7 +263,7 @@ impl ClientFlags {
         }
     }
 
-    /// Fails if the servers reject the handshake or the login. That says nothing about their health.
+    /// Fails if the servers reject the handshake or the login, so that this is not reported as an unhealthy cluster.
     pub(crate) async fn check_login(&self, client: &Client) -> Result<(), Failure> {
         match client.refresh_metadata(&[], LOGIN_WAIT).await {
             Err(error @ ClientError::Authentication { .. }) => Err(self.unreachable(client, &error)),
@@ -277,15 +284,16 @@ impl ClientFlags {
             }
             other => return other.clone().into(),
         };
-        let hint = match client.config().headwater_address_map.to_string().is_empty() {
-            true => "`headwater start` runs a server; `--bootstrap HOST:PORT` selects another one",
-            false => "check `headwater.address.map`, and that its tunnels are running",
+        let hint = if client.config().headwater_address_map.to_string().is_empty() {
+            "`headwater start` runs a server; `--bootstrap HOST:PORT` selects another one"
+        } else {
+            "check `headwater.address.map`, and that its tunnels are running"
         };
         Failure::new(format!("no server answers at `{}`: {why}", self.bootstrap())).hint(hint)
     }
 }
 
-/// Adds the state of the cluster to the error of a command that has waited in vain, unless it is healthy.
+/// Prints the state of the cluster as a hint after a command has timed out, unless the cluster is healthy.
 pub(crate) async fn explain_outage(session: &Session) -> Result<(), Failure> {
     let Some((servers, used)) = session.cluster.get().cloned() else { return Ok(()) };
     let mut config = AdminConfig::default();

@@ -157,9 +157,13 @@ impl Display {
         let Progress { state, records, bytes, lag, blocked_by, .. } = job.progress();
         for warning in job.take_warnings() {
             self.print(&format!("warning: {}", warning.to_lines()));
-            self.warnings.extend((self.warnings.len() < JSON_WARNINGS_MAX).then(|| warning.into()));
+            if self.warnings.len() < JSON_WARNINGS_MAX {
+                self.warnings.push(warning.into());
+            }
         }
-        match (std::mem::replace(&mut self.is_blocked, blocked_by.is_some()), blocked_by) {
+        let was_blocked = self.is_blocked;
+        self.is_blocked = blocked_by.is_some();
+        match (was_blocked, blocked_by) {
             (false, Some(error)) => self.print(&format!("warning: retrying: {}", error.to_lines())),
             (true, None) if state == "running" && job.follows() => self.print("the outage has ended"),
             _ => {}
@@ -188,11 +192,12 @@ impl Display {
 pub(crate) fn summary(report: &Report, progress: &Progress) -> String {
     let mut text =
         format!("copied {} ({})", counted(progress.records, "record"), DecimalBytes(progress.bytes));
-    text.extend((report.schemas > 0).then(|| format!(", {}", counted(report.schemas, "schema"))));
-    text.extend(
-        (!report.groups.is_empty())
-            .then(|| format!(", the offsets of {}", counted(report.groups.len(), "group"))),
-    );
+    if report.schemas > 0 {
+        text += &format!(", {}", counted(report.schemas, "schema"));
+    }
+    if !report.groups.is_empty() {
+        text += &format!(", the offsets of {}", counted(report.groups.len(), "group"));
+    }
     text + "\n" + &states(report)
 }
 

@@ -22,9 +22,10 @@ pub(crate) fn settings() -> Result<BTreeMap<String, String>, Failure> {
     for (variable, value) in std::env::vars_os() {
         let variable = variable.to_string_lossy();
         let Some(key) = setting_name(&variable) else { continue };
-        let value = match variable.ends_with(FILE_SUFFIX) {
-            true => read_value(Path::new(&value)),
-            false => value.into_string().map_err(|_| "the value is not UTF-8".to_owned()),
+        let value = if variable.ends_with(FILE_SUFFIX) {
+            read_value(Path::new(&value))
+        } else {
+            value.into_string().map_err(|_| "the value is not UTF-8".to_owned())
         };
         let value = value.map_err(|why| Failure::usage(format!("`{variable}`: {why}")))?;
         if settings.insert(key, value).is_some() {
@@ -57,8 +58,10 @@ fn setting_name(variable: &str) -> Option<String> {
     let name = variable.strip_prefix("KAFKA_")?;
     let name = name.strip_suffix(FILE_SUFFIX).unwrap_or(name);
     let is_for_java = name.ends_with("OPTS") || name.starts_with("JMX_") || name.contains("LOG4J");
-    (!is_for_java && !is_service_link(variable))
-        .then(|| name.to_ascii_lowercase().replace("___", "-").replace('_', ".").replace("..", "_"))
+    if is_for_java || is_service_link(variable) {
+        return None;
+    }
+    Some(name.to_ascii_lowercase().replace("___", "-").replace('_', ".").replace("..", "_"))
 }
 
 /// Returns whether Kubernetes has set a variable for a Service whose name starts with `kafka`, such as
@@ -79,7 +82,7 @@ fn read_text(path: &Path) -> Result<String, String> {
 
 fn read_value(path: &Path) -> Result<String, String> {
     match read_text(path)?.trim_end_matches(['\r', '\n']) {
-        // An empty security setting counts as not set.
+        // Reject an empty file, because an empty security setting would silently count as not set.
         "" => Err(format!("`{}` is empty", path.display())),
         value => Ok(value.to_owned()),
     }

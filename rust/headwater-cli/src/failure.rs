@@ -175,18 +175,17 @@ pub(crate) fn report_deleted(
     outcomes: ItemResults<String, ()>,
     ignored_code: Option<ErrorCode>,
 ) -> Result<(), Failure> {
-    let outcomes = outcomes.into_iter().map(|(name, outcome)| match outcome {
-        Ok(()) => {
-            print_to_stderr(&format!("deleted {kind} `{name}`"));
-            Ok(())
+    let mut results = Vec::new();
+    for (name, outcome) in outcomes {
+        match outcome {
+            Ok(()) => print_to_stderr(&format!("deleted {kind} `{name}`")),
+            Err(error) if ignored_code.is_some() && error.code() == ignored_code => {
+                print_to_stderr(&format!("{kind} `{name}` does not exist"));
+            }
+            Err(error) => results.push(Err(error.into())),
         }
-        Err(error) if ignored_code.is_some() && error.code() == ignored_code => {
-            print_to_stderr(&format!("{kind} `{name}` does not exist"));
-            Ok(())
-        }
-        Err(error) => Err(error.into()),
-    });
-    all_or_failure(outcomes.collect()).map(drop)
+    }
+    all_or_failure::<()>(results).map(drop)
 }
 
 /// Returns all values, or the last failure after printing the earlier ones to stderr.
@@ -203,7 +202,10 @@ pub(crate) fn all_or_failure<T>(outcomes: Vec<Result<T, Failure>>) -> Result<Vec
             }
         }
     }
-    failed.map_or(Ok(good), Err)
+    match failed {
+        Some(failure) => Err(failure),
+        None => Ok(good),
+    }
 }
 
 #[cfg(test)]

@@ -57,10 +57,15 @@ pub struct HttpOptions {
 /// Returns the path with a slash before each segment.
 fn prefix(text: &str) -> Result<String, &'static str> {
     let is_plain = |one: char| one.is_ascii_alphanumeric() || "-._~".contains(one);
-    let segments = text.split('/').filter(|segment| !segment.is_empty());
-    let checked =
-        segments.map(|one| (one.chars().all(is_plain) && !one.starts_with('.')).then(|| format!("/{one}")));
-    checked.collect::<Option<_>>().ok_or("expected a path like `/kafka`")
+    let mut path = String::new();
+    for segment in text.split('/').filter(|segment| !segment.is_empty()) {
+        if !segment.chars().all(is_plain) || segment.starts_with('.') {
+            return Err("expected a path like `/kafka`");
+        }
+        path.push('/');
+        path.push_str(segment);
+    }
+    Ok(path)
 }
 
 /// Why an HTTP server cannot start.
@@ -125,7 +130,7 @@ impl HttpOptions {
     ) -> Result<NodeServer, HttpError> {
         let listener = choose_listener(config, chosen)?;
         let login = match listener.as_ref().map(|(_, settings)| settings) {
-            // Other users of the machine cannot reach a broker without a port.
+            // A broker without a port is private to its process. The token keeps other users of the machine out.
             None => Login::Token,
             Some(settings) if settings.protocol().has_sasl() => {
                 Login::User(settings.mechanisms().map_err(invalid)?.into_iter().map(str::to_owned).collect())
@@ -155,13 +160,15 @@ impl HttpOptions {
         each_user: bool,
         certificate: Option<&Path>,
     ) -> Result<Server, HttpError> {
-        let login = match each_user.then(|| client.security.take_login()) {
-            Some(Some(mechanism)) => Login::User(vec![mechanism]),
-            Some(None) => {
+        let login = if each_user {
+            let Some(mechanism) = client.security.take_login() else {
                 return Err(invalid("a login needs `security.protocol` with SASL, and `sasl.mechanism`"));
-            }
-            None if client.security.is_plaintext() && !self.needs_token => Login::Anonymous,
-            None => Login::Token,
+            };
+            Login::User(vec![mechanism])
+        } else if client.security.is_plaintext() && !self.needs_token {
+            Login::Anonymous
+        } else {
+            Login::Token
         };
         let tls = certificate.map(|file| {
             let values = [("ssl.keystore.location".to_owned(), file.to_string_lossy().into_owned())];
@@ -228,11 +235,13 @@ async fn listen_beside(kafka: &[Listener]) -> io::Result<TcpListener> {
     let kafka_port = kafka.first().map_or(FIRST_KAFKA_PORT, |listener| listener.port);
     let first =
         FIRST_PORT + kafka_port.checked_sub(FIRST_KAFKA_PORT).filter(|step| *step < PORTS_TRIED).unwrap_or(0);
-    for port in (first..first + PORTS_TRIED).filter(|_| kafka_port != 0) {
-        if kafka.iter().all(|listener| listener.port != port)
-            && let Ok(socket) = net::listen((Ipv4Addr::LOCALHOST, port)).await
-        {
-            return Ok(socket);
+    if kafka_port != 0 {
+        for port in first..first + PORTS_TRIED {
+            if kafka.iter().all(|listener| listener.port != port)
+                && let Ok(socket) = net::listen((Ipv4Addr::LOCALHOST, port)).await
+            {
+                return Ok(socket);
+            }
         }
     }
     net::listen((Ipv4Addr::LOCALHOST, 0)).await
@@ -248,13 +257,16 @@ fn choose_listener(
             candidates.push((name.clone(), config.listener_settings(name).map_err(invalid)?));
         }
     }
-    if let Some(chosen) = chosen.filter(|_| candidates.is_empty()) {
+    if let Some(chosen) = chosen
+        && candidates.is_empty()
+    {
         return Err(invalid(format!("there is no listener `{chosen}` in `listeners`")));
     }
     let between_nodes = config.listener_between_nodes();
     Ok(candidates.into_iter().min_by_key(|(name, settings)| {
         let protocol = settings.protocol();
-        // Other nodes are surely reachable at the listener between nodes, but its logins may only be for them.
+        // Prefer SASL, then TLS. Without SASL, prefer the listener between nodes, at which the other nodes are
+        // certain to be reachable. With SASL, avoid it, because its logins may only be for nodes.
         (!protocol.has_sasl(), !protocol.has_tls(), (*name == between_nodes) == protocol.has_sasl())
     }))
 }
@@ -274,8 +286,10 @@ impl NodeServer {
                 }
                 let metadata = broker.metadata();
                 let endpoint = metadata.brokers.get(broker.node_id()).and_then(|own| own.endpoint(&name));
-                let (host, port) = endpoint
-                    .map_or((local.ip().to_string(), local.port()), |own| (own.host.clone(), own.port));
+                let (host, port) = match endpoint {
+                    Some(own) => (own.host.clone(), own.port),
+                    None => (local.ip().to_string(), local.port()),
+                };
                 client.security = settings.settings_for_users(certificates.as_deref());
                 let bootstrap = Bootstrap::Servers(vec![Listener::plaintext(&host, port).bind_address()]);
                 (self.env.with_redirect((host, port), local), bootstrap)
@@ -309,7 +323,9 @@ impl Node for LocalNode {
 
     fn password_version(&self, user: &str) -> Option<u64> {
         let mut hasher = DefaultHasher::new();
-        self.0.metadata().access.users.get(user)?.values().for_each(|verifier| verifier.0.hash(&mut hasher));
+        for verifier in self.0.metadata().access.users.get(user)?.values() {
+            verifier.0.hash(&mut hasher);
+        }
         Some(hasher.finish())
     }
 

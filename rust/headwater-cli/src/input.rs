@@ -63,7 +63,7 @@ pub(crate) fn read_file_blocking(path: &Path, bytes_max: usize) -> io::Result<Ve
     let mut bytes = Vec::new();
     let limit = bytes_max as u64 + 1;
     match path.to_str() {
-        // Opening it fails if it is a socket, or belongs to another user.
+        // Use the open stdin, because opening `/dev/stdin` fails if it is a socket, or belongs to another user.
         Some("/dev/stdin" | "-") => io::stdin().take(limit).read_to_end(&mut bytes)?,
         _ => std::fs::File::open(path)?.take(limit).read_to_end(&mut bytes)?,
     };

@@ -87,8 +87,8 @@ where
         {
             return self.format.format_event(context, writer, event);
         }
-        #[expect(clippy::disallowed_methods, reason = "the log belongs to the process, which has no `Env`")]
         let subject = subject(event);
+        #[expect(clippy::disallowed_methods, reason = "the log belongs to the process, which has no `Env`")]
         let now = Instant::now();
         let statement = event.metadata().callsite();
         let admitted =
@@ -105,7 +105,8 @@ where
     }
 }
 
-/// Returns what a line is about. Errors, and the messages of other projects, contain changing numbers.
+/// Returns what a line is about. Digits are removed from errors and from the messages of other projects, because they
+/// change between repeats.
 fn subject(event: &Event<'_>) -> String {
     let is_ours = event.metadata().target().contains("headwater");
     let mut subject = String::new();
@@ -135,9 +136,11 @@ impl Interval {
     fn admit(&mut self, subject: String, now: Instant) -> Option<u64> {
         let is_over = now.saturating_duration_since(self.began) >= INTERVAL;
         let to_report = if is_over { std::mem::replace(self, Interval::new(now)).suppressed } else { 0 };
-        let is_new = self.subjects.len() < SUBJECTS_MAX && self.subjects.insert(subject);
-        self.suppressed += u64::from(!is_new);
-        is_new.then_some(to_report)
+        if self.subjects.len() < SUBJECTS_MAX && self.subjects.insert(subject) {
+            return Some(to_report);
+        }
+        self.suppressed += 1;
+        None
     }
 }
 

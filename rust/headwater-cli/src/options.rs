@@ -28,11 +28,15 @@ pub fn parse_rate(text: &str) -> Result<u64, String> {
         ("mi", 1_048_576.0),
         ("gi", 1_073_741_824.0),
     ];
-    let factor = units.iter().find(|(name, _)| *name == unit).map(|(_, factor)| factor);
-    let rate = number.trim().parse::<f64>().ok().zip(factor).map(|(number, factor)| number * factor);
-    let rate = rate.filter(|rate| (1.0..1e18).contains(rate));
-    rate.map(|rate| rate as u64)
-        .ok_or_else(|| "expected bytes per second, such as `50MB` or `1GiB`".to_owned())
+    if let Some((_, factor)) = units.iter().find(|(name, _)| *name == unit)
+        && let Ok(number) = number.trim().parse::<f64>()
+    {
+        let rate = number * factor;
+        if (1.0..1e18).contains(&rate) {
+            return Ok(rate as u64);
+        }
+    }
+    Err("expected bytes per second, such as `50MB` or `1GiB`".to_owned())
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use headwater_env::{Disk, Env, crashsafe};
 use headwater_security::Authority;
 
 const FILE_BYTES_MAX: usize = 1 << 20;
-/// With five bits each.
+/// Each character has five random bits.
 const PASSWORD_CHARACTERS: usize = 28;
 /// The names in every certificate, for clients on the node itself and for published ports of containers.
 const LOCAL_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -80,7 +80,8 @@ impl Secrets {
     pub(crate) fn renew(&self, folder: &str, hosts: &[String]) -> io::Result<bool> {
         let current = self.certificate_in(folder)?;
         self.write(Self::REPLACED_FILE, &(self.read_if_present(Self::REPLACED_FILE)? + &current))?;
-        self.issue(folder, hosts).map(|()| !current.is_empty())
+        self.issue(folder, hosts)?;
+        Ok(!current.is_empty())
     }
 
     /// Revokes all replaced certificates in the trust stores of `folders`, and returns their number.
@@ -94,7 +95,10 @@ impl Secrets {
         let (list, count) =
             self.authority.revoke(&replaced, &current, self.env.wall_ms()).map_err(io::Error::other)?;
         self.write(Self::REVOKED_FILE, &list)?;
-        folders.iter().try_for_each(|folder| self.write_trust_store(folder)).map(|()| count)
+        for folder in folders {
+            self.write_trust_store(folder)?;
+        }
+        Ok(count)
     }
 
     fn certificate_in(&self, folder: &str) -> io::Result<String> {

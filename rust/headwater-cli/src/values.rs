@@ -109,7 +109,10 @@ impl Serialize for RegistryFlags {
 impl FormatFlags {
     /// Returns the options of a table with all columns.
     pub(crate) fn table(&self, session: &Session, client: &ClientFlags) -> Result<TableOptions, Failure> {
-        let envelope = self.envelope.as_deref().map_or(Ok(None), Envelope::parse).map_err(Failure::usage)?;
+        let envelope = match &self.envelope {
+            Some(name) => Envelope::parse(name).map_err(Failure::usage)?,
+            None => None,
+        };
         let key_type = |text: &str| ValueSchema::parse(&format!("key {text}"));
         let arguments = TableArguments {
             value: part(self.value_format, self.value_schema.as_deref(), FieldSource::parse)?,
@@ -141,20 +144,25 @@ fn part<T>(
     let format = format.unwrap_or(ReadAs::Decoded(Format::Auto));
     let definition = Definition::read(&Disk::REAL, format.format().unwrap_or(Format::Auto), schema);
     let definition = definition.map_err(Failure::usage)?;
-    let types = definition.is_none().then(|| parse(schema)).transpose().map_err(Failure::usage)?;
+    let types = match definition {
+        Some(_) => None,
+        None => Some(parse(schema).map_err(Failure::usage)?),
+    };
     Ok(PartArguments { format: Some(format), definition, types })
 }
 
 /// Spells the arguments that a problem mentions as options of the command line.
-fn with_flags(problem: Explanation) -> Explanation {
-    problem.arguments().to_vec().into_iter().fold(problem, |problem, (name, value)| {
+fn with_flags(mut problem: Explanation) -> Explanation {
+    let arguments = problem.arguments().to_vec();
+    for (name, value) in arguments {
         let flag = name.replace('_', "-");
         let (argument, option) = match value {
             Some(value) => (format!("`{name}=\"{value}\"`"), format!("`--{flag} {value}`")),
             None => (format!("`{name}`"), format!("`--{flag}`")),
         };
-        problem.map_text(&|text| text.replace(&argument, &option))
-    })
+        problem = problem.map_text(&|text| text.replace(&argument, &option));
+    }
+    problem
 }
 
 // The options that `sql` and `export` share. A doc comment would replace the description of the command.

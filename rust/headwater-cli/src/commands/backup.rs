@@ -113,8 +113,8 @@ impl Backup {
                 "the commands are `backup describe`, `backup check` and `restore`; for a directory, write `./{location}`"
             )));
         }
-        if let Some(hint) =
-            suggest_subcommand("backup", &["check", "describe"], location).filter(|_| !location.contains('/'))
+        if !location.contains('/')
+            && let Some(hint) = suggest_subcommand("backup", &["check", "describe"], location)
         {
             return Err(Failure::usage(format!("expected a location, got `{location}`"))
                 .hint(format!("{hint} For a directory, write `./{location}`")));
@@ -139,14 +139,14 @@ impl Backup {
             Some(address) => Some(serve_metrics(session, address, &job).await?),
             None => None,
         };
-        // A service must also start during an outage.
+        // With `--follow`, the backup runs as a service and must start during an outage too, so skip the check.
         let admin = if self.follow {
             self.client.unchecked_admin(session)?
         } else {
             session.unless_interrupted(self.client.admin(session)).await?
         };
-        let work =
-            backup(&admin, self.registry.open(session, &self.client.security())?, bucket, &options, &job);
+        let registry = self.registry.open(session, &self.client.security())?;
+        let work = backup(&admin, registry, bucket, &options, &job);
         let summary = |stored: &BackupDescription, progress: &Progress| {
             let records = counted(progress.records, "record");
             let size = DecimalBytes(progress.bytes);
@@ -183,12 +183,14 @@ fn metrics(progress: &Progress, now_ms: i64) -> String {
         ("recovery_point_age_seconds", "Age of the last recovery point", point_age),
         ("size_bytes", "Size of the records in the backup", backup.map(|backup| backup.size_bytes)),
     ];
-    let family = |(name, help, value): (&str, &str, Option<u64>)| {
+    let mut text = String::new();
+    for (name, help, value) in all {
+        let Some(value) = value else { continue };
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         let name = format!("headwater_backup_{name}");
-        Some(format!("# HELP {name} {help}.\n# TYPE {name} {kind}\n{name} {}\n", value?))
-    };
-    all.into_iter().filter_map(family).collect()
+        text += &format!("# HELP {name} {help}.\n# TYPE {name} {kind}\n{name} {value}\n");
+    }
+    text
 }
 
 /// Show what a backup holds
@@ -217,14 +219,12 @@ impl Describe {
         let work = async { work.await.map(|stored| found = Some(stored)) };
         // This only reports outages of the store.
         JobFlags { json: false, quiet: true }.run(session, &job, work, |(), _| String::new()).await?;
-        session
-            .print(
-                found
-                    .iter()
-                    .map(|stored| if self.json { table::json(stored) } else { show(stored) })
-                    .collect(),
-            )
-            .await
+        let text = match &found {
+            Some(stored) if self.json => table::json(stored),
+            Some(stored) => show(stored),
+            None => String::new(),
+        };
+        session.print(text).await
     }
 }
 
@@ -256,9 +256,10 @@ impl Check {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
         let job = Job::new(&session.env, false);
         let mut problems = Vec::new();
-        let source = match self.source.is_given() {
-            true => Some(session.unless_interrupted(self.source.admin(session)).await?),
-            false => None,
+        let source = if self.source.is_given() {
+            Some(session.unless_interrupted(self.source.admin(session)).await?)
+        } else {
+            None
         };
         let work = check_backup(open(session, &self.location, &self.storage)?, self.full, source, &job);
         let work = async { work.await.inspect(|check| problems.clone_from(&check.problems)) };
@@ -271,10 +272,9 @@ impl Check {
             format!("{found} found ({checked})\n{}", check.backup.as_ref().map(contents).unwrap_or_default())
         });
         shown.await?;
-        problems
-            .iter()
-            .take(PROBLEMS_MAX)
-            .for_each(|problem| Failure::new(problem.clone().map_text(&|text| printable(text, &[]))).print());
+        for problem in problems.iter().take(PROBLEMS_MAX) {
+            Failure::new(problem.clone().map_text(&|text| printable(text, &[]))).print();
+        }
         if problems.len() > PROBLEMS_MAX {
             print_error(&format!("{} more", problems.len() - PROBLEMS_MAX), Some("`--json` lists all"));
         }
@@ -356,9 +356,8 @@ impl Restore {
                 summary(&report.copy, progress)
             )
         };
-        self.output
-            .run(session, &job, restore(bucket, self.state.at(), &target, &options, &job), summary)
-            .await
+        let work = restore(bucket, self.state.at(), &target, &options, &job);
+        self.output.run(session, &job, work, summary).await
     }
 }
 
@@ -376,8 +375,11 @@ impl StateFlags {
 }
 
 fn parse_at(text: &str) -> Result<At, &'static str> {
-    let at = text.parse().ok().map(At::Manifest).or_else(|| timestamp::parse(text).map(At::Time));
-    at.ok_or("expected a time such as `2026-07-01T10:15Z`, or the number of a manifest")
+    if let Ok(manifest) = text.parse() {
+        return Ok(At::Manifest(manifest));
+    }
+    let time = timestamp::parse(text).map(At::Time);
+    time.ok_or("expected a time such as `2026-07-01T10:15Z`, or the number of a manifest")
 }
 
 fn open(session: &Session, location: &str, storage: &StorageFlags) -> Result<Arc<dyn Bucket>, Failure> {
@@ -433,7 +435,9 @@ fn show(stored: &BackupDescription) -> String {
             topic.topic_id.clone(),
         ]);
         for one in &topic.partitions {
-            notes.extend(one.stopped.iter().map(|reason| format!("stopped: {reason}\n")));
+            if let Some(reason) = &one.stopped {
+                notes += &format!("stopped: {reason}\n");
+            }
             notes.extend(one.gaps.iter().map(|gap| {
                 format!("gap: {}-{}: offsets {} to {}\n", topic.topic, one.partition, gap.start, gap.end - 1)
             }));

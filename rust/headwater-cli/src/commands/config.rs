@@ -137,7 +137,10 @@ impl Describe {
             (None, None) => ConfigResource::Broker(self.broker),
         };
         let mut answers = admin.describe_configs(&[resource]).await?;
-        let entries = answers.pop_first().map(|(_, outcome)| outcome).transpose()?.unwrap_or_default();
+        let entries = match answers.pop_first() {
+            Some((_, outcome)) => outcome?,
+            None => Vec::new(),
+        };
         let shown = entries.into_iter().filter(|entry| !(self.changed && entry.is_default()));
         let mut rows: Vec<Row> = shown.map(Row::from).collect();
         rows.sort_by(|a, b| a.name.cmp(&b.name));

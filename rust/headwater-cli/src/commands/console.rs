@@ -47,16 +47,17 @@ pub(crate) struct Console {
 impl Console {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
         headwater_env::descriptors::raise_limit();
-        let cluster = (self.client.servers()?, AdminConfig::from_pairs(self.client.admin_settings())?.client);
-        let admin = (!self.login).then(|| self.client.unchecked_admin(session)).transpose()?;
+        let servers = self.client.servers()?;
+        let config = AdminConfig::from_pairs(self.client.admin_settings())?.client;
+        let admin = if self.login { None } else { Some(self.client.unchecked_admin(session)?) };
         let http = HttpOptions {
             read_only: self.read_only,
-            registry: self.registry.open(session, &cluster.1.security)?,
-            needs_token: self.registry.has_login(&cluster.1.security),
+            registry: self.registry.open(session, &config.security)?,
+            needs_token: self.registry.has_login(&config.security),
             ..self.http.clone()
         };
-        let server =
-            http.serve_cluster(&session.env, cluster, self.login, self.certificate.as_deref()).await?;
+        let certificate = self.certificate.as_deref();
+        let server = http.serve_cluster(&session.env, (servers, config), self.login, certificate).await?;
         session.print(format!("console and REST API at {}\n", server.link())).await?;
         if let Some(admin) = admin
             && let Err(Failure::Failed { reason, .. }) =

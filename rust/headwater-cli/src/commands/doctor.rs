@@ -54,7 +54,7 @@ impl Doctor {
             let observe = self.observe;
             print_to_stderr(&format!("checking {servers}; groups with members are observed for {observe:?}"));
         }
-        // The report has the reason for a missing token.
+        // Ignore a failure here, because the report says why there is no token.
         drop(wait_for_token(admin.client()).await);
         let options = Options {
             observe: self.observe,
@@ -87,7 +87,9 @@ fn show(report: &Report) -> String {
         count => format!("{count} problems found; `--json` lists all"),
     });
     for (label, checks) in [("passed", &report.passed), ("skipped", &report.skipped)] {
-        lines.extend((!checks.is_empty()).then(|| format!("{label}: {}", checks.join(", "))));
+        if !checks.is_empty() {
+            lines.push(format!("{label}: {}", checks.join(", ")));
+        }
     }
     lines.iter().map(|line| printable(line, &[]) + "\n").collect()
 }

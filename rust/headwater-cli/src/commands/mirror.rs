@@ -72,7 +72,7 @@ impl Mirror {
                         None => failure,
                     }
                 };
-                // A service must also start during an outage, so neither side is checked first.
+                // A mirror runs as a service and must start during an outage too, so neither side is checked first.
                 let source = self.source.unchecked_admin(session).map_err(suggest)?;
                 let target = self.client.unchecked_admin(session)?;
                 let registry = self.registry.open(session, &source.client().config().security)?;
@@ -107,17 +107,14 @@ struct Status {
 impl Status {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
         let mirrors = status(&self.client.admin(session).await?, &Selection::of(&self.topics)).await?;
-        session
-            .print(if self.json { table::json(&mirrors) } else { show(&mirrors, session.env.wall_ms()) })
-            .await?;
-        if mirrors
-            .iter()
-            .any(|one| has_stopped(one) || !one.stopped_groups.is_empty() || !one.stopped_topics.is_empty())
-        {
-            Err(Failure::Exit(DEGRADED))
-        } else {
-            Ok(())
+        let text = if self.json { table::json(&mirrors) } else { show(&mirrors, session.env.wall_ms()) };
+        session.print(text).await?;
+        for one in &mirrors {
+            if has_stopped(one) || !one.stopped_groups.is_empty() || !one.stopped_topics.is_empty() {
+                return Err(Failure::Exit(DEGRADED));
+            }
         }
+        Ok(())
     }
 }
 
@@ -157,20 +154,22 @@ fn show(mirrors: &[MirrorStatus], now_ms: i64) -> String {
             }
         }
         for one in &mirror.partitions {
-            notes.extend(one.stopped.iter().map(|reason| format!("stopped: {reason}")));
+            if let Some(reason) = &one.stopped {
+                notes.push(format!("stopped: {reason}"));
+            }
             notes.extend(one.gaps.iter().map(|gap| format!("gap: {}", gap.reason)));
-            let aborted = || {
-                format!(
-                    "aborted: {} in {}-{}",
-                    counted(one.aborted_count, "transaction"),
-                    mirror.topic,
-                    one.partition
-                )
-            };
-            notes.extend((one.aborted_count > 0).then(aborted));
+            if one.aborted_count > 0 {
+                let transactions = counted(one.aborted_count, "transaction");
+                notes.push(format!("aborted: {transactions} in {}-{}", mirror.topic, one.partition));
+            }
         }
     }
-    notes.iter().fold(table.render(), |text, note| text + &printable(note, &[]) + "\n")
+    let mut text = table.render();
+    for note in &notes {
+        text += &printable(note, &[]);
+        text.push('\n');
+    }
+    text
 }
 
 /// Make mirrors writable

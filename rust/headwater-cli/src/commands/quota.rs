@@ -205,9 +205,12 @@ fn entity(mut words: &[String]) -> Result<(QuotaEntity, &[String]), Failure> {
 }
 
 fn required_entity(words: &[String]) -> Result<(QuotaEntity, &[String]), Failure> {
-    let missing =
-        || Failure::usage("expected `user NAME`, `client-id NAME`, `ip ADDRESS` or `default user` first");
-    Some(entity(words)?).filter(|(entity, _)| !entity.0.is_empty()).ok_or_else(|| missing().hint(EXAMPLE))
+    let (entity, rest) = entity(words)?;
+    if entity.0.is_empty() {
+        let problem = "expected `user NAME`, `client-id NAME`, `ip ADDRESS` or `default user` first";
+        return Err(Failure::usage(problem).hint(EXAMPLE));
+    }
+    Ok((entity, rest))
 }
 
 /// Returns the key and the unit of a quota.

@@ -85,11 +85,8 @@ impl Repair {
         let repaired = !rows.is_empty() && !self.dry_run && (self.yes || confirm(session, &rows).await);
         let summary = format!("repaired {}", counted(segments.len() as u64, "segment"));
         if repaired {
-            session
-                .env
-                .blocking(move || directory.skip_damage(segments))
-                .await
-                .map_err(|error| Failure::new(error.to_string()))?;
+            let outcome = session.env.blocking(move || directory.skip_damage(segments)).await;
+            outcome.map_err(|error| Failure::new(error.to_string()))?;
         }
         if self.json {
             session.print(table::json(&Report { repaired, damage: &rows })).await?;

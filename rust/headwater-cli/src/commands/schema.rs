@@ -211,7 +211,9 @@ impl With<List> {
     async fn list(&self, session: &Session) -> Result<(), Failure> {
         let subject = self.own.subject.as_ref();
         let reply = self.registry(session).await?.list(subject, self.own.deleted).await?;
-        if let Some(subject) = subject.filter(|_| reply.value.is_empty()) {
+        if let Some(subject) = subject
+            && reply.value.is_empty()
+        {
             return Err(Failure::new(format!("subject `{subject}` does not exist")));
         }
         let mut table = Table::new(&["SUBJECT", "VERSION", "ID", "FORMAT", "STATE"]);

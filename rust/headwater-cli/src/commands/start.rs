@@ -126,14 +126,18 @@ impl Start {
             None => Some(plaintext("--listen", DEFAULT_LISTEN)?),
             Some(address) => Some(plaintext("--listen", address)?),
         };
-        pairs.extend(listen.map(|listener| ("listeners".to_owned(), listener)));
+        if let Some(listener) = listen {
+            pairs.push(("listeners".to_owned(), listener));
+        }
         if let Some(address) = &self.advertise {
             pairs.push(("advertised.listeners".to_owned(), plaintext("--advertise", address)?));
         }
         if let Some(addresses) = &self.join {
             pairs.push(("controller.quorum.bootstrap.servers".to_owned(), addresses.clone()));
         }
-        pairs.extend(self.node_id.map(|node_id| ("node.id".to_owned(), node_id.to_string())));
+        if let Some(node_id) = self.node_id {
+            pairs.push(("node.id".to_owned(), node_id.to_string()));
+        }
         let data = match &self.data {
             None if is_set(&pairs, "log.dirs") || is_set(&pairs, "log.dir") => None,
             None => Some(PathBuf::from(DEFAULT_DATA)),
@@ -178,9 +182,10 @@ pub(crate) fn read_properties(path: &Path) -> Result<Vec<(String, String)>, Fail
     let name = format!("`{}`", path.display());
     let text = properties::decode(&bytes).map_err(|why| Failure::usage(why.context(&name)))?;
     let mut pairs = properties::parse(&text).map_err(|why| Failure::usage(why.context(&name)))?;
-    for (_, value) in
-        pairs.iter_mut().filter(|(key, value)| key.ends_with("store.location") && !value.is_empty())
-    {
+    for (key, value) in &mut pairs {
+        if !key.ends_with("store.location") || value.is_empty() {
+            continue;
+        }
         let beside = crashsafe::parent(path).join(&value);
         if Disk::REAL.exists(&beside).unwrap_or(false) {
             *value = beside.to_string_lossy().into_owned();
@@ -201,10 +206,11 @@ impl Server {
         prepare_process();
         let data = self.config.data_dir().to_owned();
         if self.config.has_secured_listener() {
-            // Other users of the machine must not read records without a login. The start explains a failure.
+            // Other users of the machine must not read records without a login. If the directory cannot be created,
+            // `Broker::start` reports why.
             drop(private::create_directory(&data));
         }
-        // Before the broker, so that a long recovery passes the liveness check.
+        // Start HTTP before the broker, so that liveness checks pass during a long recovery.
         let http = match &self.http {
             Some(http) => {
                 Some(http.serve_node(&session.env, &self.config, self.http_listener.as_deref()).await?)
@@ -229,12 +235,9 @@ impl Server {
         );
         if let Some(address) = broker.local_address() {
             let link = http.as_ref().map(|http| format!("console and REST API at {}\n", http.link()));
+            let text = format!("headwater is serving at {address}\n{}", link.unwrap_or_default());
             // Ignore a closed stdout.
-            drop(
-                session
-                    .print(format!("headwater is serving at {address}\n{}", link.unwrap_or_default()))
-                    .await,
-            );
+            drop(session.print(text).await);
         }
         let failure = tokio::select! {
             biased;
@@ -255,7 +258,10 @@ impl Server {
         let stopped = |failure: BrokerFailure| {
             Failure::new(failure.context(&format!("{}: the server has stopped", data.display())))
         };
-        failure.map(stopped).map_or(Ok(()), Err)
+        match failure {
+            Some(failure) => Err(stopped(failure)),
+            None => Ok(()),
+        }
     }
 }
 

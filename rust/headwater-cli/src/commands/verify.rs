@@ -91,8 +91,9 @@ fn verify(directories: &[PathBuf]) -> Result<Verified, Failure> {
         directories.iter().map(|directory| lock(directory)).collect::<Result<_, _>>()?;
     let mut report = VerifyReport::default();
     for directory in directories {
-        report
-            .merge(verify_directory(&Disk::REAL, directory).map_err(|error| unreadable(directory, &error))?);
+        let found =
+            verify_directory(&Disk::REAL, directory).map_err(|error| unreadable(directory, &error))?;
+        report.merge(found);
     }
     let replicas = compare_replicas(&Disk::REAL, directories)
         .map_err(|error| Failure::io("cannot compare the replicas".to_owned(), &error))?;

@@ -105,18 +105,24 @@ struct Add {
 
 /// Rejects host names, which brokers would store but never match.
 fn host(text: &str) -> Result<String, &'static str> {
-    let is_valid = text == "*" || text.parse::<IpAddr>().is_ok();
-    is_valid.then(|| text.to_owned()).ok_or("expected one IP address; ACLs cannot name hosts or networks")
+    if text != "*" && text.parse::<IpAddr>().is_err() {
+        return Err("expected one IP address; ACLs cannot name hosts or networks");
+    }
+    Ok(text.to_owned())
 }
 
 impl Add {
     async fn run(&self, session: &Session, permission: Permission) -> Result<(), Failure> {
         let acls = sentence::acls(permission, &self.user, &self.words, self.prefix, &self.host)?;
-        let outcomes = self.client.admin(session).await?.create_acls(&acls).await?;
-        let outcomes = outcomes
-            .into_iter()
-            .map(|(acl, outcome)| outcome.map(|()| report("added", &acl)).map_err(Failure::from));
-        all_or_failure(outcomes.collect())?;
+        let created = self.client.admin(session).await?.create_acls(&acls).await?;
+        let mut outcomes = Vec::new();
+        for (acl, outcome) in created {
+            if outcome.is_ok() {
+                report("added", &acl);
+            }
+            outcomes.push(outcome.map_err(Failure::from));
+        }
+        all_or_failure(outcomes)?;
         if self.user.contains(':') && !self.user.starts_with("User:") {
             let user = &self.user;
             print_to_stderr(&format!(
@@ -215,11 +221,14 @@ impl Delete {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
         let filters = Sentence::parse(&self.words)?.filters_to_delete(self.prefix, self.host.as_deref())?;
         let admin = self.client.admin(session).await?;
-        let (event, outcomes) = match self.dry_run {
-            true => ("would delete", vec![Ok(matching(&admin, &filters).await?)]),
-            false => ("deleted", admin.delete_acls(&filters).await?),
+        let (event, outcomes) = if self.dry_run {
+            ("would delete", vec![Ok(matching(&admin, &filters).await?)])
+        } else {
+            ("deleted", admin.delete_acls(&filters).await?)
         };
-        outcomes.iter().flatten().flatten().for_each(|acl| report(event, acl));
+        for acl in outcomes.iter().flatten().flatten() {
+            report(event, acl);
+        }
         let outcomes = outcomes.into_iter().map(|outcome| outcome.map_err(Failure::from));
         let acls = all_or_failure(outcomes.collect())?.concat();
         if acls.is_empty() && !self.if_exists {

@@ -41,9 +41,8 @@ impl Sentence {
                 Ok(kind) => sentence.resources.push((kind, words.next().cloned())),
                 Err(_) if sentence.resources.is_empty() => {
                     let hint = "operations come first, then `topic NAME`, `group NAME`, `transactional-id NAME` or `cluster`";
-                    sentence
-                        .operations
-                        .extend(operations(word).map_err(|why| Failure::usage(why).hint(hint))?);
+                    let named = operations(word).map_err(|why| Failure::usage(why).hint(hint))?;
+                    sentence.operations.extend(named);
                 }
                 Err(why) => {
                     let hint = "each name needs its type, as in `topic flights topic airports`; `cluster` has no name";
@@ -55,11 +54,14 @@ impl Sentence {
     }
 
     fn named_resources(&self) -> Result<Vec<(ResourceType, &str)>, Failure> {
-        let unnamed = |kind| Failure::usage(format!("`{kind}` needs a name")).hint("the name `*` means all");
-        self.resources
-            .iter()
-            .map(|(kind, name)| Ok((*kind, name.as_deref().ok_or_else(|| unnamed(kind))?)))
-            .collect()
+        let mut named = Vec::new();
+        for (kind, name) in &self.resources {
+            let Some(name) = name else {
+                return Err(Failure::usage(format!("`{kind}` needs a name")).hint("the name `*` means all"));
+            };
+            named.push((*kind, name.as_str()));
+        }
+        Ok(named)
     }
 
     /// Returns filters for the ACLs that apply to the resources.
@@ -85,16 +87,18 @@ impl Sentence {
         for resource in each_or_any(&self.resources) {
             let kind = resource.map(|(kind, _)| *kind);
             let name = resource.and_then(|(_, name)| name.clone());
-            let is_prefix = is_prefix && kind != Some(ResourceType::Cluster);
+            let pattern_type = if is_prefix && kind != Some(ResourceType::Cluster) {
+                Some(PatternType::Prefixed)
+            } else if name.is_some() {
+                Some(of_names)
+            } else {
+                None
+            };
             filters.extend(each_or_any(&self.operations).map(|operation| AclFilter {
                 principal: self.principal.clone(),
                 resource_type: kind,
                 resource_name: name.clone(),
-                pattern_type: if is_prefix {
-                    Some(PatternType::Prefixed)
-                } else {
-                    name.as_ref().map(|_| of_names)
-                },
+                pattern_type,
                 permission: self.permission,
                 operation: operation.copied(),
                 host: host.map(str::to_owned),
@@ -127,8 +131,9 @@ pub(super) fn acls(
     if user.is_empty() || sentence.operations.is_empty() || resources.is_empty() {
         return Err(Failure::usage("expected a user, an operation and a resource").hint(EXAMPLE));
     }
-    if let Some((_, name)) =
-        user.split_once(':').filter(|(kind, _)| *kind != "User" && kind.eq_ignore_ascii_case("User"))
+    if let Some((kind, name)) = user.split_once(':')
+        && kind != "User"
+        && kind.eq_ignore_ascii_case("User")
     {
         return Err(Failure::usage(format!("no client has the principal `{user}`"))
             .hint(format!("write `{name}` or `User:{name}`")));
@@ -158,7 +163,8 @@ fn check_name(kind: ResourceType, name: &str, is_prefix: bool) -> Result<(), Fai
         let hint = "`*` alone means all; for names that start with `logs-`, write `logs- --prefixed`";
         return Err(Failure::usage(format!("the `*` in `{name}` would not be a wildcard")).hint(hint));
     }
-    // The subjects of imported Protobuf files have slashes, and the ACLs of the topic with their name.
+    // Allow `/`: topic ACLs also cover the schema subject of the same name, and the subjects of imported Protobuf
+    // files are paths.
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-/".contains(&byte);
     if kind == ResourceType::Topic && name != "*" && !name.bytes().all(is_legal) {
         let hint = "for several topics, write `topic flights topic airports`";

@@ -29,12 +29,11 @@ impl ConfirmTime {
         let time = admin.cluster_time().await?;
         let time = time.ok_or_else(|| Failure::new("only Headwater waits after a jump of the clock"))?;
         let now_ms = session.env.wall_ms();
-        // After a jump back, the clock is the earlier bound.
-        if [time.earliest_ms, time.latest_ms]
-            .iter()
-            .all(|time_ms| time_ms.abs_diff(now_ms) > DIFFERENCE_MS_MAX)
-        {
-            let [own, other] = [now_ms, time.latest_ms].map(timestamp::show);
+        // Either bound may match: after a jump back, the cluster's clock is the earlier one.
+        let is_far = |time_ms: i64| time_ms.abs_diff(now_ms) > DIFFERENCE_MS_MAX;
+        if is_far(time.earliest_ms) && is_far(time.latest_ms) {
+            let own = timestamp::show(now_ms);
+            let other = timestamp::show(time.latest_ms);
             return Err(Failure::new(format!("it is {own} on this machine, but {other} in the cluster"))
                 .hint("correct the clock that is wrong"));
         }

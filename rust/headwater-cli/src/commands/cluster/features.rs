@@ -73,10 +73,13 @@ pub(crate) struct Upgrade {
 impl Upgrade {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let admin = self.client.admin(session).await?;
-        // All nodes, because an old one would report that there is nothing to do.
+        // Ask every node, because an old node alone would report that there is nothing to do.
         let mut reports = Vec::new();
         for node in admin.describe_cluster().await?.nodes {
-            reports.extend(admin.describe_features(Some(node.id)).await?.by_name.remove(METADATA_VERSION));
+            let mut features = admin.describe_features(Some(node.id)).await?;
+            if let Some(report) = features.by_name.remove(METADATA_VERSION) {
+                reports.push(report);
+            }
         }
         let level = reports.iter().map(|feature| feature.level).max().unwrap_or(0);
         let Some(highest) = reports.iter().filter_map(|feature| Some(feature.supported?.1)).max() else {
@@ -88,7 +91,9 @@ impl Upgrade {
             return Ok(());
         }
         let levels = BTreeMap::from([(METADATA_VERSION.to_owned(), (highest, UpgradeType::Upgrade))]);
-        admin.update_features(&levels, self.dry_run).await?.into_values().collect::<Result<(), _>>()?;
+        for outcome in admin.update_features(&levels, self.dry_run).await?.into_values() {
+            outcome?;
+        }
         let event = if self.dry_run { "would raise" } else { "raised" };
         print_to_stderr(&format!("{event} `{METADATA_VERSION}` from {level} to {highest}"));
         Ok(())

@@ -32,7 +32,11 @@ impl Nodes<'_> {
     /// Returns how often each usable node occurs in `ids`.
     fn load<'a>(&self, ids: impl Iterator<Item = &'a i32>) -> BTreeMap<i32, usize> {
         let mut load: BTreeMap<i32, usize> = self.usable.iter().map(|id| (*id, 0)).collect();
-        ids.for_each(|id| _ = load.entry(*id).and_modify(|count| *count += 1));
+        for id in ids {
+            if let Some(count) = load.get_mut(id) {
+                *count += 1;
+            }
+        }
         load
     }
 
@@ -45,16 +49,16 @@ impl Nodes<'_> {
 
 impl<'a> Layout<'a> {
     pub(crate) fn new(nodes: &'a [Node], topics: &[TopicDescription]) -> Self {
-        let partitions = topics.iter().flat_map(|topic| {
-            let name = |index| TopicPartition::new(topic.name.as_str(), index);
-            topic
-                .partitions
-                .iter()
-                .map(move |partition| (name(partition.partition), partition.replicas.clone()))
-        });
+        let mut partitions = BTreeMap::new();
+        for topic in topics {
+            for partition in &topic.partitions {
+                let name = TopicPartition::new(topic.name.as_str(), partition.partition);
+                partitions.insert(name, partition.replicas.clone());
+            }
+        }
         let racks = nodes.iter().map(|node| (node.id, node.rack.as_deref())).collect();
         let nodes = Nodes { racks, usable: nodes.iter().map(|node| node.id).collect() };
-        Self { nodes, partitions: partitions.collect() }
+        Self { nodes, partitions }
     }
 
     /// Gives these nodes no further replicas.
@@ -135,17 +139,28 @@ impl<'a> Layout<'a> {
         self.even_out_by(
             |replicas| replicas,
             |nodes, replicas, from, to| {
-                let index = replicas.iter().position(|id| *id == from).filter(|_| !replicas.contains(&to))?;
+                if replicas.contains(&to) {
+                    return false;
+                }
+                let Some(index) = replicas.iter().position(|id| *id == from) else { return false };
                 let mut others = replicas.clone();
                 others.remove(index);
-                (nodes.in_rack(to, &others) <= nodes.in_rack(from, &others)).then(|| replicas[index] = to)
+                if nodes.in_rack(to, &others) > nodes.in_rack(from, &others) {
+                    return false;
+                }
+                replicas[index] = to;
+                true
             },
         );
         self.even_out_by(
             |replicas| replicas.get(..1).unwrap_or_default(),
             |_, replicas, from, to| {
-                let index = replicas.iter().position(|id| *id == to)?;
-                (replicas.first() == Some(&from)).then(|| replicas.swap(0, index))
+                let Some(index) = replicas.iter().position(|id| *id == to) else { return false };
+                if replicas.first() != Some(&from) {
+                    return false;
+                }
+                replicas.swap(0, index);
+                true
             },
         );
     }
@@ -156,19 +171,21 @@ impl<'a> Layout<'a> {
     }
 
     /// Gives all nodes about the same number of the ids that `counted` selects: first in each topic, because topics
-    /// differ in size and traffic, then in total. `change` moves one id of a partition between two nodes, if it can.
-    fn even_out_by(
-        &mut self,
-        counted: Counted,
-        change: fn(&Nodes<'_>, &mut Vec<i32>, i32, i32) -> Option<()>,
-    ) {
+    /// differ in size and traffic, then in total. `change` tries to move one id of a partition between two nodes, and
+    /// returns whether it did.
+    fn even_out_by(&mut self, counted: Counted, change: fn(&Nodes<'_>, &mut Vec<i32>, i32, i32) -> bool) {
         let nodes = &self.nodes;
         let mut topics: BTreeMap<&str, Vec<&mut Vec<i32>>> = BTreeMap::new();
         for (partition, replicas) in &mut self.partitions {
             topics.entry(&partition.topic).or_default().push(replicas);
         }
         let move_in = |topic: &mut Vec<&mut Vec<i32>>, from, to| {
-            topic.iter_mut().any(|replicas| change(nodes, replicas, from, to).is_some())
+            for replicas in topic {
+                if change(nodes, replicas, from, to) {
+                    return true;
+                }
+            }
+            false
         };
         for topic in topics.values_mut() {
             let load = nodes.load(topic.iter().flat_map(|replicas| counted(replicas)));
@@ -176,10 +193,13 @@ impl<'a> Layout<'a> {
         }
         let load = nodes.load(topics.values().flatten().flat_map(|replicas| counted(replicas)));
         exchange(load, |from, to| {
-            topics.values_mut().any(|topic| {
+            for topic in topics.values_mut() {
                 let count = |id| topic.iter().filter(|replicas| counted(replicas).contains(&id)).count();
-                count(from) > count(to) && move_in(topic, from, to)
-            })
+                if count(from) > count(to) && move_in(topic, from, to) {
+                    return true;
+                }
+            }
+            false
         });
     }
 
@@ -209,9 +229,10 @@ fn exchange(mut load: BTreeMap<i32, usize>, mut try_move: impl FnMut(i32, i32) -
             pairs.extend(lighter.map(|(to, least)| (most - least, *from, *to)));
         }
         let Some((_, from, to)) = pairs.into_iter().max() else {
-            if !std::mem::take(&mut has_changed) || stuck.is_empty() {
+            if !has_changed || stuck.is_empty() {
                 return;
             }
+            has_changed = false;
             stuck.clear();
             continue;
         };

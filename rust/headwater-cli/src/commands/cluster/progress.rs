@@ -23,7 +23,9 @@ struct Reasons(BTreeSet<String>);
 
 impl Reasons {
     fn report(&mut self, reasons: BTreeSet<String>) {
-        reasons.difference(&self.0).for_each(|reason| print_to_stderr(reason));
+        for reason in reasons.difference(&self.0) {
+            print_to_stderr(reason);
+        }
         self.0 = reasons;
     }
 }
@@ -75,11 +77,14 @@ async fn awaited_nodes(
             awaited.extend(partition.replicas.iter().filter(is_awaited).copied());
         }
     }
-    let line = |id| match is_running(id) {
-        true => format!("waiting for node {id} to copy records"),
-        false => format!(
-            "waiting for node {id}, which is not running: start it, or run this command with `--drain {id}` or `--cancel`"
-        ),
+    let line = |id| {
+        if is_running(id) {
+            format!("waiting for node {id} to copy records")
+        } else {
+            format!(
+                "waiting for node {id}, which is not running: start it, or run this command with `--drain {id}` or `--cancel`"
+            )
+        }
     };
     Ok(awaited.into_iter().map(line).collect())
 }
@@ -112,10 +117,14 @@ async fn compare(
     for topic in &topics {
         for partition in &topic.partitions {
             let name = TopicPartition::new(topic.name.as_str(), partition.partition);
-            unmoved +=
-                usize::from(targets.get(&name).is_some_and(|to| sorted(to) != sorted(&partition.replicas)));
-            remaining =
-                remaining.or(partition.replicas.iter().find(|id| drained.contains(id)).map(|id| (*id, name)));
+            if targets.get(&name).is_some_and(|to| sorted(to) != sorted(&partition.replicas)) {
+                unmoved += 1;
+            }
+            if remaining.is_none()
+                && let Some(id) = partition.replicas.iter().find(|id| drained.contains(id))
+            {
+                remaining = Some((*id, name));
+            }
         }
     }
     match remaining {
@@ -151,10 +160,8 @@ pub(super) async fn wait_for_votes(admin: &Admin, drained: &[i32]) -> Result<(),
                 }
                 break;
             }
-            let stopped = match spare.iter().all(|id| cluster.fenced.contains(id)) {
-                true => ", which is not running,",
-                false => "",
-            };
+            let are_stopped = spare.iter().all(|id| cluster.fenced.contains(id));
+            let stopped = if are_stopped { ", which is not running," } else { "" };
             let nodes = comma_separated(&spare).replace(',', " or ");
             reasons.report(
                 [format!("waiting for node {nodes}{stopped} to take over the vote of node {id}")].into(),

@@ -127,7 +127,7 @@ impl Rebalance {
         progress::wait_for_replicas(admin, targets).await?;
         remove_throttle(admin).await?;
         progress::check_outcome(admin, targets, &self.drain).await?;
-        // Brokers do this only from time to time, and not at all without `auto.leader.rebalance.enable`.
+        // Brokers elect preferred leaders only periodically, and not at all without `auto.leader.rebalance.enable`.
         if let count @ 1.. = admin.elect_preferred_leaders().await? {
             print_to_stderr(&format!("changed the leader of {}", counted(count, "partition")));
         }
@@ -176,8 +176,12 @@ impl Rebalance {
             topic.partitions.retain(|partition| {
                 let unknown: Vec<i32> =
                     partition.replicas.iter().copied().filter(|id| !known.contains(id)).collect();
-                leaderless += usize::from(partition.leader.is_none());
-                incomplete += usize::from(!unknown.is_empty());
+                if partition.leader.is_none() {
+                    leaderless += 1;
+                }
+                if !unknown.is_empty() {
+                    incomplete += 1;
+                }
                 missing.extend(unknown.iter().copied());
                 partition.leader.is_some() && unknown.is_empty()
             });

@@ -49,7 +49,10 @@ pub(crate) struct Recover {
 
 impl Recover {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let settings = self.file.as_deref().map(read_properties).transpose()?.unwrap_or_default();
+        let settings = match &self.file {
+            Some(path) => read_properties(path)?,
+            None => Vec::new(),
+        };
         let (config, _) =
             BrokerConfig::from_properties(Some(self.data.clone()), settings).map_err(Failure::usage)?;
         let recovery = Recovery::open(session.env.clone(), &config).await.map_err(failure)?;
@@ -93,17 +96,25 @@ impl Recover {
 /// Prints which partitions this node cannot lead.
 fn print_incomplete(recovery: &Recovery) {
     let node_id = recovery.standing().node_id;
-    let mut incomplete = recovery.metadata().topics.iter().flat_map(|topic| {
-        topic.partitions.iter().enumerate().filter_map(move |(index, partition)| {
+    let mut count = 0_usize;
+    let mut example = None;
+    for topic in recovery.metadata().topics.iter() {
+        for (index, partition) in topic.partitions.iter().enumerate() {
             let complete = [&partition.isr[..], &partition.elr, &partition.last_known_elr].concat();
-            (!complete.contains(&node_id)).then(|| (format!("{}-{index}", topic.name), complete))
-        })
-    });
-    if let Some((name, complete)) = incomplete.next() {
+            if complete.contains(&node_id) {
+                continue;
+            }
+            count += 1;
+            if example.is_none() {
+                example = Some((format!("{}-{index}", topic.name), complete));
+            }
+        }
+    }
+    if let Some((name, complete)) = example {
         print_to_stderr(&format!(
             "  - This node lacks records of {}. These have no leader until a node with all records returns, for \
              example {name} with node {}.",
-            counted(1 + incomplete.count(), "partition"),
+            counted(count, "partition"),
             comma_separated(&complete).replace(',', " or "),
         ));
     }

@@ -32,7 +32,9 @@ impl NodeSettings {
         let mut settings = NodeSettings { drained: BTreeSet::new(), moves_votes: false };
         for (resource, entries) in admin.describe_configs(&resources).await? {
             let entries = entries?;
-            settings.moves_votes |= value(&entries, VOTERS).is_some();
+            if value(&entries, VOTERS).is_some() {
+                settings.moves_votes = true;
+            }
             if let (ConfigResource::Broker(Some(id)), Some("*")) = (resource, value(&entries, DRAINED)) {
                 settings.drained.insert(id);
             }
@@ -54,9 +56,10 @@ pub(super) async fn set_drained(
     nodes: &[i32],
     is_drained: bool,
 ) -> Result<(), Failure> {
-    let change = match is_drained {
-        true => ConfigChange::Set(DRAINED.to_owned(), "*".to_owned()),
-        false => ConfigChange::Delete(DRAINED.to_owned()),
+    let change = if is_drained {
+        ConfigChange::Set(DRAINED.to_owned(), "*".to_owned())
+    } else {
+        ConfigChange::Delete(DRAINED.to_owned())
     };
     change_nodes(admin, cluster, |id| nodes.contains(&id), &[change]).await
 }
@@ -90,7 +93,7 @@ pub(super) async fn throttle(
     if changes.is_empty() {
         return Ok(());
     }
-    // The lists first: `unthrottle` finds an interrupted attempt by them.
+    // Set the lists before the rates, because `unthrottle` recognizes an interrupted attempt by the lists.
     change(admin, &changes).await?;
     let rates = RATES.map(|name| ConfigChange::Set(name.to_owned(), bytes_per_second.to_string()));
     change_nodes(admin, cluster, |_| true, &rates).await
@@ -141,11 +144,10 @@ async fn change_nodes(
     changes: &[ConfigChange],
 ) -> Result<(), Failure> {
     for id in cluster.nodes.iter().map(|node| node.id).filter(|id| is_selected(*id)) {
-        match cluster.fenced.contains(&id) {
-            true => admin.alter_configs_of_fenced(id, changes).await?,
-            false => {
-                change(admin, &BTreeMap::from([(ConfigResource::Broker(Some(id)), changes.to_vec())])).await?
-            }
+        if cluster.fenced.contains(&id) {
+            admin.alter_configs_of_fenced(id, changes).await?;
+        } else {
+            change(admin, &BTreeMap::from([(ConfigResource::Broker(Some(id)), changes.to_vec())])).await?;
         }
     }
     Ok(())

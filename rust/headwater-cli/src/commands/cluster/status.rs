@@ -51,9 +51,11 @@ pub(crate) struct Status {
 }
 
 fn parse_pause(text: &str) -> Result<Duration, &'static str> {
-    Some(headwater_arrow::parse_duration(text)?)
-        .filter(|pause| !pause.is_zero())
-        .ok_or("the pause cannot be 0")
+    let pause = headwater_arrow::parse_duration(text)?;
+    if pause.is_zero() {
+        return Err("the pause cannot be 0");
+    }
+    Ok(pause)
 }
 
 impl Status {
@@ -139,14 +141,13 @@ fn nodes(health: &ClusterHealth) -> String {
 }
 
 fn notes(health: &ClusterHealth) -> String {
-    let of_node = |node: &NodeHealth| -> String {
-        node.detail
-            .iter()
-            .chain(&node.problems)
-            .map(|note| line(&format!("{}: {note}", node.name())))
-            .collect()
-    };
-    health.nodes.iter().map(of_node).collect()
+    let mut text = String::new();
+    for node in &health.nodes {
+        for note in node.detail.iter().chain(&node.problems) {
+            text += &line(&format!("{}: {note}", node.name()));
+        }
+    }
+    text
 }
 
 fn topics(health: &ClusterHealth) -> String {

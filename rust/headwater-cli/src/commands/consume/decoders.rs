@@ -25,16 +25,19 @@ impl Decoders {
         {
             return Err(Failure::usage("for `consume`, a schema must be an `.avsc` or `.proto` file"));
         }
-        let parts = [(Part::Key, decoding.key.is_some()), (Part::Value, fields.is_some())];
-        let parts =
-            parts.map(|(part, is_decoded)| is_decoded.then(|| (part, TextDecoder::new(decoding, part))));
+        let decoder = |part| (part, TextDecoder::new(decoding, part));
+        let parts = [
+            decoding.key.is_some().then(|| decoder(Part::Key)),
+            fields.is_some().then(|| decoder(Part::Value)),
+        ];
         if bad_rows.is_some() && parts.iter().all(Option::is_none) {
             return Err(Failure::usage("`--bad-rows` needs `--value-format` or `--key-format`"));
         }
         Ok(Self { parts, bad_rows: bad_rows.unwrap_or(BadRows::Column) })
     }
 
-    /// Returns the texts that replace key and value. A bad one fails, or keeps its bytes with a warning.
+    /// Returns the texts that replace key and value. If one cannot be decoded, this fails or prints a warning and
+    /// leaves its bytes, depending on `--bad-rows`.
     pub(super) async fn decode(
         &mut self,
         located: &LocatedRecord<'_>,

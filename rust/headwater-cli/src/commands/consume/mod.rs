@@ -211,7 +211,9 @@ impl Consume {
         let times = plan.times();
         let sources = ClusterSources::new(consumer.clone(), Handle::current());
         let extent = session.env.blocking(move || find_extent(&sources, &topic, &plan)).await?;
-        extent.warnings().iter().for_each(|warning| print_to_stderr(&format!("warning: {warning}")));
+        for warning in extent.warnings() {
+            print_to_stderr(&format!("warning: {warning}"));
+        }
         let ranges = extent
             .partitions
             .iter()

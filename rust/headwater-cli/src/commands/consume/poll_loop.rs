@@ -200,10 +200,11 @@ impl<'a> Reading<'a> {
     /// Updates the positions after an empty poll: they also move past transaction markers, aborted and deleted records.
     async fn refresh_positions(&mut self) -> Result<(), Failure> {
         for (partition, before) in self.open.clone() {
-            // Only a command that has to end may fail because a position stays unknown.
-            let position = match self.command.follow {
-                true => self.consumer.known_position(&partition).unwrap_or(before),
-                false => self.consumer.position(&partition).await?,
+            // Only `position` can time out. With `--follow`, an unknown position must not end the command.
+            let position = if self.command.follow {
+                self.consumer.known_position(&partition).unwrap_or(before)
+            } else {
+                self.consumer.position(&partition).await?
             };
             if position != before {
                 self.mark_as_read(&partition, position);

@@ -43,7 +43,8 @@ impl Consume {
             let mut output = Output::stdout(&session.env);
             let outcome = self.take_records(session, &consumer, &mut decoders, &mut output).await;
             let written = output.close().await;
-            outcome.and(written).and(consumer.close(SHUTDOWN_TIMEOUT).await.map_err(Failure::from))
+            let closed = consumer.close(SHUTDOWN_TIMEOUT).await.map_err(Failure::from);
+            outcome.and(written).and(closed)
         };
         unless_overdue(session, work).await
     }
@@ -61,11 +62,10 @@ impl Consume {
         while left > 0 {
             let poll = async { Ok(consumer.poll(left.min(RECORDS_MAX) as usize, IDLE_MAX / 2).await?) };
             let records = session.unless_interrupted(poll).await?;
-            consumer
-                .take_warnings()
-                .iter()
-                .for_each(|warning| print_to_stderr(&format!("warning: {warning}")));
-            // The first empty poll may have got its partitions just before it ended.
+            for warning in consumer.take_warnings() {
+                print_to_stderr(&format!("warning: {warning}"));
+            }
+            // Wait for a second empty poll, because the first may have got its partitions just before it ended.
             if was_drained && consumer.is_drained() && !self.follow {
                 break;
             }
@@ -98,7 +98,9 @@ async fn accept(output: &mut Output, records: &[ShareRecord]) -> Result<(), Fail
     }
     let mut errors = Vec::new();
     for record in records {
-        errors.extend(record.lock.confirmed().await.err());
+        if let Err(error) = record.lock.confirmed().await {
+            errors.push(error);
+        }
     }
     if let Some(error) = errors.first() {
         print_to_stderr(&format!(

@@ -130,9 +130,10 @@ fn show(group: &Described) -> String {
     }
     if !group.offsets.is_empty() {
         let is_share = group.kind == GroupType::Share.name();
-        let mut table = match is_share {
-            true => Table::new(&["TOPIC", "PARTITION", "START", "END", "LAG", "MEMBERS"]),
-            false => Table::new(&["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "MEMBER"]),
+        let mut table = if is_share {
+            Table::new(&["TOPIC", "PARTITION", "START", "END", "LAG", "MEMBERS"])
+        } else {
+            Table::new(&["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "MEMBER"])
         };
         for row in &group.offsets {
             table.row([

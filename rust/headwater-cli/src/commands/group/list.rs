@@ -49,10 +49,12 @@ impl List {
         let mut lags = Vec::new();
         let mut errors = Vec::new();
         for some in groups.chunks(GROUPS_AT_ONCE) {
-            for outcome in
-                join_all(some.iter().map(|group| admin.group_positions(group.group_id.clone()))).await
-            {
-                lags.extend(outcome.map_err(|error| errors.push(error)));
+            let calls = some.iter().map(|group| admin.group_positions(group.group_id.clone()));
+            for outcome in join_all(calls).await {
+                match outcome {
+                    Ok(lag) => lags.push(lag),
+                    Err(error) => errors.push(error),
+                }
             }
         }
         let metadata = admin.client().refresh_all_metadata(LAG_TIMEOUT).await?;

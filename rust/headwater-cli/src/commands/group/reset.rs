@@ -57,9 +57,8 @@ impl Reset {
         let id = &self.group;
         let group = admin.group_positions(id.clone()).await?;
         let moves = self.plan(&admin, &group).await?;
-        session
-            .print(if self.json { table::json(&json!({ "offsets": moves })) } else { show(&moves) })
-            .await?;
+        let text = if self.json { table::json(&json!({ "offsets": moves })) } else { show(&moves) };
+        session.print(text).await?;
         if !group.exists() {
             print_to_stderr(&format!(
                 "warning: there is no group `{id}`, so a reset creates it as a classic group"

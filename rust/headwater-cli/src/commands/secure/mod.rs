@@ -94,10 +94,9 @@ impl Secure {
             Action::Renew => {
                 let (secrets, nodes) = self.open(&session.env)?;
                 for (index, node) in nodes.iter().enumerate() {
-                    if !secrets
-                        .renew(&folder(index), std::slice::from_ref(&node.host))
-                        .map_err(not_written)?
-                    {
+                    let hosts = std::slice::from_ref(&node.host);
+                    let had_certificate = secrets.renew(&folder(index), hosts).map_err(not_written)?;
+                    if !had_certificate {
                         print_to_stderr(&format!(
                             "warning: `{}` had no certificate; to revoke the old one, append it to replaced.pem",
                             folder(index)
@@ -194,8 +193,8 @@ impl Secure {
             let config = self.dir.join(folder(*index)).join(SERVER_FILE).display().to_string();
             json!({"address": node.address(), "node_address": node.node_address(), "config": config, "command": self.start_command(*index)})
         };
-        let [client_file, ca_file] =
-            [Secrets::CLIENT_FILE, Secrets::CA_FILE].map(|name| self.dir.join(name).display().to_string());
+        let client_file = self.dir.join(Secrets::CLIENT_FILE).display().to_string();
+        let ca_file = self.dir.join(Secrets::CA_FILE).display().to_string();
         let nodes: Vec<_> = nodes.iter().map(describe).collect();
         format!("{}\n", json!({"client_file": client_file, "ca_file": ca_file, "nodes": nodes}))
     }

@@ -25,13 +25,18 @@ impl Node {
     /// Parses `HOST[:PORT[:NODE_PORT]]`. Without a port, it gets the first one that the `others` leave free.
     pub(super) fn parse(text: &str, others: &[Node]) -> Result<Node, String> {
         let invalid = || format!("expected HOST, HOST:PORT or HOST:PORT:NODE_PORT, got `{text}`");
-        let (host, ports) = match text.trim().strip_prefix('[') {
+        let trimmed = text.trim();
+        let (host, ports) = match trimmed.strip_prefix('[') {
             Some(rest) => rest.split_once(']').ok_or_else(invalid)?,
-            None => text.trim().split_at(text.trim().find(':').unwrap_or(text.trim().len())),
+            None => trimmed.split_at(trimmed.find(':').unwrap_or(trimmed.len())),
         };
         let is_name = !host.is_empty()
             && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
-        if !host.parse().map_or(is_name, |address: IpAddr| !address.is_unspecified()) {
+        let is_reachable = match host.parse::<IpAddr>() {
+            Ok(address) => !address.is_unspecified(),
+            Err(_) => is_name,
+        };
+        if !is_reachable {
             return Err(format!("`{text}` has no host name or address at which clients can reach a node"));
         }
         let is_taken = |port| {

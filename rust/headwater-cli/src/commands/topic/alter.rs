@@ -30,7 +30,9 @@ impl Alter {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let admin = self.client.admin(session).await?;
         let counts = BTreeMap::from([(self.topic.clone(), self.partitions.into())]);
-        admin.create_partitions(&counts, false).await?.into_values().collect::<Result<(), _>>()?;
+        for outcome in admin.create_partitions(&counts, false).await?.into_values() {
+            outcome?;
+        }
         print_to_stderr(&format!("`{}` now has {}", self.topic, counted(self.partitions, "partition")));
         Ok(())
     }

@@ -67,7 +67,9 @@ impl Create {
         if self.json {
             return session.print(table::json(&rows)).await;
         }
-        rows.iter().for_each(|row| print_to_stderr(&self.sentence(row)));
+        for row in &rows {
+            print_to_stderr(&self.sentence(row));
+        }
         Ok(())
     }
 
@@ -90,7 +92,7 @@ impl Create {
             Ok(topic) => Ok(Row {
                 name,
                 created: !self.dry_run,
-                id: Some(topic.topic_id.to_string()).filter(|_| !self.dry_run),
+                id: (!self.dry_run).then(|| topic.topic_id.to_string()),
                 partitions: Some(topic.partitions).filter(|count| *count >= 0),
                 replication_factor: Some(topic.replication_factor).filter(|count| *count >= 0),
             }),

@@ -74,10 +74,13 @@ impl Describe {
         let found = all_or_failure(found.map(|outcome| outcome.map_err(Failure::from)).collect())?;
         let starts = offsets(&admin, &found, OffsetSpec::Earliest).await?;
         let ends = offsets(&admin, &found, OffsetSpec::Latest).await?;
-        let mirrors = admin.describe_mirrors(Some(&names)).await;
-        let mirrors = mirrors
-            .inspect_err(|error| tracing::warn!(%error, "could not describe mirrors"))
-            .unwrap_or_default();
+        let mirrors = match admin.describe_mirrors(Some(&names)).await {
+            Ok(mirrors) => mirrors,
+            Err(error) => {
+                tracing::warn!(%error, "could not describe mirrors");
+                BTreeMap::new()
+            }
+        };
         let directories = leader_directories(&admin, &found).await;
         let mut topics = Vec::with_capacity(found.len());
         for topic in found {
@@ -110,14 +113,17 @@ async fn offsets(
         return Ok(BTreeMap::new());
     }
     let outcomes = admin.list_offsets(&specs, IsolationLevel::ReadUncommitted).await?;
-    let known = outcomes.into_iter().filter_map(|(partition, outcome)| match outcome {
-        Ok(offset) => Some((partition, offset?.offset)),
-        Err(error) => {
-            tracing::warn!(%partition, %error, "could not list offsets");
-            None
+    let mut known = BTreeMap::new();
+    for (partition, outcome) in outcomes {
+        match outcome {
+            Ok(Some(found)) => {
+                known.insert(partition, found.offset);
+            }
+            Ok(None) => {}
+            Err(error) => tracing::warn!(%partition, %error, "could not list offsets"),
         }
-    });
-    Ok(known.collect())
+    }
+    Ok(known)
 }
 
 /// Describes the partitions in the data directories of their leaders, if the user may describe the cluster.
@@ -223,7 +229,9 @@ fn show(topics: &[Described]) -> String {
     for (index, topic) in topics.iter().enumerate() {
         let gap = if index == 0 { "" } else { "\n" };
         let _ = writeln!(text, "{gap}{}  {}", topic.name, topic.id);
-        text.extend(topic.mirror.as_ref().map(show_mirror));
+        if let Some(mirror) = &topic.mirror {
+            text += &show_mirror(mirror);
+        }
         for (key, value) in &topic.configs {
             let _ = writeln!(text, "{key}={}", value.as_deref().unwrap_or_default());
         }

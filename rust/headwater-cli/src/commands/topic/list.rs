@@ -64,8 +64,12 @@ impl List {
 fn show(rows: &[Row]) -> String {
     let mut table = Table::new(&["TOPIC", "PARTITIONS", "REPLICATION", "ID"]);
     for row in rows {
-        let counts = (or_dash(row.partitions), or_dash(row.replication_factor));
-        table.row([row.name.clone(), counts.0, counts.1, row.id.clone()]);
+        table.row([
+            row.name.clone(),
+            or_dash(row.partitions),
+            or_dash(row.replication_factor),
+            row.id.clone(),
+        ]);
     }
     table.render()
 }

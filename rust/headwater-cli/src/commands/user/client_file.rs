@@ -81,7 +81,9 @@ impl<'a> ClientFile<'a> {
             })?;
         }
         print_to_stderr(&format!("wrote `{}`", self.path.display()));
-        self.warnings.iter().for_each(|warning| print_to_stderr(&format!("warning: {warning}")));
+        for warning in &self.warnings {
+            print_to_stderr(&format!("warning: {warning}"));
+        }
         Ok(())
     }
 }
@@ -123,7 +125,7 @@ fn render(servers: &str, settings: &[(String, String)], login: &Login) -> (Strin
             "you connect without SASL, so `bootstrap.servers` in the file may need another port".into(),
         );
     }
-    // The servers offer the caller's mechanism, but perhaps no other.
+    // Prefer the caller's mechanism, because it is the only one that the servers are known to offer.
     let mut names = login.mechanisms.iter().map(|mechanism| mechanism.name());
     let mechanism = names.clone().find(|name| *name == own("sasl.mechanism")).or(names.next_back());
     let quoted = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");

@@ -144,10 +144,12 @@ impl SetPassword {
         let changes = self.changes(before, &password);
         let mechanisms: Vec<_> =
             changes.iter().filter(|(_, new)| new.is_some()).map(|(one, _)| *one).collect();
-        // First, so that a path that cannot be written leaves the user unchanged.
+        // Create the file first, so that a path that cannot be written leaves the user unchanged.
         let login = Login { user, password: &password, mechanisms: &mechanisms };
-        let file = self.client_file.as_deref().map(|path| ClientFile::create(path, &self.client, &login));
-        let file = file.transpose()?;
+        let file = match &self.client_file {
+            Some(path) => Some(ClientFile::create(path, &self.client, &login)?),
+            None => None,
+        };
         admin.alter_scram_credentials(user, &changes).await?;
         print_to_stderr(&format!("{event} `{user}`"));
         if let Some(file) = file {
@@ -158,7 +160,10 @@ impl SetPassword {
             let mechanisms = mechanisms.iter().map(|mechanism| mechanism.name()).collect();
             return session.print(table::json(&Changed { user, mechanisms, password })).await;
         }
-        let Some(password) = password.filter(|_| self.client_file.is_none()) else { return Ok(()) };
+        if self.client_file.is_some() {
+            return Ok(());
+        }
+        let Some(password) = password else { return Ok(()) };
         print_to_stderr("the password is shown only this once:");
         session.print(format!("{password}\n")).await
     }
@@ -260,10 +265,11 @@ impl Delete {
         let changes: ScramChanges =
             credentials(admin, user).await?.into_keys().map(|one| (one, None)).collect();
         if changes.is_empty() {
-            return self
-                .if_exists
-                .then(|| print_to_stderr(&unknown(user).to_string()))
-                .ok_or_else(|| unknown(user));
+            if !self.if_exists {
+                return Err(unknown(user));
+            }
+            print_to_stderr(&unknown(user).to_string());
+            return Ok(());
         }
         admin.alter_scram_credentials(user, &changes).await?;
         print_to_stderr(&format!("deleted user `{user}`"));
@@ -277,7 +283,9 @@ async fn report_remaining(admin: &Admin, user: &str) {
     match admin.describe_acls(&AclFilter { principal: Some(principal.clone()), ..Default::default() }).await {
         Ok(acls) if acls.is_empty() => {}
         Ok(acls) => {
-            acls.iter().for_each(|one| acl::report("remaining ACL", one));
+            for one in &acls {
+                acl::report("remaining ACL", one);
+            }
             print_to_stderr(&format!("hint: `headwater acl delete {principal}` removes the ACLs"));
         }
         Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => {}
@@ -286,7 +294,9 @@ async fn report_remaining(admin: &Admin, user: &str) {
     match admin.describe_client_quotas(&QuotaEntity::user(user)).await {
         Ok(found) if found.is_empty() => {}
         Ok(found) => {
-            found.iter().for_each(|(entity, quotas)| quota::report("remaining quota", entity, quotas));
+            for (entity, quotas) in &found {
+                quota::report("remaining quota", entity, quotas);
+            }
             print_to_stderr("hint: `headwater quota delete` removes quotas");
         }
         Err(error) => print_to_stderr(&format!("warning: quotas may remain: {error}")),
