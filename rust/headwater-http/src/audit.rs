@@ -54,10 +54,8 @@ impl Entry {
         } else {
             let exists = self.credentials.as_ref().and_then(|given| app.password_version(given)).is_some();
             let user = format!("{:.100}", user.unwrap_or_default());
-            if app
-                .audit
-                .admits(if exists { Actor::Login(&user) } else { Actor::Address(&peer) }, (&peer, &user))
-            {
+            let actor = if exists { Actor::Login(&user) } else { Actor::Address(&peer) };
+            if app.audit.admits(actor, (&peer, &user)) {
                 tracing::warn!(target: AUDIT, %peer, user, request, listener, "login failed");
             }
         }

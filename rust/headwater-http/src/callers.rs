@@ -146,7 +146,8 @@ impl Callers {
         if let Some(caller) = self.verified(&credentials) {
             return Ok(caller);
         }
-        // Credentials that were right before do not wait behind guesses, even if a proxy gives all the same address.
+        // Credentials that were accepted before queue by user, not by address. Otherwise they would wait behind wrong
+        // guesses if a proxy gives all callers the same address.
         let is_known = self.state.lock().entries.contains_key(&credentials);
         let source = if is_known { user_of(&credentials, from).to_string() } else { user_at(from) };
         let turn = Box::pin(self.logins.turn(&source, credentials.user().unwrap_or_default()));
@@ -163,7 +164,8 @@ impl Callers {
             let oldest = state.entries.values().map(|entry| entry.used_at).min();
             state.entries.retain(|_, entry| Some(entry.used_at) != oldest);
         }
-        if !std::mem::replace(&mut state.is_swept, true) {
+        if !state.is_swept {
+            state.is_swept = true;
             drop(self.env.spawn("http-sweep", sweep(Arc::downgrade(self))));
         }
         let entry = state.entries.entry(credentials).or_insert(Entry {
@@ -188,12 +190,14 @@ impl Callers {
         credentials: &Credentials,
         from: IpAddr,
     ) -> Option<Error> {
-        credentials.user().filter(|_| self.backend.node.is_none())?;
+        if credentials.user().is_none() || self.backend.node.is_some() {
+            return None;
+        }
         self.state.lock().entries.remove(credentials);
-        self.get(credentials.clone(), from)
-            .await
-            .err()
-            .filter(|error| error.status == StatusCode::UNAUTHORIZED)
+        match self.get(credentials.clone(), from).await {
+            Err(error) if error.status == StatusCode::UNAUTHORIZED => Some(error),
+            _ => None,
+        }
     }
 
     pub(crate) fn password_version(&self, credentials: &Credentials) -> Option<u64> {
@@ -206,10 +210,10 @@ impl Callers {
         if state.entries.get(credentials)?.password_version != self.password_version(credentials) {
             state.entries.remove(credentials);
         }
-        let is_recent = |entry: &&mut Entry| {
-            *credentials == Credentials::OfServer || now < entry.verified_at + LOGIN_LASTS
-        };
-        let entry = state.entries.get_mut(credentials).filter(is_recent)?;
+        let entry = state.entries.get_mut(credentials)?;
+        if *credentials != Credentials::OfServer && now >= entry.verified_at + LOGIN_LASTS {
+            return None;
+        }
         entry.used_at = now;
         Some(Arc::clone(&entry.caller))
     }
@@ -252,22 +256,21 @@ impl Callers {
             let config = config.clone();
             let admin = self.env.blocking(move || Admin::new(env, seeds, config)).await?;
             let error = admin.client().refresh_metadata(&[], PART_TIMEOUT).await.err();
-            if let Some(brokers) =
-                fallback.take().filter(|_| error.as_ref().is_some_and(ClientError::retriable))
+            if error.as_ref().is_some_and(ClientError::retriable)
+                && let Some(brokers) = fallback.take()
             {
                 bootstrap = brokers;
                 continue;
             }
             let credentials = credentials.clone();
             let env = self.backend.env.clone();
-            let (writer, timestamps) = Default::default();
             let schemas = Arc::clone(&self.schemas);
             let caller = Caller {
                 credentials,
                 admin,
                 env,
-                writer,
-                timestamps,
+                writer: Mutex::default(),
+                timestamps: Mutex::default(),
                 schemas,
                 other_registry: self.backend.registry.clone(),
             };
@@ -356,9 +359,9 @@ impl Caller {
             let outcomes = self.admin.look_up_topics(&[name], allow_auto_creation).await?;
             let may_appear =
                 outcomes.values().any(|outcome| outcome.as_ref().is_err_and(ClientError::retriable));
-            match pauses.next().filter(|_| may_appear) {
-                Some(pause) => sleep(Duration::from_millis(pause)).await,
-                None => return only(outcomes),
+            match pauses.next() {
+                Some(pause) if may_appear => sleep(Duration::from_millis(pause)).await,
+                _ => return only(outcomes),
             }
         }
     }
@@ -401,8 +404,13 @@ pub(crate) async fn log_ranges(
     partitions: Vec<TopicPartition>,
     warnings: &mut Warnings,
 ) -> Result<LogRanges> {
-    let outcomes = admin.log_ranges(&partitions).await?.into_iter();
-    Ok(outcomes.filter_map(|(name, range)| Some((name, warnings.known("offsets", range)?))).collect())
+    let mut ranges = LogRanges::new();
+    for (name, outcome) in admin.log_ranges(&partitions).await? {
+        if let Some(range) = warnings.known("offsets", outcome) {
+            ranges.insert(name, range);
+        }
+    }
+    Ok(ranges)
 }
 
 /// The offsets that each partition holds.

@@ -47,11 +47,13 @@ pub(crate) async fn accept(app: Arc<App>, listener: TcpListener, mut certificate
     let mut open: VecDeque<Weak<Peer>> = VecDeque::new();
     let mut accepted_since_pause = 0;
     while let Some(accepted) = app.stop.run_until_cancelled(listener.accept()).await {
-        let Ok((stream, address)) =
-            accepted.inspect_err(|error| tracing::warn!(%error, "cannot accept an HTTP connection"))
-        else {
-            sleep(ACCEPT_RETRY).await;
-            continue;
+        let (stream, address) = match accepted {
+            Ok(connection) => connection,
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept an HTTP connection");
+                sleep(ACCEPT_RETRY).await;
+                continue;
+            }
         };
         if descriptors::is_for_nodes(&*stream) {
             tracing::warn!("rejected an HTTP connection, because too many files are open; raise `ulimit -n`");
@@ -68,18 +70,17 @@ pub(crate) async fn accept(app: Arc<App>, listener: TcpListener, mut certificate
             Some(certificate) => Some(certificate.current(&app).await),
             None => None,
         };
-        let (certificate_user, has_request, is_accepted, evicted) = Default::default();
         let address = address.ip().to_canonical();
         let user = Mutex::new(user_at(address).into());
         let peer = Arc::new(Peer {
             user,
             app: Arc::clone(&app),
             address,
-            certificate_user,
-            has_request,
-            is_accepted,
+            certificate_user: Default::default(),
+            has_request: false.into(),
+            is_accepted: false.into(),
             is_busy: true.into(),
-            evicted,
+            evicted: Default::default(),
         });
         open.push_back(Arc::downgrade(&peer));
         app.spawn("http-connection", async move {
@@ -125,7 +126,9 @@ fn make_room(open: &mut VecDeque<Weak<Peer>>, count_max: usize) {
 fn keep_largest_group(peers: &mut Vec<Arc<Peer>>, key_of: fn(&Peer) -> Option<Arc<str>>) {
     let keys: Vec<_> = peers.iter().map(|peer| key_of(peer)).collect();
     let mut counts = HashMap::new();
-    keys.iter().for_each(|key| *counts.entry(key).or_insert(0) += 1);
+    for key in &keys {
+        *counts.entry(key).or_insert(0) += 1;
+    }
     let largest = counts.values().copied().max();
     let mut sizes = keys.iter().map(|key| counts[key]);
     peers.retain(|_| sizes.next() == largest);
@@ -205,7 +208,7 @@ impl Certificate {
                 Err(why) => defect = Some(why),
             }
         }
-        if let Some(error) = defect.filter(|_| !works) {
+        if !works && let Some(error) = defect {
             tracing::warn!(%error, "clients will reject the certificate of HTTP");
         }
         Ok(Some(Self { own, checked_at: env.now() }))

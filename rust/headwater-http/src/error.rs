@@ -210,14 +210,22 @@ impl Warnings {
 
     /// Returns these warnings, followed by `later`.
     pub(crate) fn and(mut self, later: Self) -> Self {
-        later.listed.iter().for_each(|warning| self.add(warning));
+        for warning in &later.listed {
+            self.add(warning);
+        }
         self.others += later.others;
         self
     }
 
     /// Returns the value of `outcome`, or adds that `what` is unknown.
     pub(crate) fn known<T>(&mut self, what: &str, outcome: Result<T, impl Display>) -> Option<T> {
-        outcome.map_err(|error| self.add(format_args!("{what} unknown: {error}"))).ok()
+        match outcome {
+            Ok(value) => Some(value),
+            Err(error) => {
+                self.add(format_args!("{what} unknown: {error}"));
+                None
+            }
+        }
     }
 
     pub(crate) fn count(&self) -> usize {

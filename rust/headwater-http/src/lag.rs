@@ -22,9 +22,9 @@ use crate::records::decode;
 const GROUPS_AT_ONCE: usize = 16;
 /// How long one answer may spend on reading groups, and again on reading records.
 const STEP_TIMEOUT: Duration = Duration::from_secs(4);
-/// The smallest maps of a group.
+/// The memory of a group's maps at their smallest size.
 const GROUP_BYTES: usize = 3 << 10;
-/// A group, a member or a partition, without its names.
+/// The memory of a group, a member or a partition, without its names.
 const ROW_BYTES: usize = 200;
 const TIMESTAMPS_MAX: usize = 100_000;
 /// Only one batch of each partition is needed, but its size is unknown. The first fetch asks for few bytes.
@@ -35,11 +35,13 @@ pub(crate) async fn read_all(call: &Call, nodes: Vec<i32>, warnings: &mut Warnin
     let admin = call.briefly();
     let mut ids = BTreeSet::new();
     let mut bytes = 0_usize;
-    // Beyond it, the largest groups are left out.
+    // If the groups need more memory than this, the largest ones are left out.
     let bytes_max = 2 * call.app.budgets.responses.capacity();
     let mut by_size = BTreeMap::<(usize, String), GroupLag>::new();
     for listed in join_all(nodes.into_iter().map(|node| admin.list_groups_at(node))).await {
-        ids.extend(warnings.known("groups", listed).into_iter().flatten().map(|group| group.group_id));
+        if let Some(groups) = warnings.known("groups", listed) {
+            ids.extend(groups.into_iter().map(|group| group.group_id));
+        }
     }
     let mut outcomes = stream::iter(ids).map(|id| admin.group_positions(id)).buffer_unordered(GROUPS_AT_ONCE);
     let reading = async {
@@ -90,7 +92,10 @@ pub(crate) async fn measure(
     for group in groups {
         for (name, lag) in &mut group.partitions {
             let Some((range, count)) = lag.log.clone().zip(lag.lag()) else { continue };
-            let next = lag.committed.filter(|_| count > 0).unwrap_or(range.end);
+            let next = match lag.committed {
+                Some(committed) if count > 0 => committed,
+                _ => range.end,
+            };
             ranges.insert(name.clone(), range.clone());
             match next.max(range.start) {
                 next if next >= range.end => lag.seconds = Some(0.0),
@@ -122,7 +127,9 @@ pub(crate) async fn measure(
         for lag in behind.remove(&position).into_iter().flatten() {
             lag.seconds = written_ms.map(|written_ms| (now_ms - written_ms).max(0) as f64 / 1000.0);
         }
-        cache.extend(timestamp.map(|timestamp| (key(position), timestamp)));
+        if let Some(timestamp) = timestamp {
+            cache.insert(key(position), timestamp);
+        }
     }
     Ok(())
 }
@@ -147,13 +154,13 @@ impl Search {
                     open.iter().filter_map(|(name, gaps)| Some((name.clone(), gaps.last()?.end))).collect();
                 let mut needs_more_bytes = false;
                 for (name, outcome) in call.briefly().fetch(&offsets, bytes, isolation).await? {
-                    let (Some(mut gaps), end) = (open.remove(&name), ranges[&name].end) else { continue };
+                    let end = ranges[&name].end;
+                    let Some(mut gaps) = open.remove(&name) else { continue };
                     let outcome = decode(&call.app, &call.user, move || with_timestamp(outcome?)).await;
-                    let (Some((fetched, timestamp)), Some(gap)) =
-                        (warnings.known("lag in seconds", outcome), gaps.pop())
-                    else {
+                    let Some((fetched, timestamp)) = warnings.known("lag in seconds", outcome) else {
                         continue;
                     };
+                    let Some(gap) = gaps.pop() else { continue };
                     let gap = gap.start..fetched.end_offset;
                     if timestamp.is_some() || gap.end >= end {
                         self.found.push(((name.clone(), gap.start), timestamp));
@@ -165,7 +172,9 @@ impl Search {
                         needs_more_bytes = true;
                         gaps.push(gap);
                     }
-                    open.extend((!gaps.is_empty()).then_some((name, gaps)));
+                    if !gaps.is_empty() {
+                        open.insert(name, gaps);
+                    }
                 }
                 if needs_more_bytes {
                     bytes = (bytes * 4).min(FETCH_BYTES.end);

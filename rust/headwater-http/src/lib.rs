@@ -174,12 +174,15 @@ impl Server {
     /// # Errors
     /// [`StartError`].
     pub fn start(env: &Env, listener: TcpListener, config: Config) -> Result<Self, StartError> {
-        let certificate =
-            config.tls.as_ref().map(|tls| Certificate::load(env, tls, &config.hosts)).transpose()?.flatten();
+        let certificate = match &config.tls {
+            Some(tls) => Certificate::load(env, tls, &config.hosts)?,
+            None => None,
+        };
         let mut address = listener.local_addr()?;
         let missing = match config.login {
             Login::Anonymous => Some("a login"),
-            _ => certificate.is_none().then_some("TLS"),
+            _ if certificate.is_none() => Some("TLS"),
+            _ => None,
         };
         let public = listener.local_addrs()?.into_iter().find(|address| !address.ip().is_loopback());
         if let Some((missing, address)) = missing.zip(public) {
@@ -193,17 +196,16 @@ impl Server {
         }
         let url =
             format!("{}://{address}{}", if certificate.is_some() { "https" } else { "http" }, config.prefix);
-        let (callers, stop, tasks) = Default::default();
         let budgets = Budgets::new(config.memory);
         let app = Arc::new(App {
             env: env.clone(),
             config,
-            callers,
+            callers: OnceLock::new(),
             tokens: Tokens::new(env),
             audit: Audit::default(),
             budgets,
-            stop,
-            tasks,
+            stop: CancellationToken::new(),
+            tasks: TaskTracker::new(),
         });
         app.spawn("http-accept", connection::accept(Arc::clone(&app), listener, certificate));
         let own = Arc::clone(&app);
@@ -214,7 +216,9 @@ impl Server {
     /// Starts to serve a cluster. Later calls do nothing.
     pub fn attach(&self, backend: Backend) {
         if let Some(shared) = backend.node.as_ref().and_then(|node| node.certificates()) {
-            self.app.config.hosts.iter().for_each(|host| shared.add_host(host));
+            for host in &self.app.config.hosts {
+                shared.add_host(host);
+            }
         }
         self.app.callers.get_or_init(|| Callers::new(&self.app, backend));
     }

@@ -40,7 +40,7 @@ pub(crate) struct Tokens {
 #[derive(Clone)]
 pub(crate) struct Grant {
     credentials: Credentials,
-    /// The token ends with the password, even if the user gets the same one again.
+    /// A change of the password ends the token, even if the user gets the same password again.
     password_version: Option<u64>,
     /// `None` for the owner's token.
     expires_at: Option<Instant>,
@@ -87,7 +87,9 @@ impl Tokens {
         grants.retain(|_, grant| grant.is_valid(now));
         let own = grants.iter().filter(|(_, grant)| grant.credentials == credentials);
         let own: Vec<_> = own.filter_map(|(token, grant)| Some((grant.expires_at?, token.clone()))).collect();
-        if let Some((_, first)) = own.iter().min().filter(|_| own.len() >= TOKENS_PER_CALLER_MAX) {
+        if own.len() >= TOKENS_PER_CALLER_MAX
+            && let Some((_, first)) = own.iter().min()
+        {
             grants.remove(first);
         }
         if grants.len() >= TOKENS_MAX {
@@ -150,8 +152,11 @@ fn authorization(headers: &HeaderMap) -> Option<Credentials> {
     let (user, password) = pair.split_once(':')?;
     // The client trims the name, and ACLs must be checked for the name that has logged in.
     let user = user.trim();
-    (scheme.eq_ignore_ascii_case("basic") && !user.is_empty() && !password.is_empty() && !pair.contains('\0'))
-        .then(|| Credentials::Password { user: user.into(), password: password.into() })
+    if !scheme.eq_ignore_ascii_case("basic") || user.is_empty() || password.is_empty() || pair.contains('\0')
+    {
+        return None;
+    }
+    Some(Credentials::Password { user: user.into(), password: password.into() })
 }
 
 /// Extracts the caller of a request, and rejects the request without a valid login.
@@ -223,7 +228,7 @@ impl FromRequestParts<()> for AdminCall {
     async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<Self> {
         let call = Call::from_request_parts(parts, &()).await?;
         let _slot = budgets::take(&call.app.budgets.calls, &call.user, 1).await?;
-        // The calls before it in the queue have added their responses.
+        // Check again, because the calls that were ahead in the queue have added their responses since.
         call.room().await?;
         Ok(Self { _slot, call })
     }
@@ -246,7 +251,8 @@ pub(crate) async fn create_token(call: Call, headers: HeaderMap) -> Result<Json<
     let now = env.now();
     // A token never outlives the one that created it, or a leaked link could be renewed forever.
     let expires_at = match tokens.find(env, &headers) {
-        Some(grant) => grant.expires_at.into_iter().fold(now + LINK_LIFETIME, Instant::min),
+        Some(Grant { expires_at: Some(end), .. }) => end.min(now + LINK_LIFETIME),
+        Some(_) => now + LINK_LIFETIME,
         None if authorization(&headers).as_ref() == Some(&call.credentials) => now + SESSION_LIFETIME,
         None => now + LINK_LIFETIME,
     };

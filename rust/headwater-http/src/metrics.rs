@@ -91,8 +91,8 @@ pub(crate) async fn scrape(mut parts: Parts) -> Result<Response> {
         let too_slow = |_| Err(Error::not_ready("the cluster has not answered in time"));
         scrape.warnings.known("offsets and lag", outcome.unwrap_or_else(too_slow));
     }
-    Ok(([(CONTENT_TYPE, MEDIA_TYPE)], scrape.finish() + &peer.app.budgets.metrics() + &of_node.await)
-        .into_response())
+    let text = scrape.finish() + &peer.app.budgets.metrics() + &of_node.await;
+    Ok(([(CONTENT_TYPE, MEDIA_TYPE)], text).into_response())
 }
 
 fn cluster_timeout(parts: &Parts) -> Duration {
@@ -113,9 +113,13 @@ async fn authorize(peer: &Peer, call: Option<&Call>, node: &dyn Node) -> Result<
         Some((_, Credentials::Password { user, .. })) => Some(&**user),
         _ => peer.certificate_user.get().map(String::as_str),
     };
-    let denied =
-        || Error::kafka(ErrorCode::ClusterAuthorizationFailed, "metrics need `describe` on the cluster");
-    node.may_see_metrics(user, peer.address).then_some(()).ok_or_else(denied)
+    if !node.may_see_metrics(user, peer.address) {
+        return Err(Error::kafka(
+            ErrorCode::ClusterAuthorizationFailed,
+            "metrics need `describe` on the cluster",
+        ));
+    }
+    Ok(())
 }
 
 #[derive(Default)]
@@ -168,7 +172,9 @@ impl Scrape {
         }
         let mut groups = lag::read_all(call, nodes, &mut self.warnings).await;
         lag::measure(call, &metadata, &mut groups, &mut self.warnings).await?;
-        groups.iter().for_each(|group| self.add_group(group));
+        for group in &groups {
+            self.add_group(group);
+        }
         Ok(())
     }
 
@@ -194,7 +200,9 @@ impl Scrape {
                 self.add(REPLICAS, &labels, partition.replicas.len());
                 self.add(ISR, &labels, partition.isr.len());
                 self.add(UNDER_REPLICATED, &labels, u8::from(partition.isr.len() < partition.replicas.len()));
-                led.extend(partition.leader.map(|_| name));
+                if partition.leader.is_some() {
+                    led.push(name);
+                }
             }
         }
         led
@@ -222,12 +230,18 @@ impl Scrape {
         let mut sums = BTreeMap::new();
         for (name, lag) in &group.partitions {
             let (offsets, uncommitted) = sums.entry(&name.topic).or_insert((0_i64, 0));
-            *uncommitted += usize::from(lag.lacks_commit());
+            if lag.lacks_commit() {
+                *uncommitted += 1_usize;
+            }
             let Some(committed) = lag.committed else { continue };
             let labels = format!("{of_group},{}", partition_labels(name));
             self.add(COMMITTED, &labels, committed);
-            lag.lag().into_iter().for_each(|lag| self.add(LAG, &labels, lag));
-            lag.seconds.into_iter().for_each(|seconds| self.add(LAG_SECONDS, &labels, seconds));
+            if let Some(count) = lag.lag() {
+                self.add(LAG, &labels, count);
+            }
+            if let Some(seconds) = lag.seconds {
+                self.add(LAG_SECONDS, &labels, seconds);
+            }
             *offsets = offsets.saturating_add(committed);
         }
         for (topic, total) in &group.topics {

@@ -37,10 +37,15 @@ pub(crate) fn check_site(headers: &HeaderMap) -> Result<()> {
         }
         (None, None) => true,
     };
-    is_own.then_some(()).ok_or_else(|| {
-        Error::new(StatusCode::FORBIDDEN, "CROSS_SITE_REQUEST", "pages of other sites cannot use this server")
-            .hint("enter the URL in the address bar, or call it from a program; a proxy must pass on `Host`")
-    })
+    if is_own {
+        return Ok(());
+    }
+    Err(Error::new(
+        StatusCode::FORBIDDEN,
+        "CROSS_SITE_REQUEST",
+        "pages of other sites cannot use this server",
+    )
+    .hint("enter the URL in the address bar, or call it from a program; a proxy must pass on `Host`"))
 }
 
 #[cfg(test)]

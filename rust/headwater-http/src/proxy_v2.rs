@@ -59,11 +59,8 @@ pub(crate) async fn partition(
 pub(crate) async fn offsets(call: AdminCall, Path((topic, index)): Path<(String, i32)>) -> Result<Response> {
     find(&call, &topic, index).await?;
     let mut warnings = Warnings::default();
-    match log_ranges(&call.briefly(), vec![TopicPartition::new(topic, index)], &mut warnings)
-        .await?
-        .values()
-        .next()
-    {
+    let ranges = log_ranges(&call.briefly(), vec![TopicPartition::new(topic, index)], &mut warnings).await?;
+    match ranges.values().next() {
         Some(range) => Ok(answer(json!({ "beginning_offset": range.start, "end_offset": range.end }))),
         None => Err(Error::kafka(ErrorCode::LeaderNotAvailable, warnings.first().unwrap_or_default())),
     }

@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::login::AdminCall;
 use crate::request::{Body, OTHER_BODY_BYTES_MAX, header};
 
-/// The form of another site can send none of them.
+/// The accepted types of a body. An HTML form on another site cannot send any of them.
 const BODY_TYPES: [&str; 4] =
     [MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json", "application/octet-stream"];
 

@@ -149,9 +149,12 @@ impl Body {
         if !self.bytes.trim_ascii_start().starts_with(b"{") {
             return Err(Error::invalid("the body must be a JSON object"));
         }
-        serde_json::from_slice(&self.bytes).map_err(|error| match error.is_data() {
-            true => Error::unprocessable(error.to_string()),
-            false => Error::invalid(format!("invalid JSON: {error}")),
+        serde_json::from_slice(&self.bytes).map_err(|error| {
+            if error.is_data() {
+                Error::unprocessable(error.to_string())
+            } else {
+                Error::invalid(format!("invalid JSON: {error}"))
+            }
         })
     }
 

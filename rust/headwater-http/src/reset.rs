@@ -52,8 +52,8 @@ pub async fn plan(
     let places = (to, &ScanBound::LATEST);
     let selection =
         Selection::in_topic(admin, topic, partitions.as_ref(), places, IsolationLevel::ReadUncommitted)
-            .await?
-            .complete()?;
+            .await?;
+    let selection = selection.complete()?;
     let mut previous = admin.list_group_offsets(group, None).await?;
     let moves = selection.ranges.iter().map(|(partition, range)| Move {
         topic: topic.name.clone(),

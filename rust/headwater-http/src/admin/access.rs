@@ -52,9 +52,8 @@ pub(crate) async fn delete_user(call: AdminCall, Path(user): Path<String>) -> Do
         return Err(Error::invalid("users cannot delete themselves").hint("log in as another administrator"));
     }
     let mechanisms = only(call.admin.describe_scram_credentials(Some(&[&user])).await?)?.into_keys();
-    call.admin
-        .alter_scram_credentials(&user, &mechanisms.map(|mechanism| (mechanism, None)).collect())
-        .await?;
+    let changes = mechanisms.map(|mechanism| (mechanism, None)).collect();
+    call.admin.alter_scram_credentials(&user, &changes).await?;
     call.app.callers()?.forget(&user);
     Ok(NoContent)
 }
@@ -105,7 +104,9 @@ pub(crate) async fn acls(call: AdminCall) -> Answer {
 }
 
 pub(crate) async fn create_acl(call: AdminCall, JsonBody(fields): JsonBody<AclFields>) -> Done {
-    only(call.admin.create_acls(&[fields.parse().map_err(Error::unprocessable)?]).await?).map(|()| NoContent)
+    let acl = fields.parse().map_err(Error::unprocessable)?;
+    only(call.admin.create_acls(&[acl]).await?)?;
+    Ok(NoContent)
 }
 
 pub(crate) async fn delete_acl(call: AdminCall, Query(fields): Query<AclFields>) -> Done {

@@ -73,8 +73,12 @@ pub(crate) async fn transactions(call: AdminCall) -> Answer {
     let admin = call.briefly();
     let mut warnings = Warnings::default();
     let outcomes = join_all(call.nodes().await?.into_iter().map(|node| admin.open_transactions(node))).await;
-    let mut open: Vec<_> =
-        outcomes.into_iter().filter_map(|one| warnings.known("transactions", one)).flatten().collect();
+    let mut open = Vec::new();
+    for outcome in outcomes {
+        if let Some(transactions) = warnings.known("transactions", outcome) {
+            open.extend(transactions);
+        }
+    }
     open.sort_by_key(|transaction| transaction.start_time_ms);
     let now_ms = call.app.env.wall_ms();
     let transactions = open.iter().map(|transaction| {

@@ -73,14 +73,19 @@ async fn describe(call: &Call, resource: ConfigResource) -> Answer {
     let mut entries = only(call.admin.describe_configs(&[resource]).await?)?;
     entries.sort_by(|one, other| one.name.cmp(&other.name));
     let configs = entries.iter().map(|entry| {
-        let source = (1..)
-            .zip(["topic", "node", "cluster", "static", "default"])
-            .chain([(8, "group")])
-            .find(|(code, _)| *code == entry.source);
+        let source = match entry.source {
+            1 => "topic",
+            2 => "node",
+            3 => "cluster",
+            4 => "static",
+            5 => "default",
+            8 => "group",
+            _ => "unknown",
+        };
         json!({
             "name": entry.name,
             "value": entry.value,
-            "source": source.map_or("unknown", |(_, name)| name),
+            "source": source,
             "read_only": entry.read_only,
             "sensitive": entry.sensitive,
             "documentation": entry.documentation,

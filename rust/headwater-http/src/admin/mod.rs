@@ -18,7 +18,8 @@ type Done = Result<NoContent>;
 
 /// Adds the topic and the partition to an object.
 fn located(name: &TopicPartition, mut object: Value) -> Value {
-    (object["topic"], object["partition"]) = (json!(*name.topic), json!(name.partition));
+    object["topic"] = json!(*name.topic);
+    object["partition"] = json!(name.partition);
     object
 }
 

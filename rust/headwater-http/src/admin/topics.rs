@@ -48,16 +48,21 @@ impl Logs {
         let directories =
             join_all(by_leader.iter().map(|(leader, names)| admin.describe_log_dirs(*leader, Some(names))));
         let mirrors = admin.describe_mirrors(Some(&names));
-        let (ranges, mut directories, mirrors) =
+        let (ranges, directories, mirrors) =
             tokio::join!(log_ranges(&admin, led, &mut warnings), directories, mirrors);
-        // Most users may not see sizes, and that is no problem to warn of.
-        directories.retain(|outcome| !outcome.as_ref().is_err_and(ClientError::is_authorization));
-        let directories =
-            directories.into_iter().filter_map(|outcome| warnings.known("sizes", outcome)).flatten();
-        let directories = Vec::from_iter(directories);
+        let mut known = Vec::new();
+        for outcome in directories {
+            // Most users may not see sizes, so a denial is not worth a warning.
+            if outcome.as_ref().is_err_and(ClientError::is_authorization) {
+                continue;
+            }
+            if let Some(found) = warnings.known("sizes", outcome) {
+                known.extend(found);
+            }
+        }
         Ok(Self {
-            holds: RetentionHold::of_topics(&directories, |_| true),
-            sizes: directories.into_iter().flat_map(|directory| directory.sizes).collect(),
+            holds: RetentionHold::of_topics(&known, |_| true),
+            sizes: known.into_iter().flat_map(|directory| directory.sizes).collect(),
             ranges: ranges?,
             mirrors: warnings.known("mirrors", mirrors).unwrap_or_default(),
             warnings,

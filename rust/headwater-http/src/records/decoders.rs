@@ -45,7 +45,10 @@ impl Decoders {
         bad_rows: Option<BadRows>,
     ) -> Result<Option<Self>> {
         if !decode && formats == [None; 2] {
-            return bad_rows.map_or(Ok(None), |_| Err(Error::invalid("`bad_rows` needs `decode=true`")));
+            if bad_rows.is_some() {
+                return Err(Error::invalid("`bad_rows` needs `decode=true`"));
+            }
+            return Ok(None);
         }
         let [key, value] = formats.map(|format| format.unwrap_or(Format::Auto).into());
         let decoding = Decoding {
@@ -66,10 +69,10 @@ impl Decoders {
         for (decoder, (name, text)) in
             self.parts.iter_mut().zip([("key", &mut decoded.key), ("value", &mut decoded.value)])
         {
-            let result = self
-                .failure
-                .clone()
-                .map_or_else(|| Handle::current().block_on(decoder.decode(topic, record)), Err);
+            let result = match &self.failure {
+                Some(failure) => Err(failure.clone()),
+                None => Handle::current().block_on(decoder.decode(topic, record)),
+            };
             match result {
                 Ok(None) => {}
                 Ok(Some(Ok(json))) if json.len() <= TEXT_BYTES_MAX => {
@@ -82,6 +85,6 @@ impl Decoders {
                 Err(failure) => decoded.error = Some(self.failure.insert(failure).clone()),
             }
         }
-        Some(decoded).filter(|decoded| *decoded != Decoded::default())
+        (decoded != Decoded::default()).then_some(decoded)
     }
 }

@@ -55,8 +55,12 @@ fn parsed<T: std::str::FromStr<Err = String>>(name: &str, text: &Option<String>)
 
 impl Parameters {
     fn table(&self, call: &Call) -> Result<TableOptions> {
-        let envelope = self.envelope.as_deref().map_or(Ok(None), Envelope::parse);
-        let envelope = envelope.map_err(|reason| Error::invalid(format!("`envelope` {reason}")))?;
+        let envelope = match &self.envelope {
+            Some(name) => {
+                Envelope::parse(name).map_err(|reason| Error::invalid(format!("`envelope` {reason}")))?
+            }
+            None => None,
+        };
         let format = parsed("value_format", &self.value_format)?.or(envelope.and(Some(Format::Auto)));
         let decoding = Decoding {
             value: format.unwrap_or_default().into(),
@@ -100,7 +104,7 @@ pub(crate) async fn download(
         return Err(Error::invalid("with HTTP/1.0, a download that fails would look complete")
             .hint("use HTTP/1.1; for nginx, set `proxy_http_version 1.1`"));
     }
-    // First, because parsed columns and schemas are much larger than their text.
+    // Reserve the memory before parsing, because parsed columns and schemas are much larger than their text.
     let slot = call.reserve(DOWNLOAD_BYTES).await?;
     let mut table = parameters.table(&call)?;
     call.topic(&topic).await?;
@@ -115,10 +119,14 @@ pub(crate) async fn download(
         partitions: parameters.partitions.map(|partitions| partitions.0.into_iter().collect()),
         limits: BatchLimits { rows: BATCH_ROWS, bytes: BATCH_BYTES, decompressed: table.decoding.limit.0 },
         piece_bytes: BATCH_BYTES,
-        interrupt: Arc::new(move || match own_env.now() < deadline {
-            _ if client.is_closed() => Err(Interruption::Cancelled),
-            true => Ok(()),
-            false => Err(Interruption::DeadlinePassed),
+        interrupt: Arc::new(move || {
+            if client.is_closed() {
+                Err(Interruption::Cancelled)
+            } else if own_env.now() >= deadline {
+                Err(Interruption::DeadlinePassed)
+            } else {
+                Ok(())
+            }
         }),
         ..ScanPlan::default()
     };
@@ -167,7 +175,10 @@ impl HttpBody for Pieces {
             .unwrap_or_else(|| Err(Error::not_ready("the scan has stopped")));
         let piece = piece.inspect_err(|error| tracing::warn!(reason = error.message, "download failed"))?;
         self.is_complete = piece.is_trailers();
-        Poll::Ready((!piece.trailers_ref().is_some_and(HeaderMap::is_empty)).then_some(Ok(piece)))
+        if piece.trailers_ref().is_some_and(HeaderMap::is_empty) {
+            return Poll::Ready(None);
+        }
+        Poll::Ready(Some(Ok(piece)))
     }
 }
 

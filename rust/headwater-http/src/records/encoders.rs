@@ -43,7 +43,7 @@ pub(super) async fn encode(
     let encoded = decode(&call.app, &call.user, move || all.collect::<Result<Vec<_>>>()).await?;
     for (record, encoded) in records.iter_mut().zip(encoded) {
         *bytes(record, part) = encoded.map(Cow::Owned);
-        // Readers prefer this header, which names the schema of the bytes that the text came from.
+        // Remove the schema header of the original bytes. Readers would prefer it to the schema of the new ones.
         record.headers.retain(|(key, _)| key != part.header().as_bytes());
     }
     Ok(())

@@ -72,19 +72,16 @@ impl Search {
                 )));
             }
         }
-        let filter = filter.filter(|text| !text.trim().is_empty()).map(str::parse).transpose();
-        Ok(Self {
-            text: text
-                .filter(|text| !text.is_empty())
-                .map(Text::new)
-                .transpose()
-                .map_err(Error::malformed)?,
-            place,
-            filter: filter.map_err(|reason: Explanation| Error::invalid(reason.between("`filter` ", "")))?,
-            decoders,
-            uncommitted: BTreeMap::new(),
-            memory,
-        })
+        let text = match text {
+            Some(text) if !text.is_empty() => Some(Text::new(text).map_err(Error::malformed)?),
+            _ => None,
+        };
+        let invalid = |reason: Explanation| Error::invalid(reason.between("`filter` ", ""));
+        let filter = match filter {
+            Some(text) if !text.trim().is_empty() => Some(text.parse().map_err(invalid)?),
+            _ => None,
+        };
+        Ok(Self { text, place, filter, decoders, uncommitted: BTreeMap::new(), memory })
     }
 
     /// Finds the open and aborted records in the responses that are searched next.
@@ -101,11 +98,9 @@ impl Search {
         };
         let mut answers = stream::iter(0..responses.len()).map(ask).buffer_unordered(PARTITIONS_AT_ONCE);
         while let Some((partition, batches)) = answers.next().await {
-            self.uncommitted.extend(
-                batches
-                    .into_iter()
-                    .map(|(offsets, state)| ((partition, offsets.start), (offsets.end, state))),
-            );
+            for (offsets, state) in batches {
+                self.uncommitted.insert((partition, offsets.start), (offsets.end, state));
+            }
         }
     }
 
@@ -139,10 +134,12 @@ impl Search {
         });
         let is_match = self.matches(&shown)
             && self.filter.as_ref().is_none_or(|filter| filter.matches(shown.key, shown.value));
+        if !is_match {
+            return None;
+        }
         let bytes_max = self.memory.limit(JSON_BYTES_MAX);
-        is_match.then(|| {
-            to_json(fetched, record, decoded, self.transaction(fetched.partition, record.offset), bytes_max)
-        })
+        let transaction = self.transaction(fetched.partition, record.offset);
+        Some(to_json(fetched, record, decoded, transaction, bytes_max))
     }
 
     fn matches(&self, record: &RecordView<'_>) -> bool {

@@ -122,7 +122,7 @@ pub(crate) async fn read(
         return Err(Error::invalid(format!("`limit` must be from 1 to {RECORDS_MAX}")));
     }
     let slot = call.reserve(PAGE_BYTES).await?;
-    // A filter would match no record that has a schema.
+    // A filter implies decoding. Otherwise it would match no record that has a schema.
     let decode = decode || filter.is_some();
     let decoders = Decoders::new(&call, decode, [key_format, value_format], bad_rows)?;
     let search =
@@ -186,9 +186,8 @@ async fn fill(
         let mut responses = Vec::new();
         for (name, outcome) in call.briefly().fetch(&offsets, PARTITION_FETCH_BYTES, isolation_level).await? {
             match outcome {
-                Ok(fetched) => {
-                    responses.extend((fetched.end_offset > fetched.start_offset).then_some(fetched))
-                }
+                Ok(fetched) if fetched.end_offset > fetched.start_offset => responses.push(fetched),
+                Ok(_) => {}
                 Err(error) if error.retriable() => {
                     selection.warnings.add(format_args!("cannot read {name}: {error}"));
                     page.partition(name.partition).is_stopped = true;
@@ -203,7 +202,10 @@ async fn fill(
         let own_env = env.clone();
         let add = move || {
             let is_late = || own_env.now() >= deadline;
-            responses.into_iter().try_for_each(|fetched| page.add(fetched, &is_late)).map(|()| (page, slot))
+            for fetched in responses {
+                page.add(fetched, &is_late)?;
+            }
+            Ok::<_, Error>((page, slot))
         };
         (page, slot) = decode(&call.app, &call.user, add).await?;
     }
@@ -364,12 +366,14 @@ impl Page {
             while self.overflows(last.len(), bytes)
                 && let Some(dropped) = last.pop_front()
             {
-                bytes = bytes - dropped.size();
+                bytes -= dropped.size();
                 first = dropped.offset + 1;
             }
         }
         self.partition(index).unread.end = first;
-        while let Some(found) = last.pop_back().filter(|_| !self.partition(index).is_stopped) {
+        while !self.partition(index).is_stopped
+            && let Some(found) = last.pop_back()
+        {
             self.offer(index, found);
         }
         Ok(())

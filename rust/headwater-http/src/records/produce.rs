@@ -53,8 +53,12 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for RecordsVisitor<T> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Records<T>, A::Error> {
-        let records = std::iter::from_fn(|| list.next_element().transpose()).take(RECORDS_MAX + 1);
-        let records: Vec<T> = records.collect::<Result<_, _>>()?;
+        let mut records = Vec::new();
+        while records.len() <= RECORDS_MAX
+            && let Some(record) = list.next_element()?
+        {
+            records.push(record);
+        }
         match records.len() {
             1..=RECORDS_MAX => Ok(Records(records)),
             count => Err(A::Error::invalid_length(count, &self)),
@@ -113,11 +117,14 @@ impl Written {
 
     /// Returns the records that were rejected as invalid, and keep their order if they are sent again.
     fn rejected(&self) -> Vec<usize> {
+        if self.error.is_none() {
+            return Vec::new();
+        }
         let rejections =
             [ErrorCode::InvalidRecord, ErrorCode::InvalidTimestamp].map(|code| Some(code.name()));
         let mut rejected = Vec::new();
         let mut with_later_records = BTreeSet::new();
-        for (index, outcome) in self.offsets.iter().enumerate().rev().take_while(|_| self.error.is_some()) {
+        for (index, outcome) in self.offsets.iter().enumerate().rev() {
             if !rejections.contains(&outcome.error) {
                 with_later_records.insert(outcome.partition);
             } else if !with_later_records.contains(&outcome.partition) {
@@ -197,9 +204,14 @@ pub(crate) async fn write(
         let handle = alone.existing_topic(topic).map_err(ClientError::from)?;
         let again = Vec::from_iter(rejected.iter().map(|index| &records[*index]));
         let again = Box::pin(send(&alone, &handle, again.into_iter())).await;
-        rejected.into_iter().zip(again.offsets).for_each(|(index, outcome)| written.offsets[index] = outcome);
-        let has_failed = written.offsets.iter().any(|outcome| outcome.error.is_some());
-        written.error = again.error.or(written.error.filter(|_| has_failed));
+        for (index, outcome) in rejected.into_iter().zip(again.offsets) {
+            written.offsets[index] = outcome;
+        }
+        if again.error.is_some() {
+            written.error = again.error;
+        } else if written.offsets.iter().all(|outcome| outcome.error.is_none()) {
+            written.error = None;
+        }
     }
     // Drop the producer after a denial. It would keep rejecting the topic for a while after an ACL allows it.
     if written.error.as_ref().is_some_and(|error| error.status == StatusCode::FORBIDDEN) {
@@ -210,7 +222,9 @@ pub(crate) async fn write(
     let timestamps = stored.filter_map(|(record, _)| record.timestamp).filter(|timestamp| *timestamp >= 0);
     if let Some(oldest) = timestamps.min() {
         let warning = target.producer.retention_warning(topic, oldest).await;
-        written.warnings.extend(warning.map(|warning| warning.to_string()));
+        if let Some(warning) = warning {
+            written.warnings.push(warning.to_string());
+        }
     }
     Ok(written)
 }
@@ -228,21 +242,27 @@ async fn deletion(call: &Call, topic: &str) -> Error {
 }
 
 async fn look_up(call: &Call, name: &str, allow_auto_creation: bool) -> Result<Target> {
-    let topic = call
-        .look_up_topic(name, allow_auto_creation)
-        .await
-        .inspect_err(|_| call.writer.lock().forget(name))?;
+    let topic = match call.look_up_topic(name, allow_auto_creation).await {
+        Ok(topic) => topic,
+        Err(error) => {
+            call.writer.lock().forget(name);
+            return Err(error);
+        }
+    };
     let id = topic.topic_id;
     let partitions = topic.partitions.len() as i32;
     let topics = &mut call.writer.lock().topics;
-    if topics
-        .get(name)
-        .map_or(topics.len() >= TOPICS_MAX, |known| (known.id, known.partitions) != (id, partitions))
-    {
+    let needs_new_producer = match topics.get(name) {
+        Some(known) => known.id != id || known.partitions != partitions,
+        None => topics.len() >= TOPICS_MAX,
+    };
+    if needs_new_producer {
         topics.clear();
     }
-    let producer =
-        topics.values().next().map_or_else(|| new_producer(call), |other| Ok(other.producer.clone()))?;
+    let producer = match topics.values().next() {
+        Some(other) => other.producer.clone(),
+        None => new_producer(call)?,
+    };
     let handle = producer.existing_topic(name).map_err(ClientError::from)?;
     let target = Target { producer, handle, id, partitions, found_at: call.app.env.now() };
     topics.insert(name.to_owned(), target.clone());

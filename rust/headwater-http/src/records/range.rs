@@ -102,11 +102,13 @@ impl Selection {
         if ranges.is_empty() {
             return Err(Error::kafka(ErrorCode::LeaderNotAvailable, warnings.first().unwrap_or_default()));
         }
-        for (name, held) in held.iter().filter(|_| *end == ScanBound::LATEST) {
-            if let Some(offset) =
-                visible.get(&name.partition).copied().flatten().filter(|offset| *offset < held.end)
-            {
-                warnings.add(format_args!("an open transaction holds back {name} from offset {offset}"));
+        if *end == ScanBound::LATEST {
+            for (name, held) in &held {
+                if let Some(&Some(offset)) = visible.get(&name.partition)
+                    && offset < held.end
+                {
+                    warnings.add(format_args!("an open transaction holds back {name} from offset {offset}"));
+                }
             }
         }
         Ok(Self {
@@ -143,12 +145,10 @@ impl Selection {
 
     /// Fails unless all partitions are available.
     pub(crate) fn complete(self) -> Result<Self> {
-        match self.unavailable.is_empty() {
-            true => Ok(self),
-            false => {
-                Err(Error::kafka(ErrorCode::LeaderNotAvailable, self.warnings.first().unwrap_or_default()))
-            }
+        if self.unavailable.is_empty() {
+            return Ok(self);
         }
+        Err(Error::kafka(ErrorCode::LeaderNotAvailable, self.warnings.first().unwrap_or_default()))
     }
 }
 
@@ -200,16 +200,19 @@ impl Lookup<'_> {
                 _ => Ok(place.offset_in(name.partition, held).unwrap_or(unnamed(held))),
             };
             match known {
-                Ok(offset) => offsets.extend([(name.partition, Some(offset.clamp(held.start, held.end)))]),
-                Err(spec) => specs.extend([(name.clone(), spec)]),
+                Ok(offset) => {
+                    offsets.insert(name.partition, Some(offset.clamp(held.start, held.end)));
+                }
+                Err(spec) => {
+                    specs.insert(name.clone(), spec);
+                }
             }
         }
         for (name, outcome) in self.admin.list_offsets(&specs, self.isolation).await? {
-            let found = self.warnings.known("offsets", outcome);
+            let Some(found) = self.warnings.known("offsets", outcome) else { continue };
             let first = self.held.get(&name).map_or(0, |held| held.start);
             let counted_back = |end| place.offset_in(name.partition, &(first..end)).unwrap_or(end);
-            offsets
-                .extend(found.map(|found| (name.partition, found.map(|found| counted_back(found.offset)))));
+            offsets.insert(name.partition, found.map(|found| counted_back(found.offset)));
         }
         Ok(offsets)
     }

@@ -82,7 +82,7 @@ pub(crate) async fn follow(
 ) -> Result<Response> {
     let is_usual =
         call.credentials == Credentials::OfServer || call.app.budgets.reads.share(&call.user).held() == 0;
-    // First, because the parsed id is much larger than its text.
+    // Reserve the memory before parsing, because the parsed id is much larger than its text.
     let slot = call.reserve(if is_usual { USUAL_TAIL_BYTES } else { TAIL_BYTES }).await?;
     if let Some(id) = header(&headers, "last-event-id").filter(|id| !id.is_empty()) {
         let place = id.parse();
@@ -138,7 +138,7 @@ impl Tail {
         } = parameters;
         let start = start.unwrap_or(ScanBound::LATEST);
         let duration = read_duration("duration", duration, DURATION_MAX)?.unwrap_or(DURATION_MAX);
-        // A filter would match no record that has a schema.
+        // A filter implies decoding. Otherwise it would match no record that has a schema.
         let decode = decode || filter.is_some();
         let decoders = Decoders::new(&call, decode, [key_format, value_format], bad_rows)?;
         let search =
@@ -153,9 +153,13 @@ impl Tail {
             .take(1)
             .map(|(index, range)| (selection.name(*index), range.end))
             .collect();
-        let mut errors =
-            call.briefly().fetch(&first, 1, isolation_level).await?.into_values().filter_map(Result::err);
-        errors.find(|error| error.is_authorization()).map_or(Ok(()), Err)?;
+        for outcome in call.briefly().fetch(&first, 1, isolation_level).await?.into_values() {
+            if let Err(error) = outcome
+                && error.is_authorization()
+            {
+                return Err(error.into());
+            }
+        }
 
         let config = tail_config(&call, isolation_level);
         let consumer = ClusterSources::consumer(call.env.clone(), call.brokers(), config)?;
@@ -208,15 +212,8 @@ impl Tail {
         }
         let start = ScanBound::continuing(self.positions.clone(), topic.topic_id);
         let isolation_level = self.consumer.config().isolation_level;
-        match Selection::find(
-            &self.call,
-            &topic.name,
-            Some(&added),
-            (&start, &ScanBound::LATEST),
-            isolation_level,
-        )
-        .await
-        {
+        let places = (&start, &ScanBound::LATEST);
+        match Selection::find(&self.call, &topic.name, Some(&added), places, isolation_level).await {
             Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => Ok(()),
             found => self.assign(found?.starts()),
         }
