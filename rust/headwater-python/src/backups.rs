@@ -76,8 +76,10 @@ pub(crate) fn start_restore(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob> 
 #[pyfunction]
 pub(crate) fn start_backup_check(arguments: &Bound<'_, PyDict>) -> PyResult<CopyJob> {
     let is_full = arguments.as_any().get_item("full")?.is_truthy()?;
-    let source =
-        given(arguments, "source")?.map(|_| admin_in(arguments, "source", "source_config")).transpose()?;
+    let source = match given(arguments, "source")? {
+        Some(_) => Some(admin_in(arguments, "source", "source_config")?),
+        None => None,
+    };
     let bucket = bucket(arguments)?;
     let job = Job::new(&env()?, false);
     CopyJob::spawn(job.clone(), async move {
@@ -111,7 +113,10 @@ fn bucket(arguments: &Bound<'_, PyDict>) -> PyResult<Arc<dyn Bucket>> {
 }
 
 fn at(arguments: &Bound<'_, PyDict>) -> PyResult<At> {
-    given(arguments, "at")?.as_ref().map_or(Ok(At::Latest), snapshot::read_at)
+    match given(arguments, "at")? {
+        Some(at) => snapshot::read_at(&at),
+        None => Ok(At::Latest),
+    }
 }
 
 fn duration(arguments: &Bound<'_, PyDict>, name: &str) -> PyResult<Option<Duration>> {

@@ -156,15 +156,13 @@ impl Style {
     ) -> PyResult<()> {
         loop {
             let mut is_done = false;
-            self.run(
-                py,
-                pin!(async { is_done = tokio::time::timeout(EXPLAIN_AFTER, &mut future).await.is_ok() }),
-            )
-            .await?;
-            match outage {
-                _ if is_done => return Ok(()),
-                Some(outage) => outage.explain(py)?,
-                None => {}
+            let attempt = async { is_done = tokio::time::timeout(EXPLAIN_AFTER, &mut future).await.is_ok() };
+            self.run(py, pin!(attempt)).await?;
+            if is_done {
+                return Ok(());
+            }
+            if let Some(outage) = outage {
+                outage.explain(py)?;
             }
         }
     }
@@ -262,7 +260,8 @@ pub(crate) struct Wakeups {
     owner: OwnerProcess,
 }
 
-/// The first of the `numbers` sends a byte, and the loop reads it before it takes them. So the socket never blocks.
+/// Only the first entry of `numbers` sends a byte, and the event loop reads that byte before it takes the entries. So
+/// the socket never fills up and blocks.
 struct Channel {
     numbers: Mutex<Vec<u64>>,
     socket: WakeupSocket,

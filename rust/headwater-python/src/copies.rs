@@ -68,7 +68,10 @@ impl CopyJob {
     /// Raises the error of the first partition that has stopped, if there is one.
     fn check_stopped(&self, py: Python<'_>) -> PyResult<()> {
         let first = self.job.progress().stopped.into_iter().next();
-        first.map_or(Ok(()), |reason| Err(Error::Incomplete(reason).into_py_err(py)))
+        match first {
+            Some(reason) => Err(Error::Incomplete(reason).into_py_err(py)),
+            None => Ok(()),
+        }
     }
 
     fn take_warnings(&self) -> Vec<String> {
@@ -232,11 +235,11 @@ fn with_arguments(reason: &Explanation) -> Explanation {
         let (from, to) = match value {
             None => (format!("`--{option}`"), format!("`{name}`")),
             Some(value) => {
-                let pair = value.split_once('=').map(|(key, value)| format!("{{{key:?}: {value}}}"));
-                (
-                    format!("`--{option} {value}`"),
-                    format!("`{name}={}`", pair.unwrap_or_else(|| format!("{value:?}"))),
-                )
+                let argument = match value.split_once('=') {
+                    Some((key, value)) => format!("{{{key:?}: {value}}}"),
+                    None => format!("{value:?}"),
+                };
+                (format!("`--{option} {value}`"), format!("`{name}={argument}`"))
             }
         };
         spelled = spelled.map_text(&|text| text.replace(&from, &to)).mentions(&name, value.as_deref());

@@ -90,7 +90,10 @@ impl ExceptionClass {
             keywords.set_item("hint", reason.hint())?;
             class.call((reason.message(), code, retriable, fatal), Some(&keywords))
         });
-        made.map_or_else(|error| error, PyErr::from_value)
+        match made {
+            Ok(exception) => PyErr::from_value(exception),
+            Err(error) => error,
+        }
     }
 }
 
@@ -106,7 +109,11 @@ pub(crate) fn invalid_argument(py: Python<'_>, name: &str, problem: &(impl Expla
 
 /// Gives an exception a more specific `kind` than that of its class. `HeadwaterError` lists these kinds.
 pub(crate) fn with_kind(py: Python<'_>, error: PyErr, kind: Option<&str>) -> PyErr {
-    kind.and_then(|kind| error.value(py).setattr("kind", kind).err()).unwrap_or(error)
+    let Some(kind) = kind else { return error };
+    match error.value(py).setattr("kind", kind) {
+        Ok(()) => error,
+        Err(failed) => failed,
+    }
 }
 
 /// Parses the argument `name`, which is one of a few words.

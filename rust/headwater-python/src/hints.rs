@@ -51,7 +51,10 @@ pub(crate) fn local_cause(error: &ClientError) -> Option<String> {
     let of_process = descriptors::limit().filter(|_| descriptors::are_exhausted()).map(|limit| {
         format!("this process has reached its limit of {limit} open files: close some, or raise `ulimit -n`")
     });
-    of_broker.into_iter().chain(of_process).reduce(|first, second| format!("{first}; {second}"))
+    match (of_broker, of_process) {
+        (Some(first), Some(second)) => Some(format!("{first}; {second}")),
+        (first, second) => first.or(second),
+    }
 }
 
 fn general(error: &ClientError) -> Option<&'static str> {

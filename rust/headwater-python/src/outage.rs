@@ -46,7 +46,10 @@ impl Outage {
         {
             return Some(hints::of_client(&error).to_lines());
         }
-        let metadata = self.waits_for_topics.then(|| self.client.metadata())?;
+        if !self.waits_for_topics {
+            return None;
+        }
+        let metadata = self.client.metadata();
         let is_unknown = |error: &ClientError| error.is(ErrorCode::UnknownTopicOrPartition);
         let (topic, _) = metadata.topics.iter().find(|(_, known)| known.as_ref().is_err_and(is_unknown))?;
         Some(format!("topic {topic:?} does not exist").with_hint(hints::UNKNOWN_TOPIC).to_lines())

@@ -65,9 +65,10 @@ impl FileLock {
     fn new(py: Python<'_>, path: PathBuf) -> PyResult<Self> {
         let lock = without_gil(py, || Disk::REAL.lock(&path)).map_err(|error| {
             let is_held = matches!(error, LockError::Held { .. });
-            let hint = match is_held {
-                true => "stop that process, or use another directory",
-                false => "check that you may write to the directory",
+            let hint = if is_held {
+                "stop that process, or use another directory"
+            } else {
+                "check that you may write to the directory"
             };
             ExceptionClass::Storage.error(py, &error.to_string().with_hint(hint), None, is_held, true)
         })?;

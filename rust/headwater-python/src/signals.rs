@@ -52,7 +52,10 @@ pub(crate) fn with_stop_check<T>(check: Option<&StopCheck>, work: impl FnOnce() 
 /// Runs Python's signal handlers, and the stop check of this thread.
 pub(crate) fn check_stop(py: Python<'_>) -> PyResult<()> {
     py.check_signals()?;
-    stop_check().map_or(Ok(()), |check| check.call0(py).map(drop))
+    if let Some(check) = stop_check() {
+        check.call0(py)?;
+    }
+    Ok(())
 }
 
 /// Returns an interrupt that stops the work if [`check_stop`] raises.

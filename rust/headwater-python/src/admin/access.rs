@@ -114,8 +114,10 @@ pub(crate) fn read_entity(entity: &Bound<'_, PyAny>) -> PyResult<QuotaEntity> {
     };
     let parts: BTreeMap<String, Option<String>> = entity.extract().map_err(|_| invalid())?;
     let entity = QuotaEntity(parts.into_iter().map(|(kind, name)| (kind.replace('_', "-"), name)).collect());
-    let is_valid = entity.0.keys().all(|kind| QuotaEntity::TYPES.contains(&kind.as_str()));
-    is_valid.then_some(entity).ok_or_else(invalid)
+    if !entity.0.keys().all(|kind| QuotaEntity::TYPES.contains(&kind.as_str())) {
+        return Err(invalid());
+    }
+    Ok(entity)
 }
 
 pub(crate) fn read_upgrade_type(py: Python<'_>, downgrade: Option<&str>) -> PyResult<UpgradeType> {
@@ -132,8 +134,8 @@ pub(crate) fn read_upgrade_type(py: Python<'_>, downgrade: Option<&str>) -> PyRe
 pub(crate) fn features(py: Python<'_>, features: Features) -> PyResult<Bound<'_, PyDict>> {
     let by_name = PyDict::new(py);
     for (name, feature) in features.by_name {
-        by_name
-            .set_item(name, make(py, "FeatureLevel", (feature.level, feature.supported, features.epoch))?)?;
+        let level = make(py, "FeatureLevel", (feature.level, feature.supported, features.epoch))?;
+        by_name.set_item(name, level)?;
     }
     Ok(by_name)
 }

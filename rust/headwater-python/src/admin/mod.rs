@@ -109,7 +109,8 @@ impl Admin {
         let names = one_or_many(topics)?;
         call(slf, async move |py, this| {
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
-            all_or_error(py, this.style.wait(py, this.inner.delete_topics(&names)).await?).map(|_| ())
+            let outcomes = this.style.wait(py, this.inner.delete_topics(&names)).await?;
+            all_or_error(py, outcomes).map(|_| ())
         })
     }
 
@@ -123,9 +124,8 @@ impl Admin {
 
     fn describe_topic(slf: &Bound<'_, Self>, topic: String) -> Outcome {
         call(slf, async move |py, this| {
-            let described =
-                all_or_error(py, this.style.wait(py, this.inner.describe_topics(&[&topic])).await?)?;
-            topic_description(py, only(py, described)?)
+            let outcomes = this.style.wait(py, this.inner.describe_topics(&[&topic])).await?;
+            topic_description(py, only(py, all_or_error(py, outcomes)?)?)
         })
     }
 
@@ -140,11 +140,9 @@ impl Admin {
     ) -> Outcome {
         let additions = BTreeMap::from([(topic, NewPartitions { count, assignment })]);
         call(slf, async move |py, this| {
-            all_or_error(
-                py,
-                this.style.wait(py, this.inner.create_partitions(&additions, validate_only)).await?,
-            )
-            .map(|_| ())
+            let outcomes =
+                this.style.wait(py, this.inner.create_partitions(&additions, validate_only)).await?;
+            all_or_error(py, outcomes).map(|_| ())
         })
     }
 
@@ -167,7 +165,8 @@ impl Admin {
                     before.insert(TopicPartition::new(topic.as_str(), one.partition), HIGH_WATERMARK);
                 }
             }
-            let starts = all_or_error(py, this.style.wait(py, this.inner.delete_records(&before)).await?)?;
+            let outcomes = this.style.wait(py, this.inner.delete_records(&before)).await?;
+            let starts = all_or_error(py, outcomes)?;
             by_partition(py, starts, |start| Ok(start.into_pyobject(py)?.into_any()))
         })
     }
@@ -250,14 +249,12 @@ impl Admin {
     fn list_groups(slf: &Bound<'_, Self>) -> Outcome {
         call(slf, async move |py, this| {
             let groups = this.style.wait(py, this.inner.list_groups()).await?;
-            let groups = groups
-                .into_iter()
-                .map(|group| {
-                    let fields = (group.group_id, group.protocol_type, group.state, group.group_type);
-                    make(py, "GroupListing", fields)
-                })
-                .collect::<PyResult<Vec<_>>>()?;
-            make(py, "GroupListings", (groups,))
+            let mut listings = Vec::new();
+            for group in groups {
+                let fields = (group.group_id, group.protocol_type, group.state, group.group_type);
+                listings.push(make(py, "GroupListing", fields)?);
+            }
+            make(py, "GroupListings", (listings,))
         })
     }
 
@@ -289,9 +286,8 @@ impl Admin {
 
     fn describe_group(slf: &Bound<'_, Self>, group: String) -> Outcome {
         call(slf, async move |py, this| {
-            let described =
-                all_or_error(py, this.style.wait(py, this.inner.describe_groups(&[&group])).await?)?;
-            group_description(py, only(py, described)?)
+            let outcomes = this.style.wait(py, this.inner.describe_groups(&[&group])).await?;
+            group_description(py, only(py, all_or_error(py, outcomes)?)?)
         })
     }
 
@@ -299,7 +295,8 @@ impl Admin {
         let groups = one_or_many(groups)?;
         call(slf, async move |py, this| {
             let groups: Vec<&str> = groups.iter().map(String::as_str).collect();
-            all_or_error(py, this.style.wait(py, this.inner.delete_groups(&groups)).await?).map(|_| ())
+            let outcomes = this.style.wait(py, this.inner.delete_groups(&groups)).await?;
+            all_or_error(py, outcomes).map(|_| ())
         })
     }
 
@@ -313,22 +310,20 @@ impl Admin {
         reason: &str,
     ) -> Outcome {
         let reason = reason.to_owned();
-        let ids = members.map(one_or_many).transpose()?.unwrap_or_default();
-        let instances = instances.map(one_or_many).transpose()?.unwrap_or_default();
-        let names: Vec<MemberName> = ids
-            .into_iter()
-            .map(MemberName::Id)
-            .chain(instances.into_iter().map(MemberName::Instance))
-            .collect();
+        let mut names = Vec::new();
+        if let Some(members) = members {
+            names.extend(one_or_many(members)?.into_iter().map(MemberName::Id));
+        }
+        if let Some(instances) = instances {
+            names.extend(one_or_many(instances)?.into_iter().map(MemberName::Instance));
+        }
         if names.is_empty() {
             return Err(misuse(slf.py(), "remove_group_members expects members or instances"));
         }
         call(slf, async move |py, this| {
-            all_or_error(
-                py,
-                this.style.wait(py, this.inner.remove_group_members(&group, &names, &reason)).await?,
-            )
-            .map(|_| ())
+            let outcomes =
+                this.style.wait(py, this.inner.remove_group_members(&group, &names, &reason)).await?;
+            all_or_error(py, outcomes).map(|_| ())
         })
     }
 
@@ -376,8 +371,8 @@ impl Admin {
     fn delete_group_offsets(slf: &Bound<'_, Self>, group: String, partitions: &Bound<'_, PyAny>) -> Outcome {
         let partitions = read_partitions(partitions)?;
         call(slf, async move |py, this| {
-            all_or_error(py, this.style.wait(py, this.inner.delete_group_offsets(&group, &partitions)).await?)
-                .map(|_| ())
+            let outcomes = this.style.wait(py, this.inner.delete_group_offsets(&group, &partitions)).await?;
+            all_or_error(py, outcomes).map(|_| ())
         })
     }
 
@@ -391,13 +386,16 @@ impl Admin {
         timeout: Option<Timeout>,
     ) -> Outcome {
         let isolation = choice(slf.py(), "isolation_level", isolation_level)?;
-        let spec = at.map_or(Ok(OffsetSpec::Latest), |at| read_offset_spec("at", at))?;
+        let spec = match at {
+            Some(at) => read_offset_spec("at", at)?,
+            None => OffsetSpec::Latest,
+        };
         let specs = read_partitions(partitions)?.into_iter().map(|partition| (partition, spec)).collect();
         call(slf, async move |py, this| {
             let limited = timeout.map(|Timeout(limit)| this.inner.within(limit));
             let admin = limited.as_ref().unwrap_or(&this.inner);
-            let offsets =
-                all_or_error(py, this.style.wait(py, admin.list_offsets(&specs, isolation)).await?)?;
+            let outcomes = this.style.wait(py, admin.list_offsets(&specs, isolation)).await?;
+            let offsets = all_or_error(py, outcomes)?;
             by_partition(py, offsets, |found| {
                 Ok(found.map(|found| found.offset).into_pyobject(py)?.into_any())
             })
@@ -407,13 +405,17 @@ impl Admin {
     fn create_acls(slf: &Bound<'_, Self>, acls: &Bound<'_, PyAny>) -> Outcome {
         let acls = access::read_each(acls, access::read_acl)?;
         call(slf, async move |py, this| {
-            all_or_error(py, this.style.wait(py, this.inner.create_acls(&acls)).await?).map(|_| ())
+            let outcomes = this.style.wait(py, this.inner.create_acls(&acls)).await?;
+            all_or_error(py, outcomes).map(|_| ())
         })
     }
 
     #[pyo3(signature = (matching=None))]
     fn describe_acls(slf: &Bound<'_, Self>, matching: Option<&Bound<'_, PyAny>>) -> Outcome {
-        let filter = matching.map_or_else(|| Ok(AclFilter::default()), access::read_acl_filter)?;
+        let filter = match matching {
+            Some(matching) => access::read_acl_filter(matching)?,
+            None => AclFilter::default(),
+        };
         call(slf, async move |py, this| {
             access::acls(py, this.style.wait(py, this.inner.describe_acls(&filter)).await?)
         })
@@ -422,14 +424,9 @@ impl Admin {
     fn delete_acls(slf: &Bound<'_, Self>, matching: &Bound<'_, PyAny>) -> Outcome {
         let filters = access::read_each(matching, access::read_acl_filter)?;
         call(slf, async move |py, this| {
-            let outcomes = this
-                .style
-                .wait(py, this.inner.delete_acls(&filters))
-                .await?
-                .into_iter()
-                .enumerate()
-                .collect();
-            access::acls(py, all_or_error(py, outcomes)?.into_values().flatten().collect())
+            let outcomes = this.style.wait(py, this.inner.delete_acls(&filters)).await?;
+            let deleted = all_or_error(py, outcomes.into_iter().enumerate().collect())?;
+            access::acls(py, deleted.into_values().flatten().collect())
         })
     }
 
@@ -439,10 +436,9 @@ impl Admin {
         call(slf, async move |py, this| {
             let users: Option<Vec<&str>> =
                 users.as_ref().map(|users| users.iter().map(String::as_str).collect());
-            let found = all_or_error(
-                py,
-                this.style.wait(py, this.inner.describe_scram_credentials(users.as_deref())).await?,
-            )?;
+            let outcomes =
+                this.style.wait(py, this.inner.describe_scram_credentials(users.as_deref())).await?;
+            let found = all_or_error(py, outcomes)?;
             let named = |(mechanism, iterations): (ScramMechanism, i32)| (mechanism.name(), iterations);
             Ok(found
                 .into_iter()
@@ -462,8 +458,10 @@ impl Admin {
         salt: Option<Vec<u8>>,
     ) -> Outcome {
         let password = ScramPassword { password: access::read_password(password)?, iterations, salt };
-        let mechanisms =
-            mechanisms.map_or_else(|| Ok(ScramMechanism::ALL.into()), access::read_mechanisms)?;
+        let mechanisms = match mechanisms {
+            Some(names) => access::read_mechanisms(names)?,
+            None => ScramMechanism::ALL.into(),
+        };
         let changes = mechanisms.into_iter().map(|mechanism| (mechanism, Some(password.clone()))).collect();
         call(slf, async move |py, this| {
             this.style.wait(py, this.inner.alter_scram_credentials(&user, &changes)).await
@@ -482,11 +480,9 @@ impl Admin {
             let mechanisms = match mechanisms {
                 Some(mechanisms) => mechanisms,
                 None => {
-                    let found = all_or_error(
-                        py,
-                        this.style.wait(py, this.inner.describe_scram_credentials(Some(&[&user]))).await?,
-                    )?;
-                    only(py, found)?.into_keys().collect()
+                    let outcomes =
+                        this.style.wait(py, this.inner.describe_scram_credentials(Some(&[&user]))).await?;
+                    only(py, all_or_error(py, outcomes)?)?.into_keys().collect()
                 }
             };
             let changes = mechanisms.into_iter().map(|mechanism| (mechanism, None)).collect();
@@ -496,7 +492,10 @@ impl Admin {
 
     #[pyo3(signature = (entity=None))]
     fn describe_client_quotas(slf: &Bound<'_, Self>, entity: Option<&Bound<'_, PyAny>>) -> Outcome {
-        let filter = entity.map_or_else(|| Ok(QuotaEntity::default()), access::read_entity)?;
+        let filter = match entity {
+            Some(entity) => access::read_entity(entity)?,
+            None => QuotaEntity::default(),
+        };
         call(slf, async move |py, this| {
             let found = this.style.wait(py, this.inner.describe_client_quotas(&filter)).await?;
             found
@@ -516,11 +515,9 @@ impl Admin {
     ) -> Outcome {
         let changes = BTreeMap::from([(access::read_entity(entity)?, changes)]);
         call(slf, async move |py, this| {
-            all_or_error(
-                py,
-                this.style.wait(py, this.inner.alter_client_quotas(&changes, validate_only)).await?,
-            )
-            .map(|_| ())
+            let outcomes =
+                this.style.wait(py, this.inner.alter_client_quotas(&changes, validate_only)).await?;
+            all_or_error(py, outcomes).map(|_| ())
         })
     }
 
@@ -560,8 +557,8 @@ impl Admin {
         let kind = access::read_upgrade_type(slf.py(), downgrade)?;
         let levels = levels.into_iter().map(|(name, level)| (name, (level, kind))).collect();
         call(slf, async move |py, this| {
-            all_or_error(py, this.style.wait(py, this.inner.update_features(&levels, validate_only)).await?)
-                .map(|_| ())
+            let outcomes = this.style.wait(py, this.inner.update_features(&levels, validate_only)).await?;
+            all_or_error(py, outcomes).map(|_| ())
         })
     }
 
@@ -599,8 +596,8 @@ impl Admin {
     }
 
     async fn describe<'py>(&self, py: Python<'py>, resource: ConfigResource) -> PyResult<Bound<'py, PyDict>> {
-        let described =
-            all_or_error(py, self.style.wait(py, self.inner.describe_configs(&[resource])).await?)?;
+        let outcomes = self.style.wait(py, self.inner.describe_configs(&[resource])).await?;
+        let described = all_or_error(py, outcomes)?;
         let values = PyDict::new(py);
         for entry in only(py, described)? {
             let name = entry.name.clone();
@@ -632,7 +629,9 @@ fn all_or_error<K: Ord, T>(py: Python<'_>, outcomes: ItemResults<K, T>) -> PyRes
     let mut failed: Vec<ClientError> = Vec::new();
     for (key, outcome) in outcomes {
         match outcome {
-            Ok(value) => drop(done.insert(key, value)),
+            Ok(value) => {
+                done.insert(key, value);
+            }
             Err(error) => failed.push(error),
         }
     }

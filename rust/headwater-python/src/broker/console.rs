@@ -84,7 +84,11 @@ impl ConsoleServer {
 
     /// Returns the running server, which stops when it is dropped.
     pub(crate) fn take(&self) -> Option<Server> {
-        self.owner.is_current().then(|| self.running.lock().take())?.map(|(server, _)| server)
+        if !self.owner.is_current() {
+            return None;
+        }
+        let (server, _) = self.running.lock().take()?;
+        Some(server)
     }
 }
 

@@ -50,7 +50,8 @@ pub(crate) struct Embedded {
     pub(crate) owner: OwnerProcess,
 }
 
-/// Identifies a data directory by the lock file of its metadata. The directory's own is hidden, so it survives `rm -r *`.
+/// Identifies a data directory by the lock file of its metadata. The directory's own lock file would not do: it is
+/// hidden, so it survives `rm -r *`.
 pub(crate) fn lock_file(directory: &Path) -> Option<FileId> {
     FileId::of(&directory.join(METADATA_DIRECTORY).join(LOCK_FILE)).ok()
 }
@@ -98,7 +99,7 @@ pub(crate) fn find(
     };
     if handle.failure().is_some() || lock_file(&broker.directory) != broker.lock_file {
         if let Some(handle) = broker.take() {
-            // It cannot close its directory cleanly.
+            // Ignore the error: such a broker cannot close its directory cleanly.
             wait(py, async { Ok::<_, PyErr>(handle.stop().await.ok()) })?;
         }
         return Ok(None);

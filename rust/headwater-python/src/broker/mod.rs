@@ -98,7 +98,10 @@ impl Prepared {
             return Err(misuse(py, "the setting listeners cannot be combined with listen or secure"));
         }
         let has_fixed_port = listener.as_ref().is_some_and(|listener| listener.port != 0);
-        let earlier = listen.filter(|_| has_fixed_port).and_then(embedded::temporary_at);
+        let earlier = match listen {
+            Some(listen) if has_fixed_port => embedded::temporary_at(listen),
+            _ => None,
+        };
         let (data, temporary) = match data.or(earlier) {
             Some(data) => (data, None),
             None => {
@@ -115,7 +118,8 @@ impl Prepared {
                 let secrets = py
                     .import("headwater._cluster.secure")?
                     .call_method1("Secrets", (directory.join(SECRETS_FOLDER), host))?;
-                config.splice(..0, pairs(Some(secrets.call_method1("broker_settings", (listen,))?.cast()?))?);
+                let settings = secrets.call_method1("broker_settings", (listen,))?;
+                config.splice(..0, pairs(Some(settings.cast()?))?);
                 Some(secrets.unbind())
             }
         };
@@ -148,7 +152,9 @@ impl Prepared {
     }
 
     fn started(mut self, py: Python<'_>, handle: Handle, memory: MemoryNetwork) -> Broker {
-        self.temporary.iter_mut().for_each(Temporary::mark);
+        if let Some(temporary) = &mut self.temporary {
+            temporary.mark();
+        }
         let address = self.settings.listeners().first().zip(handle.local_address());
         let broker = Embedded {
             bootstrap_servers: address.map(|(listener, address)| match listener.host.as_str() {
@@ -311,8 +317,10 @@ impl Broker {
         traceback: Option<Py<PyAny>>,
     ) -> PyResult<()> {
         let _ = (error, traceback);
-        let stop_if_last = |()| if self.release() { embedded::stop(py, &self.inner) } else { Ok(()) };
-        let stopped = self.inner.owner.check("Broker").and_then(stop_if_last);
+        let stopped = match self.inner.owner.check("Broker") {
+            Ok(()) if self.release() => embedded::stop(py, &self.inner),
+            checked => checked,
+        };
         // An error during the stop must not hide the original exception.
         if kind.is_some() { Ok(()) } else { stopped }
     }
@@ -373,12 +381,15 @@ impl Broker {
         self.inner.owner.check("Broker")?;
         let handle = self.inner.handle.lock().clone();
         let failure = handle.as_ref().and_then(Handle::failure);
-        handle.filter(|_| failure.is_none()).ok_or_else(|| {
-            let reason = failure.map(|failure| format!(" ({failure})")).unwrap_or_default();
-            let message = format!("the broker is stopped{reason}")
-                .with_hint("create a new Broker on the same directory");
-            ExceptionClass::Closed.error(py, &message, None, false, true)
-        })
+        if let Some(handle) = handle
+            && failure.is_none()
+        {
+            return Ok(handle);
+        }
+        let reason = failure.map(|failure| format!(" ({failure})")).unwrap_or_default();
+        let message =
+            format!("the broker is stopped{reason}").with_hint("create a new Broker on the same directory");
+        Err(ExceptionClass::Closed.error(py, &message, None, false, true))
     }
 }
 
@@ -389,7 +400,10 @@ impl Drop for Broker {
             std::mem::forget(Arc::clone(&self.inner));
             return;
         }
-        let Some(handle) = self.release().then(|| self.inner.take()).flatten() else { return };
+        if !self.release() {
+            return;
+        }
+        let Some(handle) = self.inner.take() else { return };
         // A script that ends without `close` still leaves a cleanly closed directory. Waiting with the GIL held cannot
         // deadlock, because runtime threads never need it.
         if let Ok(runtime) = runtime() {

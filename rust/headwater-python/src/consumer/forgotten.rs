@@ -112,7 +112,7 @@ impl Member {
             return Ok(());
         }
 
-        // Another cluster can have a group of the same name.
+        // Look the members up in this cluster, because a consumer of another cluster can have a group of the same name.
         let admin = Admin::with_client(self.consumer.client().clone(), AdminConfig::default());
         let admin = admin.within(DESCRIBE_TIMEOUT);
         let groups = [self.group.as_str()];
@@ -128,7 +128,7 @@ impl Member {
             if !has_partitions {
                 warn(py, &self.blocked_by(py, &other)?)?;
             } else if !member.assignment.is_empty() {
-                // A lesson may poll two consumers in turn, so this is no warning.
+                // A tutorial may poll two consumers in turn on purpose, so this is only a note.
                 let name = other.name(py)?;
                 let seconds = other.duration.as_secs();
                 let text = format!(

@@ -38,7 +38,7 @@ struct Known {
     /// The options that the other fields belong to.
     choices: Option<Choices>,
     by_topic: HashMap<Arc<str>, Recognized>,
-    /// That of the last records. An empty poll has the same columns.
+    /// The format of the last records. An empty poll has the same columns.
     last: Option<Recognized>,
 }
 
@@ -82,7 +82,9 @@ impl TopicFormats {
             count += partitions.len();
         }
         let mut known = self.0.lock();
-        known.last = first.or(known.last.take());
+        if first.is_some() {
+            known.last = first;
+        }
         let table = match &known.last {
             Some(recognized) => table.recognized(recognized),
             None => table,
@@ -107,7 +109,7 @@ impl TopicFormats {
         sample_poll(&mut recognizer, limits, own).map_err(RecognitionError::Decode)?;
         let recognized =
             recognizer.finish().map_err(|ambiguity| RecognitionError::Ambiguous(ambiguity.explain(topic)))?;
-        // Tombstones decide nothing.
+        // Do not remember a format from a sample of only tombstones, which have no value to recognize.
         if !recognizer.is_empty() {
             self.0.lock().by_topic.insert(Arc::clone(topic), recognized.clone());
         }

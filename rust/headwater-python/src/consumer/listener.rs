@@ -36,7 +36,10 @@ impl Listener {
     /// Shows the callbacks to the garbage collector.
     pub(crate) fn traverse(&self, visit: &PyVisit<'_>) -> Result<(), PyTraverseError> {
         let callbacks = [&self.on_assign, &self.on_revoke, &self.on_lost, &self.is_running];
-        callbacks.into_iter().try_for_each(|callback| visit.call(callback.as_deref()))
+        for callback in callbacks {
+            visit.call(callback.as_deref())?;
+        }
+        Ok(())
     }
 
     /// Calls the callback for an event, if there is one.

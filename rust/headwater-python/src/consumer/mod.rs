@@ -141,7 +141,9 @@ impl Consumer {
             value: Serializer::take(config, "value_deserializer")?,
         };
         let mut given = ClientSettings::read(cluster, config, &ConsumerConfig::keys())?;
-        given.of_file.extend(group.map(|group| ("group.id".to_owned(), group)));
+        if let Some(group) = group {
+            given.of_file.push(("group.id".to_owned(), group));
+        }
         // A misspelled name must not create a topic.
         let mut defaults = vec![("allow.auto.create.topics", "false")];
         if !given.pairs().any(|(name, _)| matches!(name, "group.id" | "group_id")) {
@@ -613,7 +615,10 @@ impl Consumer {
 
     /// Returns the consumer, with `timeout` as the limit of its calls if given.
     fn within(&self, timeout: Option<Timeout>) -> headwater_client::Consumer {
-        timeout.map_or_else(|| self.inner.clone(), |Timeout(limit)| self.inner.within(limit))
+        match timeout {
+            Some(Timeout(limit)) => self.inner.within(limit),
+            None => self.inner.clone(),
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -647,7 +652,8 @@ impl Consumer {
         if !chosen.is_empty() {
             return Ok(());
         }
-        // All records of a topic that does not exist yet will be new.
+        // A consumer that waits for its topics needs no seek: all records of a topic that does not exist
+        // yet will be new.
         let waits_for_topics = !self.has_group() && !self.inner.subscription().is_empty();
         if partitions.is_some() || waits_for_topics {
             return Ok(());

@@ -78,9 +78,8 @@ impl Consumer {
         let raise = |error: Py<PyBaseException>| PyErr::from_value(error.into_bound(py).into_any());
         self.ahead.begin_poll().map_err(raise)?;
         let DecodeLimit(mut bytes_left) = self.limit();
-        let fetched = self
-            .poll_fetched(py, PollLimits { records, bytes: BYTES_MAX.min(bytes_left / 4) }, deadline)
-            .await?;
+        let limits = PollLimits { records, bytes: BYTES_MAX.min(bytes_left / 4) };
+        let fetched = self.poll_fetched(py, limits, deadline).await?;
         let decoded = self.ahead.decode(&fetched, records.min(1024), |piece, into| {
             let topic = self.topic_name(py, &piece.topic);
             match decode(py, piece, &topic, &self.deserializers, into, &mut bytes_left) {
@@ -135,10 +134,12 @@ impl Consumer {
                 return Ok(partitions);
             }
             let mut poll = pin!(self.inner.poll(limits, left.min(CHECK_INTERVAL)));
-            // The last commit of a concurrent `close` would include the records.
-            let while_open = poll_fn(|context| match self.closing.load(Ordering::Relaxed) {
-                true => Poll::Ready(Err(ClientError::Closed)),
-                false => poll.as_mut().poll(context),
+            // Return no records once `close` has begun, because its last commit would include them.
+            let while_open = poll_fn(|context| {
+                if self.closing.load(Ordering::Relaxed) {
+                    return Poll::Ready(Err(ClientError::Closed));
+                }
+                poll.as_mut().poll(context)
             });
             polled = self.style.wait_for_records(py, while_open).await?;
         }

@@ -95,7 +95,9 @@ impl ArrowBatch {
     fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, (Vec<u8>,))> {
         let encode = || {
             let mut writer = StreamWriter::try_new(Vec::new(), &self.schema)?;
-            self.batches.iter().try_for_each(|batch| writer.write(batch))?;
+            for batch in &self.batches {
+                writer.write(batch)?;
+            }
             writer.into_inner()
         };
         let encoded = encode().map_err(|error| capsule::arrow_error(&error))?;
@@ -218,7 +220,9 @@ pub(super) async fn poll_arrow(
                 let limits = PollLimits { records, bytes: POLL_BYTES.min(table.decoding.limit.0 / 4) };
                 let fetched = consumer.poll_fetched(py, limits, deadline).await?;
                 let first = consumer.ahead.begin_decoding(FirstOffsets::of_poll(&fetched));
-                if let Some(slot) = slot.filter(|_| !fetched.is_empty()) {
+                if let Some(slot) = slot
+                    && !fetched.is_empty()
+                {
                     let task = runtime()?.spawn_blocking(decoder(fetched, is_sample));
                     *slot = Some(Decoding { arguments: arguments.clone_ref(py), first, task });
                     continue;
@@ -274,14 +278,16 @@ fn decode(
         known = table.known();
     }
     let known = known.map_err(failure)?;
-    // Otherwise the note about the fields also names the format.
+    // If the fields are inferred, the note about them also names the format, so no separate note is needed.
     let is_new = is_new && known.is_some();
     let (projection, widened) = match known {
         Some(projection) => (projection, None),
         None => {
             let end = inferred.add_fetched(&table, fetched.iter().cloned());
             let end = end.map_err(|error| failure(ScanError::from(error)))?;
-            unread.splice(..0, end.into_iter().flat_map(|end| end.split_off(&mut fetched)));
+            if let Some(end) = end {
+                unread.splice(..0, end.split_off(&mut fetched));
+            }
             let mut projection = table.inferred(&inferred, Coverage::SoFar);
             if projection.is_err() && (fetched.is_empty() || !inferred.has_values()) {
                 // Selected fields may only be unknown because no value has arrived yet.
@@ -291,11 +297,15 @@ fn decode(
             (projection.map_err(failure)?, (!fetched.is_empty()).then_some(inferred))
         }
     };
-    let decoded = decode_fetched(&projection, limits, fetched.iter().cloned()).map_err(ScanError::from);
-    let batches = decoded.map(|(batches, end)| {
-        unread.splice(..0, end.into_iter().flat_map(|end| end.split_off(&mut fetched)));
-        batches
-    });
+    let batches = match decode_fetched(&projection, limits, fetched.iter().cloned()) {
+        Ok((batches, end)) => {
+            if let Some(end) = end {
+                unread.splice(..0, end.split_off(&mut fetched));
+            }
+            Ok(batches)
+        }
+        Err(error) => Err(ScanError::from(error)),
+    };
     Ok(Decoded {
         table,
         schema: projection.schema().clone(),

@@ -46,7 +46,9 @@ struct State {
 
 impl State {
     fn end_outage(&mut self) {
-        self.outages += u64::from(self.last.take().is_some());
+        if self.last.take().is_some() {
+            self.outages += 1;
+        }
     }
 }
 
@@ -221,6 +223,8 @@ fn reason(client: &Client, missing_topics: Vec<Arc<str>>, waited: Duration) -> O
     {
         return Some(Reason::Unreachable(hints::of_client(&error).to_lines()));
     }
-    let missing = missing_topics.into_iter().next();
-    missing.filter(|_| waited >= MISSING_AFTER).map(Reason::MissingTopic)
+    if waited < MISSING_AFTER {
+        return None;
+    }
+    missing_topics.into_iter().next().map(Reason::MissingTopic)
 }

@@ -378,13 +378,12 @@ fn field(
     part: &str,
 ) -> PyResult<Field> {
     let batch = &record.batch;
-    let Some((deserializer, bytes)) = deserializer.and_then(|one| Some((one, batch.bytes(py, span)?))) else {
-        return Ok(Field::Raw(span));
-    };
-    let object = deserializer.call(bytes.into_any(), batch.topic.bind(py), || record.headers(py));
-    Ok(Field::Deserialized(
-        object.map_err(|error| add_note(py, error, batch, (part, record.offset)))?.unbind(),
-    ))
+    let Some(deserializer) = deserializer else { return Ok(Field::Raw(span)) };
+    let Some(bytes) = batch.bytes(py, span) else { return Ok(Field::Raw(span)) };
+    match deserializer.call(bytes.into_any(), batch.topic.bind(py), || record.headers(py)) {
+        Ok(object) => Ok(Field::Deserialized(object.unbind())),
+        Err(error) => Err(add_note(py, error, batch, (part, record.offset))),
+    }
 }
 
 /// Adds a note that names the record to the exception of a deserializer.

@@ -67,14 +67,10 @@ impl RowDecoder {
         ignores_case: bool,
     ) -> PyResult<()> {
         for PartDecoder { part, inner, .. } in [&mut self.keys, &mut self.values] {
-            inner
-                .resume(
-                    lineages.get(part.name()).map(String::as_str),
-                    ExistingColumns::new(&columns, ignores_case),
-                )
-                .map_err(|_| {
-                    misuse(py, "the stored names of the columns are damaged, or of a newer version")
-                })?;
+            let lineage = lineages.get(part.name()).map(String::as_str);
+            if inner.resume(lineage, ExistingColumns::new(&columns, ignores_case)).is_err() {
+                return Err(misuse(py, "the stored names of the columns are damaged, or of a newer version"));
+            }
         }
         Ok(())
     }
@@ -149,7 +145,9 @@ fn object(py: Python<'_>, cell: Cell) -> PyResult<Py<PyAny>> {
         }
         Cell::Object(fields) => {
             let dict = PyDict::new(py);
-            fields.into_iter().try_for_each(|(name, value)| dict.set_item(name, object(py, value)?))?;
+            for (name, value) in fields {
+                dict.set_item(name, object(py, value)?)?;
+            }
             dict.into_py_any(py)
         }
     }

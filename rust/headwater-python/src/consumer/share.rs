@@ -85,7 +85,9 @@ impl ShareConsumer {
             value: Serializer::take(config, "value_deserializer")?,
         };
         let mut given = ClientSettings::read(cluster, config, &ShareConsumerConfig::keys())?;
-        given.of_file.extend(group.map(|group| ("group.id".to_owned(), group)));
+        if let Some(group) = group {
+            given.of_file.push(("group.id".to_owned(), group));
+        }
         py.import("headwater._clients.share_loops")?
             .call_method1("check_settings", (Vec::from_iter(given.pairs()),))?;
         let settings = given.parse(py, &[])?;
@@ -243,7 +245,10 @@ impl ShareConsumer {
                     .with_hint("call accept(), release() or reject() for each record"),
             );
         }
-        warnings.iter().try_for_each(|text| crate::warnings::warn(py, &text.to_lines()))
+        for text in &warnings {
+            crate::warnings::warn(py, &text.to_lines())?;
+        }
+        Ok(())
     }
 
     /// Creates the records of a poll. If a deserializer fails, its record is released, and the next poll gets the others.
@@ -253,7 +258,7 @@ impl ShareConsumer {
             match Record::of_share_group(py, next, &self.deserializers) {
                 Ok(record) => records.push(record),
                 Err(error) => {
-                    // Ctrl-C is no fault of the record. Anything else is, even if it ends the program.
+                    // Release the record as failed, unless the error is Ctrl-C, which the record has not caused.
                     if !error.is_instance_of::<PyKeyboardInterrupt>(py) {
                         acquired.remove(records.len());
                     }
@@ -262,13 +267,14 @@ impl ShareConsumer {
                 }
             }
         }
-        let locked = records.into_iter().zip(acquired).map(|(record, ShareRecord { lock, .. })| {
+        let mut locked = Vec::with_capacity(records.len());
+        for (record, ShareRecord { lock, .. }) in records.into_iter().zip(acquired) {
             let lock =
                 Lock { inner: Arc::new(lock), forgotten: Arc::clone(&self.forgotten), owner: self.owner };
             record.lock().get_or_init(|| lock);
-            Py::new(py, record)
-        });
-        locked.collect()
+            locked.push(Py::new(py, record)?);
+        }
+        Ok(locked)
     }
 
     fn lock_of<'a>(&self, py: Python<'_>, record: &'a Record) -> PyResult<&'a RecordLock> {

@@ -51,7 +51,7 @@ impl ClientSettings {
 
     /// Removes the settings that only producers have, so that one `config` serves all calls of a program.
     pub(crate) fn for_reading(mut self) -> Self {
-        // A Spark stream gets here three times for each topic of each micro-batch.
+        // Computed once, because a Spark stream calls this three times for each topic of each micro-batch.
         static OF_PRODUCERS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| {
             let mut keys = ProducerConfig::keys();
             let shared = ConsumerConfig::keys();
@@ -142,7 +142,10 @@ configs!(AdminConfig, ConsumerConfig, ProducerConfig, ShareConsumerConfig);
 /// Raises a `UserWarning` for each sentence.
 pub(crate) fn warn(py: Python<'_>, warnings: &[String]) -> PyResult<()> {
     let category = py.get_type::<PyUserWarning>();
-    warnings.iter().try_for_each(|warning| crate::warnings::warn_as(&category, warning))
+    for warning in warnings {
+        crate::warnings::warn_as(&category, warning)?;
+    }
+    Ok(())
 }
 
 /// Returns `config_file`, or else the path in the environment, which only applies to addresses. Empty means none.

@@ -67,7 +67,10 @@ pub(crate) fn take_dotted<'py>(
     settings: Option<&Bound<'py, PyDict>>,
     name: &str,
 ) -> PyResult<Option<Bound<'py, PyAny>>> {
-    Ok(take(settings, name)?.or(take(settings, &name.replace('.', "_"))?))
+    // Remove both spellings, even if the first is present.
+    let dotted = take(settings, name)?;
+    let with_underscores = take(settings, &name.replace('.', "_"))?;
+    Ok(dotted.or(with_underscores))
 }
 
 /// Removes and returns a serializer or deserializer: any callable of one argument.

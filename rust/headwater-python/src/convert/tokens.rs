@@ -72,8 +72,8 @@ fn known(
     });
     let callback = entry.1.clone();
     all.push_back(entry);
-    let evicted = (all.len() > KNOWN_MAX).then(|| all.pop_front());
-    // Dropping an object can run Python code.
+    let evicted = if all.len() > KNOWN_MAX { all.pop_front() } else { None };
+    // Release the lock first, because dropping an object can run Python code.
     drop(all);
     drop(evicted);
     callback
@@ -140,7 +140,9 @@ fn token_of_fields(fields: &Bound<'_, PyAny>) -> PyResult<Token> {
         ("bearer.auth.identity.pool.id", "identityPoolId"),
     ] {
         let value: Option<String> = fields.call_method1("get", (field,))?.extract()?;
-        token.extensions.extend(value.map(|value| (extension.to_owned(), value)));
+        if let Some(value) = value {
+            token.extensions.insert(extension.to_owned(), value);
+        }
     }
     Ok(token)
 }
@@ -168,5 +170,8 @@ fn token_of_result(result: &Bound<'_, PyAny>) -> PyResult<Token> {
 }
 
 fn extensions_of(given: Option<Bound<'_, PyAny>>) -> PyResult<BTreeMap<String, String>> {
-    given.filter(|given| !given.is_none()).map_or_else(|| Ok(BTreeMap::new()), |given| given.extract())
+    match given {
+        Some(given) if !given.is_none() => given.extract(),
+        _ => Ok(BTreeMap::new()),
+    }
 }

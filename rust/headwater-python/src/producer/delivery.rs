@@ -168,8 +168,10 @@ impl Reports {
         abandoned.prune();
         // The failure of a transaction is raised by its commit.
         let dropped = abandoned.failures.take().filter(|_| producer.config().transactional_id.is_none());
-        let failures = producer.take_unclaimed_failures().into_iter().chain(dropped);
-        failures.reduce(|(count, error), (more, _)| (count + more, error))
+        match (producer.take_unclaimed_failures(), dropped) {
+            (Some((count, error)), Some((more, _))) => Some((count + more, error)),
+            (unclaimed, dropped) => unclaimed.or(dropped),
+        }
     }
 
     /// Waits until there is a report.
@@ -230,7 +232,7 @@ impl Reports {
     ) -> PyResult<()> {
         let last = {
             let running = self.running.borrow();
-            running.threads.keys().next_back().copied().filter(|_| !running.includes_current_thread())
+            if running.includes_current_thread() { None } else { running.threads.keys().next_back().copied() }
         };
         let Some(last) = last else { return Ok(()) };
         let mut changes = self.running.subscribe();
@@ -270,7 +272,9 @@ impl Reports {
             error.write_unraisable(py, None);
         }
         while let Some(report) = self.next() {
-            report.records().for_each(|record| Self::forget(py, record.token));
+            for record in report.records() {
+                Self::forget(py, record.token);
+            }
         }
     }
 }

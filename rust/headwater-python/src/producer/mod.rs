@@ -294,16 +294,15 @@ impl Producer {
             let timeout = timeout.map(Into::into);
             if !this.reports.waiting() && timeout != Some(Duration::ZERO) {
                 let reports = Arc::clone(&this.reports);
-                this.style
-                    .wait(py, async move {
-                        let arrived = reports.arrived();
-                        match timeout {
-                            Some(timeout) => tokio::time::timeout(timeout, arrived).await.unwrap_or(()),
-                            None => arrived.await,
-                        }
-                        Ok::<(), PyErr>(())
-                    })
-                    .await?;
+                let arrival = async move {
+                    let arrived = reports.arrived();
+                    match timeout {
+                        Some(timeout) => tokio::time::timeout(timeout, arrived).await.unwrap_or(()),
+                        None => arrived.await,
+                    }
+                    Ok::<(), PyErr>(())
+                };
+                this.style.wait(py, arrival).await?;
             }
             warn_of_delivered(py, &this.inner);
             let count = this.reports.len();
@@ -357,12 +356,18 @@ impl Producer {
             Err(_) => (read_group_metadata(consumer)?, None),
         };
         call(slf, async move |py, this| {
-            this.transact(py, timeout, |left| {
-                Box::pin(this.inner.send_offsets_to_transaction(&offsets, &group, left))
-            })
-            .await
-            // The consumer may not know yet that a topic was recreated.
-            .inspect_err(|_| reader.iter().for_each(|reader| reader.client().request_refresh()))
+            let sent = this
+                .transact(py, timeout, |left| {
+                    Box::pin(this.inner.send_offsets_to_transaction(&offsets, &group, left))
+                })
+                .await;
+            if sent.is_err()
+                && let Some(reader) = &reader
+            {
+                // The consumer may not know yet that a topic was recreated.
+                reader.client().request_refresh();
+            }
+            sent
         })
     }
 
@@ -527,7 +532,10 @@ impl Producer {
 
     /// With asyncio, waits for the earlier sends to a topic. Later ones wait until the place is dropped.
     async fn turn(&self, topic: &str) -> Option<Place> {
-        let place = self.style.is_asyncio().then(|| self.queue.join(topic))?.first().await;
+        if !self.style.is_asyncio() {
+            return None;
+        }
+        let place = self.queue.join(topic).first().await;
         self.style.yield_if_due().await;
         Some(place)
     }
@@ -598,10 +606,8 @@ impl Producer {
             drop(self.ending.lock().await);
         };
         let timed_out = |_| ClientError::TimedOut { operation: "waiting for earlier calls".into(), after };
-        let waited = self
-            .style
-            .wait(py, async { tokio::time::timeout(after, earlier).await.map_err(timed_out) })
-            .await;
+        let limited = async { tokio::time::timeout(after, earlier).await.map_err(timed_out) };
+        let waited = self.style.wait(py, limited).await;
         // Whole milliseconds keep the timeout readable in an error message.
         let elapsed = Duration::from_millis(started.elapsed().as_millis() as u64);
         *timeout = timeout.map(|timeout| timeout.saturating_sub(elapsed));
@@ -737,7 +743,8 @@ impl<'a> RecordArguments<'a> {
 
     fn into_owned(self) -> RecordArguments<'static> {
         let Self { key, value, headers, partition, timestamp } = self;
-        let [key, value] = [key, value].map(|field| field.map(|field| field.into_owned().into()));
+        let key = key.map(|key| key.into_owned().into());
+        let value = value.map(|value| value.into_owned().into());
         RecordArguments { key, value, headers, partition, timestamp }
     }
 

@@ -119,7 +119,9 @@ pub(crate) fn deliver_at_exit(py: Python<'_>) -> PyResult<()> {
     // Without this check, the wait would create a runtime.
     if !open.is_empty() {
         let warnings = wait(py, async { Ok::<_, PyErr>(finish(open).await) })?;
-        warnings.into_iter().for_each(|message| warn(py, message));
+        for message in warnings {
+            warn(py, message);
+        }
     }
     Ok(())
 }

@@ -76,7 +76,11 @@ impl Drop for Place {
         if calls.is_empty() {
             topics.remove(&self.topic);
         } else if was_first {
-            calls.values_mut().take(WOKEN_MAX).filter_map(Option::take).for_each(Waker::wake);
+            for slot in calls.values_mut().take(WOKEN_MAX) {
+                if let Some(waker) = slot.take() {
+                    waker.wake();
+                }
+            }
         }
     }
 }

@@ -44,7 +44,10 @@ impl Producer {
     /// Raises the error with which the last block has ended, once.
     pub(super) fn raise_failed_commit(&self, py: Python<'_>) -> PyResult<()> {
         let failure = self.commit_failure.lock().take();
-        failure.map_or(Ok(()), |error| Err(error.into_py_err(py)))
+        match failure {
+            Some(error) => Err(error.into_py_err(py)),
+            None => Ok(()),
+        }
     }
 
     /// Commits or aborts at the end of a block.

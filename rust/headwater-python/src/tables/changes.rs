@@ -20,7 +20,10 @@ fn compute(
     let TableRows(rows) = TableRows::new(rows)?;
     let batch = without_gil(py, || {
         let columns = work(&rows)?;
-        (!columns.is_empty()).then(|| RecordBatch::try_from_iter(columns)).transpose()
+        if columns.is_empty() {
+            return Ok(None);
+        }
+        RecordBatch::try_from_iter(columns).map(Some)
     });
     batch.map(|batch| batch.map(TableRows)).map_err(|error| match error {
         ArrowError::InvalidArgumentError(reason) => misuse(py, &reason),
@@ -59,9 +62,9 @@ pub(crate) fn key_columns(
     is_text: bool,
 ) -> PyResult<Option<TableRows>> {
     compute(keys, |keys| {
-        let columns =
-            keys.columns().first().map(|keys| KeyColumns { names: &names, is_exact, is_text }.read(keys));
-        Ok(names.iter().cloned().zip(columns.transpose()?.unwrap_or_default()).collect())
+        let Some(keys) = keys.columns().first() else { return Ok(Vec::new()) };
+        let columns = KeyColumns { names: &names, is_exact, is_text }.read(keys)?;
+        Ok(names.iter().cloned().zip(columns).collect())
     })
 }
 

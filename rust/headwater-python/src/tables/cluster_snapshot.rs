@@ -87,6 +87,10 @@ impl ClusterSnapshot {
 impl ClusterSnapshot {
     /// Returns the source of a topic, unless the reader has another connection, and so perhaps another login.
     pub(crate) fn source(&self, topic: &str, connection: &Arc<Owned<Connection>>) -> Option<Source> {
-        self.snapshot.get().filter(|_| Arc::ptr_eq(connection, &self.connection))?.source(topic)
+        let snapshot = self.snapshot.get()?;
+        if !Arc::ptr_eq(connection, &self.connection) {
+            return None;
+        }
+        snapshot.source(topic)
     }
 }

@@ -28,7 +28,8 @@ pub(super) fn run<T: Send>(
 ) -> PyResult<T> {
     let mut warnings = Vec::new();
     let result = without_gil(py, || work(&mut warnings)).map_err(|error| error.into_py_err(py))?;
-    values::warn(py, &warnings).map(|()| result)
+    values::warn(py, &warnings)?;
+    Ok(result)
 }
 
 /// The columns of a table.
@@ -56,10 +57,9 @@ impl TableColumns {
 
     fn types<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
         let types = PyDict::new(py);
-        self.0
-            .types()
-            .into_iter()
-            .try_for_each(|(path, name)| types.set_item(PyTuple::new(py, path)?, name))?;
+        for (path, name) in self.0.types() {
+            types.set_item(PyTuple::new(py, path)?, name)?;
+        }
         Ok(types)
     }
 
@@ -278,7 +278,8 @@ pub(crate) struct Migration(exports::Migration);
 impl Migration {
     #[new]
     fn new(before: Option<&Inference>, after: Option<&Inference>) -> Self {
-        let [before, after] = [before, after].map(|one| one.map(|one| one.0.clone()).unwrap_or_default());
+        let before = before.map(|inference| inference.0.clone()).unwrap_or_default();
+        let after = after.map(|inference| inference.0.clone()).unwrap_or_default();
         Self(exports::Migration::new(&before, &after))
     }
 

@@ -142,7 +142,7 @@ impl Drop for ProgressReporter {
     fn drop(&mut self) {
         let Some(meter) = self.meter.get().and_then(Owned::get) else { return };
         Python::try_attach(|py| {
-            // An exception may be on its way, and Python code must neither see nor swallow it.
+            // An exception may be propagating. Set it aside, so that the call of `close` neither sees nor clears it.
             let current = PyErr::take(py);
             let interruption = signals::take_raised();
             let closed = meter.call_method0(py, "close");

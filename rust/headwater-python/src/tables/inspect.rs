@@ -111,9 +111,11 @@ pub(crate) fn read_records(
     let firsts =
         visible.iter().map(|(at, all)| (*at, all.start..all.end.min(all.start.saturating_add(room))));
     source.announce(&Reading { ranges: firsts.collect(), ..Reading::default() });
-    let records =
-        |(at, offsets)| Ok((at, read(py, &mut *source, (at, offsets), limit, &origin, &*interrupt)?));
-    visible.into_iter().map(records).collect()
+    let mut records = BTreeMap::new();
+    for (at, offsets) in visible {
+        records.insert(at, read(py, &mut *source, (at, offsets), limit, &origin, &*interrupt)?);
+    }
+    Ok(records)
 }
 
 fn read(
@@ -151,7 +153,7 @@ fn read(
         let mut fetched = FetchedPartition::from_batches(Arc::clone(&topic), partition, bytes, next, until);
         fetched.aborted = raw.aborted;
         fetched.decoded_bytes_max = origin.limit().0;
-        // Like a table, the result has all requested records.
+        // No limit of bytes applies, because the result must have all requested records, as a table does.
         let mut bytes_left = usize::MAX;
         decode(py, &fetched, &name, &Deserializers::default(), &mut records, &mut bytes_left)?;
         next = until;

@@ -47,11 +47,17 @@ pub(crate) fn accept_losses(
 
 /// Issues a `DataLossWarning` for each sentence.
 pub(crate) fn warn(py: Python<'_>, warnings: &[String]) -> PyResult<()> {
-    warnings.iter().try_for_each(|text| warn_as_own(py, "DataLossWarning", text))
+    for text in warnings {
+        warn_as_own(py, "DataLossWarning", text)?;
+    }
+    Ok(())
 }
 
 /// Sets `kinds` of a `DataLossError`.
 pub(crate) fn with_kinds(py: Python<'_>, error: PyErr, losses: &[headwater_arrow::Loss]) -> PyErr {
     let kinds = PyFrozenSet::new(py, losses.iter().map(|loss| loss.kind.name()));
-    kinds.and_then(|kinds| error.value(py).setattr("kinds", kinds)).err().unwrap_or(error)
+    match kinds.and_then(|kinds| error.value(py).setattr("kinds", kinds)) {
+        Ok(()) => error,
+        Err(failed) => failed,
+    }
 }

@@ -372,17 +372,26 @@ impl Plan {
     /// Returns the extent. Only releases the GIL to look it up, because taking the GIL again is slow while another
     /// thread is busy.
     fn extent(&self, py: Python<'_>) -> PyResult<&Extent> {
-        self.table.records().known_extent().map_or_else(|| self.run(py, |table| table.records().extent()), Ok)
+        match self.table.records().known_extent() {
+            Some(extent) => Ok(extent),
+            None => self.run(py, |table| table.records().extent()),
+        }
     }
 
     /// Like [`Plan::extent`], for the options with their resolved formats.
     pub(super) fn options(&self, py: Python<'_>) -> PyResult<&TableOptions> {
-        self.table.known_options().map_or_else(|| self.run(py, Table::options), Ok)
+        match self.table.known_options() {
+            Some(options) => Ok(options),
+            None => self.run(py, Table::options),
+        }
     }
 
     pub(super) fn projection(&self, py: Python<'_>) -> PyResult<&Projection> {
         self.owner.check("Scan")?;
-        self.table.known_projection().map_or_else(|| self.run(py, Table::projection), Ok)
+        match self.table.known_projection() {
+            Some(projection) => Ok(projection),
+            None => self.run(py, Table::projection),
+        }
     }
 }
 

@@ -43,7 +43,7 @@ macro_rules! read_options {
                 let py = options.py();
                 $(
                     let value = options.getattr(intern!(py, stringify!($name)))?;
-                    let $name = (!value.is_none()).then(|| $read(stringify!($name), &value)).transpose()?;
+                    let $name = if value.is_none() { None } else { Some($read(stringify!($name), &value)?) };
                 )*
                 Ok(Self { py, $($name,)* })
             }
@@ -96,8 +96,9 @@ impl<'py> ReadOptions<'py> {
             let problem = format!("batch_size expects a number from 1 to {ROWS}, got {rows}");
             return Err(misuse(self.py, &problem));
         }
-        let bound = |name, given: Option<&Bound<'py, PyAny>>| {
-            given.map_or(Ok(ScanBound::default()), |given| selection::bound(name, topic, given))
+        let bound = |name, given: Option<&Bound<'py, PyAny>>| match given {
+            Some(given) => selection::bound(name, topic, given),
+            None => Ok(ScanBound::default()),
         };
         Ok(ScanPlan {
             start: bound("start", self.start.as_ref())?,
@@ -168,7 +169,10 @@ fn word<T: FromStr<Err = String>>(name: &str, value: &Bound<'_, PyAny>) -> PyRes
 }
 
 fn value_format(name: &str, value: &Bound<'_, PyAny>) -> PyResult<Option<ReadAs>> {
-    (text(name, value)? != NO_FORMAT).then(|| word(name, value)).transpose()
+    if text(name, value)? == NO_FORMAT {
+        return Ok(None);
+    }
+    word(name, value).map(Some)
 }
 
 fn envelope(name: &str, value: &Bound<'_, PyAny>) -> PyResult<Option<Envelope>> {

@@ -91,9 +91,10 @@ fn open(py: Python<'_>, location: &str, options: &[(String, String)]) -> PyResul
 impl BucketClient {
     /// A forked child cannot use the connections of its parent.
     fn bucket(&self, py: Python<'_>) -> PyResult<Arc<RemoteBucket>> {
-        match self.owner.is_current() {
-            true => Ok(Arc::clone(&self.bucket)),
-            false => open(py, self.bucket.location(), &self.options),
+        if self.owner.is_current() {
+            Ok(Arc::clone(&self.bucket))
+        } else {
+            open(py, self.bucket.location(), &self.options)
         }
     }
 }

@@ -124,9 +124,10 @@ impl IntoPyErr for ScanError {
                 in_context(py, source.into_py_err(py), &format!("{topic}-{partition}"), "")
             }
             ScanError::Backup(error) => error.into_py_err(py),
-            ScanError::Host(error) => error
-                .downcast::<PyErr>()
-                .map_or_else(|other| misuse(py, &other.to_string()), |raised| *raised),
+            ScanError::Host(error) => match error.downcast::<PyErr>() {
+                Ok(raised) => *raised,
+                Err(other) => misuse(py, &other.to_string()),
+            },
             ScanError::Columns(error) => error.into_py_err(py),
             error @ ScanError::Ambiguous { .. } => misuse(py, &error),
             ScanError::Interrupted(_) => signals::interruption(),

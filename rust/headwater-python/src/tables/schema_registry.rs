@@ -17,7 +17,7 @@ use crate::errors::{ExceptionClass, invalid_argument, misuse};
 use crate::runtime::{Owned, env, runtime};
 use crate::signals::python_interrupt;
 
-/// More than any setting has. It ends the search in a dict that contains itself.
+/// Longer than the name of any setting. The limit ends the search in a dict that contains itself.
 const NAME_BYTES_MAX: usize = 100;
 
 type Settings = BTreeMap<String, String>;
@@ -36,7 +36,10 @@ impl LastRegistry {
             return Ok(schemas.clone());
         }
         let named = Python::attach(|py| open(py, given, &client.config().security))?;
-        let schemas = named.map_or_else(|| in_cluster(client.clone()), cached)?;
+        let schemas = match named {
+            Some(registry) => cached(registry)?,
+            None => in_cluster(client.clone())?,
+        };
         *self.0.lock() = Some((settings, schemas.clone()));
         Ok(schemas)
     }
@@ -137,7 +140,10 @@ fn flattened(given: &Bound<'_, PyDict>) -> PyResult<Settings> {
                 unread.extend(nested.iter().map(|(part, value)| (format!("{name}.{part}"), value)));
             }
             _ if value.is_none() => {}
-            _ => _ = settings.insert(name.clone(), text(&name, &value)?),
+            _ => {
+                let value = text(&name, &value)?;
+                settings.insert(name, value);
+            }
         }
     }
     Ok(settings)

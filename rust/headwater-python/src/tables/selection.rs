@@ -21,8 +21,8 @@ pub(crate) fn checkpoint(
     last_records: &LastRecords,
 ) -> PyResult<Py<PyAny>> {
     let last_records = BTreeMap::from_iter(last_records.iter().map(|(at, batch)| (*at, batch.to_string())));
-    Ok(make(py, "Offsets", (offsets, (!topic_id.is_zero()).then(|| topic_id.to_string()), last_records))?
-        .unbind())
+    let topic_id = (!topic_id.is_zero()).then(|| topic_id.to_string());
+    Ok(make(py, "Offsets", (offsets, topic_id, last_records))?.unbind())
 }
 
 /// Returns the limit on the offsets in the form of an argument.
@@ -44,10 +44,11 @@ pub(crate) fn bound(what: &str, topic: &str, given: &Bound<'_, PyAny>) -> PyResu
     let py = given.py();
     let invalid = |error: BoundError| invalid_argument(py, what, &format!("cannot be {given:?}: {error}"));
     if given.is_exact_instance_of::<PyTuple>() || given.is_exact_instance_of::<PyList>() {
-        let mut parts = given.extract::<Vec<Option<Bound<'_, PyAny>>>>()?.into_iter().flatten();
-        return parts.try_fold(ScanBound::default(), |all, part| {
-            all.and(bound(what, topic, &part)?).map_err(invalid)
-        });
+        let mut all = ScanBound::default();
+        for part in given.extract::<Vec<Option<Bound<'_, PyAny>>>>()?.into_iter().flatten() {
+            all = all.and(bound(what, topic, &part)?).map_err(invalid)?;
+        }
+        return Ok(all);
     }
     if !given.is_instance_of::<PyBool>()
         && let Ok(offset) = given.extract()
@@ -55,13 +56,20 @@ pub(crate) fn bound(what: &str, topic: &str, given: &Bound<'_, PyAny>) -> PyResu
         return Ok(ScanBound::offset(offset));
     }
     if given.hasattr("items")? {
-        let id: Option<String> = given.getattr_opt("topic_id")?.map_or(Ok(None), |id| id.extract())?;
-        let topic_id = id
-            .map(|id| id.parse())
-            .transpose()
-            .map_err(|_| invalid_argument(py, what, "has an invalid `topic_id`"))?;
-        let texts: BTreeMap<i32, String> =
-            given.getattr_opt("last_records")?.map_or(Ok(BTreeMap::new()), |texts| texts.extract())?;
+        let id: Option<String> = match given.getattr_opt("topic_id")? {
+            Some(id) => id.extract()?,
+            None => None,
+        };
+        let topic_id = match id {
+            Some(id) => {
+                Some(id.parse().map_err(|_| invalid_argument(py, what, "has an invalid `topic_id`"))?)
+            }
+            None => None,
+        };
+        let texts: BTreeMap<i32, String> = match given.getattr_opt("last_records")? {
+            Some(texts) => texts.extract()?,
+            None => BTreeMap::new(),
+        };
         let last_records = texts.into_iter().map(|(partition, text)| Some((partition, text.parse().ok()?)));
         let last_records = last_records.collect::<Option<_>>();
         return Ok(ScanBound {

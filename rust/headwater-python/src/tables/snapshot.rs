@@ -80,7 +80,10 @@ impl BackupSnapshot {
         at: Option<&Bound<'_, PyAny>>,
         storage_options: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<BackupSnapshot> {
-        let at = at.map_or(Ok(At::Latest), read_at)?;
+        let at = match at {
+            Some(at) => read_at(at)?,
+            None => At::Latest,
+        };
         let location = absolute(&location)?;
         let options = remote::storage_options(storage_options)?;
         let bucket = bucket(py, &location, &options)?;
@@ -121,12 +124,11 @@ impl BackupSnapshot {
 
 impl BackupSnapshot {
     pub(crate) fn source(&self, py: Python<'_>, topic: &str, isolation: IsolationLevel) -> PyResult<Source> {
-        let backup = match self.owner.is_current() {
-            true => self.backup.clone(),
+        let backup = if self.owner.is_current() {
+            self.backup.clone()
+        } else {
             // A forked process cannot use the runtime and the connections of its parent.
-            false => {
-                Backup::new(&env()?, bucket(py, &self.location, &self.options)?, headwater_bucket::RETRY_FOR)
-            }
+            Backup::new(&env()?, bucket(py, &self.location, &self.options)?, headwater_bucket::RETRY_FOR)
         };
         if let Some(source) =
             BackupSource::of_topic(&backup, &self.state, topic, isolation, runtime()?.handle())
@@ -164,11 +166,14 @@ pub(crate) fn absolute(location: &Path) -> PyResult<String> {
 /// Reads the number of a manifest, or a time.
 pub(crate) fn read_at(given: &Bound<'_, PyAny>) -> PyResult<At> {
     let text = position_text("at", given)?.unwrap_or_else(|| given.to_string());
-    let time = || text.parse::<ScanBound>().ok()?.time_ms.map(At::Time);
-    text.parse().ok().map(At::Manifest).or_else(time).ok_or_else(|| {
-        let expected = "a time such as \"2026-07-01T10:15Z\", or the number of a manifest";
-        invalid_argument(given.py(), "at", &format!("expects {expected}, got {given:?}"))
-    })
+    if let Ok(manifest) = text.parse() {
+        return Ok(At::Manifest(manifest));
+    }
+    if let Ok(ScanBound { time_ms: Some(time_ms), .. }) = text.parse() {
+        return Ok(At::Time(time_ms));
+    }
+    let expected = "a time such as \"2026-07-01T10:15Z\", or the number of a manifest";
+    Err(invalid_argument(given.py(), "at", &format!("expects {expected}, got {given:?}")))
 }
 
 impl IntoPyErr for Error {

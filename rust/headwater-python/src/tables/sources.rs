@@ -144,10 +144,12 @@ impl Origin {
             return Ok(source);
         }
         let found = self.connected(py, |Connection { sources, style, .. }| {
-            match (metadata == Metadata::Known).then(|| sources.of_known_topic(topic)).flatten() {
-                None => style.block(py, sources.look_up(topic)),
-                known => Ok(known),
+            if metadata == Metadata::Known
+                && let Some(known) = sources.of_known_topic(topic)
+            {
+                return Ok(Some(known));
             }
+            style.block(py, sources.look_up(topic))
         })?;
         found.ok_or_else(|| {
             let message = format!("topic {topic:?} does not exist").with_hint(hints::UNKNOWN_TOPIC);

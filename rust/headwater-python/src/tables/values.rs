@@ -74,7 +74,10 @@ pub(crate) fn warn(py: Python<'_>, warnings: &[String]) -> PyResult<()> {
     {
         return Ok(());
     }
-    warnings.iter().try_for_each(|text| crate::warnings::warn(py, text))
+    for text in warnings {
+        crate::warnings::warn(py, text)?;
+    }
+    Ok(())
 }
 
 /// Reads a schema: a DDL string, a mapping of names to types, or any object with an Arrow schema.
@@ -163,7 +166,10 @@ impl InferredSchema {
     }
 
     fn source(&self) -> FieldSource {
-        self.inferred.clone().map_or_else(|| FieldSource::Chosen(self.schema.clone()), FieldSource::Inferred)
+        match &self.inferred {
+            Some(inferred) => FieldSource::Inferred(Arc::clone(inferred)),
+            None => FieldSource::Chosen(self.schema.clone()),
+        }
     }
 }
 
@@ -219,8 +225,10 @@ impl InferredSchema {
     }
 
     fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, (String,))> {
-        let text =
-            self.inferred.as_ref().map_or_else(|| self.schema.to_string(), |inferred| inferred.to_json());
+        let text = match &self.inferred {
+            Some(inferred) => inferred.to_json(),
+            None => self.schema.to_string(),
+        };
         Ok((py.get_type::<Self>().getattr("_restore")?, (text,)))
     }
 

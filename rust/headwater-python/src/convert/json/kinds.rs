@@ -92,10 +92,10 @@ impl Kind {
         }
         let kind = Self::find(class)?;
         let mut recent = RECENT.lock();
-        let oldest = (recent.len() == CLASSES_MAX).then(|| recent.remove(0));
+        let oldest = if recent.len() == CLASSES_MAX { Some(recent.remove(0)) } else { None };
         recent.push((class.clone().unbind(), kind.clone()));
         drop(recent);
-        // Releasing a class can run Python code.
+        // Released after the lock, because releasing a class can run Python code.
         drop(oldest);
         Ok(kind)
     }
